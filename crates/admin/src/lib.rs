@@ -1,8 +1,9 @@
 //! Inspects and operates a cluster over Kafka's protocol, for the command line and the console.
 //!
 //! [`inspect`] reads the cluster's state, [`operate`] changes it, and [`verify`] compares and
-//! repairs the replicas of a partition.
+//! repairs the replicas of a partition. [`records`] prints fetched records and reads new ones.
 
 pub mod inspect;
 pub mod operate;
+pub mod records;
 pub mod verify;

@@ -43,7 +43,7 @@ pub mod user;
 mod verify;
 mod waiting;
 
-use drave_admin::inspect::{json_record, moving, start_position};
+use drave_admin::inspect::{moving, start_position};
 
 use self::connect::Connect;
 

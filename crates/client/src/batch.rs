@@ -2,6 +2,8 @@
 //!
 //! Records are encoded straight into the buffer that is sent; `finish` fills in the header.
 
+use std::borrow::Cow;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::compression::{self as codec, Compressor, Decompressor};
 
@@ -292,81 +294,141 @@ pub fn batches(mut bytes: Bytes) -> anyhow::Result<Vec<Batch>> {
     Ok(batches)
 }
 
+impl Batch {
+    /// Decompresses the records, to read them in place.
+    pub fn decompress(&self) -> anyhow::Result<Decompressed<'_>> {
+        let mut compressed = self.records.clone();
+        let bytes = match self.attributes & 7 {
+            0 => compressed,
+            1 => <codec::Gzip as Decompressor<Bytes>>::decompress(&mut compressed, take_all)?,
+            2 => <codec::Snappy as Decompressor<Bytes>>::decompress(&mut compressed, take_all)?,
+            3 => <codec::Lz4 as Decompressor<Bytes>>::decompress(&mut compressed, take_all)?,
+            4 => <codec::Zstd as Decompressor<Bytes>>::decompress(&mut compressed, take_all)?,
+            kind => anyhow::bail!("unknown compression type {kind}"),
+        };
+        Ok(Decompressed { batch: self, bytes })
+    }
+}
+
+/// The encoded records of a batch.
+pub struct Decompressed<'a> {
+    batch: &'a Batch,
+    bytes: Bytes,
+}
+
+impl Decompressed<'_> {
+    /// Decodes the records without allocating. The caller stops at the first error.
+    pub fn records(&self) -> impl Iterator<Item = anyhow::Result<RecordRef<'_>>> {
+        let mut rest = &self.bytes[..];
+        (0..self.batch.record_count).map(move |_| get_record(self.batch, &mut rest))
+    }
+}
+
+/// A [`Record`] that borrows from its batch.
+#[derive(Clone, Copy, Debug)]
+pub struct RecordRef<'a> {
+    /// See [`Record::offset`].
+    pub offset: i64,
+    /// See [`Record::timestamp`].
+    pub timestamp: i64,
+    /// See [`Record::key`].
+    pub key: Option<&'a [u8]>,
+    /// See [`Record::value`].
+    pub value: Option<&'a [u8]>,
+    /// Encoded, and known to be well-formed.
+    headers: &'a [u8],
+}
+
+impl<'a> RecordRef<'a> {
+    /// See [`Record::headers`].
+    pub fn headers(&self) -> impl Iterator<Item = (Cow<'a, str>, Option<&'a [u8]>)> + use<'a> {
+        let mut rest = self.headers;
+        std::iter::from_fn(move || {
+            rest.first()?;
+            let name = get_bytes(&mut rest).ok()?.unwrap_or_default();
+            Some((String::from_utf8_lossy(name), get_bytes(&mut rest).ok()?))
+        })
+    }
+}
+
 /// Decompresses a batch and decodes its records.
 pub fn records(batch: &Batch) -> anyhow::Result<Vec<Record>> {
-    let mut compressed = batch.records.clone();
-    let mut bytes = match batch.attributes & 7 {
-        0 => compressed,
-        1 => <codec::Gzip as Decompressor<Bytes>>::decompress(&mut compressed, take_all)?,
-        2 => <codec::Snappy as Decompressor<Bytes>>::decompress(&mut compressed, take_all)?,
-        3 => <codec::Lz4 as Decompressor<Bytes>>::decompress(&mut compressed, take_all)?,
-        4 => <codec::Zstd as Decompressor<Bytes>>::decompress(&mut compressed, take_all)?,
-        kind => anyhow::bail!("unknown compression type {kind}"),
+    let decompressed = batch.decompress()?;
+    let shared = |bytes: Option<&[u8]>| bytes.map(|bytes| decompressed.bytes.slice_ref(bytes));
+    let owned = |record: RecordRef<'_>| Record {
+        offset: record.offset,
+        timestamp: record.timestamp,
+        key: shared(record.key),
+        value: shared(record.value),
+        headers: (record.headers())
+            .map(|(name, value)| (name.into_owned(), shared(value)))
+            .collect(),
     };
-    let mut records = Vec::new();
-    for _ in 0..batch.record_count {
-        let length = get_varint(&mut bytes)?;
-        let mut record = take(&mut bytes, length)?;
-        anyhow::ensure!(!record.is_empty(), "a record has length 0");
-        record.advance(1);
-        let timestamp_delta = get_varint(&mut record)?;
-        let offset_delta = get_varint(&mut record)?;
-        let key = get_bytes(&mut record)?;
-        let value = get_bytes(&mut record)?;
-        let mut headers = Vec::new();
-        for _ in 0..get_varint(&mut record)? {
-            let name = get_bytes(&mut record)?.unwrap_or_default();
-            headers.push((
-                String::from_utf8_lossy(&name).into_owned(),
-                get_bytes(&mut record)?,
-            ));
-        }
-        // With `LogAppendTime`, all records of a batch have the batch's timestamp.
-        let timestamp = match batch.attributes & 8 {
-            0 => batch.first_timestamp + timestamp_delta,
-            _ => batch.max_timestamp,
-        };
-        records.push(Record {
-            offset: batch.base_offset + offset_delta,
-            timestamp,
-            key,
-            value,
-            headers,
-        });
+    decompressed.records().map(|it| it.map(owned)).collect()
+}
+
+fn get_record<'a>(batch: &Batch, bytes: &mut &'a [u8]) -> anyhow::Result<RecordRef<'a>> {
+    let length = get_varint(bytes)?;
+    let [_attributes, record @ ..] = take(bytes, length)? else {
+        anyhow::bail!("a record has length 0");
+    };
+    let record = &mut &*record;
+    let (timestamp_delta, offset_delta) = (get_varint(record)?, get_varint(record)?);
+    let (key, value) = (get_bytes(record)?, get_bytes(record)?);
+    let header_count = get_varint(record)?;
+    let headers = *record;
+    for _ in 0..header_count {
+        get_bytes(record)?;
+        get_bytes(record)?;
     }
-    Ok(records)
+    // With `LogAppendTime`, all records of a batch have the batch's timestamp.
+    let timestamp = match batch.attributes & 8 {
+        0 => batch.first_timestamp.wrapping_add(timestamp_delta),
+        _ => batch.max_timestamp,
+    };
+    Ok(RecordRef {
+        offset: batch.base_offset.wrapping_add(offset_delta),
+        timestamp,
+        key,
+        value,
+        headers: &headers[..headers.len() - record.len()],
+    })
 }
 
 fn take_all(bytes: &mut Bytes) -> anyhow::Result<Bytes> {
     Ok(std::mem::take(bytes))
 }
 
-fn take(bytes: &mut Bytes, length: i64) -> anyhow::Result<Bytes> {
-    match usize::try_from(length) {
-        Ok(length) if length <= bytes.len() => Ok(bytes.split_to(length)),
-        _ => anyhow::bail!(
+fn take<'a>(bytes: &mut &'a [u8], length: i64) -> anyhow::Result<&'a [u8]> {
+    let taken = usize::try_from(length).ok();
+    match taken.and_then(|length| bytes.split_off(..length)) {
+        Some(taken) => Ok(taken),
+        None => anyhow::bail!(
             "a record field has length {length}, but {} bytes remain",
             bytes.len()
         ),
     }
 }
 
-fn get_bytes(bytes: &mut Bytes) -> anyhow::Result<Option<Bytes>> {
+fn get_bytes<'a>(bytes: &mut &'a [u8]) -> anyhow::Result<Option<&'a [u8]>> {
     match get_varint(bytes)? {
         -1 => Ok(None),
         length => take(bytes, length).map(Some),
     }
 }
 
-fn get_varint(bytes: &mut Bytes) -> anyhow::Result<i64> {
-    let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        anyhow::ensure!(bytes.has_remaining(), "a varint is truncated");
-        let byte = bytes.get_u8();
+fn get_varint(bytes: &mut &[u8]) -> anyhow::Result<i64> {
+    let (mut value, mut shift) = (0u64, 0);
+    while shift < 64 {
+        let [byte, rest @ ..] = *bytes else {
+            anyhow::bail!("a varint is truncated");
+        };
+        *bytes = rest;
         value |= u64::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
         }
+        shift += 7;
     }
     anyhow::bail!("a varint is longer than 10 bytes")
 }

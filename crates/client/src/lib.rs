@@ -41,7 +41,9 @@ mod waits;
 
 pub use aborted::remove_aborted;
 pub use acknowledgements::{AcknowledgeType, Acknowledgements};
-pub use batch::{Batch, BatchBuilder, Compression, Record, batches, records};
+pub use batch::{
+    Batch, BatchBuilder, Compression, Decompressed, Record, RecordRef, batches, records,
+};
 pub use cluster::{Cluster, host_port, metadata_request, str_bytes, topic_name};
 pub use connection::{Connection, PendingResponse};
 pub use consumer::{Consumer, ConsumerConfig, Fetched};

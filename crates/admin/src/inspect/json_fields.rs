@@ -192,10 +192,7 @@ impl<'de> Deserialize<'de> for Values {
 
 #[cfg(test)]
 mod tests {
-    use drave_client::Record;
-
     use super::*;
-    use crate::inspect::json_record::JsonRecord;
 
     fn read(text: &str) -> Result<JsonFields, String> {
         serde_json::from_str(text).map_err(|error| error.to_string())
@@ -203,29 +200,6 @@ mod tests {
 
     fn bytes(text: &'static str) -> Option<Bytes> {
         Some(Bytes::from_static(text.as_bytes()))
-    }
-
-    #[test]
-    fn a_record_reads_back_byte_for_byte() {
-        let record = Record {
-            offset: 7,
-            timestamp: 9,
-            key: bytes("null"),
-            value: None,
-            headers: vec![
-                ("a".into(), Some(Bytes::from_static(&[0xff, 0, 1]))),
-                ("a".into(), None),
-            ],
-        };
-        let line = serde_json::to_string(&JsonRecord::new("orders", 2, &record)).unwrap();
-        assert_eq!(
-            line,
-            r#"{"topic":"orders","partition":2,"offset":7,"timestamp":9,"key":"null","value":null,"headers":[{"name":"a","value":{"base64":"/wAB"}},{"name":"a","value":null}]}"#
-        );
-        let read = read(&line).unwrap();
-        assert_eq!((read.partition, read.timestamp), (Some(2), Some(9)));
-        assert_eq!(read.key.map(Bytes::from), record.key);
-        assert_eq!((read.value, read.headers.0), (None, record.headers));
     }
 
     #[test]

@@ -1,36 +1,12 @@
-//! Records as JSON lines, which `drave consume --output json` writes and
-//! `drave produce --input json` reads.
-//!
-//! The format is lossless: bytes that are not UTF-8 are encoded as base64, and a missing key or
-//! value as null.
+//! A key, a value or a header value in JSON: a string if it is UTF-8, and base64 otherwise.
 
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use drave_client::Record;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
-
-/// A record with its position.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct JsonRecord {
-    topic: String,
-    partition: i32,
-    offset: i64,
-    timestamp: i64,
-    key: Option<Content>,
-    value: Option<Content>,
-    headers: Vec<Header>,
-}
-
-/// Header names may occur more than once.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Header {
-    name: String,
-    value: Option<Content>,
-}
 
 /// UTF-8 is a string, other bytes are `{"base64": "…"}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -125,21 +101,11 @@ impl From<Content> for Bytes {
     }
 }
 
-impl JsonRecord {
-    /// Converts a record that was fetched from the given partition.
-    pub fn new(topic: &str, partition: i32, record: &Record) -> JsonRecord {
-        let header = |(name, value): &(String, Option<Bytes>)| Header {
-            name: name.clone(),
-            value: value.as_ref().map(Content::from),
-        };
-        JsonRecord {
-            topic: topic.to_owned(),
-            partition,
-            offset: record.offset,
-            timestamp: record.timestamp,
-            key: record.key.as_ref().map(Content::from),
-            value: record.value.as_ref().map(Content::from),
-            headers: record.headers.iter().map(header).collect(),
+impl From<Content> for Vec<u8> {
+    fn from(content: Content) -> Vec<u8> {
+        match content {
+            Content::Text(text) => text.into(),
+            Content::Binary(binary) => binary.base64.into(),
         }
     }
 }

@@ -1,22 +1,19 @@
 //! `drave consume`: prints records.
 
-mod format;
-mod print;
 mod topic_reader;
 
-use std::io::{BufWriter, Write};
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
-use drave_client::{Fetched, GroupMember, HEARTBEAT_INTERVAL, MemberState, Record, records};
+use drave_admin::records::{Columns, Escaping, FORMAT_HELP, Format, Printer, Style};
+use drave_client::{GroupMember, HEARTBEAT_INTERVAL, MemberState};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use self::format::Format;
-use self::print::Printer;
 use self::topic_reader::TopicReader;
 use super::Connect;
-use super::output::OutputArgs;
+use super::output::{Output, OutputArgs};
 use super::start_position::StartPosition;
 use super::waiting::{with_messages, with_timeout};
 
@@ -48,7 +45,7 @@ pub struct ConsumeArgs {
     /// Stop when no record has arrived for this time
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<u64>,
-    #[arg(short, long, value_name = "FORMAT", help = format::HELP, conflicts_with = "output")]
+    #[arg(short, long, value_name = "FORMAT", help = FORMAT_HELP, conflicts_with = "output")]
     format: Option<Format>,
     /// Print each record's key before its value, separated by a tab
     #[arg(long)]
@@ -69,13 +66,6 @@ pub struct ConsumeArgs {
     connect: Connect,
     #[command(flatten)]
     output: OutputArgs,
-}
-
-/// A record with its position.
-struct RecordAt<'a> {
-    topic: &'a str,
-    partition: i32,
-    record: &'a Record,
 }
 
 /// Runs `drave consume`.
@@ -146,16 +136,14 @@ async fn print_records(
     mut group: Option<(&mut GroupMember, &str)>,
     signals: &mut Signals,
 ) -> anyhow::Result<()> {
-    let mut output = BufWriter::with_capacity(64 << 10, std::io::stdout());
-    let printer = Printer::new(args);
-    let mut printed = 0;
+    let mut printer = printer(args);
     let idle = args.timeout_ms.map(Duration::from_millis);
     let mut idle_since = Instant::now();
     // Commit immediately, so that a member that takes over knows where this one started.
     let mut commit_at = Instant::now();
     let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while args.max_messages.is_none_or(|max| printed < max) {
+    while !printer.is_finished() {
         let idle_end = async {
             match idle {
                 Some(idle) => tokio::time::sleep_until(idle_since + idle).await,
@@ -165,9 +153,9 @@ async fn print_records(
         tokio::select! {
             fetched = reader.next() => {
                 let (topic, fetched) = fetched?;
-                let left = args.max_messages.map(|max| max - printed);
-                printed += print_fetched(&printer, &mut output, (&topic, &fetched), reader, left)?;
-                output.flush()?;
+                let offsets = reader.offsets.entry(topic.clone()).or_default();
+                let next_offset = offsets.entry(fetched.partition).or_insert(fetched.from_offset);
+                printer.print(&mut std::io::stdout(), (&topic, &fetched), next_offset)?;
                 idle_since = Instant::now();
             }
             _ = heartbeat.tick(), if group.is_some() => {
@@ -190,45 +178,31 @@ async fn print_records(
                 }
             }
             () = idle_end => {
-                output.flush()?;
                 reader.check_end(idle.unwrap_or_default())?;
                 break;
             }
             () = signals.any() => break,
         }
     }
-    Ok(output.flush()?)
+    Ok(())
 }
 
-/// Prints at most `left` records and advances the offsets.
-fn print_fetched(
-    printer: &Printer<'_>,
-    output: &mut impl Write,
-    (topic, fetched): (&str, &Fetched),
-    reader: &mut TopicReader,
-    left: Option<u64>,
-) -> anyhow::Result<u64> {
-    let partition = fetched.partition;
-    let offsets = reader.offsets.entry(topic.to_owned()).or_default();
-    let mut count = 0;
-    for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
-        for record in records(batch)? {
-            if record.offset < fetched.from_offset {
-                continue;
-            }
-            if left.is_some_and(|left| count >= left) {
-                return Ok(count);
-            }
-            let at = RecordAt {
-                topic,
-                partition,
-                record: &record,
-            };
-            printer.print(output, &at)?;
-            offsets.insert(partition, record.offset + 1);
-            count += 1;
-        }
-    }
-    offsets.insert(partition, fetched.next_offset);
-    Ok(count)
+fn printer(args: &ConsumeArgs) -> Printer {
+    let style = match &args.format {
+        _ if args.output.output == Output::Json => Style::Json,
+        Some(format) => Style::Format(format.clone()),
+        None => Style::Columns(Columns {
+            topic: args.topics.len() > 1,
+            partition: args.print_partition,
+            offset: args.print_offset,
+            timestamp: args.print_timestamp,
+            key: args.print_key,
+        }),
+    };
+    let escaping = if std::io::stdout().is_terminal() {
+        Escaping::On
+    } else {
+        Escaping::Off
+    };
+    Printer::new(style, escaping, args.max_messages)
 }

@@ -1,21 +1,18 @@
 //! Parses and applies `--format`, with the placeholders of kcat.
 
-use std::io::Write;
 use std::str::FromStr;
 
-use bytes::Bytes;
-
-use super::RecordAt;
-use super::print::Escaping;
+use super::escaping::Escaping;
+use super::{RecordAt, push_number};
 
 /// Help text of the option.
-pub(super) const HELP: &str = "Output format of each record: %t topic, %p partition, %o offset, \
+pub const FORMAT_HELP: &str = "Output format of each record: %t topic, %p partition, %o offset, \
      %T time in ms, %k key, %s value, %K and %S their lengths (-1 if null), %h headers, \
      %% a percent sign; \\n, \\t, \\r, \\0, \\\\";
 
 /// A parsed format.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Format(Vec<Piece>);
+pub struct Format(Vec<Piece>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
@@ -83,66 +80,61 @@ impl FromStr for Format {
 }
 
 impl Format {
-    /// Prints a record without adding a newline.
-    pub(super) fn print(
-        &self,
-        output: &mut impl Write,
-        at: &RecordAt<'_>,
-        shown: Escaping,
-    ) -> std::io::Result<()> {
-        let record = at.record;
-        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i64);
+    /// Appends a record without adding a newline.
+    pub(super) fn push(&self, output: &mut Vec<u8>, at: &RecordAt<'_>, escaping: Escaping) {
+        let record = &at.record;
+        let length = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i64);
         for piece in &self.0 {
             match piece {
-                Piece::Text(text) => output.write_all(text.as_bytes())?,
-                Piece::Topic => output.write_all(at.topic.as_bytes())?,
-                Piece::Partition => write!(output, "{}", at.partition)?,
-                Piece::Offset => write!(output, "{}", record.offset)?,
-                Piece::Timestamp => write!(output, "{}", record.timestamp)?,
-                Piece::Key => output.write_all(&shown.or_nothing(&record.key))?,
-                Piece::Value => output.write_all(&shown.or_nothing(&record.value))?,
-                Piece::KeyLength => write!(output, "{}", length(&record.key))?,
-                Piece::ValueLength => write!(output, "{}", length(&record.value))?,
+                Piece::Text(text) => output.extend_from_slice(text.as_bytes()),
+                Piece::Topic => output.extend_from_slice(at.topic.as_bytes()),
+                Piece::Partition => push_number(output, at.partition.into()),
+                Piece::Offset => push_number(output, record.offset),
+                Piece::Timestamp => push_number(output, record.timestamp),
+                Piece::Key => escaping.push(output, record.key.unwrap_or_default()),
+                Piece::Value => escaping.push(output, record.value.unwrap_or_default()),
+                Piece::KeyLength => push_number(output, length(record.key)),
+                Piece::ValueLength => push_number(output, length(record.value)),
                 Piece::Headers => {
-                    for (position, (name, value)) in record.headers.iter().enumerate() {
-                        output.write_all(if position > 0 { b"," } else { b"" })?;
-                        output.write_all(&shown.bytes(name.as_bytes()))?;
-                        output.write_all(b"=")?;
-                        output.write_all(&shown.or_nothing(value))?;
+                    for (position, (name, value)) in record.headers().enumerate() {
+                        if position > 0 {
+                            output.push(b',');
+                        }
+                        escaping.push(output, name.as_bytes());
+                        output.push(b'=');
+                        escaping.push(output, value.unwrap_or_default());
                     }
                 }
             }
         }
-        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use drave_client::NewRecord;
+
     use super::*;
-    use drave_client::Record;
+    use crate::records::batch_of;
 
     #[test]
     fn every_part_of_a_record_can_be_printed() {
-        let record = Record {
-            offset: 7,
-            timestamp: 1_000,
-            key: Some(Bytes::from_static(b"k")),
-            value: None,
-            headers: vec![
-                ("a".into(), Some(Bytes::from_static(b"1"))),
-                ("b".into(), None),
-            ],
-        };
+        let mut batch = batch_of(&[NewRecord {
+            key: Some(b"k"),
+            headers: &[("a".into(), Some("1".into())), ("b".into(), None)],
+            ..NewRecord::default()
+        }]);
+        batch.base_offset = 7;
+        let decompressed = batch.decompress().unwrap();
         let at = RecordAt {
             topic: "orders",
             partition: 2,
-            record: &record,
+            record: decompressed.records().next().unwrap().unwrap(),
         };
         let printed = |format: &str| {
             let mut output = Vec::new();
             let format: Format = format.parse().unwrap();
-            format.print(&mut output, &at, Escaping::Off).unwrap();
+            format.push(&mut output, &at, Escaping::Off);
             String::from_utf8(output).unwrap()
         };
         assert_eq!(

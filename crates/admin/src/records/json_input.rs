@@ -2,8 +2,9 @@
 //! can span several lines.
 
 use anyhow::{Context, anyhow, bail};
-use drave_admin::inspect::json_fields::JsonFields;
 use drave_base::text::NotUtf8;
+
+use crate::inspect::json_fields::JsonFields;
 
 /// Largest record.
 const RECORD_BYTES_MAX: usize = 64 << 20;

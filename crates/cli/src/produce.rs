@@ -1,8 +1,5 @@
 //! `drave produce`: writes lines from a file or standard input as records.
 
-mod input;
-mod json_input;
-
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,20 +9,15 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 use drave_admin::inspect::times;
-use drave_client::{Compression, NewRecord, Producer, ProducerConfig};
+use drave_admin::records::{InputFormat, InputOptions, copy_records};
+use drave_client::{Compression, Producer, ProducerConfig};
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use serde_json::json;
-use tokio::time::Instant;
 
-use self::input::RecordReader;
 use super::Connect;
 use super::output::{Output, OutputArgs, count, print_json};
 use super::waiting::{with_messages, with_timeout};
-
-/// Number of consecutive records without a key that go to the same partition. Larger runs make
-/// larger batches.
-const RECORDS_PER_TURN: u64 = 500;
 
 /// Arguments of `drave produce`.
 #[derive(Args)]
@@ -155,7 +147,7 @@ pub async fn run(args: ProduceArgs) -> anyhow::Result<()> {
     };
     let producer = with_timeout(&cluster, timeout, start).await?;
     let copy = async {
-        let copied = copy_records(&args, &producer, &counters).await;
+        let copied = copy_input(&args, &producer, &counters).await;
         // Records before an invalid line are written anyway.
         copied.and(producer.flush().await.map_err(Into::into))
     };
@@ -179,50 +171,39 @@ pub async fn run(args: ProduceArgs) -> anyhow::Result<()> {
     }
 }
 
-async fn copy_records(
+fn input_options(args: &ProduceArgs) -> InputOptions {
+    let header = |(name, value): &(String, String)| (name.clone(), Some(value.clone().into()));
+    InputOptions {
+        file: args.file.clone(),
+        format: match args.input {
+            Input::Json => InputFormat::Json,
+            Input::Lines if args.whole => InputFormat::Whole,
+            Input::Lines => InputFormat::Lines,
+        },
+        key_separator: args.key_separator.clone(),
+        tombstones: args.tombstones,
+        key: args.key.clone(),
+        headers: args.header.iter().map(header).collect(),
+        timestamp: args.timestamp,
+        partition: args.partition,
+    }
+}
+
+async fn copy_input(
     args: &ProduceArgs,
     producer: &Producer,
     counters: &Counters,
 ) -> anyhow::Result<()> {
-    let mut input = RecordReader::open(args).await?;
-    let bar = progress_bar(args);
-    let start = Instant::now();
-    // A random first partition, because many short runs would otherwise all write to partition
-    // 0.
-    let first = rand::random_range(0..producer.partitions());
-    while let Some(record) = input.next().await? {
-        let number = input.count - 1;
-        let partitions = producer.partitions();
-        let partition = match (record.partition, &record.key) {
-            (Some(partition), _) => partition,
-            (None, Some(key)) => producer.partition_of(key),
-            (None, None) => (first + (number / RECORDS_PER_TURN) as usize) % partitions,
-        };
-        anyhow::ensure!(
-            partition < partitions,
-            "line {}: topic {} has partitions 0 to {}, not {partition}",
-            input.line,
-            args.topic,
-            partitions - 1
-        );
-        if let Some(rate) = args.rate {
-            tokio::time::sleep_until(start + Duration::from_secs_f64(number as f64 / rate as f64))
-                .await;
-        }
-        let new = NewRecord {
-            key: record.key.as_deref(),
-            value: record.value.as_deref(),
-            headers: &record.headers,
-            timestamp: record.timestamp,
-        };
-        producer.send_record(partition, new).await?;
-        if number.is_multiple_of(1024) {
-            bar.set_position(counters.records.load(Ordering::Relaxed));
-            bar.set_message(
-                indicatif::HumanBytes(counters.bytes.load(Ordering::Relaxed)).to_string(),
-            );
-        }
+    if args.file.is_none() && std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
+        eprintln!("one record per line; Ctrl-D ends the input");
     }
+    let bar = progress_bar(args);
+    let progress = || {
+        bar.set_position(counters.records.load(Ordering::Relaxed));
+        bar.set_message(indicatif::HumanBytes(counters.bytes.load(Ordering::Relaxed)).to_string());
+    };
+    let options = input_options(args);
+    copy_records(&options, (&args.topic, producer), args.rate, &progress).await?;
     bar.finish_and_clear();
     Ok(())
 }

@@ -1,0 +1,60 @@
+//! Passes the records of the input to a producer.
+
+use std::time::Duration;
+
+use drave_client::{NewRecord, Producer};
+use futures_util::future::LocalBoxFuture;
+use tokio::time::Instant;
+
+use super::input::{InputOptions, RecordReader};
+
+/// Number of consecutive records without a key that go to the same partition. Larger runs make
+/// larger batches.
+const RECORDS_PER_TURN: u64 = 500;
+const RECORDS_PER_PROGRESS: u64 = 1_024;
+
+/// Sends all records of the input to `topic`, without flushing the producer. `rate` limits the
+/// records per second. `progress` is called from time to time.
+pub fn copy_records<'a>(
+    options: &'a InputOptions,
+    (topic, producer): (&'a str, &'a Producer),
+    rate: Option<u64>,
+    progress: &'a dyn Fn(),
+) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        let mut input = RecordReader::open(options).await?;
+        let (start, partitions) = (Instant::now(), producer.partitions());
+        // Many short runs would otherwise all write to partition 0.
+        let first = rand::random_range(0..partitions);
+        let mut number = 0;
+        while let Some(record) = input.next().await? {
+            let partition = match (record.partition, &record.key) {
+                (Some(partition), _) => partition,
+                (None, Some(key)) => producer.partition_of(key),
+                (None, None) => (first + (number / RECORDS_PER_TURN) as usize) % partitions,
+            };
+            anyhow::ensure!(
+                partition < partitions,
+                "line {}: topic {topic} has partitions 0 to {}, not {partition}",
+                record.line,
+                partitions - 1
+            );
+            if let Some(rate) = rate {
+                let due = Duration::from_secs_f64(number as f64 / rate as f64);
+                tokio::time::sleep_until(start + due).await;
+            }
+            let new = NewRecord {
+                key: record.key.as_deref(),
+                value: record.value.as_deref(),
+                headers: &record.headers,
+                timestamp: record.timestamp,
+            };
+            producer.send_record(partition, new).await?;
+            if number.is_multiple_of(RECORDS_PER_PROGRESS) {
+                progress();
+            }
+            number += 1;
+        }
+        Ok(())
+    })
+}

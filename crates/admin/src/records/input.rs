@@ -1,0 +1,303 @@
+//! Reads the records of `drave produce` from lines of text, from JSON, or as one whole file.
+
+use std::borrow::Cow;
+use std::path::PathBuf;
+use std::pin::Pin;
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use drave_base::text::{Marks, TextReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+
+use super::json_input::JsonInput;
+use crate::inspect::json_fields::JsonFields;
+
+/// Largest line, or largest file with `--whole`.
+const RECORD_BYTES_MAX: u64 = 64 << 20;
+
+/// How the input is divided into records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum InputFormat {
+    /// Each line is a record.
+    #[default]
+    Lines,
+    /// The whole input is one record.
+    Whole,
+    /// JSON records, or arrays of them.
+    Json,
+}
+
+/// The input, and the fields that apply to all its records.
+#[derive(Debug, Default)]
+pub struct InputOptions {
+    /// `None` for standard input.
+    pub file: Option<PathBuf>,
+    /// The format.
+    pub format: InputFormat,
+    /// Splits each line into key and value.
+    pub key_separator: Option<String>,
+    /// Whether each line is the key of a tombstone.
+    pub tombstones: bool,
+    /// Replaces the key.
+    pub key: Option<String>,
+    /// Follow the record's own headers.
+    pub headers: Vec<(String, Option<Bytes>)>,
+    /// Replaces the timestamp.
+    pub timestamp: Option<i64>,
+    /// Replaces the partition.
+    pub partition: Option<usize>,
+}
+
+/// A record from the input, completed by the options.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct InputRecord<'a> {
+    /// The line on which it begins.
+    pub(super) line: u64,
+    pub(super) partition: Option<usize>,
+    pub(super) timestamp: Option<i64>,
+    pub(super) key: Option<Cow<'a, [u8]>>,
+    pub(super) value: Option<Cow<'a, [u8]>>,
+    pub(super) headers: Cow<'a, [(String, Option<Bytes>)]>,
+}
+
+/// Reads records from a file or standard input.
+pub(super) struct RecordReader<'a> {
+    options: &'a InputOptions,
+    input: BufReader<Pin<Box<dyn AsyncRead + Send>>>,
+    text: Vec<u8>,
+    json: JsonInput,
+    /// Lines of text so far.
+    line: u64,
+}
+
+impl<'a> RecordReader<'a> {
+    pub(super) async fn open(options: &'a InputOptions) -> anyhow::Result<RecordReader<'a>> {
+        let input: Pin<Box<dyn AsyncRead + Send>> = match &options.file {
+            Some(path) => {
+                let file = tokio::fs::File::open(path).await;
+                Box::pin(file.with_context(|| path.display().to_string())?)
+            }
+            None => Box::pin(tokio::io::stdin()),
+        };
+        let input: Pin<Box<dyn AsyncRead + Send>> = match options.format {
+            // It may be binary.
+            InputFormat::Whole => input,
+            InputFormat::Lines => Box::pin(TextReader::new(input, Marks::Only)),
+            InputFormat::Json => Box::pin(TextReader::new(input, Marks::AndGuess)),
+        };
+        Ok(RecordReader {
+            options,
+            input: BufReader::with_capacity(256 << 10, input),
+            text: Vec::new(),
+            json: JsonInput::default(),
+            line: 0,
+        })
+    }
+
+    /// Reads the next record; `None` at the end of the input.
+    pub(super) async fn next(&mut self) -> anyhow::Result<Option<InputRecord<'_>>> {
+        let options = self.options;
+        let found = match options.format {
+            InputFormat::Json => self.next_json().await?,
+            InputFormat::Lines => self.next_line().await?,
+            InputFormat::Whole if self.line > 0 => None,
+            InputFormat::Whole => Some(self.whole().await?),
+        };
+        found.map(|found| complete(options, found)).transpose()
+    }
+
+    async fn next_json(&mut self) -> anyhow::Result<Option<InputRecord<'static>>> {
+        loop {
+            if let Some((line, fields)) = self.json.next()? {
+                let record = of_fields(line, fields).with_context(|| format!("line {line}"))?;
+                return Ok(Some(record));
+            }
+            let text = self
+                .input
+                .fill_buf()
+                .await
+                .context("cannot read the input")?;
+            if text.is_empty() {
+                self.json.finish()?;
+                return Ok(None);
+            }
+            self.json.push(text);
+            let bytes = text.len();
+            self.input.consume(bytes);
+        }
+    }
+
+    async fn next_line(&mut self) -> anyhow::Result<Option<InputRecord<'_>>> {
+        self.text.clear();
+        let mut limited = (&mut self.input).take(RECORD_BYTES_MAX);
+        let read = limited.read_until(b'\n', &mut self.text).await;
+        if read.context("cannot read the input")? == 0 {
+            return Ok(None);
+        }
+        self.line += 1;
+        self.check_size()?;
+        if self.text.last() == Some(&b'\n') {
+            self.text.pop();
+        }
+        Ok(Some(self.of_text()))
+    }
+
+    async fn whole(&mut self) -> anyhow::Result<InputRecord<'_>> {
+        let mut limited = (&mut self.input).take(RECORD_BYTES_MAX);
+        let read = limited.read_to_end(&mut self.text).await;
+        read.context("cannot read the input")?;
+        self.line = 1;
+        self.check_size()?;
+        Ok(self.of_text())
+    }
+
+    fn check_size(&self) -> anyhow::Result<()> {
+        let is_whole = (self.text.len() as u64) < RECORD_BYTES_MAX;
+        ensure!(is_whole, "line {} is too long", self.line);
+        Ok(())
+    }
+
+    fn of_text(&self) -> InputRecord<'_> {
+        let (key, value) = if self.options.tombstones {
+            (Some(&self.text[..]), None)
+        } else {
+            let (key, value) = split(&self.text, self.options.key_separator.as_deref());
+            (key, Some(value))
+        };
+        InputRecord {
+            line: self.line,
+            key: key.map(Cow::Borrowed),
+            value: value.map(Cow::Borrowed),
+            ..InputRecord::default()
+        }
+    }
+}
+
+fn of_fields(line: u64, fields: JsonFields) -> anyhow::Result<InputRecord<'static>> {
+    let partition = fields.partition.map(usize::try_from).transpose();
+    Ok(InputRecord {
+        line,
+        partition: partition.context("the partition must not be negative")?,
+        // -1 is the timestamp of records that were written without one.
+        timestamp: fields.timestamp.filter(|time| *time != -1),
+        key: fields.key.map(|key| Cow::Owned(key.into())),
+        value: fields.value.map(|value| Cow::Owned(value.into())),
+        headers: fields.headers.0.into(),
+    })
+}
+
+/// Applies the options to a record.
+fn complete<'a>(
+    options: &'a InputOptions,
+    mut record: InputRecord<'a>,
+) -> anyhow::Result<InputRecord<'a>> {
+    if let Some(key) = &options.key {
+        record.key = Some(key.as_bytes().into());
+    }
+    if record.headers.is_empty() {
+        record.headers = Cow::Borrowed(&options.headers);
+    } else {
+        record.headers.to_mut().extend_from_slice(&options.headers);
+    }
+    record.timestamp = options.timestamp.or(record.timestamp);
+    ensure!(
+        record.timestamp.is_none_or(|time| time >= 0),
+        "line {}: the timestamp must not be before 1970",
+        record.line
+    );
+    record.partition = options.partition.or(record.partition);
+    Ok(record)
+}
+
+fn split<'a>(line: &'a [u8], separator: Option<&str>) -> (Option<&'a [u8]>, &'a [u8]) {
+    let separator = separator.unwrap_or_default().as_bytes();
+    if separator.is_empty() {
+        return (None, line);
+    }
+    match line
+        .windows(separator.len())
+        .position(|window| window == separator)
+    {
+        Some(at) => (Some(&line[..at]), &line[at + separator.len()..]),
+        None => (None, line),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The only record in `text`.
+    fn made(options: InputOptions, text: &str) -> anyhow::Result<InputRecord<'static>> {
+        let file = tempfile::NamedTempFile::new()?;
+        std::fs::write(file.path(), text)?;
+        let options = InputOptions {
+            file: Some(file.path().to_owned()),
+            ..options
+        };
+        tokio::runtime::Runtime::new()?.block_on(async {
+            let mut reader = RecordReader::open(&options).await?;
+            let made = reader.next().await?.context("a record")?;
+            let made = InputRecord {
+                key: made.key.map(|key| key.into_owned().into()),
+                value: made.value.map(|value| value.into_owned().into()),
+                headers: made.headers.into_owned().into(),
+                line: made.line,
+                partition: made.partition,
+                timestamp: made.timestamp,
+            };
+            anyhow::ensure!(reader.next().await?.is_none(), "one record");
+            Ok(made)
+        })
+    }
+
+    fn bytes(text: &'static str) -> Option<Cow<'static, [u8]>> {
+        Some(text.as_bytes().into())
+    }
+
+    fn json() -> InputOptions {
+        InputOptions {
+            format: InputFormat::Json,
+            ..InputOptions::default()
+        }
+    }
+
+    #[test]
+    fn a_key_ends_at_the_first_separator() {
+        assert_eq!(split(b"a:b:c", Some(":")), (Some(&b"a"[..]), &b"b:c"[..]));
+        assert_eq!(split(b"abc", Some(":")), (None, &b"abc"[..]));
+        assert_eq!(split(b"a:b", None), (None, &b"a:b"[..]));
+        assert_eq!(split(b"a=>b", Some("=>")), (Some(&b"a"[..]), &b"b"[..]));
+    }
+
+    #[test]
+    fn the_command_line_adds_to_what_a_line_says() {
+        let options = InputOptions {
+            key: Some("k".into()),
+            headers: vec![("a".into(), Some("1=2".into()))],
+            partition: Some(3),
+            ..InputOptions::default()
+        };
+        let plain = made(options, "v").unwrap();
+        assert_eq!((plain.key, plain.value), (bytes("k"), bytes("v")));
+        assert_eq!(*plain.headers, [("a".to_owned(), Some("1=2".into()))]);
+        assert_eq!(plain.partition, Some(3));
+        let options = InputOptions {
+            tombstones: true,
+            ..InputOptions::default()
+        };
+        let tombstone = made(options, "k").unwrap();
+        assert_eq!((tombstone.key, tombstone.value), (bytes("k"), None));
+        let line = r#"{"partition":1,"timestamp":5,"value":null,"headers":[]}"#;
+        let read = made(json(), line).unwrap();
+        assert_eq!((read.partition, read.timestamp), (Some(1), Some(5)));
+        assert_eq!((read.key, read.value), (None, None));
+        assert!(made(json(), "v").is_err());
+        let timed = |time: &str| {
+            let line = format!(r#"{{"value":"v","timestamp":{time}}}"#);
+            made(json(), &line).map(|made| made.timestamp)
+        };
+        assert_eq!(timed("-1").unwrap(), None);
+        assert!(timed("-2").is_err() && timed(&i64::MIN.to_string()).is_err());
+    }
+}

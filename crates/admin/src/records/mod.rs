@@ -1,0 +1,41 @@
+//! The work per record of `drave consume` and `drave produce`.
+//!
+//! The CLI crate is not optimized, so the entry points here are neither generic nor `async fn`:
+//! rustc would compile those in the calling crate.
+
+mod copy;
+mod escaping;
+mod format;
+mod input;
+mod json_input;
+mod json_line;
+mod print;
+
+pub use copy::copy_records;
+pub use escaping::Escaping;
+pub use format::{FORMAT_HELP, Format};
+pub use input::{InputFormat, InputOptions};
+pub use print::{Columns, Printer, Style};
+
+/// A record with its position.
+struct RecordAt<'a> {
+    topic: &'a str,
+    partition: i32,
+    record: drave_client::RecordRef<'a>,
+}
+
+/// Appends a decimal number, in less time than `write!`.
+fn push_number(output: &mut Vec<u8>, number: i64) {
+    serde_json::to_writer(output, &number).expect("a vector accepts all bytes");
+}
+
+/// A batch with a record for each key, value and headers, from offset 0 and timestamp 1,000 on.
+#[cfg(test)]
+fn batch_of(records: &[drave_client::NewRecord<'_>]) -> drave_client::Batch {
+    let mut builder = drave_client::BatchBuilder::with_capacity(0);
+    for (timestamp, record) in (1_000..).zip(records) {
+        builder.push_with_headers(timestamp, record.key, record.value, record.headers);
+    }
+    let bytes = builder.finish(drave_client::Compression::None, -1, -1, -1);
+    drave_client::batches(bytes.unwrap()).unwrap().remove(0)
+}

@@ -1,0 +1,194 @@
+//! Prints fetched records as text or JSON.
+
+use std::io::Write;
+
+use drave_client::Fetched;
+
+use super::escaping::Escaping;
+use super::format::Format;
+use super::{RecordAt, json_line, push_number};
+
+/// Text for missing keys and values. Only JSON distinguishes them from records with this text.
+const NO_KEY: &[u8] = b"<no key>";
+const TOMBSTONE: &[u8] = b"<tombstone>";
+/// Buffered bytes that are written without waiting for the end of the fetched records.
+const WRITE_BYTES: usize = 64 << 10;
+
+/// The output for each record.
+pub enum Style {
+    /// A line of JSON.
+    Json,
+    /// A format with placeholders.
+    Format(Format),
+    /// A line with these columns and the value, separated by tabs.
+    Columns(Columns),
+}
+
+/// The columns that precede a record's value.
+#[derive(Clone, Copy, Default)]
+pub struct Columns {
+    /// The topic name.
+    pub topic: bool,
+    /// The partition index.
+    pub partition: bool,
+    /// The offset.
+    pub offset: bool,
+    /// The timestamp, in ms since 1970.
+    pub timestamp: bool,
+    /// The key.
+    pub key: bool,
+}
+
+/// Prints records, up to a limit.
+pub struct Printer {
+    style: Style,
+    escaping: Escaping,
+    records_left: Option<u64>,
+    buffer: Vec<u8>,
+}
+
+impl Printer {
+    /// Prints at most `records_max` records in total.
+    pub fn new(style: Style, escaping: Escaping, records_max: Option<u64>) -> Printer {
+        Printer {
+            style,
+            escaping,
+            records_left: records_max,
+            buffer: Vec::new(),
+        }
+    }
+
+    /// Whether the limit is reached.
+    pub fn is_finished(&self) -> bool {
+        self.records_left == Some(0)
+    }
+
+    /// Prints and flushes records. `next_offset` advances only past the records that were written,
+    /// also after an error, so that a consumer can commit it.
+    pub fn print(
+        &mut self,
+        output: &mut dyn Write,
+        (topic, fetched): (&str, &Fetched),
+        next_offset: &mut i64,
+    ) -> anyhow::Result<()> {
+        let mut buffered_end = *next_offset;
+        let mut print_batches = || {
+            for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
+                for record in batch.decompress()?.records() {
+                    let record = record?;
+                    if record.offset < fetched.from_offset {
+                        continue;
+                    }
+                    if self.is_finished() {
+                        return Ok(());
+                    }
+                    buffered_end = record.offset.saturating_add(1);
+                    self.push(&RecordAt {
+                        topic,
+                        partition: fetched.partition,
+                        record,
+                    });
+                    if self.buffer.len() >= WRITE_BYTES {
+                        let end = std::mem::replace(&mut buffered_end, *next_offset);
+                        self.write(output)?;
+                        (buffered_end, *next_offset) = (end, end);
+                    }
+                }
+            }
+            buffered_end = fetched.next_offset;
+            Ok(())
+        };
+        let printed = print_batches();
+        self.write(output)?;
+        *next_offset = buffered_end;
+        printed
+    }
+
+    fn write(&mut self, output: &mut dyn Write) -> std::io::Result<()> {
+        let written = output.write_all(&self.buffer).and_then(|()| output.flush());
+        self.buffer.clear();
+        written
+    }
+
+    fn push(&mut self, at: &RecordAt<'_>) {
+        if let Some(left) = &mut self.records_left {
+            *left -= 1;
+        }
+        match &self.style {
+            Style::Json => json_line::push_line(&mut self.buffer, at),
+            Style::Format(format) => format.push(&mut self.buffer, at, self.escaping),
+            Style::Columns(columns) => columns.push(&mut self.buffer, at, self.escaping),
+        }
+    }
+}
+
+impl Columns {
+    fn push(&self, output: &mut Vec<u8>, at: &RecordAt<'_>, escaping: Escaping) {
+        let record = &at.record;
+        if self.topic {
+            output.extend_from_slice(at.topic.as_bytes());
+            output.push(b'\t');
+        }
+        for (is_shown, number) in [
+            (self.partition, at.partition.into()),
+            (self.offset, record.offset),
+            (self.timestamp, record.timestamp),
+        ] {
+            if is_shown {
+                push_number(output, number);
+                output.push(b'\t');
+            }
+        }
+        if self.key {
+            escaping.push(output, record.key.unwrap_or(NO_KEY));
+            output.push(b'\t');
+        }
+        escaping.push(output, record.value.unwrap_or(TOMBSTONE));
+        output.push(b'\n');
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drave_client::NewRecord;
+
+    use super::*;
+    use crate::records::batch_of;
+
+    /// Prints the offsets 1 to 3 of a response that ends at 9. Returns the success and next offset.
+    fn print(value: &[u8], records_max: Option<u64>, output: &mut dyn Write) -> (bool, i64) {
+        let record = NewRecord {
+            value: Some(value),
+            ..NewRecord::default()
+        };
+        let fetched = Fetched {
+            partition: 0,
+            from_offset: 1,
+            high_watermark: 9,
+            bytes: 0,
+            batches: vec![batch_of(&[record; 4])],
+            next_offset: 9,
+        };
+        let columns = Columns {
+            offset: true,
+            key: true,
+            ..Columns::default()
+        };
+        let mut printer = Printer::new(Style::Columns(columns), Escaping::Off, records_max);
+        let mut next_offset = 1;
+        let printed = printer.print(output, ("orders", &fetched), &mut next_offset);
+        (printed.is_ok(), next_offset)
+    }
+
+    #[test]
+    fn the_next_offset_follows_the_last_record_that_was_written() {
+        let mut output = Vec::new();
+        assert_eq!(print(b"v", Some(2), &mut output), (true, 3));
+        assert_eq!(output, b"1\t<no key>\tv\n2\t<no key>\tv\n");
+        assert_eq!(print(b"v", None, &mut output), (true, 9));
+        assert_eq!(print(b"v", None, &mut &mut [0; 1][..]), (false, 1));
+        let mut one_record = vec![0; WRITE_BYTES + 100];
+        let large = vec![b'v'; WRITE_BYTES];
+        assert_eq!(print(&large, None, &mut &mut one_record[..]), (false, 2));
+    }
+}
