@@ -49,6 +49,9 @@ pub(crate) struct ServerArgs {
     /// Start a new session, so that a detached broker outlives the terminal
     #[arg(long, hide = true)]
     new_session: bool,
+    /// The number of brokers of a local cluster, which share the machine's memory by default
+    #[arg(long, hide = true, value_name = "N")]
+    local_brokers: Option<u32>,
 }
 
 pub(crate) fn run(args: ServerArgs) -> anyhow::Result<ExitCode> {
@@ -64,7 +67,9 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
     if args.in_container {
         args.overrides.for_container();
     }
-    let (config, report) = Config::load(args.config.as_deref(), &args.overrides)?;
+    let (mut config, report) = Config::load(args.config.as_deref(), &args.overrides)?;
+    let local_default = args.local_brokers.map(drave_config::memory::default_bytes);
+    config.memory_max_bytes = config.memory_max_bytes.or(local_default);
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let log = tracing_subscriber::fmt()
         .with_env_filter(log_filter(&config.log).map_err(|it| ConfigError::new(causes(&it)))?)

@@ -11,7 +11,6 @@ use aws_lc_rs::error::Unspecified;
 use aws_lc_rs::rand;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use drave_base::limits::PASSWORDS_CHECKED_MAX;
 use drave_metadata::state::image::Image;
 use tokio::sync::Semaphore;
 
@@ -43,7 +42,7 @@ impl Accounts {
     pub fn load(file: Option<&str>) -> anyhow::Result<Accounts> {
         // Whoever guesses passwords is not to have every core.
         let cores = available_parallelism().map_or(1, NonZero::get);
-        let checking = Arc::new(Semaphore::new((cores / 2).clamp(1, PASSWORDS_CHECKED_MAX)));
+        let checking = Arc::new(Semaphore::new((cores / 2).max(1)));
         let Some(file) = file else {
             return Ok(Accounts {
                 admin: Vec::new(),

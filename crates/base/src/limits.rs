@@ -35,8 +35,6 @@ pub const VISITORS_MAX: usize = 2_048;
 pub const VISITORS_PER_ADDRESS_MAX: usize = 256;
 /// Concurrent TLS handshake computations per CPU core.
 pub const HANDSHAKES_PER_CORE_MAX: usize = 2;
-/// Concurrent password checks. Half the number of CPU cores applies if that is lower.
-pub const PASSWORDS_CHECKED_MAX: usize = 8;
 /// Slots in the hash table of addresses with failed authentications.
 pub const LOGIN_FAILURES_TRACKED: usize = 4_096;
 /// Initial capacity of the buffer of a large request; it doubles as bytes arrive.
@@ -309,10 +307,10 @@ pub const PREFETCH_THREADS_MAX: usize = 32;
 pub const PREFETCHED_READS_MAX: usize = 128;
 /// Batches up to this size are copied into one chunk of a Fetch response.
 pub const FETCH_COPIED_BYTES_MAX: usize = KIB;
-/// Fetch sessions; Kafka's `max.incremental.fetch.session.cache.slots`.
-pub const FETCH_SESSIONS_MAX: usize = 1_000;
-/// Partitions of all fetch sessions.
-pub const FETCH_SESSION_PARTITIONS_MAX: usize = 1_000_000;
+/// The lowest default of `max.incremental.fetch.session.cache.slots`, which is Kafka's default.
+pub const FETCH_SESSIONS_MIN: usize = 1_000;
+/// The lowest limit on the partitions of all fetch sessions.
+pub const FETCH_SESSION_PARTITIONS_MIN: usize = 1_000_000;
 /// Share groups of a partition. All replicas must agree: part of the format.
 pub const PARTITION_SHARE_GROUPS_MAX: usize = 1_000;
 /// Requests of share groups whose changes go into one entry of a partition's log.

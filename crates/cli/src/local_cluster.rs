@@ -312,6 +312,7 @@ impl Plan {
                 &format!("127.0.0.1:{}", self.port(node, 2)),
             ])
             .args(["--peers", &peers.collect::<Vec<_>>().join(",")])
+            .args(["--local-brokers", &self.nodes.to_string()])
             .args(["--group-initial-rebalance-delay-ms", "0"])
             .args(self.secrets.iter().flat_map(|secrets| secrets.flags(node)))
             .args(local_bucket::saved(&self.directory.0)?.map(|url| local_bucket::flag(&url)))

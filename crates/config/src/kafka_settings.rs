@@ -118,7 +118,7 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
         "group.consumer.assignors=uniform,range group.share.assignors=simple group.streams.assignors=sticky"),
     row(Ignored("this limit is fixed"),
         "fetch.max.bytes=57671680 group.consumer.max.size group.max.size
-         max.incremental.fetch.session.cache.slots=1000 max.request.partition.size.limit=2000
+         max.request.partition.size.limit=2000
          offset.metadata.max.bytes=4096 producer.id.expiration.ms=86400000"),
     row(Ignored("coordinators have up to 3 replicas and commit on a majority"),
         "offsets.topic.replication.factor=1|2|3 share.coordinator.state.topic.min.isr=1|2

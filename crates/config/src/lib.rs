@@ -352,13 +352,16 @@ settings! {
     /// Time after which a delegation token expires unless it is renewed.
     "delegation.token.expiry.time.ms" delegation_token_expiry_time_ms: u64 = 86_400_000, min 1;
     /// Memory for cached and queued records, requests and responses. Partitions and connections use
-    /// additional memory. Default: 25% of the memory of the machine or container, at most 1 GiB.
+    /// additional memory. Default: 25% of the memory of the machine or container.
     "memory.max.bytes" memory_max_bytes: Option<u64> = None;
     /// Total size of the requests in progress, above which sockets are not read; default: 25% of
     /// memory.max.bytes.
     "request_bytes_in_flight_max" request_bytes_in_flight_max: Option<u64> = None;
     /// Size of the cache of recent records; default: 1/16 of memory.max.bytes.
     "tail_cache_bytes" tail_cache_bytes: Option<u64> = None;
+    /// Maximum number of incremental fetch sessions; default: one per MiB of memory.max.bytes, and
+    /// at least 1,000.
+    "max.incremental.fetch.session.cache.slots" fetch_session_cache_slots: Option<u64> = None;
     /// Time without heartbeats after which a broker is considered down.
     "peer_dead_after_ms" peer_dead_after_ms: u64 = 1_000, min 100;
     /// A replica that has not reached the end of its leader's log for this long is out of sync.

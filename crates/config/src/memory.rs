@@ -5,21 +5,24 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 
-use drave_base::limits::{FETCH_BYTES_MAX, PARTITION_QUEUED_BYTES_MAX};
+use drave_base::limits::{
+    FETCH_BYTES_MAX, FETCH_SESSION_PARTITIONS_MIN, FETCH_SESSIONS_MIN, PARTITION_QUEUED_BYTES_MAX,
+};
 
 use crate::Config;
 
-/// The default is this, or one [`MACHINE_SHARE`]th of what the machine or the container has, if that is less …
-const BYTES: u64 = 1 << 30;
+/// The default is the memory of the machine or container, divided by this.
 const MACHINE_SHARE: u64 = 4;
-/// … but at least this.
+/// The same for the sum of the defaults of several brokers on one machine.
+const LOCAL_CLUSTER_SHARE: u64 = 2;
+/// Assumed if the machine's memory is unknown.
+const MACHINE_BYTES_ASSUMED: u64 = 4 << 30;
 pub(crate) const BYTES_MIN: u64 = 64 << 20;
-/// Bytes of the store's caches for keys, and of what it has not written to tables yet, with [`BYTES`].
-const STORE_CACHE_BYTES: u64 = 16 << 20;
 
-/// Memory budgets in bytes. A record in transit from a socket to the disk is held once, but counts
-/// against several budgets.
+/// Memory budgets in bytes, and the limits that follow them. A record in transit from a socket to
+/// the disk is held once, but counts against several budgets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Memory {
     /// Recent records, for readers and for the other replicas.
@@ -46,14 +49,18 @@ pub struct Memory {
     pub in_flight: usize,
     /// Writes that are queued for the disk.
     pub store_queue: usize,
-    /// The store's cache, and each of its memtables.
+    /// The cache of the store's index. It also limits each memtable, which has at most 64 MiB.
     pub store_cache: usize,
+    /// The number of fetch sessions.
+    pub fetch_sessions: usize,
+    /// The number of partitions in all fetch sessions. Each takes about 250 bytes beyond the budget.
+    pub fetch_session_partitions: usize,
 }
 
 impl Memory {
     /// Uses the budgets that `config` sets, and derives the others from the total.
     pub fn of(config: &Config) -> Memory {
-        let all = config.memory_max_bytes.unwrap_or_else(default_bytes);
+        let all = config.memory_max_bytes.unwrap_or_else(|| default_bytes(1));
         let share = |parts: u64| usize::try_from(all / parts).unwrap_or(usize::MAX);
         let set = |bytes: Option<u64>| bytes.and_then(|bytes| usize::try_from(bytes).ok());
         // The largest request or record fits, however little there is.
@@ -76,19 +83,29 @@ impl Memory {
             responses: share(2).max(2 * FETCH_BYTES_MAX),
             in_flight: share(4),
             store_queue: share(4).max(PARTITION_QUEUED_BYTES_MAX),
-            store_cache: share(BYTES / STORE_CACHE_BYTES).clamp(4 << 20, 64 << 20),
+            store_cache: share(64).max(4 << 20),
+            fetch_sessions: set(config.fetch_session_cache_slots)
+                .unwrap_or(share(1 << 20).max(FETCH_SESSIONS_MIN)),
+            fetch_session_partitions: share(4 << 10).max(FETCH_SESSION_PARTITIONS_MIN),
         }
     }
 }
 
-fn default_bytes() -> u64 {
-    let machine = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let available = [total(&machine), limit(Path::new("/sys/fs/cgroup"), &groups)];
-    let available = available.into_iter().flatten().min();
-    available.map_or(BYTES, |bytes| {
-        (bytes / MACHINE_SHARE).clamp(BYTES_MIN, BYTES)
-    })
+/// The default of `memory.max.bytes` for each of several brokers on this machine.
+pub fn default_bytes(brokers: u32) -> u64 {
+    // Read once, so that all budgets of a broker derive from the same total.
+    static AVAILABLE: LazyLock<u64> = LazyLock::new(|| {
+        let machine = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let total = total(&machine).unwrap_or(MACHINE_BYTES_ASSUMED);
+        limit(Path::new("/sys/fs/cgroup"), &groups).map_or(total, |limit| limit.min(total))
+    });
+    share_of(*AVAILABLE, brokers)
+}
+
+fn share_of(available: u64, brokers: u32) -> u64 {
+    let parts = MACHINE_SHARE.max(LOCAL_CLUSTER_SHARE * u64::from(brokers));
+    (available / parts).max(BYTES_MIN)
 }
 
 /// Memory of the machine, of what `/proc/meminfo` says.
@@ -151,6 +168,34 @@ mod tests {
             total("MemTotal:        2048 kB\nMemFree: 1 kB"),
             Some(2 << 20)
         );
+    }
+
+    #[test]
+    fn the_default_follows_the_machine_and_a_local_cluster_takes_at_most_half() {
+        assert_eq!(share_of(256 << 30, 1), 64 << 30);
+        assert_eq!(share_of(2 << 30, 1), 512 << 20);
+        assert_eq!(share_of(100 << 20, 1), BYTES_MIN);
+        assert_eq!(share_of(24 << 30, 2), 6 << 30);
+        assert_eq!(share_of(24 << 30, 3), 4 << 30);
+    }
+
+    #[test]
+    fn the_index_cache_and_fetch_sessions_grow_with_the_budget() {
+        let sizes = |bytes, slots| {
+            let memory = Memory::of(&Config {
+                memory_max_bytes: Some(bytes),
+                fetch_session_cache_slots: slots,
+                ..Config::default()
+            });
+            (
+                memory.store_cache,
+                memory.fetch_sessions,
+                memory.fetch_session_partitions,
+            )
+        };
+        assert_eq!(sizes(BYTES_MIN, None), (4 << 20, 1_000, 1_000_000));
+        assert_eq!(sizes(64 << 30, None), (1 << 30, 65_536, 16 << 20));
+        assert_eq!(sizes(64 << 30, Some(0)).1, 0);
     }
 
     #[test]

@@ -70,7 +70,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use drave_base::limits::{FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSIONS_MAX, STORE_READS_MAX};
+use drave_base::limits::STORE_READS_MAX;
 use drave_base::planted_bugs;
 use drave_config::Config;
 use drave_config::memory::Memory;
@@ -339,7 +339,10 @@ impl Partitions {
             clock: raft.clock(),
             disk,
             peers: raft.watch_peers(),
-            fetch_sessions: FetchSessions::new(FETCH_SESSIONS_MAX, FETCH_SESSION_PARTITIONS_MAX),
+            fetch_sessions: FetchSessions::new(
+                memory.fetch_sessions,
+                memory.fetch_session_partitions,
+            ),
             refused_batches: Default::default(),
             dead_letters: DeadLetterCounts::default(),
             fetch_budget: FetchBudget::new(memory.fetched),
