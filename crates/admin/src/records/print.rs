@@ -45,6 +45,8 @@ pub struct Printer {
     escaping: Escaping,
     records_left: Option<u64>,
     buffer: Vec<u8>,
+    /// The offset that follows the records in `buffer`.
+    buffered_end: Option<i64>,
 }
 
 impl Printer {
@@ -55,6 +57,7 @@ impl Printer {
             escaping,
             records_left: records_max,
             buffer: Vec::new(),
+            buffered_end: None,
         }
     }
 
@@ -71,43 +74,48 @@ impl Printer {
         (topic, fetched): (&str, &Fetched),
         next_offset: &mut i64,
     ) -> anyhow::Result<()> {
-        let mut buffered_end = *next_offset;
-        let mut print_batches = || {
-            for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
-                for record in batch.decompress()?.records() {
-                    let record = record?;
-                    if record.offset < fetched.from_offset {
-                        continue;
-                    }
-                    if self.is_finished() {
-                        return Ok(());
-                    }
-                    buffered_end = record.offset.saturating_add(1);
-                    self.push(&RecordAt {
-                        topic,
-                        partition: fetched.partition,
-                        record,
-                    });
-                    if self.buffer.len() >= WRITE_BYTES {
-                        let end = std::mem::replace(&mut buffered_end, *next_offset);
-                        self.write(output)?;
-                        (buffered_end, *next_offset) = (end, end);
-                    }
-                }
-            }
-            buffered_end = fetched.next_offset;
-            Ok(())
-        };
-        let printed = print_batches();
-        self.write(output)?;
-        *next_offset = buffered_end;
+        let printed = self.print_batches(output, (topic, fetched), next_offset);
+        self.write(output, next_offset)?;
         printed
     }
 
-    fn write(&mut self, output: &mut dyn Write) -> std::io::Result<()> {
+    fn print_batches(
+        &mut self,
+        output: &mut dyn Write,
+        (topic, fetched): (&str, &Fetched),
+        next_offset: &mut i64,
+    ) -> anyhow::Result<()> {
+        for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
+            for record in batch.decompress()?.records() {
+                let record = record?;
+                if record.offset < fetched.from_offset {
+                    continue;
+                }
+                if self.is_finished() {
+                    return Ok(());
+                }
+                self.buffered_end = Some(record.offset.saturating_add(1));
+                self.push(&RecordAt {
+                    topic,
+                    partition: fetched.partition,
+                    record,
+                });
+                if self.buffer.len() >= WRITE_BYTES {
+                    self.write(output, next_offset)?;
+                }
+            }
+        }
+        self.buffered_end = Some(fetched.next_offset);
+        Ok(())
+    }
+
+    fn write(&mut self, output: &mut dyn Write, next_offset: &mut i64) -> std::io::Result<()> {
+        let Some(end) = self.buffered_end.take() else {
+            return Ok(());
+        };
         let written = output.write_all(&self.buffer).and_then(|()| output.flush());
         self.buffer.clear();
-        written
+        written.map(|()| *next_offset = end)
     }
 
     fn push(&mut self, at: &RecordAt<'_>) {
