@@ -38,7 +38,7 @@ pub struct Revision(u64);
 
 /// Collects the changes to the partitions of a fetch.
 #[derive(Debug, Default)]
-pub struct Waiter {
+pub(crate) struct Waiter {
     state: Mutex<State>,
     woken: Notify,
 }

@@ -63,7 +63,7 @@ fn push_string(output: &mut Vec<u8>, text: &str) {
         output.extend_from_slice(plain);
         rest = match special {
             [] => break,
-            [C1_LEAD, 0xa0.., rest @ ..] => {
+            [C1_LEAD, 0xa0..=0xff, rest @ ..] => {
                 output.extend_from_slice(&special[..2]);
                 rest
             }
