@@ -288,6 +288,8 @@ pub const APPENDS_IN_FLIGHT_PROMPT: usize = 2;
 pub const APPENDS_IN_FLIGHT_PROMPT_BUSY: usize = 1;
 /// See [`APPENDS_IN_FLIGHT_PROMPT_BUSY`].
 pub const PARTITIONS_BUSY_MIN: usize = 64;
+/// One more entry is sent immediately for each such part of the round trip to a majority, in ms.
+pub const APPEND_ROUND_TRIP_MS_PER_ENTRY: u64 = 5;
 /// With more entries in flight, queued batches wait until they have this many bytes.
 pub const APPEND_ENTRY_BYTES_FULL: usize = scaled!(256 * KIB, 4 * KIB);
 /// Entries of one partition in flight.

@@ -1,19 +1,24 @@
 //! The append queue of a partition: combines concurrently queued batches into one Raft entry.
 //!
-//! Owned by a per-partition task that exists only while there is work. The task keeps a few entries
-//! in flight, so that one is replicated and synced while the next one fills. Replies are sent in
-//! append order. A batch that is alone in the queue is proposed immediately, unless the broker's disk
-//! is saturated: batches stay in the queue until flow control admits them.
+//! Owned by a future that runs in the replica's task, and exists only while there is work. It keeps
+//! a few entries in flight, so that one is replicated and synced while the next one fills. Replies
+//! are sent in append order. A batch that is alone in the queue is proposed immediately, unless the
+//! broker's disk is saturated: batches stay in the queue until flow control admits them.
+//!
+//! The limit on entries in flight grows with the *unloaded* round trip to the followers. On a long
+//! link, a held batch would only lose time. When commits are slow because the CPU is busy, the
+//! limit stays low, and batches share entries.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use drave_base::limits::{
     APPEND_COPIED_BYTES_MAX, APPEND_ENTRY_BYTES_FULL, APPEND_ENTRY_BYTES_MAX,
-    APPENDS_IN_FLIGHT_MAX, APPENDS_IN_FLIGHT_PROMPT, APPENDS_IN_FLIGHT_PROMPT_BUSY,
-    PARTITION_QUEUED_BYTES_MAX, PARTITIONS_BUSY_MIN,
+    APPEND_ROUND_TRIP_MS_PER_ENTRY, APPENDS_IN_FLIGHT_MAX, APPENDS_IN_FLIGHT_PROMPT,
+    APPENDS_IN_FLIGHT_PROMPT_BUSY, PARTITION_QUEUED_BYTES_MAX, PARTITIONS_BUSY_MIN,
 };
 use drave_raft::{Credit, Group, PendingProposal, ProposeError, Proposed};
 use drave_storage::Unpoisoned;
@@ -24,6 +29,9 @@ use super::command::Command;
 use super::machine::{BatchOutcome, PartitionMachine, Reply};
 use super::min_insync::MinInsync;
 use super::producers::BatchRefusal;
+
+/// An idle queue keeps memory for this many batches.
+const IDLE_SLOTS_MAX: usize = 4;
 
 /// A committed batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,16 +100,29 @@ struct Queue {
     batches: VecDeque<QueuedBatch>,
     bytes: usize,
     in_flight: usize,
+    /// The result of [`in_flight_prompt`] when `in_flight` was set.
+    in_flight_prompt: usize,
     running: bool,
 }
 
 impl Queue {
-    fn may_send(&self, in_flight_prompt: usize) -> bool {
+    fn may_send(&self) -> bool {
         !self.batches.is_empty()
-            && (self.in_flight < in_flight_prompt
+            && (self.in_flight < self.in_flight_prompt
                 || (self.in_flight < APPENDS_IN_FLIGHT_MAX
                     && self.bytes >= APPEND_ENTRY_BYTES_FULL))
     }
+}
+
+/// The number of entries in flight below which a batch is proposed immediately.
+fn in_flight_prompt(busy_partitions: usize, round_trip: Duration) -> usize {
+    let local = if busy_partitions < PARTITIONS_BUSY_MIN {
+        APPENDS_IN_FLIGHT_PROMPT
+    } else {
+        APPENDS_IN_FLIGHT_PROMPT_BUSY
+    };
+    let on_links = round_trip.as_millis() / u128::from(APPEND_ROUND_TRIP_MS_PER_ENTRY);
+    (local as u128 + on_links).min(APPENDS_IN_FLIGHT_MAX as u128) as usize
 }
 
 /// The append queue of one partition.
@@ -159,14 +180,6 @@ impl Appender {
         self.queue.lock().unpoisoned()
     }
 
-    fn in_flight_prompt(&self) -> usize {
-        if self.shared.busy_partitions.load(Ordering::Relaxed) < PARTITIONS_BUSY_MIN {
-            APPENDS_IN_FLIGHT_PROMPT
-        } else {
-            APPENDS_IN_FLIGHT_PROMPT_BUSY
-        }
-    }
-
     /// Queues a validated batch. Batches are appended in the order of these calls. Must be called
     /// within the runtime.
     pub(crate) fn push(self: &Arc<Self>, batch: Bytes, answer: Answer) -> Result<(), AppendError> {
@@ -186,8 +199,8 @@ impl Appender {
             queue.running = true;
             drop(queue);
             self.shared.busy_partitions.fetch_add(1, Ordering::Relaxed);
-            tokio::spawn(Arc::clone(self).run());
-        } else if queue.may_send(self.in_flight_prompt()) {
+            self.group.spawn(Box::pin(Arc::clone(self).run()));
+        } else if queue.may_send() {
             drop(queue);
             self.arrived.notify_one();
         }
@@ -282,18 +295,25 @@ impl Appender {
     }
 
     fn next(&self, in_flight: usize) -> Next {
+        let busy_partitions = self.shared.busy_partitions.load(Ordering::Relaxed);
+        let mut prompt = in_flight_prompt(busy_partitions, Duration::ZERO);
+        if in_flight >= prompt {
+            // Only then, because the measurement takes locks that all partitions share.
+            prompt = in_flight_prompt(busy_partitions, self.group.commit_round_trip());
+        }
         let mut queue = self.lock();
         assert!(
             in_flight <= APPENDS_IN_FLIGHT_MAX,
             "too many entries are in flight"
         );
-        queue.in_flight = in_flight;
-        if !queue.may_send(self.in_flight_prompt()) {
+        (queue.in_flight, queue.in_flight_prompt) = (in_flight, prompt);
+        if !queue.may_send() {
             if in_flight > 0 {
                 return Next::Wait;
             }
             assert!(queue.batches.is_empty(), "no queued batch is left behind");
             queue.running = false;
+            queue.batches.shrink_to(IDLE_SLOTS_MAX);
             return Next::Done;
         }
         Next::Send(queue.bytes.min(APPEND_ENTRY_BYTES_MAX))
@@ -389,5 +409,24 @@ impl Appender {
                 payload.freeze()
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_link_carries_a_producers_five_requests_and_a_short_one_batches_them() {
+        let prompt = |busy, ms| in_flight_prompt(busy, Duration::from_millis(ms));
+        for busy in [1, PARTITIONS_BUSY_MIN] {
+            assert!(prompt(busy, 20) >= 5);
+            assert_eq!(prompt(busy, u64::MAX), APPENDS_IN_FLIGHT_MAX);
+        }
+        assert_eq!(prompt(1, 4), APPENDS_IN_FLIGHT_PROMPT);
+        assert_eq!(
+            prompt(PARTITIONS_BUSY_MIN, 4),
+            APPENDS_IN_FLIGHT_PROMPT_BUSY
+        );
     }
 }

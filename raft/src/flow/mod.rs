@@ -36,6 +36,7 @@ use self::stall::StallDetector;
 use self::throttle::Throttles;
 use self::window::{Credit, Mode, Shape, Window};
 use crate::limits::{APPEND_BYTES_MAX, FLOW_BUDGET_BYTES_DEFAULT, LOG_READS_MAX};
+use crate::types::ReplicaId;
 use crate::{blocking, planted_bugs};
 
 /// How long proposals may queue for the local disk …
@@ -243,6 +244,19 @@ impl Flow {
             None => slow.is_hung(),
         };
         self.is_healthy(broker) && self.disk_of(slow).is_some_and(is_faster)
+    }
+
+    /// The unloaded round trip from this node to the farthest member of the nearest majority.
+    pub(crate) fn majority_round_trip(&self, voters: &[ReplicaId]) -> Duration {
+        let peers = self.peers.read().unpoisoned();
+        let round_trip = |voter: &ReplicaId| match peers.get(&voter.broker) {
+            _ if voter.broker == self.broker => Some(Duration::ZERO),
+            Some(peer) if peer.is_alive() => Some(peer.round_trip()),
+            _ => None,
+        };
+        let mut times: Vec<_> = voters.iter().filter_map(round_trip).collect();
+        times.sort_unstable();
+        times.get(voters.len() / 2).copied().unwrap_or_default()
     }
 
     /// How long a durable write on `broker` currently takes, including the round trip.

@@ -9,7 +9,6 @@ use futures_util::FutureExt;
 use super::gate::{Gate, Read, Route};
 use super::throttle::Throttle;
 use super::*;
-use crate::types::ReplicaId;
 
 const MIB: usize = APPEND_BYTES_MAX;
 const TICK: Duration = ms(100);
@@ -280,4 +279,26 @@ async fn the_producers_of_a_peer_count() {
     drop(peer.admit_proposal(100).await);
     peer.tick(TICK);
     assert!(node_with(&peer.report_to(1)).has_producers());
+}
+
+#[test]
+fn a_commit_takes_the_round_trip_of_the_nearest_live_majority() {
+    let flow = Flow::new(1);
+    for (broker, round_trip) in [(2, ms(70)), (3, ms(2))] {
+        let report = Report {
+            echo: ms(100),
+            ..Report::default()
+        };
+        flow.peer(broker).receive(7, report, ms(100) + round_trip);
+        flow.on_peer(broker, Some(7));
+    }
+    let voters = [1, 2, 3].map(|broker| ReplicaId {
+        broker,
+        directory: 1,
+    });
+    assert_eq!(flow.majority_round_trip(&voters), ms(2));
+    assert_eq!(flow.majority_round_trip(&voters[..2]), ms(70));
+    assert_eq!(flow.majority_round_trip(&voters[..1]), ms(0));
+    flow.on_peer(3, None);
+    assert_eq!(flow.majority_round_trip(&voters), ms(70));
 }

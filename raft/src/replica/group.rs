@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use crate::config::Responder;
 use crate::flow::window::Credit;
@@ -53,6 +54,18 @@ impl<M: StateMachine> Group<M> {
             replica,
             machine: PhantomData,
         }
+    }
+
+    /// Runs `task` in the replica's own tokio task, so that its proposals and their outcomes wake
+    /// no other task. It must not compute for long.
+    pub fn spawn(&self, task: BoxFuture<'static, ()>) {
+        self.replica.inner.tasks.spawn(task);
+    }
+
+    /// The time that a commit spends on the links, without queues and disks.
+    pub fn commit_round_trip(&self) -> Duration {
+        let network = &self.replica.inner.network;
+        network.flow.majority_round_trip(&network.voters.load())
     }
 
     /// Waits until this node's disk can take about `bytes` of records. Fails if the leadership

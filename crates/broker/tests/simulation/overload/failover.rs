@@ -230,6 +230,26 @@ pub(super) fn idle_write(lab: &mut Lab) -> Result<()> {
     Ok(())
 }
 
+/// Five small requests are in flight, as from an idempotent producer. None waits for an earlier one.
+pub(super) fn long_link(lab: &mut Lab) -> Result<()> {
+    const ROUND_TRIP_MS: u64 = 70;
+    let topic = lab.create("distant", &[&NODES], &[])?;
+    lab.set_round_trip_ms(ROUND_TRIP_MS);
+    lab.run_for(2_000)?;
+    let profile = Profile {
+        connections: 5,
+        record_bytes: 250,
+        pause_ms: 0,
+    };
+    let load = lab.produce(topic, profile);
+    lab.run_for(3_000)?;
+    lab.finish(&load)?;
+    let ms = load.take_latency_ms(90);
+    lab.record("latency_ms", ms);
+    ensure!(ms < ROUND_TRIP_MS * 3 / 2, "a write took {ms} ms");
+    Ok(())
+}
+
 /// Every sync takes longer than a single disk may hang, and the disks are not in step.
 pub(super) fn equally_slow_disks(lab: &mut Lab) -> Result<()> {
     let orders = start_orders(lab)?;

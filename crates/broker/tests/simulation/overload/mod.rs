@@ -55,6 +55,7 @@ scenarios! {
     16 a_changed_throttle_applies_within_1_s: recovery::changed_throttle();
     17 retention_continues_beside_a_slow_voter: recovery::slow_voter();
     18 retention_continues_beside_a_throttled_learner: recovery::throttled_learner();
+    19 five_requests_share_one_round_trip_on_a_long_link: failover::long_link();
 }
 
 /// Runs a seed. Returns its summary and its violation.
