@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use drave_base::limits::REFUSED_BATCHES_MAX;
@@ -70,13 +70,41 @@ struct Refusal {
 }
 
 /// The lowest refused sequence number of each producer and partition.
-#[derive(Default)]
 pub struct RefusedBatches {
     refusals: Mutex<HashMap<u64, Refusal>>,
-    has_any: AtomicBool,
+    started: Instant,
+    /// When the newest refusal expires, in seconds after `started`; 0 if there are no refusals.
+    /// Written under the lock.
+    expiry_s: AtomicU64,
+}
+
+impl Default for RefusedBatches {
+    fn default() -> RefusedBatches {
+        RefusedBatches {
+            refusals: Mutex::default(),
+            started: Instant::now(),
+            expiry_s: AtomicU64::new(0),
+        }
+    }
 }
 
 impl RefusedBatches {
+    /// Whether a refusal may be in force. Frees all refusals once the newest has expired, because
+    /// most retries go to another broker.
+    fn has_any(&self, now: impl FnOnce() -> Instant) -> bool {
+        let expiry_s = self.expiry_s.load(Ordering::Relaxed);
+        if expiry_s == 0 || (now() - self.started).as_secs() <= expiry_s {
+            return expiry_s != 0;
+        }
+        let mut refusals = self.refusals.lock().unpoisoned();
+        let has_newer = self.expiry_s.load(Ordering::Relaxed) > expiry_s;
+        if !has_newer {
+            *refusals = HashMap::new();
+            self.expiry_s.store(0, Ordering::Relaxed);
+        }
+        has_newer
+    }
+
     /// Records that a batch got the error `code`.
     pub fn add(&self, topic: &TopicRef, slot: Option<&PartitionSlot>, batch: Sequenced, code: i16) {
         let is_retried = ResponseError::try_from_code(code).is_some_and(|error| {
@@ -103,7 +131,8 @@ impl RefusedBatches {
         if new.sequence <= known.sequence || known.at.elapsed() > KEPT_FOR {
             *known = new;
         }
-        self.has_any.store(true, Ordering::Relaxed);
+        let expiry = new.at - self.started + KEPT_FOR;
+        self.expiry_s.store(expiry.as_secs(), Ordering::Relaxed);
     }
 
     /// Refuses a batch that would overtake a refused one. Called right before the batch is queued.
@@ -113,7 +142,7 @@ impl RefusedBatches {
         replica: &Partition,
         batch: Sequenced,
     ) -> Result<(), Refused> {
-        if !self.has_any.load(Ordering::Relaxed) || batch.is_of_known_producer(replica) {
+        if !self.has_any(Instant::now) || batch.is_of_known_producer(replica) {
             return Ok(());
         }
         let (key, mut refusals) = (batch.key(topic), self.refusals.lock().unpoisoned());
@@ -126,7 +155,36 @@ impl RefusedBatches {
             return Err(AppendError::Refused(BatchRefusal::OutOfOrderSequence).into());
         }
         refusals.remove(&key);
-        self.has_any.store(!refusals.is_empty(), Ordering::Relaxed);
+        if refusals.is_empty() {
+            self.expiry_s.store(0, Ordering::Relaxed);
+        }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_without_a_retry_is_freed_when_it_expires() {
+        let batches = RefusedBatches::default();
+        let batch = Sequenced {
+            partition: 0,
+            producer_id: 1,
+            producer_epoch: 0,
+            sequence: 0,
+        };
+        let (topic, before) = (TopicRef::Id(uuid::Uuid::nil()), Instant::now());
+        batches.add(
+            &topic,
+            None,
+            batch,
+            ResponseError::NotLeaderOrFollower.code(),
+        );
+        assert!(batches.has_any(|| before + KEPT_FOR));
+        assert!(!batches.has_any(|| Instant::now() + KEPT_FOR + Duration::from_secs(1)));
+        assert_eq!(batches.refusals.lock().unpoisoned().capacity(), 0);
+        assert!(!batches.has_any(|| unreachable!("a batch costs only one atomic load")));
     }
 }
