@@ -29,6 +29,8 @@ pub(super) fn check_unanswered(topics: &[TopicBatches<Queued>]) -> Produced {
     }
 }
 
+/// Waits for the last batch first. Batches usually commit in the order in which they were queued,
+/// so the whole request costs one wake-up and one timer.
 pub(super) async fn answer(
     partitions: &Partitions,
     listener: &ClientListener,
@@ -37,14 +39,14 @@ pub(super) async fn answer(
 ) -> ProduceResponse {
     let mut hints = LeaderHints::new(partitions, listener);
     let mut response = ProduceResponse::default();
-    for topic in topics {
+    for topic in topics.into_iter().rev() {
         let mut answers = Vec::with_capacity(topic.partitions.len());
         for PartitionBatch {
             index,
             slot,
             sequenced,
             batch,
-        } in topic.partitions
+        } in topic.partitions.into_iter().rev()
         {
             let appended = match batch {
                 Ok(queued) => {
@@ -84,11 +86,13 @@ pub(super) async fn answer(
                 }
             });
         }
+        answers.reverse();
         response.topics.push(ProduceTopicResponse {
             topic: topic.topic,
             partitions: answers,
         });
     }
+    response.topics.reverse();
     response.node_endpoints = hints.endpoints;
     response
 }
