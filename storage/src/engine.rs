@@ -6,6 +6,7 @@
 //! first four run step functions, which the simulation runs on one thread. Dropping the engine
 //! writes and syncs what is queued, and then stops the threads.
 
+mod batch;
 mod blocks;
 pub(crate) mod committer;
 pub(crate) mod evictor;
@@ -374,6 +375,10 @@ impl LogStore for Engine {
 
     fn scrub(&self, cursor: &ScrubCursor) -> Result<ScrubStep, StorageError> {
         self.shared.scrub(cursor)
+    }
+
+    fn batch(&self, work: &mut dyn FnMut()) {
+        batch::run(work, || self.shared.writer.wake());
     }
 
     fn sync_floor(&self) -> Duration {

@@ -41,6 +41,12 @@ pub trait LogStore: Send + Sync + 'static {
     /// Milliseconds since the last completed sync. Heartbeats carry it to the peers.
     fn last_sync_age_ms(&self) -> u64;
 
+    /// Runs `work`, and lets the writes that it submits share a sync. They may not start before
+    /// `work` returns, so it must not block, and must not write to another store.
+    fn batch(&self, work: &mut dyn FnMut()) {
+        work();
+    }
+
     /// How long a sync takes without data, if slow syncs have made the store measure that; else zero.
     fn sync_floor(&self) -> Duration {
         Duration::ZERO

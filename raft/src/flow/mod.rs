@@ -58,7 +58,7 @@ struct State {
 /// The flow control of one node.
 pub(crate) struct Flow {
     broker: u32,
-    started: Instant,
+    pub(crate) started: Instant,
     budget_bytes: AtomicUsize,
     /// The budget's share for each window.
     window_bytes: AtomicUsize,

@@ -343,7 +343,7 @@ impl RaftLogReader<Types> for LogStorage {
     {
         let end = self.head().last.map_or(0, |(index, _)| index + 1);
         let (from, to) = bounds(&range, end);
-        let state = (self.clone(), from, to, Vec::new().into_iter());
+        let state = (&*self, from, to, Vec::new().into_iter());
         Box::pin(futures_util::stream::try_unfold(
             state,
             |(log, mut from, to, mut entries)| async move {

@@ -372,7 +372,7 @@ impl RaftStateMachine<Types> for Driver {
                 replies.push((responder, reply));
             }
             // The Raft core may run in the same task, and must keep answering its peers.
-            tokio::task::coop::consume_budget().await;
+            crate::runtime::budget::consume().await;
         }
         let mut keys = self.machine.take_keys();
         if !keys.is_empty() {

@@ -39,7 +39,7 @@ use crate::types::ReplicaId;
 
 /// [`GroupSpec::commit_notice_wait`] of groups that only their leader serves: a commit notice costs
 /// as much as a small entry, and under load the next entry carries the same commit index.
-pub const COMMIT_NOTICE_WAIT: Duration = Duration::from_millis(50);
+pub const COMMIT_NOTICE_WAIT: Duration = Duration::from_millis(200);
 
 /// Settings of one replica of a group.
 #[derive(Clone, Debug)]
@@ -205,7 +205,7 @@ async fn open(
         }
     };
     network.log.opened();
-    let tasks = Tasks::default();
+    let tasks = Tasks::on(inner.transport.scheduler());
     if spec.purge_behind_checkpoints.is_none() {
         tasks.scope(async { raft.run() }).await;
     } else {

@@ -135,6 +135,7 @@ impl RaftNode {
         let inner = Arc::new_cyclic(|node| {
             let inbound = Arc::new(Receiver::new(node.clone()));
             let transport = Transport::new(transport_config, sync_age, inbound);
+            transport.scheduler().set_store(&store);
             NodeInner {
                 replica: config.replica,
                 leaders: Arc::default(),

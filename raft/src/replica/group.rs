@@ -56,7 +56,7 @@ impl<M: StateMachine> Group<M> {
         }
     }
 
-    /// Runs `task` in the replica's own tokio task, so that its proposals and their outcomes wake
+    /// Runs `task` together with the replica's own tasks, so that its proposals and their outcomes wake
     /// no other task. It must not compute for long.
     pub fn spawn(&self, task: BoxFuture<'static, ()>) {
         self.replica.inner.tasks.spawn(task);

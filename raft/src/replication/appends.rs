@@ -4,6 +4,7 @@
 //! first waits until the follower is reachable, then finds the end of the follower's log
 //! (`crate::replication::search`), and reads each append only with credit (`crate::flow`).
 
+use std::collections::VecDeque;
 use std::future::{Future, ready};
 use std::sync::Arc;
 use std::task::Poll;
@@ -51,13 +52,39 @@ fn stopped(reason: &'static str) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::from_string(reason))
 }
 
+/// The responses to the appends that `sent` queues, in order. Unlike `StreamExt::buffered`, it
+/// polls only the oldest append, and allocates nothing for each.
+fn responses<F>(sent: impl Stream<Item = F>) -> impl Stream<Item = Reply>
+where
+    F: Future<Output = Reply> + Unpin,
+{
+    let (mut sent, mut in_flight) = (Box::pin(sent.fuse()), VecDeque::<F>::new());
+    stream::poll_fn(move |context| {
+        loop {
+            let oldest = in_flight.front_mut().map(|it| it.poll_unpin(context));
+            if let Some(Poll::Ready(reply)) = oldest {
+                in_flight.pop_front();
+                return Poll::Ready(Some(reply));
+            }
+            if in_flight.len() == APPENDS_IN_FLIGHT_MAX {
+                return Poll::Pending;
+            }
+            match sent.poll_next_unpin(context) {
+                Poll::Ready(Some(append)) => in_flight.push_back(append),
+                Poll::Ready(None) if in_flight.is_empty() => return Poll::Ready(None),
+                Poll::Ready(None) | Poll::Pending => return Poll::Pending,
+            }
+        }
+    })
+}
+
 impl Client {
     /// Queues an append. The returned future resolves with the response.
     async fn send(
         &self,
         mut append: Append,
         credit: Option<Credit>,
-    ) -> impl Future<Output = Reply> + Send + '_ {
+    ) -> impl Future<Output = Reply> + Send + Unpin + '_ {
         let (network, target) = (&self.network, self.route.target);
         messages::drop_foreign_commit(&mut append);
         let is_notice = append.entries.is_empty() && append.leader_commit.is_some();
@@ -162,17 +189,17 @@ impl Client {
         let searched = stream::once(ready(gate))
             .filter(|gate| ready(gate.has_skipped()))
             .then(move |_| Box::pin(self.search()));
-        notices::coalesced(requests, move || self.notice_wait())
-            .then(move |append| {
-                let has_entries = !append.entries.is_empty();
-                self.send(append, has_entries.then(|| sending.take_credit()).flatten())
-            })
-            .buffered(APPENDS_IN_FLIGHT_MAX)
-            .chain(searched)
-            .inspect(move |reply| {
-                let failures = &mut self.follower.lock().unpoisoned().failures;
-                *failures = reply.as_ref().map_or(failures.saturating_add(1), |_| 0);
-            })
+        let sent = notices::coalesced(requests, self.network.flow.started, move || {
+            self.notice_wait()
+        })
+        .then(move |append| {
+            let has_entries = !append.entries.is_empty();
+            self.send(append, has_entries.then(|| sending.take_credit()).flatten())
+        });
+        responses(sent).chain(searched).inspect(move |reply| {
+            let failures = &mut self.follower.lock().unpoisoned().failures;
+            *failures = reply.as_ref().map_or(failures.saturating_add(1), |_| 0);
+        })
     }
 
     fn replicate<S>(&self, requests: S) -> BoxStream<'_, Reply>

@@ -5,12 +5,16 @@
 //! follow within milliseconds and carry the same commit index, and a notice costs both sides as
 //! much as a small entry. A notice therefore waits briefly, and the next append on the stream
 //! replaces it. Notices to a follower that serves reads do not wait.
+//!
+//! Deadlines are rounded to ticks that all groups share, so that the remaining notices of a node
+//! travel together.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt};
-use tokio::time::{Instant, timeout_at};
+use futures_util::{Stream, StreamExt, stream};
+use tokio::time::{Instant, sleep_until};
 
 use crate::replication::messages::Append;
 
@@ -34,58 +38,56 @@ impl ServingFollowers {
     }
 }
 
-/// A stream of appends that can be read one ahead.
-struct Coalescer<S> {
-    appends: S,
-    /// Arrived while a notice was held back that it does not replace.
-    next: Option<Append>,
-    ended: bool,
+/// A deadline is rounded down to this fraction of the wait.
+const TICKS_PER_WAIT: u32 = 4;
+
+/// The last tick of the node's clock that is at most `wait` after `now`.
+fn deadline(epoch: Instant, now: Instant, wait: Duration) -> Instant {
+    let tick_ns = (wait / TICKS_PER_WAIT).as_nanos().max(1);
+    let past_tick_ns = (now + wait - epoch).as_nanos() % tick_ns;
+    now + wait - Duration::from_nanos(past_tick_ns as u64)
 }
 
-impl<S: Stream<Item = Append> + Unpin> Coalescer<S> {
-    async fn next(&mut self) -> Option<Append> {
-        if let Some(next) = self.next.take() {
-            return Some(next);
-        }
-        if self.ended {
-            return None;
-        }
-        let next = self.appends.next().await;
-        self.ended = next.is_none();
-        next
-    }
-}
-
-/// Passes appends on in order. One without entries is sent after `wait` or at the end of the
+/// Passes appends on in order. One without entries is sent within `wait` or at the end of the
 /// stream, unless the next one replaces it. openraft does not count replies: an acknowledgement
-/// covers everything that was sent before.
-pub(crate) fn coalesced<S>(
-    appends: S,
-    wait: impl Fn() -> Duration + Copy + Send,
-) -> impl Stream<Item = Append> + Send
-where
-    S: Stream<Item = Append> + Unpin + Send,
-{
-    let coalescer = Coalescer {
-        appends,
-        next: None,
-        ended: false,
-    };
-    futures_util::stream::unfold(coalescer, move |mut coalescer| async move {
-        let mut append = coalescer.next().await?;
-        let wait = wait();
-        let until = Instant::now() + wait;
-        while append.entries.is_empty() && !wait.is_zero() {
-            match timeout_at(until, coalescer.next()).await {
-                Ok(Some(next)) if next.prev_log_id == append.prev_log_id => append = next,
-                Ok(next) => {
-                    coalescer.next = next;
-                    break;
-                }
-                Err(_) => break,
+/// covers everything that was sent before. `epoch` is the same for all streams of a node.
+pub(crate) fn coalesced(
+    appends: impl Stream<Item = Append> + Unpin + Send,
+    epoch: Instant,
+    wait: impl Fn() -> Duration + Send,
+) -> impl Stream<Item = Append> + Send {
+    let mut appends = appends.fuse();
+    let mut held: Option<Append> = None;
+    // Arrived while a notice was held back that it does not replace.
+    let mut next: Option<Append> = None;
+    // Moving a timer to a later time takes no lock, unlike starting and cancelling one.
+    let mut timer = Box::pin(sleep_until(epoch));
+    stream::poll_fn(move |context| {
+        loop {
+            let polled = match next.take() {
+                Some(next) => Poll::Ready(Some(next)),
+                None => appends.poll_next_unpin(context),
+            };
+            let append = match polled {
+                Poll::Ready(Some(append)) => append,
+                Poll::Ready(None) => return Poll::Ready(held.take()),
+                Poll::Pending if held.is_none() => return Poll::Pending,
+                Poll::Pending => return timer.as_mut().poll(context).map(|()| held.take()),
+            };
+            let earlier = held.take();
+            if (earlier.as_ref()).is_some_and(|it| it.prev_log_id != append.prev_log_id) {
+                next = Some(append);
+                return Poll::Ready(earlier);
             }
+            let wait = wait();
+            if !append.entries.is_empty() || wait.is_zero() {
+                return Poll::Ready(Some(append));
+            }
+            if earlier.is_none() {
+                timer.as_mut().reset(deadline(epoch, Instant::now(), wait));
+            }
+            held = Some(append);
         }
-        Some((append, coalescer))
     })
 }
 
@@ -142,10 +144,11 @@ mod tests {
             append(5, 2, 5),
             append(7, 0, 6),
         ];
-        let passed: Vec<_> = coalesced(futures_util::stream::iter(appends), || WAIT)
-            .map(|append| shape(&append))
-            .collect()
-            .await;
+        let passed: Vec<_> =
+            coalesced(futures_util::stream::iter(appends), Instant::now(), || WAIT)
+                .map(|append| shape(&append))
+                .collect()
+                .await;
         assert_eq!(passed, [(4, 1, 3), (5, 2, 5), (7, 0, 6)]);
     }
 
@@ -155,11 +158,11 @@ mod tests {
         let appends = futures_util::stream::unfold(receiver, |mut receiver| async move {
             receiver.recv().await.map(|append| (append, receiver))
         });
-        let mut passed = std::pin::pin!(coalesced(Box::pin(appends), || WAIT));
+        let mut passed = std::pin::pin!(coalesced(Box::pin(appends), Instant::now(), || WAIT));
         let began = Instant::now();
         sender.send(append(5, 0, 5)).await.unwrap();
         assert_eq!(passed.next().await.map(|a| shape(&a)), Some((5, 0, 5)));
-        assert!(began.elapsed() >= WAIT);
+        assert!(began.elapsed() >= WAIT - WAIT / TICKS_PER_WAIT);
         sender.send(append(5, 1, 5)).await.unwrap();
         let next = passed.next().now_or_never().expect("entries never wait");
         assert_eq!(next.map(|a| shape(&a)), Some((5, 1, 5)));
@@ -168,17 +171,30 @@ mod tests {
     #[tokio::test]
     async fn what_does_not_follow_the_same_entry_replaces_nothing() {
         let appends = [append(5, 0, 5), append(3, 1, 5)];
-        let passed: Vec<_> = coalesced(futures_util::stream::iter(appends), || WAIT)
-            .map(|append| shape(&append))
-            .collect()
-            .await;
+        let passed: Vec<_> =
+            coalesced(futures_util::stream::iter(appends), Instant::now(), || WAIT)
+                .map(|append| shape(&append))
+                .collect()
+                .await;
         assert_eq!(passed, [(5, 0, 5), (3, 1, 5)]);
+    }
+
+    #[test]
+    fn notices_of_one_tick_have_one_deadline() {
+        let epoch = Instant::now();
+        let due = |ms| deadline(epoch, epoch + Duration::from_millis(ms), WAIT) - epoch;
+        assert_eq!(
+            [49, 50, 99, 100].map(|ms| due(ms).as_millis()),
+            [200, 250, 250, 300]
+        );
     }
 
     #[tokio::test]
     async fn without_a_wait_every_notice_passes() {
         let appends = [append(5, 0, 4), append(5, 0, 5)];
-        let passed = coalesced(futures_util::stream::iter(appends), || Duration::ZERO);
+        let passed = coalesced(futures_util::stream::iter(appends), Instant::now(), || {
+            Duration::ZERO
+        });
         assert_eq!(passed.count().await, 2);
     }
 }

@@ -4,17 +4,20 @@
 //! peer stay in order: each such stream has a feed, a task that lives while appends arrive.
 
 use std::collections::{HashMap, VecDeque};
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use drave_storage::{GroupId, Unpoisoned};
 use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
 use openraft::StoredMembership;
+use openraft::errors::Fatal;
 use openraft::raft::{StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest};
 use openraft::storage::{Snapshot, SnapshotMeta};
 use openraft_rt::{MpscReceiver, MpscSender};
-use tokio::time::timeout;
+use tokio::time::{Instant, Sleep, sleep, timeout};
 use tracing::{debug, warn};
 
 use crate::codec;
@@ -105,9 +108,13 @@ async fn run_feed(
     feeds: Arc<Mutex<HashMap<FeedKey, mpsc::Sender<FeedItem>>>>,
 ) {
     let work = async {
-        while let Some(first) = next_or_end(&mut items, &feeds, (group.id, from)).await {
+        let mut idle = pin!(sleep(FEED_IDLE));
+        let mut pipeline = None;
+        let key = (group.id, from);
+        while let Some(first) = next_or_end(&mut items, idle.as_mut(), &feeds, key).await {
             if is_shared(&group, from, &first.0.vote).await {
-                pass_on(&group, first, &mut items).await;
+                let open = pipeline.unwrap_or_else(|| Pipeline::open(&group));
+                pipeline = open.pass_on(&group, first, &mut items).await;
             }
         }
     };
@@ -122,12 +129,16 @@ async fn run_feed(
 /// Waits for the next append. Removes the feed and returns `None` if none arrives in time.
 async fn next_or_end(
     items: &mut mpsc::Receiver<FeedItem>,
+    mut idle: Pin<&mut Sleep>,
     feeds: &Mutex<HashMap<FeedKey, mpsc::Sender<FeedItem>>>,
     key: FeedKey,
 ) -> Option<FeedItem> {
     loop {
-        if let Ok(item) = timeout(FEED_IDLE, items.recv()).await {
-            return item;
+        idle.as_mut().reset(Instant::now() + FEED_IDLE);
+        tokio::select! {
+            biased;
+            item = items.recv() => return item,
+            () = &mut idle => {}
         }
         // Senders hold this lock, so an empty queue stays empty.
         let mut feeds = feeds.lock().unpoisoned();
@@ -138,40 +149,54 @@ async fn next_or_end(
     }
 }
 
-/// Runs one pipelined stream into openraft. Returns when no append is in flight, after one that
-/// openraft refused, which ends its stream, or when the past has to be compared again.
-async fn pass_on(group: &ReplicaInner, first: FeedItem, items: &mut mpsc::Receiver<FeedItem>) {
-    let _appending = group.progress.install_gate.read().await;
-    let (appends, mut queue) = mpsc::channel::<Append>(APPENDS_QUEUED_MAX);
-    let input = futures_util::stream::poll_fn(move |context| queue.poll_recv(context));
-    let mut results = std::pin::pin!(group.raft.core.stream_append(input));
-    let mut waiting = VecDeque::new();
-    let mut next = Some(first);
-    loop {
-        if let Some((append, reply)) = next.take() {
-            if appends.send(append).await.is_err() {
-                return;
-            }
-            waiting.push_back(reply);
+/// A stream of appends into openraft. It is reused, because each one costs a task and channels.
+struct Pipeline {
+    appends: mpsc::Sender<Append>,
+    results: BoxStream<'static, Result<StreamAppendResult<Types>, Fatal<Types>>>,
+    waiting: VecDeque<ReplySender>,
+}
+
+impl Pipeline {
+    fn open(group: &ReplicaInner) -> Pipeline {
+        let (appends, mut queue) = mpsc::channel(APPENDS_QUEUED_MAX);
+        let input = futures_util::stream::poll_fn(move |context| queue.poll_recv(context));
+        Pipeline {
+            appends,
+            results: group.raft.core.stream_append(input).boxed(),
+            waiting: VecDeque::new(),
         }
-        if waiting.is_empty() {
-            return;
-        }
-        tokio::select! {
-            biased;
-            result = results.next() => {
-                let Some(Ok(result)) = result else { return };
-                let ended = result.is_err();
-                if let Some(reply) = waiting.pop_front() {
-                    reply.send(append_reply(result));
-                }
-                if ended {
-                    return;
-                }
+    }
+
+    /// Passes appends on until none is in flight. It takes no more once the history has to be
+    /// compared again. Returns `None` after an append that openraft refused, which ends the stream.
+    async fn pass_on(
+        mut self,
+        group: &ReplicaInner,
+        first: FeedItem,
+        items: &mut mpsc::Receiver<FeedItem>,
+    ) -> Option<Pipeline> {
+        let _appending = group.progress.install_gate.read().await;
+        let mut next = Some(first);
+        loop {
+            if let Some((append, reply)) = next.take() {
+                self.appends.send(append).await.ok()?;
+                self.waiting.push_back(reply);
             }
-            item = items.recv(), if waiting.len() < APPENDS_IN_RAFT_MAX && group.past.is_compared() => match item {
-                Some(item) => next = Some(item),
-                None => return,
+            if self.waiting.is_empty() {
+                return Some(self);
+            }
+            let takes_more = self.waiting.len() < APPENDS_IN_RAFT_MAX && group.past.is_compared();
+            tokio::select! {
+                biased;
+                result = self.results.next() => {
+                    let result = result?.ok()?;
+                    let ended = result.is_err();
+                    self.waiting.pop_front()?.send(append_reply(result));
+                    if ended {
+                        return None;
+                    }
+                }
+                item = items.recv(), if takes_more => next = Some(item?),
             }
         }
     }

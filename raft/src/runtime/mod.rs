@@ -1,6 +1,8 @@
 //! openraft's asynchronous runtime: tokio, with tasks and channels that suit thousands of replicas.
 
+pub(crate) mod budget;
 pub(crate) mod mpsc;
+pub(crate) mod scheduler;
 mod tasks;
 #[cfg(test)]
 mod tests;

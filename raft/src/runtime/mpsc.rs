@@ -12,7 +12,8 @@ use std::task::{Context, Poll, Waker, ready};
 
 use drave_storage::Unpoisoned;
 use openraft_rt::{MpscReceiver, MpscSender, MpscWeakSender, SendError, TryRecvError};
-use tokio::task::coop;
+
+use super::budget;
 
 /// An empty channel frees a buffer with more slots than this.
 const IDLE_SLOTS_MAX: usize = 8;
@@ -106,7 +107,7 @@ impl<T: Send> MpscSender<Mpsc, T> for Sender<T> {
     fn send(&self, message: T) -> impl Future<Output = Result<(), SendError<T>>> + Send {
         let mut message = Some(message);
         poll_fn(move |context| {
-            let budget = ready!(coop::poll_proceed(context));
+            ready!(budget::poll_consume(context));
             let mut state = self.0.lock().unpoisoned();
             if state.messages.len() >= state.capacity {
                 let waker = context.waker();
@@ -115,7 +116,6 @@ impl<T: Send> MpscSender<Mpsc, T> for Sender<T> {
                 }
                 return Poll::Pending;
             }
-            budget.made_progress();
             let message = message.take().expect("a completed send is not polled");
             if !state.has_receiver {
                 return Poll::Ready(Err(SendError(message)));
@@ -175,7 +175,7 @@ impl<T> Receiver<T> {
             }
             return Poll::Pending;
         }
-        ready!(coop::poll_proceed(context)).made_progress();
+        ready!(budget::poll_consume(context));
         Poll::Ready(state.pop().ok())
     }
 

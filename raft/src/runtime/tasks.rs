@@ -1,11 +1,12 @@
-//! [`Tasks`]: runs all tasks of one replica inside a single tokio task.
+//! [`Tasks`]: runs all tasks of one replica inside a single future.
 //!
 //! An entry passes through five of openraft's tasks on the leader. As separate tokio tasks, they
 //! wake other worker threads at each step, and move the replica's state between CPU caches. Here a
-//! wake-up within the replica only sets a bit. tokio still balances whole replicas over its threads.
+//! wake-up within the replica only sets a bit.
 //!
-//! The tokio task, called the *runner*, owns the futures and exists only while there are any. A
-//! runtime that shuts down therefore drops them, as it does with its own tasks.
+//! That future, called the *runner*, is a job of the node's [`Scheduler`] or a tokio task. It owns
+//! the tasks and exists only while there are any. A runtime that shuts down therefore drops them,
+//! as it does with its own tasks.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -16,7 +17,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use drave_storage::Unpoisoned;
 use futures_util::future::BoxFuture;
 use futures_util::task::AtomicWaker;
-use tokio::task::coop;
+
+use super::budget;
+use super::scheduler::{Kind, Scheduler};
 
 /// The low bits of [`Shared::ready`] mark woken slots. Slots share a bit if there are more.
 const SLOT_BITS: usize = 62;
@@ -37,6 +40,7 @@ pub(crate) struct Tasks(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
+    scheduler: Option<Arc<Scheduler>>,
     ready: AtomicU64,
     runner: AtomicWaker,
     /// The futures that the runner has not taken yet. `None` while there is no runner.
@@ -52,6 +56,14 @@ impl Shared {
 }
 
 impl Tasks {
+    /// A set that runs as a job of `scheduler`. The default set runs as a tokio task.
+    pub(crate) fn on(scheduler: &Arc<Scheduler>) -> Tasks {
+        Tasks(Arc::new(Shared {
+            scheduler: Some(scheduler.clone()),
+            ..Shared::default()
+        }))
+    }
+
     /// The set of the running task, or of the enclosing [`Tasks::scope`]. Otherwise a new set.
     pub(super) fn current() -> Tasks {
         CURRENT.try_with(Tasks::clone).unwrap_or_default()
@@ -70,13 +82,17 @@ impl Tasks {
         drop(inbox);
         self.0.wake(SPAWNED);
         if !has_runner {
-            tokio::spawn(self.scope(Runner {
+            let runner = self.scope(Runner {
                 shared: self.0.clone(),
                 slots: Vec::new(),
                 live: 0,
                 first: 0,
                 owns_inbox: true,
-            }));
+            });
+            match &self.0.scheduler {
+                Some(scheduler) => tokio::spawn(scheduler.run(Kind::Replica, runner)),
+                None => tokio::spawn(runner),
+            };
         }
     }
 }
@@ -137,7 +153,7 @@ impl Runner {
         bits
     }
 
-    /// Polls the slots of `bits`. They share tokio's budget, so the slot after the one that has
+    /// Polls the slots of `bits`. They share one budget, so the slot after the one that has
     /// exhausted the budget is first in later passes. Returns whether any budget is left.
     fn poll_slots(&mut self, bits: u64) -> bool {
         let mut has_budget = true;
@@ -150,7 +166,7 @@ impl Runner {
                 slot.future = None;
                 self.live -= 1;
             }
-            if has_budget && !coop::has_budget_remaining() {
+            if has_budget && !budget::has_remaining() {
                 (has_budget, self.first) = (false, at + 1);
             }
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use openraft_rt::{MpscReceiver, MpscSender, Watch as _, WatchReceiver, WatchSender};
 
+use super::scheduler::{Kind, Scheduler};
 use super::*;
 
 /// The rest of the suite tests tokio's timers against the wall clock.
@@ -54,7 +55,14 @@ async fn a_panic_is_reported_to_its_own_join_handle_only() {
 
 #[tokio::test]
 async fn a_task_that_is_always_ready_starves_no_other_task() {
-    let tasks = Tasks::default();
+    let scheduler = Scheduler::new();
+    for tasks in [Tasks::default(), Tasks::on(&scheduler)] {
+        run_beside_busy_tasks(&tasks, &tasks).await;
+        run_beside_busy_tasks(&tasks, &Tasks::on(&scheduler)).await;
+    }
+}
+
+async fn run_beside_busy_tasks(tasks: &Tasks, other: &Tasks) {
     tasks.spawn(Box::pin(poll_fn(|context| {
         context.waker().wake_by_ref();
         Poll::Pending
@@ -66,7 +74,7 @@ async fn a_task_that_is_always_ready_starves_no_other_task() {
         }
     }));
     let (sender, mut receiver) = mpsc::channel(1);
-    tasks.spawn(Box::pin(async move { sender.send(7).await.unwrap() }));
+    other.spawn(Box::pin(async move { sender.send(7).await.unwrap() }));
     assert_eq!(receiver.recv().await, Some(7));
 }
 
@@ -74,12 +82,17 @@ async fn a_task_that_is_always_ready_starves_no_other_task() {
 async fn no_wake_up_is_lost_between_threads() {
     // More tasks than a set has bits, and more senders than the channel has capacity.
     const TASKS: usize = 200;
-    let sets = [Tasks::default(), Tasks::default()];
+    let scheduler = Scheduler::new();
+    let sets = [
+        Tasks::default(),
+        Tasks::on(&scheduler),
+        Tasks::on(&scheduler),
+    ];
     let (rounds, round) = watch::Watch::channel(0);
     let (sender, mut replies) = mpsc::channel(16);
     for task in 0..TASKS {
         let (mut round, sender) = (round.clone(), sender.clone());
-        sets[task % 2].spawn(Box::pin(async move {
+        sets[task % sets.len()].spawn(Box::pin(async move {
             while round.changed().await.is_ok() {
                 let number = *round.borrow_watched();
                 sender.send(number).await.unwrap();
@@ -98,18 +111,20 @@ async fn no_wake_up_is_lost_between_threads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_set_runs_a_task_that_is_spawned_while_its_last_task_exits() {
-    let spawner = Tasks::default().scope(async {
-        for number in 0..2_000 {
-            assert_eq!(Runtime::spawn(async move { number }).await.unwrap(), number);
-        }
-    });
-    spawner.await;
+    for tasks in [Tasks::default(), Tasks::on(&Scheduler::new())] {
+        let spawner = tasks.scope(async {
+            for number in 0..2_000 {
+                assert_eq!(Runtime::spawn(async move { number }).await.unwrap(), number);
+            }
+        });
+        spawner.await;
+    }
 }
 
 #[test]
 fn a_shutdown_drops_started_and_queued_tasks() {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
-    let (tasks, owned) = (Tasks::default(), Arc::new(()));
+    let (tasks, owned) = (Tasks::on(&Scheduler::new()), Arc::new(()));
     runtime.unwrap().block_on(async {
         for _ in 0..2 {
             tokio::task::yield_now().await;
@@ -121,4 +136,50 @@ fn a_shutdown_drops_started_and_queued_tasks() {
         }
     });
     assert_eq!(Arc::strong_count(&owned), 1);
+}
+
+#[tokio::test]
+async fn a_burst_of_jobs_wakes_one_tokio_task() {
+    let scheduler = Scheduler::with_slice(TIMEOUT_MIN);
+    let (rounds, round) = watch::Watch::channel(());
+    let (sender, mut drivers) = mpsc::channel(100);
+    for _ in 0..100 {
+        let (mut round, sender) = (round.clone(), sender.clone());
+        Tasks::on(&scheduler).spawn(Box::pin(async move {
+            sender.send(None).await.unwrap();
+            round.changed().await.unwrap();
+            sender.send(Some(tokio::task::id())).await.unwrap();
+        }));
+    }
+    for _ in 0..100 {
+        assert_eq!(drivers.recv().await, Some(None));
+    }
+    rounds.send(()).unwrap();
+    let first = drivers.recv().await;
+    for _ in 1..100 {
+        assert_eq!(drivers.recv().await, first);
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_driver_is_replaced_and_a_panic_reaches_only_its_owner() {
+    let scheduler = Scheduler::with_slice(TIMEOUT_MIN);
+    let mut driver = Box::pin(scheduler.run(Kind::Replica, pending::<()>()));
+    let mut other = Box::pin(scheduler.run(Kind::Replica, async { 7 }));
+    let mut panics = Box::pin(scheduler.run(Kind::Replica, async { panic!("planted") }));
+    assert!((&mut driver).now_or_never().is_none());
+    assert!((&mut other).now_or_never().is_none());
+    assert!((&mut panics).now_or_never().is_none());
+    drop(driver);
+    assert_eq!(other.await, 7);
+    assert!(tokio::spawn(panics).await.unwrap_err().is_panic());
+}
+
+#[tokio::test]
+async fn a_stalled_queue_recruits_another_driver() {
+    let scheduler = Scheduler::new();
+    let mut stuck = Box::pin(scheduler.run(Kind::Replica, pending::<()>()));
+    assert!((&mut stuck).now_or_never().is_none());
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    assert_eq!(scheduler.run(Kind::Writer, async { 7 }).await, 7);
 }

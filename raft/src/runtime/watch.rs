@@ -13,7 +13,8 @@ use std::task::{Context, Poll, Waker, ready};
 use drave_storage::Unpoisoned;
 use openraft_rt::watch::{RecvError, SendError};
 use openraft_rt::{WatchReceiver, WatchSender};
-use tokio::task::coop;
+
+use super::budget;
 
 /// The bit of [`Shared::state`] that is set when the last sender is dropped.
 const CLOSED: u64 = 1;
@@ -156,7 +157,7 @@ impl<T> Receiver<T> {
         {
             return Poll::Pending;
         }
-        ready!(coop::poll_proceed(context)).made_progress();
+        ready!(budget::poll_consume(context));
         let version = self.shared.version();
         let has_changed = std::mem::replace(&mut self.seen, version) != version;
         Poll::Ready(has_changed.then_some(()).ok_or(RecvError(())))

@@ -23,6 +23,7 @@ use super::reader::FrameReader;
 use super::secured::Channel;
 use super::{Message, Shared, TransportError};
 use crate::limits::OUTBOX_BYTES_MAX;
+use crate::runtime::scheduler::Kind;
 use crate::types::ReplicaId;
 
 /// Resolves when a connection in its handshake has to make room for another one.
@@ -141,10 +142,10 @@ async fn run_outgoing_split(
     // Announcements that were queued for an earlier connection may be lost.
     shared.inbound.on_resync_needed(peer.broker);
     let mut tasks = JoinSet::new();
-    tasks.spawn({
+    tasks.spawn(shared.scheduler.run(Kind::Writer, {
         let link = link.clone();
         async move { WireError::Io(link.outbox.write_to(write).await) }
-    });
+    }));
     tasks.spawn({
         let link = link.clone();
         async move {
@@ -249,10 +250,10 @@ async fn run_incoming_split(
     shared.recheck_cluster(peer);
     shared.recheck.notify_one();
     let mut tasks = JoinSet::new();
-    tasks.spawn({
+    tasks.spawn(shared.scheduler.run(Kind::Writer, {
         let outbox = outbox.clone();
         async move { WireError::Io(outbox.write_to(write).await) }
-    });
+    }));
     let heard = || {
         let now_ms = shared.now_ms();
         link.heard_ms.store(now_ms, Ordering::Relaxed);

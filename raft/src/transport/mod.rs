@@ -30,7 +30,7 @@ pub(crate) mod sockets;
 mod tests;
 
 use std::collections::HashMap;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -38,6 +38,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use drave_storage::{DataDirectory, Unpoisoned};
+use futures_util::FutureExt;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -53,6 +54,7 @@ use self::sockets::TcpListener;
 use crate::address::HostPort;
 use crate::flow::window::Credit;
 use crate::node::clock::Clock;
+use crate::runtime::scheduler::Scheduler;
 use crate::types::{Levels, ReplicaId};
 
 pub use self::connection::ReplySender;
@@ -183,6 +185,7 @@ struct Shared {
     level: AtomicU16,
     started: Instant,
     clock: Arc<Clock>,
+    scheduler: Arc<Scheduler>,
     peers: ArcSwap<HashMap<u32, Arc<Peer>>>,
     peers_change: Mutex<()>,
     /// Notified when a peer has no dialer yet.
@@ -209,6 +212,7 @@ impl Transport {
             level: AtomicU16::new(0),
             started: Instant::now(),
             clock: Arc::new(Clock::new()),
+            scheduler: Scheduler::new(),
             peers: ArcSwap::default(),
             peers_change: Mutex::new(()),
             new_peer: Notify::new(),
@@ -269,7 +273,7 @@ impl Transport {
         message: Message,
         credit: Option<Credit>,
         timeout: Duration,
-    ) -> impl Future<Output = Result<Message, TransportError>> + Send + use<> {
+    ) -> impl Future<Output = Result<Message, TransportError>> + Send + Unpin + use<> {
         reply(match self.outgoing(to) {
             Ok(link) => link.request_bulk(message, credit, timeout).await,
             Err(error) => Err(error),
@@ -307,6 +311,11 @@ impl Transport {
     /// Clock that the live nodes agree on.
     pub fn clock(&self) -> Arc<Clock> {
         self.shared.clock.clone()
+    }
+
+    /// Runs the writers of the connections, and the replicas that send through them.
+    pub(crate) fn scheduler(&self) -> &Arc<Scheduler> {
+        &self.shared.scheduler
     }
 
     /// Identity of this node.
@@ -479,8 +488,13 @@ impl Transport {
     }
 }
 
-async fn reply(queued: Result<ReplyReceiver, TransportError>) -> Result<Message, TransportError> {
-    queued?.await.unwrap_or(Err(TransportError::Lost))
+fn reply(
+    mut queued: Result<ReplyReceiver, TransportError>,
+) -> impl Future<Output = Result<Message, TransportError>> + Unpin {
+    poll_fn(move |context| {
+        let received = queued.as_mut().map_err(|error| *error)?.poll_unpin(context);
+        received.map(|reply| reply.unwrap_or(Err(TransportError::Lost)))
+    })
 }
 
 impl Shared {

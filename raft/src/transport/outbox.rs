@@ -5,9 +5,11 @@
 //! counts against the bound until it has been written to the socket.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard};
+use std::task::{Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -26,7 +28,7 @@ struct Queues {
     control: VecDeque<Frame>,
     bulk: VecDeque<Frame>,
     bytes: usize,
-    writer_waits: bool,
+    waiting_writer: Option<Waker>,
     /// Somebody waits for room.
     is_awaited: bool,
     closed: bool,
@@ -36,7 +38,6 @@ struct Queues {
 #[derive(Default)]
 pub(crate) struct Outbox {
     queues: Mutex<Queues>,
-    wake: Notify,
     space: Notify,
     closed: AtomicBool,
     closing: Notify,
@@ -67,7 +68,7 @@ impl Outbox {
         } else {
             queues.bulk.push_back(frame)
         }
-        self.wake_writer(&mut queues);
+        unlock_and_wake_writer(queues);
         Ok(())
     }
 
@@ -76,21 +77,15 @@ impl Outbox {
         let mut queues = lock(&self.queues);
         if !queues.closed {
             queues.heartbeat = Some(heartbeat);
-            self.wake_writer(&mut queues);
-        }
-    }
-
-    fn wake_writer(&self, queues: &mut Queues) {
-        if std::mem::take(&mut queues.writer_waits) {
-            self.wake.notify_one();
+            unlock_and_wake_writer(queues);
         }
     }
 
     /// Waits until `bytes` more fit into the queue, or the connection is closed.
     pub(crate) async fn wait_for_room(&self, bytes: usize) {
         loop {
-            let mut space = std::pin::pin!(self.space.notified());
-            space.as_mut().enable();
+            // Sees every `notify_waiters` from its creation on.
+            let space = self.space.notified();
             {
                 let mut queues = lock(&self.queues);
                 let fits = queues.bytes == 0 || queues.bytes + bytes <= OUTBOX_BYTES_MAX;
@@ -137,33 +132,43 @@ impl Outbox {
         }
     }
 
-    /// Moves the next batch into `batch`, and returns its bytes. Waits for the first frame.
-    async fn take_batch(&self, batch: &mut Vec<Frame>) -> usize {
-        loop {
-            {
-                let mut queues = lock(&self.queues);
-                let mut bytes = 0;
-                if let Some(heartbeat) = queues.heartbeat.take() {
-                    batch.push(Frame::heartbeat(&heartbeat));
-                }
-                while bytes < WRITE_BATCH_BYTES && batch.len() < WRITE_BATCH_FRAMES_MAX {
-                    let next = match queues.control.pop_front() {
-                        Some(frame) => Some(frame),
-                        None => queues.bulk.pop_front(),
-                    };
-                    let Some(frame) = next else { break };
-                    bytes += frame.wire_bytes();
-                    batch.push(frame);
-                }
-                if !batch.is_empty() {
-                    return bytes;
-                }
-                queues.writer_waits = true;
+    /// Waits for a frame. Always yields, so that the replicas that are ready to run add their
+    /// frames to the same system call.
+    async fn wait_for_frames(&self) {
+        let mut has_yielded = false;
+        poll_fn(|context| {
+            let mut queues = lock(&self.queues);
+            if queues.heartbeat.is_none() && queues.control.is_empty() && queues.bulk.is_empty() {
+                queues.waiting_writer = Some(context.waker().clone());
+            } else if has_yielded {
+                return Poll::Ready(());
+            } else {
+                drop(queues);
+                context.waker().wake_by_ref();
             }
-            self.wake.notified().await;
-            // Other groups that are ready to run add their frames to the same system call.
-            tokio::task::yield_now().await;
+            has_yielded = true;
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Moves the next batch into `batch`, and returns its bytes.
+    fn take_batch(&self, batch: &mut Vec<Frame>) -> usize {
+        let mut queues = lock(&self.queues);
+        let mut bytes = 0;
+        if let Some(heartbeat) = queues.heartbeat.take() {
+            batch.push(Frame::heartbeat(&heartbeat));
         }
+        while bytes < WRITE_BATCH_BYTES && batch.len() < WRITE_BATCH_FRAMES_MAX {
+            let next = match queues.control.pop_front() {
+                Some(frame) => Some(frame),
+                None => queues.bulk.pop_front(),
+            };
+            let Some(frame) = next else { break };
+            bytes += frame.wire_bytes();
+            batch.push(frame);
+        }
+        bytes
     }
 
     fn written(&self, bytes: usize) {
@@ -186,7 +191,8 @@ impl Outbox {
         let mut heads = BytesMut::new();
         let mut pieces = VecDeque::new();
         loop {
-            let bytes = self.take_batch(&mut batch).await;
+            self.wait_for_frames().await;
+            let bytes = self.take_batch(&mut batch);
             for frame in batch.drain(..) {
                 gather(frame, &mut heads, &mut pieces);
             }
@@ -198,6 +204,14 @@ impl Outbox {
             }
             self.written(bytes);
         }
+    }
+}
+
+fn unlock_and_wake_writer(mut queues: MutexGuard<'_, Queues>) {
+    let writer = queues.waiting_writer.take();
+    drop(queues);
+    if let Some(writer) = writer {
+        writer.wake();
     }
 }
 
@@ -241,4 +255,76 @@ async fn write_pieces(
     }
     // Nothing to do for TCP; TLS may still hold a part.
     socket.flush().await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::Pin;
+    use std::sync::Arc;
+    use std::task::Context;
+
+    use openraft_rt::MpscReceiver;
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::runtime::scheduler::{Kind, Scheduler};
+    use crate::runtime::{Tasks, mpsc};
+    use crate::transport::Message;
+    use crate::transport::frames::FrameType;
+
+    /// Reports the size of each write.
+    struct Socket(mpsc::Sender<usize>);
+
+    impl AsyncWrite for Socket {
+        fn poll_write(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            self.0.try_send(bytes.len()).unwrap();
+            Poll::Ready(Ok(bytes.len()))
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    fn frame() -> Frame {
+        Frame {
+            frame_type: FrameType::Notify,
+            id: 0,
+            message: Message::default(),
+        }
+    }
+
+    /// Wakes `replicas` at once, which send one frame each. Returns the frames of the first write.
+    async fn first_write(replicas: usize) -> usize {
+        let (scheduler, outbox) = (Scheduler::new(), Arc::new(Outbox::default()));
+        let ((sizes, mut writes), writer) = (mpsc::channel(1_000), outbox.clone());
+        let writer = async move { writer.write_to(Socket(sizes)).await };
+        tokio::spawn(scheduler.run(Kind::Writer, writer));
+        let (start, waiting) = (Arc::new(Notify::new()), watch::Sender::new(0));
+        for _ in 0..replicas {
+            let (start, waiting, outbox) = (start.clone(), waiting.clone(), outbox.clone());
+            Tasks::on(&scheduler).spawn(Box::pin(async move {
+                waiting.send_modify(|count| *count += 1);
+                start.notified().await;
+                outbox.push(frame(), false).unwrap();
+            }));
+        }
+        drop(waiting.subscribe().wait_for(|it| *it == replicas).await);
+        start.notify_waiters();
+        writes.recv().await.unwrap() / frame().wire_bytes()
+    }
+
+    #[tokio::test]
+    async fn the_frames_of_100_replicas_share_one_write_and_a_longer_queue_is_overtaken() {
+        assert_eq!(first_write(100).await, 100);
+        assert_eq!(first_write(1_000).await, 129);
+    }
 }

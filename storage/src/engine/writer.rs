@@ -7,6 +7,7 @@ use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::durations::DurationHistogram;
+use crate::engine::batch;
 use crate::index::change::Change;
 use crate::log::Completion;
 use crate::poison::Unpoisoned;
@@ -91,6 +92,7 @@ impl Writer {
         }
         let mut queue = self.queue.lock().unpoisoned();
         while queue.bytes > 0 && queue.bytes + bytes > self.queue_bytes_max {
+            self.queue_work.notify_one();
             queue.awaiting_space += 1;
             queue = self.queue_space.wait(queue).unpoisoned();
             queue.awaiting_space -= 1;
@@ -142,13 +144,22 @@ impl Writer {
         );
         queue.tickets += 1;
         queue.items.push_back(item);
-        let (ticket, writer_sleeps) = (queue.tickets, std::mem::take(&mut queue.writer_sleeps));
+        let writer_sleeps = queue.writer_sleeps && !batch::postpone_wake();
+        queue.writer_sleeps &= !writer_sleeps;
+        let ticket = queue.tickets;
         // Else it would wake up only to wait for the lock.
         drop(queue);
         if writer_sleeps {
             self.queue_work.notify_one();
         }
         ticket
+    }
+
+    /// Wakes the committer, which the writes of a [`batch`] have not done.
+    pub(crate) fn wake(&self) {
+        if std::mem::take(&mut self.queue.lock().unpoisoned().writer_sleeps) {
+            self.queue_work.notify_one();
+        }
     }
 
     /// Returns the ticket of the last item.
@@ -166,6 +177,10 @@ impl Writer {
         #[cfg(test)]
         while let Some(step) = self.step.get().filter(|_| !self.is_written(ticket)) {
             step();
+        }
+        if !self.is_written(ticket) {
+            // A batch may be waiting for a lock of this thread.
+            self.wake();
         }
         let mut written = self.written.lock().unpoisoned();
         while written.ticket < ticket {
