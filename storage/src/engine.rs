@@ -8,6 +8,7 @@
 //! stops the threads. Under heavy load, the journal starts more threads for direct writes.
 
 mod backlog;
+mod batch;
 mod blocks;
 mod cache_bypass;
 pub(crate) mod committer;
@@ -392,6 +393,10 @@ impl LogStore for Engine {
 
     fn scrub(&self, cursor: &ScrubCursor) -> Result<ScrubStep, StorageError> {
         self.shared.scrub(cursor)
+    }
+
+    fn batch(&self, work: &mut dyn FnMut()) {
+        batch::run(work, || self.shared.writer.wake());
     }
 
     fn sync_floor(&self) -> Duration {

@@ -40,7 +40,7 @@ use crate::types::ReplicaId;
 
 /// [`GroupSpec::commit_notice_wait`] of groups that only their leader serves: a commit notice costs
 /// as much as a small entry, and under load the next entry carries the same commit index.
-pub const COMMIT_NOTICE_WAIT: Duration = Duration::from_millis(50);
+pub const COMMIT_NOTICE_WAIT: Duration = Duration::from_millis(200);
 
 /// Settings of one replica of a group.
 #[derive(Clone, Debug)]
@@ -197,7 +197,7 @@ async fn open(
         replica.is_on(inner.replica),
         "{id} is opened as a replica of another node"
     );
-    let tasks = Tasks::default();
+    let tasks = Tasks::on(inner.transport.scheduler());
     let instance = InstanceCell::open(Parts {
         driver: Arc::new(driver.into()),
         progress: progress.clone(),
