@@ -138,6 +138,7 @@ impl Incoming {
         check_writable(topic, &replica)?;
         let lacking = partitions.lacking_replicas(&topic.settings, slot, acks == Acks::All);
         if let Some(lacking) = lacking {
+            replica.group.prioritize();
             let error = ResponseError::NotEnoughReplicas;
             return Err(Refused::because(error, lacking.to_string()));
         }

@@ -26,7 +26,8 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     let mut proposals = JoinSet::new();
     loop {
         sleep(INTERVAL).await;
-        while proposals.try_join_next().is_some() {}
+        // Proposals to many parked replicas take longer than one interval.
+        while proposals.join_next().await.is_some() {}
         let mut led = Vec::new();
         for topic in partitions.registry().topics() {
             let replicas = topic.partitions.iter().filter_map(|slot| slot.replica());
@@ -54,6 +55,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
 }
 
 async fn propose(replica: Arc<Partition>, producers_max: u32) {
+    replica.group.background_turn().await;
     let bound = Command::BoundProducers { producers_max };
     if let Err(error) = replica.group.propose(bound, PROPOSE_TIMEOUT).await {
         debug!(group = %replica.group(), %error, "can't commit the producer limit, retrying");

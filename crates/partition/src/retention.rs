@@ -216,6 +216,7 @@ async fn check(
 /// the controller and for a quorum.
 async fn trim(partitions: Arc<Partitions>, replica: Arc<Partition>, decision: Decision<Trim>) {
     let group = replica.group();
+    replica.group.background_turn().await;
     match partitions.confirm(decision).await {
         Ok(trim) => match replica.delete_before(trim, TRIM_TIMEOUT).await {
             Ok(start) => debug!(%group, start, "deleted old records"),

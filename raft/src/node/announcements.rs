@@ -24,12 +24,15 @@ use crate::types::ReplicaId;
 /// Sends all leaderships to brokers that may have missed some, and resumes with those that have
 /// come up, for as long as the node runs.
 pub(crate) async fn run_resyncs(node: Arc<NodeInner>) {
+    // Thousands of confirmations must not delay the leaderships for the next broker.
+    let (mut confirmations, turns) = (JoinSet::new(), WakeTurns::default());
     loop {
         let (broker, came) = node.resyncs.next().await;
+        while confirmations.try_join_next().is_some() {}
         node.send_all_leaderships(broker).await;
         node.resyncs.resynced().insert(broker);
         if came.is_some() {
-            node.resume().await;
+            node.resume(&mut confirmations, &turns);
         }
     }
 }
@@ -89,10 +92,15 @@ impl NodeInner {
             incarnation: leaderships.incarnation,
         };
         self.leaders.learn(leader, &leaderships.groups);
-        if self.flow.is_stalled(self.replica.broker) {
-            // openraft cannot store the new term, so it reports no change.
-            let groups = leaderships.groups.iter();
-            for group in groups.filter_map(|(id, _)| self.group(GroupId(*id))) {
+        // openraft reports no change while it is parked or cannot store the new term.
+        let is_stalled = self.flow.is_stalled(self.replica.broker);
+        for (id, term) in &leaderships.groups {
+            let Some(group) = self.group(GroupId(*id)) else {
+                continue;
+            };
+            let is_deposed = group.raft.instance.is_parked()
+                && group.raft.leading_term().is_some_and(|own| own < *term);
+            if is_stalled || is_deposed {
                 group.step(Event::Changed);
             }
         }
@@ -107,9 +115,7 @@ impl NodeInner {
 
     /// After a peer has come up, has groups without a leader check for one, and asks a quorum for
     /// the groups that this node led without one.
-    async fn resume(&self) {
-        let mut asked = JoinSet::new();
-        let turns = WakeTurns::default();
+    fn resume(&self, asked: &mut JoinSet<()>, turns: &WakeTurns) {
         for group in self.groups_running_first() {
             if group.step(Event::PeerUp).contains(&Action::AskQuorum) {
                 let turn = turns.of(&group);
@@ -119,6 +125,5 @@ impl NodeInner {
                 });
             }
         }
-        asked.join_all().await;
     }
 }

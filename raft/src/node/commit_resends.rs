@@ -11,10 +11,10 @@ use std::time::Duration;
 use drave_storage::GroupId;
 use futures_util::{StreamExt, stream};
 
-use crate::codec;
 use crate::limits::BACKGROUND_WAKES_MAX;
 use crate::node::state::NodeInner;
-use crate::replication::messages::{self, AppendReply};
+use crate::replication::messages::AppendReply;
+use crate::replication::parked_notices;
 use crate::types::ReplicaId;
 
 /// A parked leader repeats a commit notice that has no response after this time.
@@ -38,7 +38,10 @@ pub(crate) async fn resend_commits(node: &Arc<NodeInner>) {
         else {
             continue;
         };
-        if group.raft.instance.is_parked() {
+        let is_parked = group.raft.instance.is_parked();
+        if is_parked && node.flow.is_stalled(broker) {
+            node.resyncs.unacknowledged().insert((id, broker));
+        } else if is_parked {
             parked.entry(broker).or_default().push((id, follower));
         } else if group.raft.view().voters.contains(&follower) {
             node.resyncs.unacknowledged().insert((id, broker));
@@ -59,14 +62,10 @@ pub(crate) async fn resend_commits(node: &Arc<NodeInner>) {
 
 /// Sends the commit notice of a parked leader, and has the leader woken if the follower refuses it.
 async fn notify(node: &NodeInner, group: GroupId, follower: ReplicaId) {
-    let notice = (node.group(group)).and_then(|group| group.raft.instance.parked_notice());
-    let mut reply = None;
-    if let Some(notice) = notice {
-        let message = messages::encode_append(group.0, follower, notice);
-        let response = (node.transport).request(follower.broker, message, NOTICE_TIMEOUT);
-        reply = (response.await.ok()).and_then(|it| codec::decode_message(&it.header).ok());
-    }
-    match reply {
+    let Some(leader) = node.group(group) else {
+        return;
+    };
+    match parked_notices::send(&leader, follower, NOTICE_TIMEOUT).await {
         Some(AppendReply::Stored(_)) => return,
         Some(AppendReply::Conflict(_) | AppendReply::HigherVote(_)) => {
             node.parking.wake_later(group);

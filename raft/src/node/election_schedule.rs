@@ -115,6 +115,10 @@ impl Elections {
         self.schedule.lock().unpoisoned()
     }
 
+    pub(crate) fn is_scheduled(&self, group: GroupId) -> bool {
+        self.schedule().due_at.contains_key(&group)
+    }
+
     /// Schedules a check for now, unless the group has one at any time. A client waits for it.
     pub(crate) fn check_soon(&self, group: GroupId) {
         let scheduled = self.schedule().due_at.get(&group).map(|(at, _)| *at);

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
-use crate::limits::HAND_BACKS_PER_ROUND_MAX;
+use crate::limits::{BACKGROUND_WAKES_MAX, HAND_BACKS_PER_ROUND_MAX};
 use crate::log::activity::Selection;
 use crate::log::entry::entry_id;
 use crate::node::disk_states::DiskState;
@@ -202,8 +202,15 @@ pub(crate) async fn run_balance(node: Arc<NodeInner>) {
             preferred.or_else(|| is_full.then(|| leader_with_space(&node, group))?)
         };
         let led = node.led_groups(&Selection::All).into_iter();
-        let due = led.filter_map(|group| Some((next_leader(&group)?, group)));
-        let due: Vec<_> = due.take(HAND_BACKS_PER_ROUND_MAX).collect();
+        let (parked, running): (Vec<_>, _) = led.partition(|it| it.raft.instance.is_parked());
+        let take = |groups: Vec<Arc<ReplicaInner>>, count| {
+            let due = groups
+                .into_iter()
+                .filter_map(|it| Some((next_leader(&it)?, it)));
+            due.take(count)
+        };
+        let due = take(running, HAND_BACKS_PER_ROUND_MAX).chain(take(parked, BACKGROUND_WAKES_MAX));
+        let due = Vec::from_iter(due);
         match due.len() {
             0 => {}
             groups if is_full => info!(groups, "transferring leadership away from a full disk"),
@@ -247,11 +254,12 @@ fn leader_with_space(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId
 /// The preferred leader of a group that is led here, if it should take over now.
 fn preferred_leader(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId> {
     group.leadership.ready_term()?;
+    let preferred = group.leadership.lock().placement().first().copied();
+    let preferred = preferred.filter(|it| *it != group.replica)?;
     if group.raft.is_changing_voters() {
         // Another leader would have to find out that the change is not finished.
         return None;
     }
-    let preferred = group.leadership.lock().placement().first().copied()?;
     let is_ready =
         has_caught_up(node, group, preferred) && !is_avoided(node, group, preferred.broker);
     let actions = is_ready.then(|| group.step(Event::CaughtUp(preferred)));

@@ -64,7 +64,9 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
                 continue;
             };
             if group.raft.instance.is_parked() {
-                node.parking.wake_later(group.id);
+                if (group.raft.slowest_follower(|it| group.can_store(it))).is_some() {
+                    node.parking.wake_later(group.id);
+                }
                 continue;
             }
             let could_move = |it| is_alive(it) && !is_held_back(&node, group.id, it);

@@ -25,7 +25,8 @@ const ROUND: Duration = Duration::from_millis(250);
 /// While memory is short, a replica that has had commands is parked after this time. Parking it
 /// between the writes of a slow producer would cost more CPU time than the writes.
 const WRITTEN_IDLE_MIN: Duration = Duration::from_secs(5);
-/// A leader that has not finished its catch-up in this time no longer keeps others parked.
+/// A leader that has not finished its catch-up in this time no longer keeps others parked. It may
+/// itself be parked again if its slowest follower has not advanced for this long.
 const CATCH_UP_TURN: Duration = Duration::from_secs(30);
 /// A leader that is woken for a follower runs for at least this long.
 const RESPONSE_WAIT: Duration = Duration::from_millis(500);
@@ -37,6 +38,15 @@ struct Running {
     used_at: Instant,
     has_commands: bool,
     bytes: usize,
+    /// The log end of the slowest follower that lags, and the first round that found it there.
+    lag: Option<(u64, Instant)>,
+}
+
+impl Running {
+    /// Whether a follower stores nothing, for example because its disk is full.
+    fn has_stuck_follower(&self, now: Instant) -> bool {
+        (self.lag).is_some_and(|(_, since)| now - since >= CATCH_UP_TURN)
+    }
 }
 
 /// Chooses the replicas to park, among those that `is_quiet` accepts: all that have been idle for
@@ -63,8 +73,9 @@ fn choose(
     chosen
 }
 
-/// Whether the instance has nothing to do until a client or a peer needs it.
-fn is_quiet(node: &NodeInner, group: &ReplicaInner, metrics: &Metrics) -> bool {
+/// Whether the instance has nothing to do until a client or a peer needs it. With `is_stuck`, a
+/// leader does not wait for its followers.
+fn is_quiet(node: &NodeInner, group: &ReplicaInner, metrics: &Metrics, is_stuck: bool) -> bool {
     let members = metrics.membership_config.membership();
     let is_complete = |last: Option<u64>| last == metrics.last_log_index;
     let has_finished = match metrics.state {
@@ -73,7 +84,7 @@ fn is_quiet(node: &NodeInner, group: &ReplicaInner, metrics: &Metrics) -> bool {
             let mut replicas = metrics.replication.iter().flatten();
             members.voter_ids().any(|voter| voter == group.replica)
                 && replicas.all(|(replica, last)| {
-                    is_complete(last.map(|id| id.index())) || !node.is_replica_alive(*replica)
+                    is_stuck || is_complete(last.map(|id| id.index())) || !group.can_store(*replica)
                 })
         }
         ServerState::Follower | ServerState::Learner => !node.elections.is_campaigning(group.id),
@@ -87,16 +98,19 @@ fn is_quiet(node: &NodeInner, group: &ReplicaInner, metrics: &Metrics) -> bool {
         && !group.lifecycle.is_blocked()
 }
 
-fn is_quiet_now(node: &NodeInner, group: GroupId) -> bool {
+fn is_quiet_now(node: &NodeInner, group: GroupId, is_stuck: bool) -> bool {
     let is_quiet = |group: Arc<ReplicaInner>| {
-        (group.raft.instance).metrics(|metrics| is_quiet(node, &group, metrics))
+        (group.raft.instance).metrics(|metrics| is_quiet(node, &group, metrics, is_stuck))
     };
     node.group(group).is_some_and(is_quiet)
 }
 
-async fn park(node: Arc<NodeInner>, group: Arc<ReplicaInner>) {
+async fn park(node: Arc<NodeInner>, group: Arc<ReplicaInner>, is_stuck: bool) {
     let instance = &group.raft.instance;
-    if instance.park(|it| is_quiet(&node, &group, it)).await {
+    if instance
+        .park(|it| is_quiet(&node, &group, it, is_stuck))
+        .await
+    {
         // openraft does not report whether its last commit notice has arrived.
         let followers = group.raft.follower_ends().into_iter();
         (node.resyncs.unacknowledged()).extend(followers.map(|(it, _)| (group.id, it.broker)));
@@ -116,18 +130,22 @@ impl Parker {
             used_at: now,
             has_commands: false,
             bytes: INSTANCE_BYTES_MIN,
+            lag: None,
         };
         let groups = node.parking.take_started().into_iter();
         self.running.extend(groups.map(|group| (group, started)));
         self.running.retain(|id, running| {
-            let group = node.group(*id);
-            let Some(usage) = group.and_then(|group| group.raft.instance.take_usage()) else {
+            let used = (node.group(*id)).and_then(|it| Some((it.raft.instance.take_usage()?, it)));
+            let Some((usage, group)) = used else {
                 return false;
             };
+            let end = group.raft.slowest_follower(|it| group.can_store(it));
+            let unchanged = running.lag.filter(|(before, _)| Some(*before) == end);
             let grown = usage.entries.saturating_mul(INSTANCE_BYTES_PER_ENTRY);
             *running = Running {
                 used_at: if usage.is_used { now } else { running.used_at },
                 has_commands: usage.has_commands,
+                lag: unchanged.or(end.map(|end| (end, now))),
                 bytes: INSTANCE_BYTES_MIN
                     + grown.min((INSTANCE_BYTES_MAX - INSTANCE_BYTES_MIN) as u64) as usize,
             };
@@ -138,7 +156,9 @@ impl Parker {
 
     fn wake_wanted(&mut self, node: &NodeInner, now: Instant) {
         self.catching_up.retain(|id, since| {
-            now - *since < CATCH_UP_TURN && node.group(*id).is_some() && !is_quiet_now(node, *id)
+            now - *since < CATCH_UP_TURN
+                && node.group(*id).is_some()
+                && !is_quiet_now(node, *id, false)
         });
         while self.catching_up.len() < BACKGROUND_WAKES_MAX
             && let Some(id) = node.parking.take_wanted()
@@ -164,9 +184,12 @@ pub(crate) async fn run_parker(node: Arc<NodeInner>) {
         let (policy, now) = (node.parking.policy(), Instant::now());
         parker.update_usage(&node, now);
         parker.wake_wanted(&node, now);
-        let chosen = choose(&parker.running, policy, now, |id| is_quiet_now(&node, id));
+        let is_stuck = |id| parker.running[&id].has_stuck_follower(now);
+        let is_quiet = |id| is_quiet_now(&node, id, is_stuck(id));
+        let chosen = choose(&parker.running, policy, now, is_quiet);
         for group in chosen.into_iter().filter_map(|id| node.group(id)) {
-            tokio::spawn(park(node.clone(), group));
+            let is_stuck = is_stuck(group.id);
+            tokio::spawn(park(node.clone(), group, is_stuck));
         }
     }
 }
@@ -183,6 +206,7 @@ mod tests {
                 used_at: now - Duration::from_secs(idle),
                 has_commands,
                 bytes: 100,
+                lag: None,
             };
             (GroupId(id), running)
         });

@@ -6,8 +6,9 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use drave_storage::{GroupId, Unpoisoned};
+use tokio::time::Instant;
 
-use crate::limits::INSTANCE_BYTES_MIN;
+use crate::limits::{BACKGROUND_WAKES_MAX, INSTANCE_BYTES_MIN};
 
 /// When the replicas of groups with records are parked. Other groups never are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,10 @@ struct State {
     started: Vec<GroupId>,
     /// Parked leaders that have to contact a follower.
     wanted: BTreeSet<GroupId>,
+    /// The group that was last taken from `wanted`.
+    last_wanted: Option<GroupId>,
+    /// The last time that [`Parking::next_background_write`] has returned.
+    background_write: Option<Instant>,
 }
 
 /// The parking state of a node.
@@ -89,8 +94,53 @@ impl Parking {
         self.lock().wanted.insert(group);
     }
 
-    /// Takes the next group of [`Parking::wake_later`].
+    /// Takes the next group of [`Parking::wake_later`]. Groups take turns by id, so that those that
+    /// are wanted again and again starve no others.
     pub(crate) fn take_wanted(&self) -> Option<GroupId> {
-        self.lock().wanted.pop_first()
+        let state = &mut *self.lock();
+        let later =
+            (state.last_wanted).and_then(|last| state.wanted.range(GroupId(last.0 + 1)..).next());
+        let group = *later.or(state.wanted.first())?;
+        state.last_wanted = state.wanted.take(&group);
+        state.last_wanted
+    }
+
+    /// Reserves the time at which a background job may write to a parked replica.
+    pub(crate) fn next_background_write(&self, now: Instant) -> Instant {
+        let pause = Duration::from_secs(1) / BACKGROUND_WAKES_MAX as u32;
+        let last = &mut self.lock().background_write;
+        *last.insert(last.map_or(now, |last| now.max(last + pause)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_that_is_wanted_again_waits_for_the_others() {
+        let parking = Parking::default();
+        (1..=3).for_each(|id| parking.wake_later(GroupId(id)));
+        let take_and_return = |_| {
+            let group = parking.take_wanted()?;
+            parking.wake_later(group);
+            Some(group.0)
+        };
+        assert_eq!(
+            Vec::from_iter((0..4).filter_map(take_and_return)),
+            [1, 2, 3, 1]
+        );
+    }
+
+    #[test]
+    fn background_writes_are_spread_over_time_and_save_no_credit() {
+        let (parking, now) = (Parking::default(), Instant::now());
+        let times = (0..=BACKGROUND_WAKES_MAX).map(|_| parking.next_background_write(now));
+        let times = Vec::from_iter(times);
+        assert_eq!(times[0], now);
+        assert_eq!(times[BACKGROUND_WAKES_MAX], now + Duration::from_secs(1));
+        let later = now + Duration::from_secs(60);
+        assert_eq!(parking.next_background_write(later), later);
+        assert!(parking.next_background_write(later) > later);
     }
 }

@@ -104,6 +104,18 @@ impl Replica {
         self.inner.raft.instance.is_parked()
     }
 
+    /// Notes that a client waits for the group's leader or for its followers to catch up. A parked
+    /// replica then no longer waits for other parked replicas.
+    pub fn prioritize(&self) {
+        self.inner.prioritize();
+    }
+
+    /// Waits until a job that no client waits for may propose a command. Such jobs can concern all
+    /// replicas at once, so they wake parked replicas at a limited rate.
+    pub async fn background_turn(&self) {
+        self.inner.raft.instance.background_turn().await;
+    }
+
     /// Entries in the log that are not applied yet.
     pub fn pending_entries(&self) -> u64 {
         let last_index = self.inner.raft.instance.metrics(|it| it.last_log_index);

@@ -24,6 +24,7 @@ use crate::replica::leadership::{Action, Event, GroupView, LEASE};
 use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replication::network::Network;
+use crate::replication::parked_notices;
 use crate::replication::past::ReplicaHistory;
 use crate::runtime::Tasks;
 use crate::transport::Transport;
@@ -98,9 +99,11 @@ impl ReplicaInner {
     fn view(&self, placement: &[ReplicaId]) -> GroupView {
         let mut raft = self.raft.view();
         let heard = self.leaders.get(self.id);
+        // openraft learns of a higher term only if it runs and can store the term.
         let is_deposed = raft.leads
             && heard.is_some_and(|heard| heard.term > raft.term)
-            && self.network.flow.is_stalled(self.replica.broker);
+            && (self.network.flow.is_stalled(self.replica.broker)
+                || self.raft.instance.is_parked());
         if is_deposed {
             (raft.leader, raft.leads) = (None, false);
         }
@@ -208,6 +211,27 @@ impl ReplicaInner {
         }
     }
 
+    /// Lets a parked replica elect a leader or catch up its followers before other parked replicas.
+    pub(crate) fn prioritize(&self) {
+        if !self.raft.instance.is_parked() {
+            return;
+        }
+        if self.raft.leading_term().is_none() {
+            if self.elections.is_scheduled(self.id) {
+                self.step(Event::LeaderStalled);
+                self.elections.check_soon(self.id);
+            }
+        } else if (self.raft.slowest_follower(|it| self.can_store(it))).is_some() {
+            let instance = self.raft.instance.clone();
+            tokio::spawn(async move { instance.wake().await });
+        }
+    }
+
+    /// Whether the replica's broker is alive, and its disk is not stalled.
+    pub(crate) fn can_store(&self, replica: ReplicaId) -> bool {
+        self.transport.is_replica_alive(replica) && !self.network.flow.is_stalled(replica.broker)
+    }
+
     /// Sets the order in which the replicas stand for election, the preferred leader first.
     pub(crate) fn set_placement(&self, replicas: Vec<ReplicaId>) {
         let is_known = self.leadership.lock().placement() == replicas;
@@ -303,6 +327,9 @@ impl ReplicaInner {
         let Some(term) = self.raft.leading_term() else {
             return Some(false);
         };
+        if parked_notices::confirm(self, term, wait).await {
+            return Some(true);
+        }
         // Before the round begins: the heartbeats of a waking leader are not sent.
         let Some(_instance) = self.raft.instance.wake().await else {
             return Some(false);

@@ -25,7 +25,7 @@ use openraft::metrics::{RaftMetrics, RaftServerMetrics};
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Raft, ServerState};
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, warn};
 
 use crate::config::{Types, raft_config};
@@ -259,6 +259,13 @@ impl InstanceCell {
 
     pub(crate) fn is_parked(&self) -> bool {
         matches!(*self.slot.borrow(), Slot::Parked(_))
+    }
+
+    /// Waits until a background job may wake the replica with a write.
+    pub(crate) async fn background_turn(&self) {
+        if self.is_parked() {
+            sleep_until(self.parts.parking.next_background_write(Instant::now())).await;
+        }
     }
 
     /// The running instance, if there is one. The replica is not parked while the result is held.

@@ -8,6 +8,7 @@ pub(crate) mod confirmations;
 pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod notices;
+pub(crate) mod parked_notices;
 pub(crate) mod past;
 pub(crate) mod past_requests;
 pub(crate) mod peer_requests;

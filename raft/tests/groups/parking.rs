@@ -67,13 +67,13 @@ async fn a_woken_leader_accepts_the_first_write_in_its_term_without_a_blank_entr
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_parked_leader_passes_no_read_barrier_without_a_quorum() {
+async fn a_parked_leader_passes_a_read_barrier_without_waking_and_only_with_a_quorum() {
     let mut cluster = start(3).await;
     let (at, leader) = cluster.leader(GROUP).await;
     all_parked(&cluster).await;
-    leader.read_barrier(LONG).await.unwrap();
-    all_parked(&cluster).await;
     cluster.stop_node((at + 1) % 3).await;
+    leader.read_barrier(LONG).await.unwrap();
+    assert!(leader.is_parked());
     cluster.stop_node((at + 2) % 3).await;
     let barrier = leader.read_barrier(Duration::from_millis(500));
     assert!(barrier.await.is_err());
@@ -129,14 +129,27 @@ async fn a_leader_whose_whole_log_is_purged_wakes_with_its_followers_in_sync() {
         sleep(Duration::from_millis(20)).await;
     }
     all_parked(&cluster).await;
-    leader.read_barrier(LONG).await.unwrap();
-    let matched = leader.status().matched;
-    assert!(matched.iter().all(|it| it.1 == Some(last)), "{matched:?}");
-    all_parked(&cluster).await;
     leader.propose(Payload("next".into()), LONG).await.unwrap();
     for at in 0..3 {
         (cluster.expect(at, &["first".into(), large.clone(), "next".into()])).await;
     }
+}
+
+/// The follower's broker is alive, but has not opened its replica.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_is_parked_although_a_live_follower_stores_nothing() {
+    let mut cluster = start(3).await;
+    let (at, leader) = cluster.leader(GROUP).await;
+    let follower = (at + 1) % 3;
+    cluster.stop_node(follower).await;
+    cluster.write(GROUP, "second").await;
+    all_parked(&cluster).await;
+    cluster.restart_node(follower).await;
+    eventually("the leader is not woken", || !leader.is_parked()).await;
+    sleep(Duration::from_secs(25)).await;
+    eventually("the leader still runs", || leader.is_parked()).await;
+    open(&cluster, follower, EAGER).await;
+    (cluster.expect(follower, &["first".into(), "second".into()])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 /// Bytes of one group commit, unless a single write is larger.
-const COMMIT_BYTES_MAX: usize = 4 << 20;
+const COMMIT_BYTES_MAX: usize = 32 << 20;
 /// Bytes that a write takes in the journal in addition to its content.
 const WRITE_OVERHEAD_BYTES: usize = 16;
 const HUNG_POLL: Duration = Duration::from_millis(10);

@@ -172,8 +172,11 @@ pub(crate) async fn metadata(
     let view = broker.metadata.view();
     let operations = request.include_topic_authorized_operations;
     let describe = |topic: &Topic| {
-        describe_topic(&view, &context, topic, operations)
-            .with_is_internal(is_internal(&broker, topic))
+        let described = describe_topic(&view, &context, topic, operations);
+        if !all {
+            prioritize_elections(&broker, topic, &described);
+        }
+        described.with_is_internal(is_internal(&broker, topic))
     };
     let topics = if all {
         // The guard would drop the others: a tenant's request costs what the tenant has.
@@ -291,6 +294,17 @@ fn describe_broker(
 /// Whether the brokers alone write to a topic: clients that subscribe to a pattern leave it out.
 fn is_internal(broker: &Broker, topic: &Topic) -> bool {
     topic.is_internal() || is_protected(&broker.config, &topic.name)
+}
+
+/// A client that names a topic waits for the leaders of its partitions.
+fn prioritize_elections(broker: &Broker, topic: &Topic, described: &MetadataResponseTopic) {
+    for (placement, partition) in topic.partitions.iter().zip(&described.partitions) {
+        if partition.leader_id.0 < 0
+            && let Some(replica) = broker.raft.group(drave_raft::GroupId(placement.group))
+        {
+            replica.prioritize();
+        }
+    }
 }
 
 fn describe_topic(
