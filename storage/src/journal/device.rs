@@ -14,6 +14,7 @@ use std::sync::Arc;
 use rustix::fs::{Advice, FallocateFlags, Mode, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 
+use super::PAGE_BYTES;
 use crate::files::sync_directory;
 use crate::space::disk_space::DiskSpace;
 
@@ -21,6 +22,8 @@ use crate::space::disk_space::DiskSpace;
 const SLICES_MAX: usize = 1024;
 /// Unit of `st_blocks`.
 const STAT_BLOCK: u64 = 512;
+/// The default `read_ahead_kb` of Linux.
+const PREFETCH_STEP_BYTES: usize = 128 << 10;
 
 /// The file system that holds the journal.
 pub(crate) trait Device: Send + Sync {
@@ -131,6 +134,21 @@ fn advise(file: &File, offset: u64, length: Option<NonZeroU64>, advice: Advice) 
     }
 }
 
+/// The ranges of the `POSIX_FADV_WILLNEED` calls that load `range`.
+///
+/// Linux silently shortens each call to the larger of the device's `max_sectors_kb` and
+/// `read_ahead_kb`, and skips pages that are requested already. A call therefore starts at every
+/// step. Its length is the largest power of two that divides its distance from the start, so that
+/// the device gets requests as large as it accepts.
+fn prefetch_calls(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let (start, end) = (range.start - range.start % PAGE_BYTES as u64, range.end);
+    let steps = (start..end).step_by(PREFETCH_STEP_BYTES);
+    steps.map(move |from| match from - start {
+        0 => from..end,
+        distance => from..end.min(from + (1_u64 << distance.trailing_zeros())),
+    })
+}
+
 impl DeviceFile for File {
     fn read(&self, offset: u64, bytes: usize) -> io::Result<Option<Vec<u8>>> {
         let mut read = Vec::with_capacity(bytes);
@@ -207,9 +225,9 @@ impl DeviceFile for File {
     }
 
     fn prefetch(&self, range: Range<u64>) {
-        // A length of zero would mean the rest of the file.
-        if let Some(length) = NonZeroU64::new(range.end - range.start) {
-            advise(self, range.start, Some(length), Advice::WillNeed);
+        for call in prefetch_calls(range) {
+            let length = NonZeroU64::new(call.end - call.start);
+            advise(self, call.start, length, Advice::WillNeed);
         }
     }
 
@@ -222,4 +240,32 @@ impl DeviceFile for File {
 pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     use io::ErrorKind::{QuotaExceeded, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn a_prefetch_loads_its_whole_range_in_the_largest_requests_of_the_device() {
+        let (page, step) = (PAGE_BYTES as u64, PREFETCH_STEP_BYTES as u64);
+        let pages = |range: Range<u64>| range.start / page..range.end.div_ceil(page);
+        for pages_max in [32, 64, 1_024] {
+            for start in [0, 1, page - 1, page, step + 1] {
+                for bytes in [1, step - 1, step, step + 1, 3 * step, 64 * step + 1] {
+                    let (mut loaded, mut requests) = (BTreeSet::new(), 0);
+                    for call in prefetch_calls(start..start + bytes) {
+                        assert!(!call.is_empty(), "it would load the rest of the file");
+                        let before = loaded.len();
+                        loaded.extend(pages(call).take(pages_max));
+                        requests += usize::from(loaded.len() > before);
+                    }
+                    assert_eq!(requests, loaded.len().div_ceil(pages_max));
+                    assert!(loaded.into_iter().eq(pages(start..start + bytes)));
+                }
+            }
+        }
+    }
 }
