@@ -125,8 +125,11 @@ fn read_log(
             // Garbage collection must leave the open run to the packer.
             Pass::Early => next = plan.pieces.get(plan.settled).map_or(next, Piece::first),
         }
+        let mut inner = rewrite.group.lock();
         if let Some(last) = plan.pieces.last() {
-            rewrite.group.lock().packer_end = last.end();
+            inner.packer_end = last.end();
+        } else if matches!(stop, Stop::EndOfLog) {
+            inner.packer_end = inner.end;
         }
     }
     let mut batch = Batch {

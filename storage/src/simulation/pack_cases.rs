@@ -4,6 +4,7 @@ use rocksdb::WriteBatch;
 
 use super::cases::entry;
 use super::oracle::{GROUPS, starts_with};
+use super::process::Job;
 use super::world::World;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
@@ -121,6 +122,19 @@ fn an_early_pass_writes_only_full_packs() {
         assert_eq!(ranges(&world), expected);
         check_thoroughly(world);
     }
+}
+
+#[test]
+fn early_passes_visit_an_idle_log_only_once_after_a_restart() {
+    let mut world = interleaved(8, 2_048);
+    pack_early(&world);
+    assert_eq!(ranges(&world), [(0, 3), (4, 7)]);
+    world.crash(false);
+    world.start().unwrap();
+    world.check_all().unwrap();
+    pack_early(&world);
+    world.process().begin_early_pass();
+    assert!(!world.process().step(Job::Pack).unwrap());
 }
 
 #[test]
