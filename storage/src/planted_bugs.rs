@@ -74,6 +74,9 @@ pub(crate) const PACK_INTO_OLD_SEGMENT: PlantedBug = PlantedBug::named("pack-int
 /// A flush forgets the groups of the pack segment that is still being written.
 pub(crate) const FORGET_OPEN_PACKS: PlantedBug = PlantedBug::named("forget-open-packs");
 
+/// A regular pass skips a log whose end an early pass has reached.
+pub(crate) const EARLY_PASS_FINISHES_LOG: PlantedBug = PlantedBug::named("early-pass-finishes-log");
+
 /// A block includes a pack whose checksum is wrong.
 pub(crate) const SKIP_BLOCK_CHECKSUM: PlantedBug = PlantedBug::named("skip-block-checksum");
 

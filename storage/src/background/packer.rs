@@ -24,7 +24,7 @@ use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::change::PackChange;
 use crate::index::reader::io_error;
-use crate::planted_bugs::last_step;
+use crate::planted_bugs::{EARLY_PASS_FINISHES_LOG, last_step};
 use crate::poison::Unpoisoned;
 use crate::space::ledger::Pressure;
 
@@ -221,8 +221,9 @@ impl Packer {
             batches.extend(Some(batch).filter(|batch| !batch.rewrite.packs.is_empty()));
             work += VISIT_BYTES + visit.work;
             let turn_bytes = std::mem::take(&mut self.turn_bytes) + visit.work;
+            let is_early = self.pass == Pass::Early && !EARLY_PASS_FINISHES_LOG.is_planted();
             match visit.stop {
-                Stop::EndOfLog if self.pass == Pass::Early => self.retry(group.id),
+                Stop::EndOfLog if is_early => self.retry(group.id),
                 Stop::EndOfLog => drop(self.finished.insert(group.id, (group, before))),
                 Stop::EndOfIndex => self.needs_pass = true,
                 Stop::Limit => {

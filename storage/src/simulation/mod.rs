@@ -101,6 +101,7 @@ planted! {
     finds_a_truncation_that_drops_a_pack: TRUNCATION_DROPS_PACK,
     finds_a_repair_that_drops_a_pack: REPAIR_DROPS_PACK,
     finds_an_unverified_block: SKIP_BLOCK_CHECKSUM,
+    finds_entries_that_an_early_pass_leaves_unpacked: EARLY_PASS_FINISHES_LOG,
     finds_an_unsynced_pack: SKIP_PACK_SYNC,
     finds_a_rewrite_of_outdated_entries: IGNORE_REWRITES,
     finds_a_truncation_that_overlooks_a_queued_pack: TRUNCATE_BEFORE_PACK,

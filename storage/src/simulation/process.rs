@@ -185,10 +185,28 @@ impl Process {
     pub(super) fn pack(&self) -> Result<(), StorageError> {
         self.drain()?;
         self.begin_pass();
+        self.finish_pass()
+    }
+
+    /// Runs the packer until it is idle or paused.
+    pub(super) fn finish_pass(&self) -> Result<(), StorageError> {
         while self.step(Job::Pack)? {
             self.drain()?;
         }
         Ok(())
+    }
+
+    /// Whether the packer plans no further visit, although a log has entries that it must visit.
+    pub(super) fn packer_overlooks_entries(&self) -> bool {
+        let packer = self.packer.lock().unpoisoned();
+        if packer.is_in_pass() || packer.needs_pass() {
+            return false;
+        }
+        let groups = self.shared.groups.read().unpoisoned();
+        groups.values().any(|group| {
+            let inner = group.lock();
+            !inner.dropped && inner.packer_index < inner.state.next_index()
+        })
     }
 
     /// Runs every job once. Returns whether any had work.

@@ -138,7 +138,8 @@ impl World {
             198 => return self.restart(),
             199 => return self.restart_with_corruption(),
             200..205 => self.process().begin_pass(),
-            205..208 => self.process().begin_early_pass(),
+            205..207 => self.process().begin_early_pass(),
+            207 => self.pack_after_an_early_pass()?,
             208 => self.recreate_beside_packing(group)?,
             209..230 => drop(self.process().step(Job::Pack)?),
             230..238 => self.process().pack()?,
@@ -186,6 +187,18 @@ impl World {
             .workload
             .append(&mut self.random, &self.oracle.log(group));
         self.submit(group, write)
+    }
+
+    /// A regular pass must visit the entries that an early pass has left.
+    fn pack_after_an_early_pass(&self) -> Result<(), Violation> {
+        let process = self.process();
+        process.drain()?;
+        process.begin_early_pass();
+        process.finish_pass()?;
+        process.pack()?;
+        ensure(!process.packer_overlooks_entries(), || {
+            "the packer overlooks the end of a log".to_owned()
+        })
     }
 
     /// A compaction that RocksDB starts. Its output must fit beside its input.
