@@ -223,6 +223,17 @@ impl Scheduler {
             Kind::Writer => queue.jobs.len().min(AHEAD_OF_WRITER_MAX),
         };
         queue.jobs.insert(place, job);
+        self.unlock_and_check_stall(queue, now);
+    }
+
+    /// Recruits another driver if the queue has stalled. Must be called periodically, because a job
+    /// that is already queued is not pushed again.
+    pub(crate) fn check_stall(&self) {
+        let now = Instant::now();
+        self.unlock_and_check_stall(self.lock(), now);
+    }
+
+    fn unlock_and_check_stall(&self, queue: MutexGuard<'_, Queue>, now: Instant) {
         let has_stalled = now > queue.progressed + self.slice * STALL_SLICES;
         unlock_with_driver(queue, has_stalled);
     }

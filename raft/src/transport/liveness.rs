@@ -54,6 +54,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             round += 1;
             shared.inbound.on_tick(shared.config.heartbeat_every);
             send_heartbeats(&shared, round.is_multiple_of(INCOMING_ROUNDS));
+            shared.scheduler.check_stall();
             if shared.now_ms() >= patient_until {
                 close_silent_links(&shared);
             }

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::*;
+use crate::runtime::scheduler::Kind;
 
 const KIND_ECHO: u8 = 20;
 const KIND_SHUFFLE: u8 = 21;
@@ -182,6 +183,25 @@ async fn requests_arrive_in_order_and_replies_find_their_requests_in_any_order()
     assert_eq!(*lock(&two.recorder.seen), (0..20_000).collect::<Vec<_>>());
     one.transport.shutdown().await;
     two.transport.shutdown().await;
+}
+
+#[tokio::test]
+async fn writers_that_are_all_queued_behind_a_stuck_driver_still_send() {
+    let (one, _two, _) = pair().await;
+    // Until both connections are attached and the run queue is idle.
+    sleep(Duration::from_millis(250)).await;
+    let shared = &one.transport.shared;
+    let incoming = shared.peer(2).and_then(|peer| peer.incoming());
+    let heartbeat = shared.heartbeat_to(2, shared.reached());
+    // Its owner becomes the driver, and is not polled again.
+    let never = std::future::pending::<()>();
+    let mut stuck = Box::pin(shared.scheduler.run(Kind::Replica, never));
+    assert!((&mut stuck).now_or_never().is_none());
+    if let Some(link) = incoming {
+        link.outbox.push_heartbeat(heartbeat);
+    }
+    let reply = one.transport.request(2, message(KIND_ECHO, 1, ""), SOON);
+    reply.await.expect("answered");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
