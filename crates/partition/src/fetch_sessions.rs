@@ -11,8 +11,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use drave_protocol::fetch::FetchRequest;
-use drave_protocol::wire::TopicRef;
+use drave_protocol::fetch::{FetchRequest, TOPIC_IDS};
 use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;
 use tokio::sync::{Mutex as SessionLock, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
@@ -84,12 +83,6 @@ fn try_take(free: &Arc<Semaphore>, count: usize) -> Option<OwnedSemaphorePermit>
     Arc::clone(free).try_acquire_many_owned(count).ok()
 }
 
-/// Whether the request identifies topics by id; `None` without topics.
-fn has_topic_ids(request: &FetchRequest) -> Option<bool> {
-    let first = request.topics.first()?;
-    Some(matches!(first.topic, TopicRef::Id(_)))
-}
-
 impl FetchSessions {
     /// `partitions_max` limits the sum over all sessions.
     pub(crate) fn new(sessions_max: usize, partitions_max: usize) -> FetchSessions {
@@ -107,20 +100,23 @@ impl FetchSessions {
     }
 
     /// Begins a request, according to its session.
-    pub fn open(&self, request: &FetchRequest) -> Result<OpenFetch, ResponseError> {
+    pub fn open(&self, request: &FetchRequest, version: i16) -> Result<OpenFetch, ResponseError> {
+        let has_topic_ids = version >= TOPIC_IDS;
         if !matches!(request.session_epoch, EPOCH_INITIAL | EPOCH_FINAL) {
-            return self.resume(request);
+            return self.resume(request, has_topic_ids);
         }
         self.close(request.session_id);
-        Ok(self.create(request).unwrap_or_else(|| OpenFetch {
-            session_id: NO_SESSION,
-            is_full: true,
-            partitions: Source::Request(Box::new(FetchContext::without_session(request))),
-        }))
+        Ok(self
+            .create(request, has_topic_ids)
+            .unwrap_or_else(|| OpenFetch {
+                session_id: NO_SESSION,
+                is_full: true,
+                partitions: Source::Request(Box::new(FetchContext::without_session(request))),
+            }))
     }
 
     /// Returns `None` if the client wants no session, or if there is no capacity for it.
-    fn create(&self, request: &FetchRequest) -> Option<OpenFetch> {
+    fn create(&self, request: &FetchRequest, has_topic_ids: bool) -> Option<OpenFetch> {
         let count = request.topics.iter().map(|it| it.partitions.len()).sum();
         if request.session_epoch != EPOCH_INITIAL || count == 0 {
             return None;
@@ -136,7 +132,7 @@ impl FetchSessions {
         context.begin(request);
         let session = Arc::new(SessionLock::new(Session {
             epoch: EPOCH_INITIAL + 1,
-            has_topic_ids: has_topic_ids(request)?,
+            has_topic_ids,
             context,
             _slot: slot,
             places,
@@ -155,7 +151,11 @@ impl FetchSessions {
         })
     }
 
-    fn resume(&self, request: &FetchRequest) -> Result<OpenFetch, ResponseError> {
+    fn resume(
+        &self,
+        request: &FetchRequest,
+        has_topic_ids: bool,
+    ) -> Result<OpenFetch, ResponseError> {
         let (id, now) = (request.session_id, Instant::now());
         let session = self.shard(id).get_mut(&id).map(|cached| {
             cached.used = now;
@@ -166,7 +166,7 @@ impl FetchSessions {
         let mut session = (session.try_lock_owned().ok())
             .filter(|session| session.epoch == request.session_epoch)
             .ok_or(ResponseError::InvalidFetchSessionEpoch)?;
-        if has_topic_ids(request).is_some_and(|now| now != session.has_topic_ids) {
+        if has_topic_ids != session.has_topic_ids {
             return Err(ResponseError::FetchSessionTopicIdError);
         }
         session.context.begin(request);
@@ -219,6 +219,10 @@ mod tests {
 
     use super::*;
     use drave_protocol::fetch::{FetchPartition, FetchTopic, ForgottenTopic};
+    use drave_protocol::wire::TopicRef;
+
+    /// The last version that identifies topics by name.
+    const BY_NAME: i16 = TOPIC_IDS - 1;
 
     fn name(name: &str) -> TopicRef {
         TopicRef::Name(StrBytes::from_string(name.to_owned()))
@@ -252,7 +256,7 @@ mod tests {
 
     /// Runs a request. Returns its session id, and the partitions that it reads.
     fn run(sessions: &FetchSessions, request: &FetchRequest) -> (i32, Vec<(TopicRef, i32, i64)>) {
-        let mut fetch = sessions.open(request).expect("served");
+        let mut fetch = sessions.open(request, BY_NAME).expect("served");
         let all = fetch.context().all();
         let all = all.map(|it| {
             (
@@ -312,8 +316,10 @@ mod tests {
     #[test]
     fn an_old_epoch_and_a_concurrent_request_are_refused() {
         let (sessions, id) = with_session(1, 1);
-        let error = |id, epoch| sessions.open(&request(id, epoch, &[])).err();
-        let running = sessions.open(&request(id, 1, &[])).expect("in session");
+        let error = |id, epoch| sessions.open(&request(id, epoch, &[]), BY_NAME).err();
+        let running = sessions
+            .open(&request(id, 1, &[]), BY_NAME)
+            .expect("in session");
         assert_eq!(error(id, 2), Some(ResponseError::InvalidFetchSessionEpoch));
         drop(running);
         assert_eq!(error(id, 1), Some(ResponseError::InvalidFetchSessionEpoch));
@@ -340,8 +346,10 @@ mod tests {
         let (sessions, id) = with_session(1, 1);
         let mut next = request(id, 1, &[("a", 0, 6)]);
         next.topics[0].topic = TopicRef::Id(Uuid::from_u128(1));
-        let error = sessions.open(&next).err();
-        assert_eq!(error, Some(ResponseError::FetchSessionTopicIdError));
+        for next in [next, request(id, 1, &[])] {
+            let error = sessions.open(&next, TOPIC_IDS).err();
+            assert_eq!(error, Some(ResponseError::FetchSessionTopicIdError));
+        }
     }
 
     #[test]
@@ -356,7 +364,9 @@ mod tests {
     #[test]
     fn a_session_that_outgrows_the_limit_is_closed() {
         let (sessions, id) = with_session(1, 1);
-        let error = sessions.open(&request(id, 1, &[("b", 0, 5)])).err();
+        let error = sessions
+            .open(&request(id, 1, &[("b", 0, 5)]), BY_NAME)
+            .err();
         assert_eq!(error, Some(ResponseError::FetchSessionIdNotFound));
         assert_eq!(sessions.free_places.available_permits(), 1);
     }

@@ -15,7 +15,8 @@ pub(crate) const FETCH_VERSION_MIN: i16 = 4;
 pub(crate) const FETCH_VERSION_MAX: i16 = 18;
 
 const FLEXIBLE: i16 = 12;
-const TOPIC_IDS: i16 = 13;
+/// From this version on, topics are identified by id.
+pub const TOPIC_IDS: i16 = 13;
 
 /// Kafka's FetchRequest.
 #[derive(Debug, Clone, PartialEq, Eq)]

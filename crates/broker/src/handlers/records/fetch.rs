@@ -53,7 +53,7 @@ pub(crate) async fn fetch(
     if request.replica_id >= 0 {
         return refused_to_follower(request);
     }
-    let mut open = match partitions.fetch_sessions.open(&request) {
+    let mut open = match partitions.fetch_sessions.open(&request, context.version) {
         Ok(open) => open,
         Err(error) => {
             return FetchResponse {
