@@ -11,7 +11,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use drave_base::limits::TOPIC_NAME_BYTES_MAX;
 use drave_protocol::fetch::{FetchRequest, TOPIC_IDS};
+use drave_protocol::wire::TopicRef;
 use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;
 use tokio::sync::{Mutex as SessionLock, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
@@ -83,6 +85,13 @@ fn try_take(free: &Arc<Semaphore>, count: usize) -> Option<OwnedSemaphorePermit>
     Arc::clone(free).try_acquire_many_owned(count).ok()
 }
 
+/// A session copies its topic names, and its limit counts only partitions. It therefore accepts no
+/// name that is longer than a topic's can be.
+fn has_oversized_name(request: &FetchRequest) -> bool {
+    let mut topics = request.topics.iter();
+    topics.any(|it| matches!(&it.topic, TopicRef::Name(name) if name.len() > TOPIC_NAME_BYTES_MAX))
+}
+
 impl FetchSessions {
     /// `partitions_max` limits the sum over all sessions.
     pub(crate) fn new(sessions_max: usize, partitions_max: usize) -> FetchSessions {
@@ -118,7 +127,7 @@ impl FetchSessions {
     /// Returns `None` if the client wants no session, or if there is no capacity for it.
     fn create(&self, request: &FetchRequest, has_topic_ids: bool) -> Option<OpenFetch> {
         let count = request.topics.iter().map(|it| it.partitions.len()).sum();
-        if request.session_epoch != EPOCH_INITIAL || count == 0 {
+        if request.session_epoch != EPOCH_INITIAL || count == 0 || has_oversized_name(request) {
             return None;
         }
         let id = ((Uuid::new_v4().as_u128() & i32::MAX as u128) as i32).max(1);
@@ -168,6 +177,10 @@ impl FetchSessions {
             .ok_or(ResponseError::InvalidFetchSessionEpoch)?;
         if has_topic_ids != session.has_topic_ids {
             return Err(ResponseError::FetchSessionTopicIdError);
+        }
+        if has_oversized_name(request) {
+            self.close(id);
+            return Err(ResponseError::FetchSessionIdNotFound);
         }
         session.context.begin(request);
         let added = (session.context.capacity()).saturating_sub(session.places.num_permits());
@@ -219,7 +232,6 @@ mod tests {
 
     use super::*;
     use drave_protocol::fetch::{FetchPartition, FetchTopic, ForgottenTopic};
-    use drave_protocol::wire::TopicRef;
 
     /// The last version that identifies topics by name.
     const BY_NAME: i16 = TOPIC_IDS - 1;
@@ -369,6 +381,21 @@ mod tests {
             .err();
         assert_eq!(error, Some(ResponseError::FetchSessionIdNotFound));
         assert_eq!(sessions.free_places.available_permits(), 1);
+    }
+
+    #[test]
+    fn a_session_keeps_no_oversized_topic_name() {
+        let (sessions, id) = with_session(2, 10);
+        let longest = "a".repeat(TOPIC_NAME_BYTES_MAX);
+        let oversized = format!("{longest}a");
+        let first = request(0, 0, &[(oversized.as_str(), 0, 5)]);
+        assert_eq!(run(&sessions, &first).0, NO_SESSION);
+        let next = request(id, 1, &[(longest.as_str(), 0, 5)]);
+        assert_eq!(run(&sessions, &next).0, id);
+        let next = request(id, 2, &[(oversized.as_str(), 0, 5)]);
+        let error = sessions.open(&next, BY_NAME).err();
+        assert_eq!(error, Some(ResponseError::FetchSessionIdNotFound));
+        assert_eq!(sessions.free_slots.available_permits(), 2);
     }
 
     #[test]
