@@ -200,6 +200,11 @@ impl Node {
         if env!("CARGO_CRATE_NAME") == "faults" && self.program == drave() {
             command.env("DRAVE_PACK_INTERVAL_MS", "2000");
         }
+        // Many brokers share the machine, and the tests' limits on memory growth assume this budget.
+        if self.program == drave() {
+            let bytes = drave_config::memory::default_bytes(1).min(1 << 30);
+            command.env("DRAVE_MEMORY_MAX_BYTES", bytes.to_string());
+        }
         if let Some(bug) = &self.planted_bug {
             command.env("DRAVE_PLANTED_BUG", bug);
         }

@@ -200,6 +200,8 @@ impl Cluster {
             log_cleaner_backoff_ms: 250,
             log_retention_check_interval_ms: 500,
             replica_park_after_ms: self.park_after_ms,
+            // The default follows the machine, and a seed must give the same run everywhere.
+            memory_max_bytes: Some(1 << 30),
             ..Config::default()
         }
     }
