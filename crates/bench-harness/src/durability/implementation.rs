@@ -160,8 +160,11 @@ impl Implementation {
     ) -> anyhow::Result<Vec<OsString>> {
         match self {
             Implementation::Drave { program } => {
-                // Another build may not know the flag.
+                // Another build may not know these flags.
                 let packing = program.is_none().then_some("--pack-interval-ms=2000");
+                let sharing = program
+                    .is_none()
+                    .then(|| format!("--local-brokers={}", all.len()));
                 let program = program.clone().map_or_else(std::env::current_exe, Ok);
                 let program = program.context("cannot find the path of the drave binary")?;
                 let peers: Vec<String> = all
@@ -183,6 +186,7 @@ impl Implementation {
                     .map(OsString::from),
                 );
                 command.extend(packing.map(OsString::from));
+                command.extend(sharing.map(OsString::from));
                 if config.cleans {
                     command.push(format!("--log-cleaner-backoff-ms={CLEANER_BACKOFF_MS}").into());
                     let interval =
