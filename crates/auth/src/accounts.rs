@@ -1,6 +1,7 @@
 //! Looks up the credentials of users. They are stored in the metadata, except for the password of
 //! `admin`, which each broker reads from a file.
 
+use std::hint::black_box;
 use std::num::NonZero;
 use std::path::Path;
 use std::sync::Arc;
@@ -79,21 +80,33 @@ impl Accounts {
         }
     }
 
-    /// The credential of a user; `None` if there is none.
-    pub fn find(&self, image: &Image, user: &str, mechanism: Mechanism) -> Option<Credential> {
+    /// The credential of a user, or a decoy if the user has none for this mechanism.
+    ///
+    /// The time must not reveal which users exist, so every call builds a decoy, searches the users
+    /// and parses one credential. For an unknown name that is the credential of the next user in
+    /// the map, which is then discarded.
+    pub fn credential(&self, image: &Image, user: &str, mechanism: Mechanism) -> Credential {
+        let decoy = Accounts::decoy(image, user, mechanism);
         if user == ADMIN {
-            let mut admin = self.admin.iter();
-            return admin
-                .find(|(of, _)| *of == mechanism)
-                .map(|(_, it)| it.clone());
+            // The name of this user is public.
+            let admin = self.admin.iter().find(|(of, _)| *of == mechanism);
+            return admin.map_or(decoy, |(_, it)| it.clone());
         }
-        let credentials = image.clients.users.get(user)?;
-        Credential::parse(credentials.get(mechanism.name())?)
+        let decoy_text = black_box(decoy.to_text());
+        let users = &image.clients.users;
+        let nearest = users
+            .get_next(user)
+            .or(users.get_min().map(|(a, b)| (a, b)));
+        let (is_own, text) = nearest
+            .and_then(|(name, stored)| Some((name == user, stored.get(mechanism.name())?)))
+            .unwrap_or((false, &decoy_text));
+        let parsed = black_box(Credential::parse(text));
+        parsed.filter(|_| is_own).unwrap_or(decoy)
     }
 
     /// A decoy credential for an unknown user, which matches no password. Its salt is stable, like
     /// a real user's, and a client can't derive it from the name.
-    pub fn made_up(image: &Image, user: &str, mechanism: Mechanism) -> Credential {
+    fn decoy(image: &Image, user: &str, mechanism: Mechanism) -> Credential {
         let salt = salt_of(image, user, mechanism);
         let never = random().unwrap_or_default();
         Credential::of_salted(mechanism, ITERATIONS, &salt, &never)
@@ -104,8 +117,9 @@ impl Accounts {
 /// CPU time.
 pub fn of_token(image: &Image, id: &str, mechanism: Mechanism) -> Credential {
     let salt = salt_of(image, id, mechanism);
-    let known = image.tokens.get(id).map(|token| token.secret.0.clone());
-    let secret = known.unwrap_or_else(|| random().unwrap_or_default().into());
+    let decoy = random().unwrap_or_default();
+    let known = image.tokens.get(id);
+    let secret = known.map_or(&decoy[..], |token| &token.secret.0[..]);
     let password = BASE64_STANDARD.encode(secret);
     Credential::of_password(mechanism, ITERATIONS, &salt, password.as_bytes())
 }
@@ -148,6 +162,52 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+    use crate::scram::PARSED;
+
+    /// Adds a user whose password is its name.
+    fn add_user(image: &mut Image, user: &str, mechanisms: &[Mechanism]) {
+        let stored = mechanisms.iter().map(|it| {
+            let credential = Credential::of_password(*it, 1, b"salt", user.as_bytes());
+            (it.name().to_owned(), credential.to_text())
+        });
+        let users = &mut image.clients.users;
+        users.insert(user.to_owned(), stored.collect());
+    }
+
+    #[test]
+    fn known_and_unknown_users_each_cost_one_parsed_credential() {
+        let accounts = Accounts::load(None).unwrap();
+        let mut image = Image::default();
+        for (added, mechanisms) in [
+            ("bob", &Mechanism::ALL[..]),
+            ("dave", &[Mechanism::Sha256]),
+            ("frank", &[]),
+        ] {
+            for user in ["alice", "bob", "carol", "dave", "zoe"] {
+                for mechanism in Mechanism::ALL {
+                    PARSED.set(0);
+                    accounts.credential(&image, user, mechanism);
+                    assert_eq!(PARSED.get(), 1, "{user}, {mechanism:?}");
+                }
+            }
+            add_user(&mut image, added, mechanisms);
+        }
+    }
+
+    #[test]
+    fn an_unknown_user_never_gets_the_credential_of_another_user() {
+        let accounts = Accounts::load(None).unwrap();
+        let mut image = Image::default();
+        add_user(&mut image, "bob", &[Mechanism::Sha256]);
+        let bob = accounts.credential(&image, "bob", Mechanism::Sha256);
+        assert!(bob.is_of(Mechanism::Sha256, b"bob"));
+        let unknown = [ADMIN, "bo", "bobby", "zoe"].map(|it| (it, Mechanism::Sha256));
+        for (user, mechanism) in unknown.into_iter().chain([("bob", Mechanism::Sha512)]) {
+            let decoy = accounts.credential(&image, user, mechanism);
+            assert_eq!(decoy.iterations, ITERATIONS, "{user}");
+            assert!(!decoy.is_of(mechanism, b"bob"), "{user}");
+        }
+    }
 
     #[test]
     fn salts_are_numbers_as_kafka_writes_them() {
@@ -169,10 +229,9 @@ mod tests {
         let accounts = load().unwrap();
         let image = Image::default();
         for mechanism in Mechanism::ALL {
-            let admin = accounts.find(&image, ADMIN, mechanism).unwrap();
+            let admin = accounts.credential(&image, ADMIN, mechanism);
             assert!(admin.is_of(mechanism, b"a secret word"));
-            assert!(accounts.find(&image, "eve", mechanism).is_none());
-            let made_up = |user| Accounts::made_up(&image, user, mechanism).to_text();
+            let made_up = |user| accounts.credential(&image, user, mechanism).to_text();
             let salt = |user| made_up(user).split(",stored").next().map(str::to_owned);
             assert_eq!(salt("eve"), salt("eve"));
             assert_ne!(salt("eve"), salt("adam"));

@@ -10,6 +10,12 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 pub use drave_config::sasl::ScramMechanism as Mechanism;
 
+#[cfg(test)]
+thread_local! {
+    /// The number of credentials that this thread has parsed.
+    pub(crate) static PARSED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 /// The functions of a mechanism.
 pub trait Hashing {
     /// Computes the digest.
@@ -107,6 +113,8 @@ impl Credential {
 
     /// Parses the format of [`Credential::to_text`]; `None` if a field is missing or invalid.
     pub fn parse(text: &str) -> Option<Credential> {
+        #[cfg(test)]
+        PARSED.set(PARSED.get() + 1);
         let field = |name: &str| {
             let mut fields = text.split(',');
             fields.find_map(|field| field.strip_prefix(name)?.strip_prefix('='))

@@ -7,7 +7,7 @@ use aws_lc_rs::rand;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use bytes::Bytes;
-use drave_auth::accounts::{self, ADMIN, Accounts};
+use drave_auth::accounts::{self, ADMIN};
 use drave_auth::login::{ANY_MECHANISM, Mechanism, Proof, Step};
 use drave_auth::oauth::INVALID_TOKEN;
 use drave_auth::scram::{self, First, Refused};
@@ -242,10 +242,7 @@ async fn name(
             CloseConnection::because("delegation token verification is temporarily unavailable")
         })?
     } else {
-        // Made up in any case: the time is not to tell who exists.
-        let made_up = Accounts::made_up(&image, &first.user, mechanism);
-        let known = broker.accounts.find(&image, &first.user, mechanism);
-        known.unwrap_or(made_up)
+        broker.accounts.credential(&image, &first.user, mechanism)
     };
     let mut nonce = [0; NONCE_BYTES];
     if rand::fill(&mut nonce).is_err() {
@@ -301,9 +298,8 @@ pub(crate) async fn is_password(broker: &Broker, user: &str, password: Vec<u8>) 
     let image = broker.metadata.image();
     // Both, whichever the user has: the time is not to tell who exists.
     let credentials = [scram::Mechanism::Sha512, scram::Mechanism::Sha256].map(|mechanism| {
-        let made_up = Accounts::made_up(&image, user, mechanism);
-        let known = broker.accounts.find(&image, user, mechanism);
-        (mechanism, known.unwrap_or(made_up))
+        let credential = broker.accounts.credential(&image, user, mechanism);
+        (mechanism, credential)
     });
     let check = move || {
         let checked = credentials.map(|(mechanism, it)| it.is_of(mechanism, &password));
