@@ -37,11 +37,13 @@ class Case:
         self.leaf, self.cas, self.root = self.path[0], self.path[1:], self.path[-1]
         self.presented, self.trusted = self.path[1:-1], [self.root]
         self.crls = [Crl(it) for it in self.cas]
+        self.new_root: Certificate | None = None
         focus = random.choice([CHAIN_EDITS, NAME_EDITS, CRL_EDITS])
         self.edits = random.choices(focus, k=random.randint(1, 3))
         self.edits += random.choices(CHAIN_EDITS + NAME_EDITS + CRL_EDITS, k=random.randint(0, 1))
         for edit in self.edits:
             edit(self, Random(random.random()))
+        self.keep_crl_of_new_key()
         if not set(self.edits) & set(CRL_EDITS):
             self.crls = []
         for items in (self.presented, self.trusted, self.crls):
@@ -170,12 +172,23 @@ class Case:
             crl.days = random.choice([(-3, -1), (2, 9)])
 
     def crl_of_new_key(self, random: Random) -> None:
-        new = replace(self.root, key="new", serial=60)
+        new = self.new_root = replace(self.root, key="new", serial=60)
         self.trusted.append(new)
         crl = self.crls[len(self.cas) - 1]
         crl.revoked += random.choice([[], [self.path[-2]]])
         if self.uses("absent-crl"):
             crl.issuer = new
+
+    def keep_crl_of_new_key(self) -> None:
+        """If the old key has a current CRL too, no CRL is absent and the strict case keeps both.
+
+        Giving the new key's CRL back to the old key would turn a reused serial number into a
+        revocation that the original case does not have.
+        """
+        second = self.crls[len(self.cas) :]
+        if self.new_root and any(it.issuer is self.root and it.days[0] < 0 < it.days[1] for it in second):
+            self.exceptions.add("reused-serial")
+            self.crls[len(self.cas) - 1].issuer = self.new_root
 
     def crl_form(self, random: Random) -> None:
         crl = random.choice(self.crls)
@@ -191,6 +204,9 @@ class Case:
                 self.restrictions.add("is revoked")
             case 3 if self.uses("critical-crl-detail"):
                 crl.entry_extensions["2.5.29.21!"] = integer(1, 10)
+                # Java and OpenSSL skip this CRL and its revocations if there is another one.
+                if Case.second_crl in self.edits:
+                    self.restrictions.add("is revoked")
             case 4:
                 crl.issuer.extensions[USAGE] = bits(4 if self.uses("crl-key-usage") else 6)
 

@@ -122,6 +122,27 @@ fn two_keys_under_one_name_each_have_their_own_crl() {
 }
 
 #[test]
+fn a_serial_number_counts_as_reused_only_while_the_issuing_key_has_a_current_crl() {
+    let (old, new) = (ca("root", None), ca("root", None));
+    let client = issue("client", Some(&old), |it| {
+        it.serial_number = Some(2u64.into())
+    });
+    let mut listing = current(5, &[&client]);
+    listing.this_update = date_time_ymd(2021, 1, 1);
+    let of_new = sign(&new, listing);
+    for (of_old, expected) in [
+        (sign(&old, current(4, &[])), false),
+        (sign(&old, current(4, &[&client])), true),
+        (sign(&old, params(4, 2020, &[])), true),
+        (sign(&old, params(6, 2999, &[])), true),
+        (String::new(), true),
+    ] {
+        let revoked = is_revoked(&[&old, &new], &[&of_new, &of_old], &[&client]);
+        assert_eq!(revoked, expected, "{of_old}");
+    }
+}
+
+#[test]
 fn truststore_entries_and_intermediates_can_be_revoked() {
     let root = ca("root", None);
     let middle = ca("middle", Some(&root));
