@@ -119,15 +119,13 @@ impl Crl {
         self.signer.get().is_some() || ids.is_some_and(|(own, other)| own != other)
     }
 
-    /// If the numbers and the dates of two CRLs disagree, neither supersedes the other.
+    /// If two CRLs have the same date, or their numbers and dates disagree, neither supersedes the
+    /// other.
     fn supersedes(&self, other: &Crl) -> bool {
-        let by_date = self.this_update_s.cmp(&other.this_update_s);
-        let by_number = match (&self.number, &other.number) {
-            (Some(own), Some(other)) => own.cmp(other),
-            _ => by_date,
-        };
-        let is_not_older = by_date.is_ge() && by_number.is_ge();
-        self.scope == other.scope && is_not_older && by_date.then(by_number).is_gt()
+        let numbers = self.number.as_ref().zip(other.number.as_ref());
+        self.scope == other.scope
+            && self.this_update_s > other.this_update_s
+            && numbers.is_none_or(|(own, other)| own >= other)
     }
 }
 

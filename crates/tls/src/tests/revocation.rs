@@ -65,7 +65,7 @@ fn the_newest_crl_applies_wherever_it_is_in_the_file() {
     let root = ca("root", None);
     let (eve, held) = (leaf("eve", &root), leaf("held", &root));
     let old = sign(&root, params(255, 2020, &[&held]));
-    for new in [params(256, 2020, &[&eve]), params(255, 2021, &[&eve])] {
+    for new in [params(256, 2021, &[&eve]), params(255, 2021, &[&eve])] {
         let new = sign(&root, new);
         for crls in [[&*old, &new], [&new, &old]] {
             assert!(is_revoked(&[&root], &crls, &[&eve]));
@@ -87,6 +87,7 @@ fn crls_that_do_not_clearly_supersede_each_other_all_apply() {
     });
     for second in [
         params(5, 2020, &[&mallory]),
+        params(6, 2020, &[&mallory]),
         params(1, 2021, &[&mallory]),
         other_scope,
     ] {
