@@ -65,7 +65,7 @@ fn the_newest_crl_applies_wherever_it_is_in_the_file() {
     let root = ca("root", None);
     let (eve, held) = (leaf("eve", &root), leaf("held", &root));
     let old = sign(&root, params(255, 2020, &[&held]));
-    for new in [params(256, 2020, &[&eve]), params(255, 2021, &[&eve])] {
+    for new in [params(256, 2021, &[&eve]), params(255, 2021, &[&eve])] {
         let new = sign(&root, new);
         for crls in [[&*old, &new], [&new, &old]] {
             assert!(is_revoked(&[&root], &crls, &[&eve]));
@@ -87,6 +87,7 @@ fn crls_that_do_not_clearly_supersede_each_other_all_apply() {
     });
     for second in [
         params(5, 2020, &[&mallory]),
+        params(6, 2020, &[&mallory]),
         params(1, 2021, &[&mallory]),
         other_scope,
     ] {
@@ -119,6 +120,27 @@ fn two_keys_under_one_name_each_have_their_own_crl() {
         !is_revoked(&[&new], &[&of_old, &of_new], &[&new_1]),
         "the old key is retired"
     );
+}
+
+#[test]
+fn a_serial_number_counts_as_reused_only_while_the_issuing_key_has_a_current_crl() {
+    let (old, new) = (ca("root", None), ca("root", None));
+    let client = issue("client", Some(&old), |it| {
+        it.serial_number = Some(2u64.into())
+    });
+    let mut listing = current(5, &[&client]);
+    listing.this_update = date_time_ymd(2021, 1, 1);
+    let of_new = sign(&new, listing);
+    for (of_old, expected) in [
+        (sign(&old, current(4, &[])), false),
+        (sign(&old, current(4, &[&client])), true),
+        (sign(&old, params(4, 2020, &[])), true),
+        (sign(&old, params(6, 2999, &[])), true),
+        (String::new(), true),
+    ] {
+        let revoked = is_revoked(&[&old, &new], &[&of_new, &of_old], &[&client]);
+        assert_eq!(revoked, expected, "{of_old}");
+    }
 }
 
 #[test]
