@@ -93,9 +93,10 @@ lint:
 docs: tools
 	RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" cargo doc --release --workspace --no-deps --locked
 
-# Measures drave beside Apache Kafka and writes docs/PERFORMANCE.md; with BENCH= what its options say.
+# Compares drave with Apache Kafka, and writes docs/PERFORMANCE.md and the README's table. BENCH=--help lists the options.
 bench: build
-	cargo bench --profile release --locked --bench end_to_end -- $(or $(BENCH),--kafka-script benches/kafka/cluster --page docs/PERFORMANCE.md)
+	@scripts/install-tools --bench
+	benches/compare/run --drave $(DRAVE) $(or $(BENCH),--publish)
 
 # Keeps the function names, for profiles and backtraces.
 install: build

@@ -1,0 +1,258 @@
+// Topics, producers and consumers, with franz-go. Every load checks the number of its records.
+
+package main
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Record values are slices of a pool that is much larger than a batch.
+const poolBytes = 8 << 20
+
+var randomBytes = sync.OnceValue(func() []byte {
+	pool := make([]byte, poolBytes)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(pool)
+	return pool
+})
+
+var jsonBytes = sync.OnceValue(func() (pool []byte) {
+	random := rand.New(rand.NewPCG(1, 1))
+	for len(pool) < poolBytes {
+		pool = fmt.Appendf(pool, `{"order":%d,"customer":"customer-%d","status":"%s","amount":%.2f,"currency":"EUR"},`,
+			random.Uint32(), random.IntN(10_000), []string{"created", "paid", "shipped"}[random.IntN(3)], 500*random.Float64())
+	}
+	return pool[:poolBytes]
+})
+
+var topicCount atomic.Int64
+
+type topic struct {
+	*side
+	name       string
+	id         kadm.TopicID
+	partitions int
+	// The number of acknowledged records.
+	records atomic.Int64
+}
+
+// createTopic creates a topic with three replicas, or with one replica on each partition's broker
+// if that is given. It returns when all leaders answer.
+func (s *side) createTopic(partitions int, onBroker ...int32) (*topic, error) {
+	t := &topic{side: s, name: fmt.Sprintf("bench-%d", topicCount.Add(1)), partitions: partitions}
+	wanted := kmsg.CreateTopicsRequestTopic{Topic: t.name, NumPartitions: int32(partitions), ReplicationFactor: brokers}
+	if onBroker != nil {
+		wanted.NumPartitions, wanted.ReplicationFactor = -1, -1
+		for i := range int32(partitions) {
+			wanted.ReplicaAssignment = append(wanted.ReplicaAssignment,
+				kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: i, Replicas: onBroker})
+		}
+	}
+	if s.system == kafkaFsync {
+		wanted.Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "flush.messages", Value: new("1")}}
+	}
+	ids, err := s.createTopics(wanted)
+	if err != nil {
+		return nil, err
+	}
+	t.id = ids[0]
+	return t, eventually(s.ctx, t.checkEndOffsets)
+}
+
+func (s *side) createTopics(topics ...kmsg.CreateTopicsRequestTopic) (ids []kadm.TopicID, err error) {
+	request := kmsg.CreateTopicsRequest{Topics: topics, TimeoutMillis: 120_000}
+	response, err := request.RequestWith(s.ctx, s.client)
+	if err != nil {
+		return nil, err
+	}
+	for _, it := range response.Topics {
+		if it.ErrorCode != 0 {
+			return nil, fmt.Errorf("creating %s: %w", it.Topic, kerr.ErrorForCode(it.ErrorCode))
+		}
+		ids, s.topics = append(ids, it.TopicID), append(s.topics, it.Topic)
+	}
+	return ids, nil
+}
+
+// checkEndOffsets verifies that the topic has exactly the acknowledged records.
+func (t *topic) checkEndOffsets() error {
+	offsets, err := t.admin.ListEndOffsets(t.ctx, t.name)
+	if err = errors.Join(err, offsets.Error()); err != nil {
+		return err
+	}
+	var stored int64
+	offsets.Each(func(it kadm.ListedOffset) { stored += it.Offset })
+	if len(offsets[t.name]) != t.partitions || stored != t.records.Load() {
+		return fmt.Errorf("%d partitions have %d records, but %d were acknowledged", len(offsets[t.name]), stored, t.records.Load())
+	}
+	return nil
+}
+
+// A load describes the records of a producer, and the options that differ from franz-go's defaults.
+type load struct {
+	partitions, valueBytes int
+	// JSON text instead of random bytes.
+	isJSON bool
+	// Unique keys, which spread consecutive records over all partitions.
+	hasKeys bool
+	options []kgo.Opt
+}
+
+type producer struct {
+	*topic
+	load    load
+	client  *kgo.Client
+	sent    int
+	failure atomic.Pointer[error]
+	// The number of batches that the brokers have accepted.
+	batches atomic.Int64
+}
+
+// newProducer creates a topic and a connected producer for it.
+func (s *side) newProducer(l load) (*producer, error) {
+	t, err := s.createTopic(l.partitions)
+	if err != nil {
+		return nil, err
+	}
+	p := &producer{topic: t, load: l}
+	p.client, err = s.newClient(append([]kgo.Opt{kgo.DefaultProduceTopic(t.name), kgo.WithHooks(p)}, l.options...)...)
+	if err != nil {
+		return nil, err
+	}
+	return p, p.sendAll(1)
+}
+
+// newClient creates a client that is closed at the end of the row.
+func (s *side) newClient(options ...kgo.Opt) (*kgo.Client, error) {
+	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(s.addresses...))...)
+	if err == nil {
+		// Only closing the client ends a Produce call that waits for records in flight.
+		context.AfterFunc(s.ctx, client.Close)
+	}
+	return client, err
+}
+
+func (p *producer) OnProduceBatchWritten(_ kgo.BrokerMetadata, _ string, _ int32, _ kgo.ProduceBatchMetrics) {
+	p.batches.Add(1)
+}
+
+func (p *producer) acknowledged(_ *kgo.Record, err error) {
+	if err == nil {
+		p.records.Add(1)
+	} else {
+		p.failure.CompareAndSwap(nil, new(err))
+	}
+}
+
+func (p *producer) send(promise func(*kgo.Record, error)) {
+	pool := randomBytes()
+	if p.load.isJSON {
+		pool = jsonBytes()
+	}
+	at := p.sent * p.load.valueBytes % (poolBytes - p.load.valueBytes)
+	record := &kgo.Record{Value: pool[at : at+p.load.valueBytes]}
+	if p.load.hasKeys {
+		record.Key = binary.BigEndian.AppendUint64(nil, uint64(p.sent))
+	}
+	p.sent++
+	p.client.Produce(context.Background(), record, promise)
+}
+
+// flush waits for all acknowledgements, and fails if any record has failed.
+func (p *producer) flush() error {
+	if err := p.client.Flush(p.ctx); err != nil {
+		return err
+	}
+	if failure := p.failure.Load(); failure != nil {
+		return fmt.Errorf("producing: %w", *failure)
+	}
+	return p.ctx.Err()
+}
+
+// sendWhile sends at full speed, and then flushes. more is given the number of records so far.
+func (p *producer) sendWhile(more func(sent int) bool) error {
+	promise := p.acknowledged
+	for sent := 0; more(sent) && p.failure.Load() == nil; sent++ {
+		p.send(promise)
+	}
+	return p.flush()
+}
+
+func (p *producer) sendAll(records int) error {
+	return p.sendWhile(func(sent int) bool { return sent < records })
+}
+
+// A consumer reads all partitions of a topic from the start, without a group.
+type consumer struct {
+	*topic
+	client     *kgo.Client
+	next       []int64
+	read       atomic.Int64
+	firstFetch atomic.Pointer[time.Time]
+}
+
+func (t *topic) newConsumer() (c *consumer, err error) {
+	c = &consumer{topic: t, next: make([]int64, t.partitions)}
+	offsets := map[int32]kgo.Offset{}
+	for i := range int32(t.partitions) {
+		offsets[i] = kgo.NewOffset().At(0)
+	}
+	c.client, err = t.newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{t.name: offsets}), kgo.WithHooks(c))
+	return c, err
+}
+
+func (c *consumer) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if key == int16(kmsg.Fetch) && c.firstFetch.Load() == nil {
+		c.firstFetch.CompareAndSwap(nil, new(time.Now()))
+	}
+}
+
+// poll reads the next records, and fails at a gap, a duplicate or a value of the wrong size.
+func (c *consumer) poll(valueBytes int) error {
+	fetches := c.client.PollFetches(c.ctx)
+	if err := fetches.Err(); err != nil {
+		return fmt.Errorf("consuming, after %d of %d records: %w", c.read.Load(), c.records.Load(), err)
+	}
+	for record := range fetches.RecordsAll() {
+		if next := c.next[record.Partition]; record.Offset != next || len(record.Value) != valueBytes {
+			return fmt.Errorf("partition %d returned %d bytes at offset %d, instead of %d bytes at offset %d",
+				record.Partition, len(record.Value), record.Offset, valueBytes, next)
+		}
+		c.next[record.Partition]++
+	}
+	c.read.Add(int64(fetches.NumRecords()))
+	return nil
+}
+
+// readAll reads the producer's topic with a new client, and returns the time from its first fetch.
+func (p *producer) readAll() (time.Duration, error) {
+	c, err := p.newConsumer()
+	if err != nil {
+		return 0, err
+	}
+	defer c.client.Close()
+	for c.read.Load() < p.records.Load() {
+		if err := c.poll(p.load.valueBytes); err != nil {
+			return 0, err
+		}
+	}
+	if c.read.Load() != p.records.Load() {
+		return 0, fmt.Errorf("read %d records, but %d were written", c.read.Load(), p.records.Load())
+	}
+	return time.Since(*c.firstFetch.Load()), nil
+}
+
+func (p *producer) storedBytes() float64 {
+	return float64(p.records.Load()) * float64(p.load.valueBytes)
+}

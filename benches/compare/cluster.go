@@ -1,0 +1,179 @@
+// Starts and stops clusters of three brokers.
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const brokers = 3
+
+type cluster struct {
+	dir       string
+	addresses []string
+	pids      []int
+	// The command line of each drave broker.
+	commands [][]string
+	env      []string
+	syncs    *syncControl
+	client   *kgo.Client
+	admin    *kadm.Client
+	// Topics that are deleted at the end of the row.
+	topics []string
+}
+
+func (b *bench) newCluster(name string) (*cluster, error) {
+	dir, err := os.MkdirTemp(b.dir, name+"-")
+	if err != nil {
+		return nil, err
+	}
+	control := dir + ".syncs"
+	c := &cluster{dir: dir, env: append(os.Environ(), "LD_PRELOAD="+b.slowSync, "SLOW_SYNC_FILE="+control)}
+	c.syncs, err = mapSyncControl(control)
+	return c, err
+}
+
+// startDrave starts a cluster from the binary of the system drave or before.
+func (b *bench) startDrave(ctx context.Context, system string, flags ...string) (*cluster, error) {
+	c, err := b.newCluster(system)
+	if err != nil {
+		return nil, err
+	}
+	first := b.nextPort
+	b.nextPort += 3 * brokers
+	var peers []string
+	for i := range brokers {
+		c.addresses = append(c.addresses, fmt.Sprintf("127.0.0.1:%d", first+3*i))
+		peers = append(peers, fmt.Sprintf("%d@%s:%d", i+1, b.peerHost, first+3*i+1))
+	}
+	for i := range brokers {
+		c.commands = append(c.commands, append([]string{b.binary(system), "server",
+			fmt.Sprintf("--node-id=%d", i+1),
+			fmt.Sprintf("--data=%s/data%d", c.dir, i+1),
+			"--listen=" + c.addresses[i],
+			fmt.Sprintf("--peer-listen=%s:%d", b.peerHost, first+3*i+1),
+			fmt.Sprintf("--http-listen=127.0.0.1:%d", first+3*i+2),
+			"--peers=" + strings.Join(peers, ",")}, flags...))
+	}
+	c.pids = make([]int, brokers)
+	for i := 0; i < brokers && err == nil; i++ {
+		err = c.startBroker(i)
+	}
+	return c.connect(ctx, err)
+}
+
+func (c *cluster) startBroker(i int) error {
+	log, err := os.OpenFile(fmt.Sprintf("%s/%d.log", c.dir, i+1), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	command := exec.Command(c.commands[i][0], c.commands[i][1:]...)
+	command.Env, command.Stdout, command.Stderr = c.env, log, log
+	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	if err := command.Start(); err != nil {
+		return err
+	}
+	c.pids[i] = command.Process.Pid
+	return nil
+}
+
+func (c *cluster) killBroker(i int) {
+	if pid := c.pids[i]; pid > 0 {
+		_ = syscall.Kill(pid, syscall.SIGKILL)
+		_, _ = syscall.Wait4(pid, nil, 0, nil) // Kafka's brokers are not children of this process.
+		c.pids[i] = 0
+	}
+}
+
+func (b *bench) kafkaScript() string { return filepath.Join(b.repository, "benches/kafka/cluster") }
+
+func (b *bench) startKafka(ctx context.Context) (*cluster, error) {
+	c, err := b.newCluster(kafka)
+	if err != nil {
+		return nil, err
+	}
+	c.addresses = []string{"127.0.0.1:19092", "127.0.0.1:29092", "127.0.0.1:39092"}
+	up := exec.Command(b.kafkaScript(), "up", c.dir)
+	up.Env, up.Stderr = append(c.env, "PEER_HOST="+b.peerHost), os.Stderr
+	up.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not end it before it has listed the brokers.
+	err = up.Run()
+	pids, _ := os.ReadFile(filepath.Join(c.dir, "pids"))
+	for word := range strings.FieldsSeq(string(pids)) {
+		if pid, invalid := strconv.Atoi(word); invalid == nil && err == nil {
+			c.pids = append(c.pids, pid)
+		}
+	}
+	return c.connect(ctx, err)
+}
+
+// connect waits for all brokers. It stops the cluster if that fails, or if the start has failed.
+func (c *cluster) connect(ctx context.Context, err error) (*cluster, error) {
+	if err == nil {
+		c.client, err = kgo.NewClient(kgo.SeedBrokers(c.addresses...), kgo.MetadataMinAge(10*time.Millisecond),
+			kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }))
+	}
+	if err == nil {
+		c.admin = kadm.NewClient(c.client)
+		c.admin.SetTimeoutMillis(120_000)
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		err = eventually(ctx, func() error {
+			// kadm's BrokerMetadata would return the first response again, from the client's cache.
+			request := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}
+			metadata, err := request.RequestWith(ctx, c.client)
+			if err == nil && len(metadata.Brokers) != brokers {
+				err = fmt.Errorf("%d of %d brokers are up", len(metadata.Brokers), brokers)
+			}
+			return err
+		})
+	}
+	if err != nil {
+		log, _ := os.ReadFile(filepath.Join(c.dir, "1.log"))
+		logf("%s", log[max(0, len(log)-2000):])
+		c.stop()
+		return nil, fmt.Errorf("the cluster did not start: %w", err)
+	}
+	return c, nil
+}
+
+// stop kills the brokers and deletes their data. Their logs stay until the end of the run.
+func (c *cluster) stop() {
+	if c.client != nil {
+		c.client.Close()
+	}
+	for i := range c.pids {
+		c.killBroker(i)
+		_ = os.RemoveAll(fmt.Sprintf("%s/data%d", c.dir, i+1))
+	}
+}
+
+// eventually repeats check until it succeeds or the context ends.
+func eventually(ctx context.Context, check func() error) error {
+	for {
+		err := check()
+		if err == nil || sleep(ctx, 50*time.Millisecond) != nil {
+			return err
+		}
+	}
+}
+
+func sleep(ctx context.Context, duration time.Duration) error {
+	select {
+	case <-ctx.Done():
+	case <-time.After(duration):
+	}
+	return ctx.Err()
+}

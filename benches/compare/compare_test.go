@@ -1,0 +1,202 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// rounds returns one sample for each value. Each also has the figures of common.
+func rounds(key string, common sample, values ...float64) (samples []sample) {
+	for _, value := range values {
+		s := sample{key: value}
+		for key, value := range common {
+			s[key] = value
+		}
+		samples = append(samples, s)
+	}
+	return samples
+}
+
+func seven(value float64) []float64 { return slices.Repeat([]float64{value}, 7) }
+
+func TestMediansAndPercentiles(t *testing.T) {
+	if got := summarize([]float64{9, 1, 4, 2}); got != (summary{4, 3, 1, 9}) {
+		t.Error(got)
+	}
+	var values []float64
+	for i := range 200 {
+		values = append(values, float64(i+1))
+	}
+	if got := []float64{percentile(values, 50), percentile(values, 99), percentile(values[:1], 99)}; !slices.Equal(got, []float64{100, 198, 1}) {
+		t.Error(got)
+	}
+}
+
+func TestRatiosArePaired(t *testing.T) {
+	// The ranges of the two systems overlap, but drave is twice as fast in each pair.
+	s, v := compare(rate, rounds(rate.key, nil, 2, 4, 6, 8, 10, 12, 14), rounds(rate.key, nil, 1, 2, 3, 4, 5, 6, 7))
+	if s != (summary{7, 2, 2, 2}) || v != win {
+		t.Error(s, v)
+	}
+}
+
+func TestVerdicts(t *testing.T) {
+	busy, behind := sample{"machine_cpu": 90}, sample{"of_offered_rate": 80}
+	for name, it := range map[string]struct {
+		metric       metric
+		ours, theirs []float64
+		theirLoad    sample
+		wanted       verdict
+	}{
+		"higher throughput":       {rate, seven(11), seven(10), nil, win},
+		"lower throughput":        {rate, seven(9), seven(10), nil, loss},
+		"lower cost":              {cores, seven(9), seven(10), nil, win},
+		"higher cost":             {cores, seven(11), seven(10), nil, loss},
+		"one pair disagrees":      {rate, []float64{20, 20, 20, 9, 20, 20, 20}, seven(10), nil, tie},
+		"the range ends at 1":     {rate, []float64{20, 20, 20, 10, 20, 20, 20}, seven(10), nil, tie},
+		"both are zero":           {deviceReads, seven(0), seven(0), nil, tie},
+		"only the other is zero":  {deviceReads, seven(1), seven(0), nil, loss},
+		"six pairs":               {rate, seven(20)[:6], seven(10)[:6], nil, tooFewPairs},
+		"the other has failed":    {rate, seven(20), nil, nil, unmeasured},
+		"latency with spare CPU":  {p99, seven(1), seven(10), sample{"machine_cpu": 89}, win},
+		"latency at full CPU":     {p99, seven(1), seven(10), busy, saturated},
+		"latency below the rate":  {p99, seven(1), seven(10), behind, saturated},
+		"throughput at full load": {rate, seven(20), seven(10), busy, win},
+	} {
+		if _, got := compare(it.metric, rounds(it.metric.key, nil, it.ours...), rounds(it.metric.key, it.theirLoad, it.theirs...)); got != it.wanted {
+			t.Errorf("%s: verdict %d instead of %d", name, got, it.wanted)
+		}
+	}
+}
+
+func TestTheOrderSwapsInEachRound(t *testing.T) {
+	if !slices.Equal(order(3, 0), []int{0, 1, 2}) || !slices.Equal(order(3, 1), []int{2, 1, 0}) {
+		t.Error(order(3, 0), order(3, 1))
+	}
+}
+
+func TestWarmUpContinuesWhileTheCostFalls(t *testing.T) {
+	if isSteady(seven(5)) || isSteady([]float64{20, 18, 16, 15, 14, 13, 12, 11}) || !isSteady([]float64{50, 10, 11, 10, 9, 10, 30, 10, 9}) {
+		t.Fail()
+	}
+}
+
+func TestTheRateSearchBracketsTheLimit(t *testing.T) {
+	for _, limit := range []float64{50, 31_999, 32_000, 39_000, 2e6} {
+		probes := 0
+		got, err := searchRate(32_000, func(rate float64) (bool, error) { probes++; return rate <= limit, nil })
+		if err != nil || got > limit || got*1.26 < limit || probes > 12 {
+			t.Error(limit, got, probes, err)
+		}
+	}
+	if _, err := searchRate(32_000, func(float64) (bool, error) { return false, nil }); err == nil {
+		t.Error("no rate is sustained, but the search has succeeded")
+	}
+}
+
+func TestPoolsAreNotSerialThreads(t *testing.T) {
+	seconds, busiest := threadSeconds(map[string]thread{"a": {1, "writer", 1}, "e": {1, "old", 50}}, map[string]thread{
+		"a": {1, "writer", 3}, "b": {2, "writer", 1}, "c": {1, "pool", 9}, "d": {1, "pool", 9}, "e": {1, "old", 51}})
+	if busiest != "writer" || seconds["writer"] != 3 {
+		t.Error(busiest, seconds)
+	}
+}
+
+func TestNumbers(t *testing.T) {
+	for value, wanted := range map[float64]string{0: "0", 0.0123: "0.012", 0.5: "0.500", 9.999: "10.0", 12.34: "12.3", 999.7: "1,000",
+		-123456: "-123,456", 1234567: "1,234,567", math.Inf(1): "∞"} {
+		if got := number(value); got != wanted {
+			t.Errorf("%v is %q instead of %q", value, got, wanted)
+		}
+	}
+}
+
+func TestAFailedSystemLeavesTheRowAndTheOthersContinue(t *testing.T) {
+	b := &bench{options: options{pairs: 3}, dir: "/proc"}
+	var calls []string
+	r := row{prepare: func(s *side) (round, error) {
+		return func() (sample, error) {
+			calls = append(calls, s.system)
+			if s.system == before && s.roundNumber == 1 {
+				return nil, errors.New("lost a record")
+			}
+			return sample{"round": float64(s.roundNumber)}, nil
+		}, nil
+	}}
+	var sides []*side
+	for _, system := range []string{drave, before} {
+		sides = append(sides, b.newSide(t.Context(), system, &cluster{syncs: &syncControl{}}))
+	}
+	b.alternate(t.Context(), r, sides)
+	if wanted := []string{drave, before, drave, before, before, drave, drave}; !slices.Equal(calls, wanted) {
+		t.Error(calls)
+	}
+	if !slices.Equal(column(sides[0].samples, "round"), []float64{0, 1, 2}) || sides[0].ctx.Err() != nil || context.Cause(sides[1].ctx) == nil {
+		t.Error(sides[0].samples, context.Cause(sides[0].ctx), context.Cause(sides[1].ctx))
+	}
+}
+
+func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
+	saved := results{Rows: map[string]*rowResult{
+		"write-1k": {
+			Samples: map[string][]sample{drave: rounds("mb_s", sample{"cpu_s_gb": 3}, seven(80)...), kafka: rounds("mb_s", sample{"cpu_s_gb": 10}, seven(100)...)},
+			Errors:  map[string]string{kafkaFsync: "broker 2 has exited"},
+		},
+		"latency": {Samples: map[string][]sample{drave: rounds("p50_ms", nil, seven(5)...), kafka: rounds("p50_ms", sample{"machine_cpu": 99}, seven(300)...)}},
+	}}
+	dir := t.TempDir()
+	readme, page := filepath.Join(dir, "README.md"), filepath.Join(dir, "docs/PERFORMANCE.md")
+	old := []byte("head\n" + beginMarker + "stale\n" + endMarker + "tail\n")
+	if err := errors.Join(saved.save(dir+"/results.json"), replaceFile(readme, old), replaceFile(page, old)); err != nil {
+		t.Fatal(err)
+	}
+	r, err := loadResults(dir + "/results.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r.isComplete("write-1k") || !r.isComplete("latency") || r.isComplete("replay") {
+		t.Error("--resume would repeat the wrong rows")
+	}
+	pages, err := r.pages(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for path, lines := range map[string][]string{
+		readme: {"MB/s | 80.0 | 100 | 0.80× (0.80–0.80) | Kafka |", "with fsync | 80.0 | not measured |  | not measured |",
+			"| 5.00 | 300 (saturated) |  | saturated, not compared |"},
+		page: {"| 0.80× (0.80–0.80) | at least 1.3× Kafka | **missed** |", "| at most 0.35× Kafka | met |", "| at most 20 | not measured |",
+			"Kafka with fsync was not measured: broker 2 has exited."},
+	} {
+		for _, line := range append(lines, "head\n"+beginMarker, endMarker+"tail\n") {
+			if !strings.Contains(pages[path], line) || strings.Contains(pages[path], "stale") {
+				t.Errorf("%q is missing from:\n%s", line, pages[path])
+			}
+		}
+	}
+}
+
+func TestThePublishedPagesMatchThePublishedResults(t *testing.T) {
+	r, err := loadResults("../../" + publishedResults)
+	isPublished := !errors.Is(err, fs.ErrNotExist)
+	if !isPublished {
+		r = &results{}
+	} else if err != nil {
+		t.Fatal(err)
+	}
+	pages, err := r.pages("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for path, wanted := range pages {
+		if text, _ := os.ReadFile(path); isPublished && string(text) != wanted {
+			t.Errorf("%s is outdated: run benches/compare/run --render --publish", path)
+		}
+	}
+}

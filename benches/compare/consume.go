@@ -1,0 +1,211 @@
+// The loads that measure consumers.
+
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os/exec"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+var largeBatches = load{partitions: 6, valueBytes: 1024, options: []kgo.Opt{uncompressed}}
+
+// fill writes this much data, multiplied by --scale.
+func (p *producer) fill(bytes float64) error {
+	return p.sendAll(int(p.scale * bytes / float64(p.load.valueBytes)))
+}
+
+// filled creates a topic and fills it.
+func (s *side) filled(l load, bytes float64) (*producer, error) {
+	p, err := s.newProducer(l)
+	if err != nil {
+		return nil, err
+	}
+	return p, p.fill(bytes)
+}
+
+// displaceCache writes more than the 64 MiB of recent records that drave keeps in its own memory.
+func (s *side) displaceCache() error {
+	_, err := s.filled(largeBatches, 80<<20)
+	return err
+}
+
+// withData prepares a load whose rounds read one topic of large batches.
+func withData(bytes float64, measure func(*producer) (sample, error)) prepare {
+	return func(s *side) (round, error) {
+		p, err := s.filled(largeBatches, bytes)
+		if err == nil {
+			err = s.displaceCache()
+		}
+		return func() (sample, error) { return measure(p) }, err
+	}
+}
+
+// read measures concurrent consumers that each read the whole topic.
+func (p *producer) read(consumers int) (sample, error) {
+	var group sync.WaitGroup
+	durations, failures, m := make([]float64, consumers), make([]error, consumers), p.meter()
+	for i := range consumers {
+		group.Go(func() {
+			duration, err := p.readAll()
+			durations[i], failures[i] = duration.Seconds(), err
+		})
+	}
+	group.Wait()
+	s, bytes := m.sample(), p.storedBytes()*float64(consumers)
+	s["mb_s"] = bytes / 1e6 / summarize(durations).high
+	s["cpu_s_gb"] = m.cpuSeconds() / (bytes / 1e9)
+	s["read_per_byte"] = (p.deviceReadBytes() - m.read) / p.storedBytes()
+	return s, errors.Join(failures...)
+}
+
+func (p *producer) readCold(consumers int) (sample, error) {
+	if err := evict(p.cluster.dir); err != nil {
+		return nil, err
+	}
+	return p.read(consumers)
+}
+
+func coldThenAgain(p *producer) (sample, error) {
+	s, err := p.readCold(1)
+	if err != nil {
+		return nil, err
+	}
+	again, err := p.read(1)
+	for _, key := range []string{"mb_s", "cpu_s_gb", "read_per_byte"} {
+		s["again_"+key] = again[key]
+	}
+	return s, err
+}
+
+// freshSmallBatches writes a new topic in each round, and reads it before drave has packed it.
+func freshSmallBatches(s *side) (round, error) {
+	return func() (sample, error) {
+		p, err := s.filled(smallBatches, 15e6)
+		if err == nil {
+			err = s.displaceCache()
+		}
+		if err != nil {
+			return nil, err
+		}
+		return p.readCold(1)
+	}, nil
+}
+
+// settledSmallBatches counts the device's writes until drave has packed the batches, and then
+// reads them.
+func settledSmallBatches(s *side) (round, error) {
+	written := func() (float64, error) {
+		synced := syncFileSystem(s.cluster.dir)
+		bytes, err := deviceWrittenBytes(s.cluster.dir)
+		return bytes, errors.Join(synced, err)
+	}
+	// The writes that create the topic are not counted.
+	p, err := s.newProducer(smallBatches)
+	return func() (sample, error) {
+		before, err := written()
+		if err != nil {
+			return nil, err
+		}
+		err = p.fill(100e6)
+		if err == nil && s.system != kafka {
+			err = sleep(s.ctx, s.settleTime)
+		}
+		after, unknown := written()
+		if err = errors.Join(err, unknown, s.displaceCache()); err != nil {
+			return nil, err
+		}
+		measured, err := p.readCold(1)
+		if err == nil {
+			measured["written_per_byte"] = (after - before) / p.storedBytes() / brokers
+		}
+		return measured, err
+	}, err
+}
+
+// emptyFetches prepares a fetch session for many empty partitions of one broker.
+func emptyFetches(s *side) (round, error) {
+	t, err := s.createTopic(s.scaled(3000), 1)
+	if err != nil {
+		return nil, err
+	}
+	request := kmsg.NewPtrFetchRequest()
+	request.MinBytes, request.SessionEpoch = 1, 0
+	request.Topics = []kmsg.FetchRequestTopic{{Topic: t.name, TopicID: t.id}}
+	for i := range int32(t.partitions) {
+		partition := kmsg.NewFetchRequestTopicPartition()
+		partition.Partition, partition.PartitionMaxBytes = i, 1<<20
+		request.Topics[0].Partitions = append(request.Topics[0].Partitions, partition)
+	}
+	broker := s.client.Broker(1)
+	fetch := func() error {
+		response, err := request.RequestWith(s.ctx, broker)
+		if err != nil {
+			return err
+		}
+		err = kerr.ErrorForCode(response.ErrorCode)
+		for _, topic := range response.Topics {
+			for _, partition := range topic.Partitions {
+				if partition.ErrorCode != 0 || request.SessionEpoch > 0 {
+					return fmt.Errorf("partition %d is in the response, with error code %d", partition.Partition, partition.ErrorCode)
+				}
+			}
+		}
+		if err == nil && response.SessionID == 0 {
+			err = errors.New("the broker has not created a fetch session")
+		}
+		request.SessionID, request.SessionEpoch, request.Topics = response.SessionID, request.SessionEpoch+1, nil
+		return err
+	}
+	return func() (sample, error) {
+		var latencies []float64
+		for m := s.meter(); ; {
+			start := time.Now()
+			if err := fetch(); err != nil {
+				return nil, err
+			}
+			latencies = append(latencies, 1000*time.Since(start).Seconds())
+			if time.Since(m.start) > s.roundTime/3 {
+				return sample{"fetch_ms": median(latencies), "cpu_us_fetch": 1e6 * m.cpuSeconds() / float64(len(latencies))}, nil
+			}
+		}
+	}, fetch()
+}
+
+type lineCounter int64
+
+func (count *lineCounter) Write(text []byte) (int, error) {
+	*count += lineCounter(bytes.Count(text, []byte{'\n'}))
+	return len(text), nil
+}
+
+// consumeAsJSON measures the CPU time of a command that prints a topic as JSON.
+func consumeAsJSON(s *side) (round, error) {
+	p, err := s.filled(load{partitions: 6, valueBytes: 200, isJSON: true, options: []kgo.Opt{uncompressed}}, 20e6)
+	return func() (sample, error) {
+		records := strconv.FormatInt(p.records.Load(), 10)
+		command := exec.CommandContext(s.ctx, s.binary(s.system), "consume", p.name, "--bootstrap", s.addresses[0],
+			"--from-beginning", "--max-messages", records, "--output", "json")
+		if s.system == kcat {
+			command = exec.CommandContext(s.ctx, "kcat", "-C", "-q", "-J", "-t", p.name, "-b", s.addresses[0], "-o", "0", "-c", records)
+		}
+		var lines lineCounter
+		command.Stdout = &lines
+		if err := command.Run(); err != nil {
+			return nil, err
+		}
+		if int64(lines) != p.records.Load() {
+			return nil, fmt.Errorf("printed %d lines for %s records", lines, records)
+		}
+		cpu := command.ProcessState.UserTime() + command.ProcessState.SystemTime()
+		return sample{"cpu_us_record": 1e6 * cpu.Seconds() / float64(lines)}, nil
+	}, err
+}

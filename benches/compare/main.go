@@ -1,0 +1,296 @@
+// Compare measures drave, Apache Kafka and an earlier drave in alternating rounds on one machine.
+// docs/PERFORMANCE.md explains the method, and rows.go lists the loads.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"regexp"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+type options struct {
+	drave, before, rows, resultsPath, data                 string
+	withoutKafka, publish, resume, render                  bool
+	pairs                                                  int
+	scale                                                  float64
+	roundTime, settleTime, warmUpMin, warmUpMax, timeLimit time.Duration
+}
+
+type bench struct {
+	options
+	repository, dir, slowSync, peerHost string
+	nextPort                            int
+	clusters                            map[string]*cluster
+	results                             *results
+}
+
+func parseOptions() (o options) {
+	flag.StringVar(&o.drave, "drave", "", "`path` of the drave binary")
+	flag.StringVar(&o.before, "before", "", "`path` of an earlier drave binary, to measure as a third system")
+	flag.BoolVar(&o.withoutKafka, "without-kafka", false, "do not start Kafka")
+	flag.StringVar(&o.rows, "rows", "default", "`names` of rows, separated by commas, in the order in which they run; also default and all")
+	flag.IntVar(&o.pairs, "pairs", pairsMin, "measured rounds of each system; fewer than 7 give no verdicts")
+	flag.DurationVar(&o.roundTime, "round", 2*time.Second, "duration of a round")
+	flag.DurationVar(&o.settleTime, "settle", 50*time.Second, "idle time for background work, in the rows with one round")
+	flag.DurationVar(&o.warmUpMin, "warm-up", 100*time.Second, "shortest warm-up of Kafka")
+	flag.DurationVar(&o.warmUpMax, "warm-up-max", 5*time.Minute, "longest warm-up of Kafka, even if its CPU time per record is not steady")
+	flag.DurationVar(&o.timeLimit, "time-limit", 24*time.Hour, "time after which the remaining rows are not measured")
+	flag.Float64Var(&o.scale, "scale", 1, "factor for data sizes and large partition counts, to test the benchmark itself")
+	flag.StringVar(&o.data, "data", os.TempDir(), "`directory` for the brokers' data; needs 50 GB on a disk")
+	flag.StringVar(&o.resultsPath, "results", "", "`path` of the raw results (default target/bench.json, or "+publishedResults+" with --publish)")
+	flag.BoolVar(&o.publish, "publish", false, "write the results into docs/PERFORMANCE.md and README.md")
+	flag.BoolVar(&o.resume, "resume", false, "keep the complete rows of the saved results, and measure the others")
+	flag.BoolVar(&o.render, "render", false, "only print or publish the saved results")
+	flag.Usage = func() {
+		flag.PrintDefaults()
+		logf("\nRows (* runs only when named, or with all):")
+		for _, r := range rows {
+			logf("  %-17s%s", r.name+map[bool]string{true: "*"}[r.isOptional], r.title)
+		}
+	}
+	flag.Parse()
+	return o
+}
+
+func logf(format string, values ...any) { fmt.Fprintf(os.Stderr, format+"\n", values...) }
+
+func main() {
+	var err error
+	if delay, unset := time.ParseDuration(os.Getenv(delayVariable)); unset == nil {
+		err = runDelayer(delay)
+	} else {
+		b := bench{options: parseOptions(), repository: os.Getenv("REPOSITORY"), peerHost: "127.0.0.1",
+			nextPort: 24000, clusters: map[string]*cluster{}}
+		err = b.run()
+	}
+	if err != nil {
+		logf("error: %v", err)
+		os.Exit(1)
+	}
+}
+
+func selectRows(names string) (selected []row, err error) {
+	for name := range strings.SplitSeq(names, ",") {
+		isKnown := false
+		for _, r := range rows {
+			if name == r.name || name == "all" || name == "default" && !r.isOptional {
+				isKnown = true
+				if !slices.ContainsFunc(selected, func(it row) bool { return it.name == r.name }) {
+					selected = append(selected, r)
+				}
+			}
+		}
+		if !isKnown {
+			return nil, fmt.Errorf("there is no row %q; --help lists them", name)
+		}
+	}
+	return selected, nil
+}
+
+func (b *bench) systemsOf(r row) []string {
+	return slices.DeleteFunc(slices.Clone(r.systems), func(it string) bool {
+		return it == before && b.before == "" || (it == kafka || it == kafkaFsync) && b.withoutKafka
+	})
+}
+
+func (b *bench) binary(system string) string {
+	if system == before {
+		return b.before
+	}
+	return b.drave
+}
+
+func (b *bench) run() error {
+	if b.resultsPath == "" {
+		b.resultsPath = filepath.Join(b.repository, map[bool]string{true: publishedResults, false: "target/bench.json"}[b.publish])
+	}
+	selected, err := selectRows(b.rows)
+	switch {
+	case err != nil:
+		return err
+	case flag.NArg() > 0:
+		return fmt.Errorf("unexpected argument %q; --help lists the options", flag.Arg(0))
+	case b.pairs < 1 || b.scale <= 0 || b.roundTime <= 0:
+		return errors.New("--pairs, --scale and --round must be positive")
+	case b.publish && b.scale != 1:
+		return errors.New("--publish needs --scale 1, because the pages state the sizes")
+	case b.render:
+		if b.results, err = loadResults(b.resultsPath); err == nil {
+			fmt.Print(b.results.page())
+			err = b.save()
+		}
+		return err
+	case b.drave == "":
+		return errors.New("--drave is required")
+	}
+	if err := b.enterNetwork(selected); err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
+	ctx, cancel := context.WithTimeoutCause(ctx, b.timeLimit, errors.New("the run reached its time limit"))
+	defer cancel()
+	if b.dir, err = os.MkdirTemp(b.data, "drave-bench-"); err != nil {
+		return err
+	}
+	// Also on a panic: nothing else stops Kafka.
+	defer func() {
+		for _, c := range b.clusters {
+			if c != nil {
+				c.stop()
+			}
+		}
+		if len(b.incomplete(selected)) == 0 || b.results == nil {
+			_ = os.RemoveAll(b.dir)
+		}
+	}()
+	if b.slowSync, err = compileSlowSync(b.dir); err != nil {
+		return fmt.Errorf("compiling slow_sync.c: %w", err)
+	}
+	if err := b.openResults(selected); err != nil {
+		return err
+	}
+	// The load generator shares the cores with the brokers, so it trades memory for CPU time.
+	debug.SetGCPercent(400)
+	start := time.Now()
+	for _, r := range selected {
+		if b.results.isComplete(r.name) {
+			continue
+		}
+		if ctx.Err() != nil {
+			break
+		}
+		logf("%4.0f s: %s", time.Since(start).Seconds(), r.name)
+		b.results.Rows[r.name] = b.measure(ctx, r)
+		fmt.Print(b.results.Rows[r.name].section(r))
+		if err := b.save(); err != nil {
+			return err
+		}
+	}
+	fmt.Print(b.results.targets())
+	logf("%4.0f s: the raw results are in %s", time.Since(start).Seconds(), b.resultsPath)
+	if names := b.incomplete(selected); len(names) > 0 {
+		return fmt.Errorf("not measured: %s; the brokers' logs are in %s, and --resume repeats these rows", strings.Join(names, ", "), b.dir)
+	}
+	return nil
+}
+
+func (b *bench) incomplete(selected []row) (names []string) {
+	for _, r := range selected {
+		if b.results == nil || !b.results.isComplete(r.name) {
+			names = append(names, r.name)
+		}
+	}
+	return names
+}
+
+// enterNetwork installs Kafka while the network is reachable, and then leaves that network.
+func (b *bench) enterNetwork(selected []row) error {
+	if os.Getenv(isolatedVariable) != "" {
+		b.peerHost = privatePeerHost
+		return setUpNetwork()
+	}
+	if slices.ContainsFunc(selected, func(r row) bool { return slices.Contains(b.systemsOf(r), kafka) }) {
+		install := exec.Command(b.kafkaScript(), "install")
+		install.Stderr = os.Stderr
+		if err := install.Run(); err != nil {
+			return fmt.Errorf("installing Kafka: %w; --without-kafka measures only drave", err)
+		}
+	}
+	isolate()
+	return nil
+}
+
+func (b *bench) versions() (map[string]string, error) {
+	versions := map[string]string{}
+	for system, path := range map[string]string{drave: b.drave, before: b.before} {
+		if path != "" {
+			output, err := exec.Command(path, "--version").Output()
+			if err != nil {
+				return nil, fmt.Errorf("%s --version: %w", path, err)
+			}
+			versions[system], _, _ = strings.Cut(string(output), "\n")
+		}
+	}
+	pom, _ := os.ReadFile(filepath.Join(b.repository, "benches/kafka/pom.xml"))
+	if found := regexp.MustCompile(`kafka_2.13</artifactId>\s*<version>(.*)</`).FindSubmatch(pom); found != nil {
+		versions[kafka] = "Apache Kafka " + string(found[1])
+	}
+	if build, ok := debug.ReadBuildInfo(); ok {
+		for _, module := range build.Deps {
+			if module.Path == "github.com/twmb/franz-go" {
+				versions["client"] = "franz-go " + module.Version
+			}
+		}
+	}
+	return versions, nil
+}
+
+// openResults creates or resumes the results. Each selected row starts as not measured.
+func (b *bench) openResults(selected []row) error {
+	versions, err := b.versions()
+	if err != nil {
+		return err
+	}
+	r, err := loadResults(b.resultsPath)
+	if !b.resume || errors.Is(err, fs.ErrNotExist) {
+		r = &results{Versions: map[string]string{}, Machine: describeMachine(), Rows: map[string]*rowResult{}}
+		r.Disk, err = describeDisk(b.dir, int(b.scale*1e9))
+	}
+	if err != nil {
+		return err
+	}
+	for system, version := range versions {
+		if saved := r.Versions[system]; saved != "" && saved != version {
+			return fmt.Errorf("cannot resume: %s has results of %s, not of %s", b.resultsPath, saved, version)
+		}
+		r.Versions[system] = version
+	}
+	r.Commands = append(r.Commands, commandLine())
+	for _, it := range selected {
+		if r.Rows[it.name] == nil {
+			r.Rows[it.name] = &rowResult{Errors: map[string]string{}}
+			for _, system := range b.systemsOf(it) {
+				r.Rows[it.name].Errors[system] = "the run ended before this row"
+			}
+		}
+	}
+	b.results = r
+	return nil
+}
+
+// commandLine returns the command of this run, without the paths of this machine.
+func commandLine() string {
+	words := []string{"benches/compare/run"}
+	flag.Visit(func(it *flag.Flag) {
+		value := "=" + it.Value.String()
+		if slices.Contains([]string{"drave", "before", "data", "results"}, it.Name) {
+			value = "=PATH"
+		}
+		words = append(words, "--"+it.Name+strings.TrimSuffix(value, "=true"))
+	})
+	return strings.Join(words, " ")
+}
+
+func (b *bench) save() error {
+	if err := b.results.save(b.resultsPath); err != nil || !b.publish {
+		return err
+	}
+	pages, err := b.results.pages(b.repository)
+	for path, text := range pages {
+		err = errors.Join(err, replaceFile(path, []byte(text)))
+	}
+	return errors.Join(err, b.results.save(filepath.Join(b.repository, publishedResults)))
+}

@@ -1,0 +1,214 @@
+// The loads that measure producers.
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+var (
+	kibRecords   = load{partitions: 6, valueBytes: 1024}
+	keyed        = load{partitions: 100, valueBytes: 1024, hasKeys: true}
+	noLinger     = load{partitions: 6, valueBytes: 1024, hasKeys: true, options: []kgo.Opt{kgo.ProducerLinger(0)}}
+	uncompressed = kgo.ProducerBatchCompression(kgo.NoCompression())
+	// One record of 600 bytes in each batch.
+	smallBatches = load{partitions: 100, valueBytes: 600, options: []kgo.Opt{uncompressed, kgo.ProducerBatchMaxBytes(1000),
+		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.MaxBufferedRecords(5000)}}
+)
+
+// withProducer prepares a load whose rounds share one topic and one producer.
+func withProducer(l load, measure func(*producer) (sample, error)) prepare {
+	return func(s *side) (round, error) {
+		p, err := s.newProducer(l)
+		return func() (sample, error) { return measure(p) }, err
+	}
+}
+
+func throughput(p *producer) (sample, error) { return p.burst(p.roundTime) }
+
+// burst sends at full speed. The time includes the last acknowledgement, and the CPU time also
+// includes followers that catch up afterwards.
+func (p *producer) burst(duration time.Duration) (sample, error) {
+	before, batches, m := p.storedBytes(), p.batches.Load(), p.meter()
+	err := p.sendWhile(func(sent int) bool { return sent%16 != 0 || time.Since(m.start) < duration })
+	if err != nil {
+		return nil, err
+	}
+	bytes, seconds := p.storedBytes()-before, time.Since(m.start).Seconds()
+	s := m.sample()
+	p.waitUntilIdle(p.ctx, time.Second)
+	s["mb_s"] = bytes / 1e6 / seconds
+	s["cpu_s_gb"] = m.cpuSeconds() / (bytes / 1e9)
+	s["cpu_us_record"] = 1e6 * m.cpuSeconds() / (bytes / float64(p.load.valueBytes))
+	s["batch_bytes"] = bytes / float64(p.batches.Load()-batches)
+	return s, p.checkEndOffsets()
+}
+
+// slowSyncs compares the throughput with and without a delay of each sync.
+func slowSyncs(delay time.Duration) func(*producer) (sample, error) {
+	return func(p *producer) (sample, error) {
+		var samples [2]sample
+		for _, i := range order(2, p.roundNumber/2) {
+			var err error
+			p.syncs.delayNs.Store(int64(i) * int64(delay))
+			if samples[i], err = throughput(p); err != nil {
+				return nil, err
+			}
+		}
+		slow := samples[1]
+		slow["of_fast_syncs"] = 100 * slow["mb_s"] / samples[0]["mb_s"]
+		return slow, p.checkSyncs(slow)
+	}
+}
+
+// checkSyncs fails if a system that must sync has bypassed the preloaded library.
+func (s *side) checkSyncs(measured sample) error {
+	if syncs, ok := measured["syncs"]; ok && syncs == 0 && s.system != kafka {
+		return errors.New("the brokers did not call fsync or fdatasync, so no sync was delayed")
+	}
+	return nil
+}
+
+// windowUse compares the throughput with the limit of five batches in each round trip.
+func windowUse(roundTrip time.Duration) func(*producer) (sample, error) {
+	return func(p *producer) (sample, error) {
+		s, err := throughput(p)
+		if err == nil {
+			s["of_window"] = 100 * s["mb_s"] * 1e6 / (5 * s["batch_bytes"] / roundTrip.Seconds())
+		}
+		return s, err
+	}
+}
+
+// paced sends at a fixed rate. A record's latency counts from the time at which it was due, so a
+// stall cannot hide the records that it delays.
+func (p *producer) paced(perSecond float64, duration time.Duration) (sample, error) {
+	const leadIn = 200 * time.Millisecond
+	unmeasured, measured := int(perSecond*leadIn.Seconds()), max(1, int(perSecond*duration.Seconds()))
+	latencies := make([]float64, 0, measured)
+	var lock sync.Mutex
+	var isBehind bool
+	// A meter takes too long to create between two records, so only its CPU clock is read again.
+	m := p.meter()
+	start, cpu := time.Now(), 0.0
+	for i := 0; i < unmeasured+measured && !isBehind && p.failure.Load() == nil; i++ {
+		due := start.Add(time.Duration(float64(i) / perSecond * float64(time.Second)))
+		sleepUntil(due)
+		if i == unmeasured {
+			cpu = m.cpuSeconds()
+		}
+		p.send(func(record *kgo.Record, err error) {
+			if i >= unmeasured {
+				lock.Lock()
+				latencies = append(latencies, 1000*time.Since(due).Seconds())
+				lock.Unlock()
+			}
+			p.acknowledged(record, err)
+		})
+		isBehind = i > unmeasured && time.Since(due) > time.Second
+	}
+	if err := p.flush(); err != nil {
+		return nil, err
+	}
+	cpu, seconds := m.cpuSeconds()-cpu, (time.Since(start) - leadIn).Seconds()
+	s := m.sample()
+	lock.Lock()
+	defer lock.Unlock()
+	slices.Sort(latencies)
+	s["p50_ms"], s["p99_ms"] = percentile(latencies, 50), percentile(latencies, 99)
+	s["cores"], s["cpu_us_record"] = cpu/seconds, 1e6*cpu/float64(len(latencies))
+	s["of_offered_rate"] = 100 * float64(len(latencies)) / seconds / perSecond
+	return s, p.checkEndOffsets()
+}
+
+// fixedRate prepares a paced producer, and consumers that each read all of its records.
+func fixedRate(l load, perSecond float64, consumerCount int) prepare {
+	return func(s *side) (round, error) {
+		p, err := s.newProducer(l)
+		if err != nil {
+			return nil, err
+		}
+		var consumers []*consumer
+		for range consumerCount {
+			c, err := p.newConsumer()
+			if err != nil {
+				return nil, err
+			}
+			consumers = append(consumers, c)
+			go func() {
+				var err error
+				for err == nil {
+					err = c.poll(l.valueBytes)
+				}
+				s.cancel(err)
+			}()
+		}
+		return func() (sample, error) {
+			measured, err := p.paced(perSecond, s.roundTime)
+			if err != nil {
+				return nil, err
+			}
+			return measured, eventually(s.ctx, func() error {
+				for _, c := range consumers {
+					if c.read.Load() != p.records.Load() {
+						return fmt.Errorf("a consumer read %d of %d records", c.read.Load(), p.records.Load())
+					}
+				}
+				return nil
+			})
+		}, nil
+	}
+}
+
+// highestRate prepares a search for the highest rate with a p99 latency of at most limitMs. Each
+// round starts from the result of the previous one.
+func highestRate(l load, limitMs float64) prepare {
+	return func(s *side) (round, error) {
+		p, err := s.newProducer(l)
+		rate := s.scale * 32_000
+		return func() (sample, error) {
+			var err error
+			rate, err = searchRate(rate, func(rate float64) (bool, error) {
+				measured, err := p.paced(rate, s.roundTime*2/3)
+				return measured["p99_ms"] <= limitMs, errors.Join(err, syncFileSystem(s.cluster.dir))
+			})
+			return sample{"records_s": rate}, err
+		}, err
+	}
+}
+
+// searchRate returns a sustained rate that is within 25% of one that was not sustained.
+func searchRate(rate float64, isSustained func(float64) (bool, error)) (float64, error) {
+	const precision = 1.25
+	low, high, step := 0.0, math.Inf(1), precision
+	for high > low*precision*1.001 {
+		ok, err := isSustained(rate)
+		switch {
+		case err != nil:
+			return 0, err
+		case ok:
+			low = rate
+		case rate < 10:
+			return 0, errors.New("no rate meets the latency limit")
+		default:
+			high = rate
+		}
+		switch {
+		case low == 0:
+			rate = high / step
+		case math.IsInf(high, 1):
+			rate = low * step
+		default:
+			rate = math.Sqrt(low * high)
+		}
+		step = min(step*step, precision*precision*precision*precision)
+	}
+	return low, nil
+}

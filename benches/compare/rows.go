@@ -1,0 +1,237 @@
+// The table of rows: what is measured, on which systems, and what the pages show.
+
+package main
+
+import (
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// The systems. kafkaFsync is the Kafka cluster with topics that sync, and kcat reads from drave.
+const (
+	drave      = "drave"
+	before     = "before"
+	kafka      = "kafka"
+	kafkaFsync = "kafka-fsync"
+	kcat       = "kcat"
+)
+
+var systemNames = map[string]string{drave: "drave", before: "drave before", kafka: "Kafka", kafkaFsync: "Kafka with fsync", kcat: "kcat"}
+
+// A sample has the figures of one round of one system.
+type sample map[string]float64
+
+type round func() (sample, error)
+
+// prepare sets up a row on one system.
+type prepare func(*side) (round, error)
+
+type row struct {
+	name, title, method string
+	// drave is the first.
+	systems []string
+	prepare prepare
+	metrics []metric
+	// Emulated delays.
+	roundTrip, syncDelay time.Duration
+	// Has one round and no verdict, because a round takes minutes.
+	isSingle bool
+	// Runs only when it is named.
+	isOptional bool
+	// If set, the row has new clusters with these flags.
+	flags []string
+}
+
+type direction int
+
+const (
+	neither direction = iota
+	higher
+	lower
+)
+
+type metric struct {
+	key, label string
+	better     direction
+	// Is compared only if neither system is saturated.
+	isLatency bool
+	// The README shows the comparisons with Kafka under this label.
+	headline string
+	targets  []target
+}
+
+// A target is a limit for drave's median, or for its median ratio to another system.
+type target struct {
+	limit  float64
+	versus string
+}
+
+func (m metric) inReadme(label string) metric { m.headline = label; return m }
+
+func (m metric) aim(limit float64, versus string) metric {
+	m.targets = append(m.targets, target{limit, versus})
+	return m
+}
+
+func more(key, label string) metric { return metric{key: key, label: label, better: higher} }
+func less(key, label string) metric { return metric{key: key, label: label, better: lower} }
+
+var (
+	rate        = more("mb_s", "MB/s")
+	cpuPerGB    = less("cpu_s_gb", "CPU-s/GB")
+	cpuPerItem  = less("cpu_us_record", "CPU µs per record")
+	cores       = less("cores", "CPU cores")
+	p50         = metric{key: "p50_ms", label: "p50, ms", better: lower, isLatency: true}
+	p99         = metric{key: "p99_ms", label: "p99, ms", better: lower, isLatency: true}
+	serialShare = less("serial_share", "Busiest serial thread, % of CPU").aim(6, "")
+	deviceReads = less("read_per_byte", "Device bytes read per byte")
+	machineCPU  = metric{key: "machine_cpu", label: "Machine CPU, %"}
+)
+
+const (
+	cloudMethod = "A round trip between brokers takes 1 ms, and each sync takes 2 ms longer."
+	smallMethod = "Each batch has one 600-byte record, in 100 partitions (`ProducerBatchMaxBytes(1000)`, " +
+		"`RoundRobinPartitioner`, `MaxBufferedRecords(5000)`, `NoCompression`)."
+	fanOutMethod = "The records have 1 KiB and unique keys. Each consumer reads every record."
+	farRoundTrip = 70 * time.Millisecond
+)
+
+// In the order of a run: first the README's rows, and then the other rows with targets.
+var rows = []row{
+	{
+		name: "write-1k", title: "Produce 1 KiB records", method: "Random values without keys, 6 partitions.",
+		systems: []string{drave, before, kafka, kafkaFsync}, prepare: withProducer(kibRecords, throughput),
+		metrics: []metric{rate.inReadme("Produce 1 KiB records, MB/s").aim(1.3, kafka),
+			cpuPerGB.inReadme("Produce 1 KiB records, CPU-s/GB").aim(0.35, kafka),
+			less("memory_gb", "Resident memory, GB").inReadme("Memory of three brokers, GB"), serialShare, machineCPU},
+	},
+	{
+		name: "latency", title: "Produce latency at 2,000 records/s",
+		method:  "1 KiB records without keys, 6 partitions. The latency includes franz-go's linger of up to 10 ms.",
+		systems: []string{drave, kafka}, prepare: fixedRate(kibRecords, 2000, 0),
+		metrics: []metric{p50.inReadme("Produce latency at 2,000 records/s, p50, ms"),
+			p99.inReadme("Produce latency at 2,000 records/s, p99, ms"), cores, machineCPU},
+	},
+	{
+		name: "replay", title: "Replay large batches",
+		method:  "A consumer reads 700 MB from disk, and then a second consumer reads the same. The batches have up to 1 MB (`NoCompression`), in 6 partitions.",
+		systems: []string{drave, before, kafka}, prepare: withData(700e6, coldThenAgain),
+		metrics: []metric{more("mb_s", "Cold, MB/s").inReadme("Replay large batches from disk, MB/s").aim(1.1, kafka),
+			less("cpu_s_gb", "Cold, CPU-s/GB").inReadme("Replay large batches from disk, CPU-s/GB"),
+			less("read_per_byte", "Cold, device bytes read per byte"),
+			more("again_mb_s", "Second consumer, MB/s").inReadme("A second consumer reads the same, MB/s").aim(0.95, kafka),
+			less("again_cpu_s_gb", "Second consumer, CPU-s/GB"),
+			less("again_read_per_byte", "Second consumer, device bytes read per byte"), machineCPU},
+	},
+	{
+		name: "fan-out-2k", title: "2,000 records/s, 100 partitions, 3 consumers", method: fanOutMethod,
+		systems: []string{drave, before, kafka}, prepare: fixedRate(keyed, 2000, 3),
+		metrics: []metric{cores.inReadme("2,000 records/s, 100 partitions, 3 consumers, CPU cores").aim(0.6, before), p50, p99, serialShare, machineCPU},
+	},
+	{
+		name: "cloud-write", title: "Cloud profile: produce 1 KiB records", method: cloudMethod,
+		systems: []string{drave, kafka, kafkaFsync}, prepare: withProducer(kibRecords, throughput),
+		roundTrip: time.Millisecond, syncDelay: 2 * time.Millisecond,
+		metrics: []metric{rate.inReadme("Cloud profile: produce 1 KiB records, MB/s"), cpuPerGB, machineCPU},
+	},
+	{
+		name: "cloud-latency", title: "Cloud profile: produce latency at 2,000 records/s", method: cloudMethod,
+		systems: []string{drave, kafka, kafkaFsync}, prepare: fixedRate(kibRecords, 2000, 0),
+		roundTrip: time.Millisecond, syncDelay: 2 * time.Millisecond,
+		metrics: []metric{p50.inReadme("Cloud profile: produce latency, p50, ms"), p99, cores, machineCPU},
+	},
+	{
+		name: "highest-rate", title: "Highest rate at a p99 of 50 ms",
+		method:  "1 KiB records without keys, 6 partitions. Each round searches the rate to within 25%, with probes of two thirds of a round.",
+		systems: []string{drave, kafka}, prepare: highestRate(kibRecords, 50),
+		metrics: []metric{more("records_s", "Records/s").inReadme("Highest rate at a p99 of 50 ms, records/s")},
+	},
+	{
+		name: "write-100", title: "Produce 100-byte records", method: "Random values without keys, 6 partitions.",
+		systems: []string{drave, kafka}, prepare: withProducer(load{partitions: 6, valueBytes: 100}, throughput),
+		metrics: []metric{rate.inReadme("Produce 100-byte records, MB/s"), cpuPerGB, machineCPU},
+	},
+	{
+		name: "write-json", title: "Produce 1 KiB of JSON", method: "Text that snappy compresses, without keys, 6 partitions. Bytes count before compression.",
+		systems: []string{drave, kafka}, prepare: withProducer(load{partitions: 6, valueBytes: 1024, isJSON: true}, throughput),
+		metrics: []metric{rate.inReadme("Produce 1 KiB of compressible JSON, MB/s"), cpuPerGB, machineCPU},
+	},
+	{
+		name: "replay-fresh", title: "Replay small batches, seconds after they were written",
+		method:  smallMethod + " Each round writes 15 MB to a new topic, and reads it from disk.",
+		systems: []string{drave, before, kafka}, prepare: freshSmallBatches,
+		metrics: []metric{rate.inReadme("Replay new small batches from disk, MB/s").aim(0.6, kafka), cpuPerGB, deviceReads},
+	},
+	{
+		name: "small-batches", title: "Write 100 MB of small batches, and replay them later",
+		method:  smallMethod + " drave is idle for the time of `--settle` before the replay. Its device bytes include that time, in which it packs the batches.",
+		systems: []string{drave, before, kafka}, prepare: settledSmallBatches, isSingle: true,
+		metrics: []metric{less("written_per_byte", "Device bytes written per byte and replica").inReadme("Small batches: device bytes per byte and replica").aim(3, ""),
+			more("mb_s", "Cold replay, MB/s"), deviceReads},
+	},
+	{
+		name: "fan-out-10k", title: "10,000 records/s, 100 partitions, 3 consumers", method: fanOutMethod,
+		systems: []string{drave, before}, prepare: fixedRate(keyed, 10_000, 3),
+		metrics: []metric{cpuPerItem.aim(0.6, before), p50, p99, serialShare, machineCPU},
+	},
+	{
+		name: "empty-fetch", title: "Empty incremental fetch of 3,000 partitions",
+		method:  "One broker has the only replicas. The requests do not wait for records, and their time includes the client's.",
+		systems: []string{drave, before}, prepare: emptyFetches,
+		metrics: []metric{less("fetch_ms", "Median, ms").aim(0.2, ""), less("cpu_us_fetch", "CPU µs per fetch")},
+	},
+	{
+		name: "five-consumers", title: "Five consumers replay one range",
+		method:  "The consumers start together, and each reads the same 200 MB of large batches from disk.",
+		systems: []string{drave, before}, prepare: withData(200e6, func(p *producer) (sample, error) { return p.readCold(5) }),
+		metrics: []metric{more("mb_s", "MB/s of all consumers"), less("read_per_byte", "Device bytes read per stored byte").aim(1.1, "")},
+	},
+	{
+		name: "consume-json", title: "`drave consume --output json` and `kcat -J`",
+		method:  "Each command prints 100,000 records of 200 bytes of text from a drave cluster. The CPU time is the command's own.",
+		systems: []string{drave, before, kcat}, prepare: consumeAsJSON,
+		metrics: []metric{cpuPerItem.aim(1, kcat)},
+	},
+	{
+		name: "slow-link", title: "One partition, 70 ms between brokers",
+		method:  "`ProducerBatchMaxBytes(16384)`, `MaxBufferedRecords(150)`. The client's window is five batches in each round trip.",
+		systems: []string{drave, before}, roundTrip: farRoundTrip,
+		prepare: withProducer(load{partitions: 1, valueBytes: 1024,
+			options: []kgo.Opt{kgo.ProducerBatchMaxBytes(16384), kgo.MaxBufferedRecords(150)}}, windowUse(farRoundTrip)),
+		metrics: []metric{rate, more("of_window", "% of the client's window").aim(90, "")},
+	},
+	{
+		name: "slow-sync", title: "Produce 1 KiB records with 5 ms syncs",
+		method:  "Each round measures the throughput twice: with the disk's own syncs, and with syncs that take 5 ms longer.",
+		systems: []string{drave, before}, prepare: withProducer(kibRecords, slowSyncs(5*time.Millisecond)),
+		metrics: []metric{rate, more("of_fast_syncs", "% of the throughput without the delay").aim(85, "")},
+	},
+	{
+		name: "no-linger", title: "Produce latency at 200 records/s without linger", method: "1 KiB records with unique keys, 6 partitions, `ProducerLinger(0)`.",
+		systems: []string{drave, before, kafka, kafkaFsync}, prepare: fixedRate(noLinger, 200, 0),
+		metrics: []metric{p50, p99, cores, machineCPU},
+	},
+	{
+		name: "idle-memory", title: "Memory of an idle replica that was busy",
+		method: "New clusters write 2,000 small batches to each of 200 partitions, and are idle for the time of `--settle`. They repeat " +
+			"that with a second topic. The figure is the growth of anonymous memory in the second pass, which includes any growth of caches.",
+		systems: []string{drave, before}, prepare: idleMemory, isSingle: true, isOptional: true, flags: []string{memoryFlag},
+		metrics: []metric{less("replica_kib", "KiB per replica").aim(20, "")},
+	},
+	{
+		name: "100k-partitions", title: "100,000 partitions, 1% of them active",
+		method: "A new cluster with the default memory budget has 100 topics of 1,000 partitions, and one topic receives records. Failover lasts from " +
+			"`kill -9` of a broker until each active partition has acknowledged a record (`MetadataMinAge` and `RetryBackoffFn` of 100 ms). " +
+			"The restart lasts until that broker reports the active replicas as in sync.",
+		systems: []string{drave}, prepare: manyPartitions, isSingle: true, isOptional: true, flags: []string{"--partitions-max=200000"},
+		metrics: []metric{less("create_s", "Creation, s"), less("broker_gb", "Resident memory per broker, GB").aim(4, ""),
+			less("idle_cores", "Idle CPU cores per broker").aim(0.1, ""), less("failover_s", "Failover, s").aim(5, ""), less("restart_s", "Restart, s").aim(60, "")},
+	},
+	{
+		name: "topic-creation", title: "Create a topic in a small and in a large cluster",
+		method:  "New clusters create 40 topics with one replica, one at a time. The CPU time excludes the idle usage.",
+		systems: []string{drave, before}, prepare: topicCreation, isSingle: true, isOptional: true, flags: []string{memoryFlag},
+		metrics: []metric{less("small_cpu_ms", "CPU ms per topic, beside 100 topics"), less("large_cpu_ms", "CPU ms per topic, beside 10,000 topics")},
+	},
+}

@@ -1,0 +1,104 @@
+// Paired statistics and verdicts.
+
+package main
+
+import (
+	"math"
+	"slices"
+)
+
+// With seven pairs, two equal systems get a verdict other than a tie in 1 of 64 comparisons.
+const pairsMin = 7
+
+// percentile returns the nearest-rank percentile of sorted values.
+func percentile(sorted []float64, percent int) float64 {
+	return sorted[max(0, (len(sorted)*percent+99)/100-1)]
+}
+
+func median(values []float64) float64 { return summarize(values).median }
+
+type summary struct {
+	count             int
+	median, low, high float64
+}
+
+func summarize(values []float64) summary {
+	sorted, n := slices.Sorted(slices.Values(values)), len(values)
+	if n == 0 {
+		return summary{}
+	}
+	return summary{n, (sorted[(n-1)/2] + sorted[n/2]) / 2, sorted[0], sorted[n-1]}
+}
+
+// column returns one figure of all rounds.
+func column(samples []sample, key string) (values []float64) {
+	for _, it := range samples {
+		if value, ok := it[key]; ok {
+			values = append(values, value)
+		}
+	}
+	return values
+}
+
+// order returns the order of the systems in a round. Any two swap places from round to round.
+func order(systems, round int) []int {
+	indexes := make([]int, systems)
+	for i := range indexes {
+		indexes[i] = i
+	}
+	if round%2 == 1 {
+		slices.Reverse(indexes)
+	}
+	return indexes
+}
+
+// isSaturated reports whether the median round used 90% of the machine's CPU time, or fell behind.
+func isSaturated(samples []sample) bool {
+	offered := summarize(column(samples, "of_offered_rate"))
+	return median(column(samples, "machine_cpu")) >= 90 || offered.count > 0 && offered.median < 90
+}
+
+type verdict int
+
+const (
+	unmeasured verdict = iota
+	saturated
+	tooFewPairs
+	tie
+	win
+	loss
+)
+
+// compare returns the ratios of drave's rounds to the same rounds of another system.
+func compare(m metric, ours, theirs []sample) (summary, verdict) {
+	a, b := column(ours, m.key), column(theirs, m.key)
+	if len(a) == 0 || len(a) != len(b) {
+		return summary{}, unmeasured
+	}
+	if m.isLatency && (isSaturated(ours) || isSaturated(theirs)) {
+		return summary{}, saturated
+	}
+	ratios := make([]float64, len(a))
+	for i := range ratios {
+		if ratios[i] = 1; a[i] != b[i] {
+			ratios[i] = a[i] / b[i]
+		}
+	}
+	s := summarize(ratios)
+	switch {
+	case s.count < pairsMin:
+		return s, tooFewPairs
+	case s.low <= 1 && 1 <= s.high:
+		return s, tie
+	case (s.low > 1) == (m.better == higher):
+		return s, win
+	default:
+		return s, loss
+	}
+}
+
+// isSteady reports whether the median of the last four costs is within 10% of the four before.
+func isSteady(costs []float64) bool {
+	n := len(costs)
+	return n >= 8 && math.Abs(median(costs[n-4:])/median(costs[n-8:n-4])-1) <= 0.1
+}

@@ -1,0 +1,162 @@
+// Reads the resource usage of brokers from /proc.
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// numberAfter returns the number that follows the label in a file, or 0.
+func numberAfter(path, label string) float64 {
+	text, _ := os.ReadFile(path)
+	_, rest, _ := strings.Cut(string(text), label)
+	return field(rest, 0)
+}
+
+// field returns the number at a position among the words of a text, or 0.
+func field(text string, position int) (number float64) {
+	if words := strings.Fields(text); position < len(words) {
+		number, _ = strconv.ParseFloat(words[position], 64)
+	}
+	return number
+}
+
+// sum adds up a counter in /proc/PID/file of all brokers.
+func (c *cluster) sum(file, label string) (sum float64) {
+	for _, pid := range c.pids {
+		sum += numberAfter(fmt.Sprintf("/proc/%d/%s", pid, file), label)
+	}
+	return sum
+}
+
+func (c *cluster) residentBytes() float64   { return 1024 * c.sum("status", "VmRSS:") }
+func (c *cluster) deviceReadBytes() float64 { return c.sum("io", "read_bytes:") }
+
+// cpuSeconds reads the CPU clocks of the processes, which are more precise than /proc/PID/stat.
+func (c *cluster) cpuSeconds() (sum float64) {
+	for _, pid := range c.pids {
+		var clock unix.Timespec
+		if pid > 0 && unix.ClockGettime(int32(^pid<<3|2), &clock) == nil {
+			sum += float64(clock.Nano()) / 1e9
+		}
+	}
+	return sum
+}
+
+// checkAlive fails if a broker has exited, because its usage would be missing from the sums.
+func (c *cluster) checkAlive() error {
+	for i, pid := range c.pids {
+		if numberAfter(fmt.Sprintf("/proc/%d/status", pid), "VmRSS:") == 0 {
+			return fmt.Errorf("broker %d has exited", i+1)
+		}
+	}
+	return nil
+}
+
+// waitUntilIdle waits until the brokers use less than a third of a core, or until the limit.
+func (c *cluster) waitUntilIdle(ctx context.Context, limit time.Duration) {
+	const tick = 50 * time.Millisecond
+	for waited := time.Duration(0); waited < limit; waited += tick {
+		before := c.cpuSeconds()
+		if sleep(ctx, tick) != nil || c.cpuSeconds()-before < tick.Seconds()/3 {
+			return
+		}
+	}
+}
+
+// idleCores measures the CPU usage for some time.
+func (c *cluster) idleCores(ctx context.Context, duration time.Duration) float64 {
+	before := c.cpuSeconds()
+	_ = sleep(ctx, duration)
+	return (c.cpuSeconds() - before) / duration.Seconds()
+}
+
+type thread struct {
+	pid     int
+	name    string
+	seconds float64
+}
+
+// threads returns the brokers' threads by their directory in /proc.
+func (c *cluster) threads() map[string]thread {
+	threads := map[string]thread{}
+	for _, pid := range c.pids {
+		dirs, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", pid))
+		for _, dir := range dirs {
+			name, _ := os.ReadFile(dir + "/comm")
+			threads[dir] = thread{pid, strings.TrimSpace(string(name)), numberAfter(dir+"/schedstat", "") / 1e9}
+		}
+	}
+	return threads
+}
+
+// threadSeconds sums the CPU time between two readings by thread name. It also returns the busiest
+// serial thread: one that does not share its name with other threads of its broker, as a pool does.
+func threadSeconds(before, after map[string]thread) (seconds map[string]float64, busiest string) {
+	seconds = map[string]float64{}
+	seen, isPool := map[thread]bool{}, map[string]bool{}
+	for dir, it := range after {
+		seconds[it.name] += max(0, it.seconds-before[dir].seconds)
+		it.seconds = 0
+		isPool[it.name] = isPool[it.name] || seen[it]
+		seen[it] = true
+	}
+	for name := range seconds {
+		if !isPool[name] && (busiest == "" || seconds[name] > seconds[busiest]) {
+			busiest = name
+		}
+	}
+	return seconds, busiest
+}
+
+// A meter measures the resources that a cluster uses from its creation on.
+type meter struct {
+	c                        *cluster
+	start                    time.Time
+	cpu, read                float64
+	syncs                    int64
+	machineBusy, machineTime float64
+	threads                  map[string]thread
+}
+
+func (c *cluster) meter() meter {
+	m := meter{c: c, syncs: c.syncs.syncs.Load(), read: c.deviceReadBytes()}
+	if c.commands != nil {
+		m.threads = c.threads()
+	}
+	m.machineBusy, m.machineTime = machineTicks()
+	m.cpu, m.start = c.cpuSeconds(), time.Now()
+	return m
+}
+
+func (m meter) cpuSeconds() float64 { return m.c.cpuSeconds() - m.cpu }
+
+// sample returns the figures that all loads have in common.
+func (m meter) sample() sample {
+	cpu, elapsed := m.cpuSeconds(), time.Since(m.start).Seconds()
+	busy, total := machineTicks()
+	s := sample{
+		"cores":       cpu / elapsed,
+		"machine_cpu": 100 * (busy - m.machineBusy) / max(1, total-m.machineTime),
+		"memory_gb":   m.c.residentBytes() / 1e9,
+		"syncs":       float64(m.c.syncs.syncs.Load() - m.syncs),
+	}
+	if m.threads != nil {
+		seconds, busiest := threadSeconds(m.threads, m.c.threads())
+		s["serial_share"] = 100 * seconds[busiest] / cpu
+		for name, it := range seconds {
+			if it >= cpu/100 {
+				s["thread "+name] = 100 * it / cpu
+			}
+		}
+	}
+	return s
+}
