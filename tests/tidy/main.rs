@@ -42,8 +42,8 @@ fn assert_absent(folder: &str, only: impl Fn(&Path) -> bool, words: &[&str]) {
     }
 }
 
-/// Folders with code.
-const FOLDERS: [&str; 6] = ["src", "crates", "raft", "storage", "tests", "benches"];
+/// Folders with Rust code.
+const FOLDERS: [&str; 5] = ["src", "crates", "raft", "storage", "tests"];
 
 /// The source folders of the binary and of the crates between it and `raft/`.
 const BROKER: [&str; 15] = [

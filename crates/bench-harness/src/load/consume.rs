@@ -14,7 +14,7 @@ use drave_client::{Cluster, Consumer, ConsumerConfig, EARLIEST, LATEST, list_off
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A range of offsets for each partition, by partition index.
-pub type OffsetRanges = BTreeMap<i32, Range<i64>>;
+type OffsetRanges = BTreeMap<i32, Range<i64>>;
 
 /// Settings of the measurement.
 #[derive(Clone, Debug)]
@@ -41,19 +41,8 @@ pub fn consume<'a>(
     })
 }
 
-/// Reads the given partitions, each from the start of its range to at least the end. Unlike
-/// [`consume`], it sends no ListOffsets requests.
-pub fn consume_ranges<'a>(
-    cluster: &'a Cluster,
-    load: &'a ConsumeLoad,
-    offsets: &'a OffsetRanges,
-    on_progress: &'a mut dyn FnMut(Progress),
-) -> LocalBoxFuture<'a, anyhow::Result<Measurement>> {
-    Box::pin(consume_records(cluster, load, offsets, on_progress))
-}
-
 /// Lists the range from the log start offset to the log end offset of each partition.
-pub async fn offset_ranges(cluster: &Cluster, topic: &str) -> anyhow::Result<OffsetRanges> {
+async fn offset_ranges(cluster: &Cluster, topic: &str) -> anyhow::Result<OffsetRanges> {
     let starts = list_offsets(cluster, topic, EARLIEST).await?;
     let ends = list_offsets(cluster, topic, LATEST).await?;
     let range = |(partition, start): (i32, i64)| {

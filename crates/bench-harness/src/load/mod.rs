@@ -1,11 +1,10 @@
-//! Measures throughput and latency of any cluster that speaks Kafka's protocol, for `drave bench`
-//! and `benches/end_to_end`. Nothing here uses the broker's code.
+//! Measures throughput and latency of any cluster that speaks Kafka's protocol, for `drave bench`.
+//! Nothing here uses the broker's code.
 
 mod consume;
 mod latency;
 mod produce;
 mod share;
-mod transactions;
 mod usage;
 
 use std::time::Duration;
@@ -13,11 +12,10 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
 
-pub use consume::{ConsumeLoad, OffsetRanges, consume, consume_ranges, offset_ranges};
+pub use consume::{ConsumeLoad, consume};
 pub use latency::{LatencyLoad, latency};
 pub use produce::{ProduceLoad, produce};
 pub use share::{ShareLoad, share};
-pub use transactions::{TransactionLoad, transactions};
 pub use usage::Usage;
 
 /// Longer latencies count as this one. In microseconds.
