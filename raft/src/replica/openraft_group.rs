@@ -101,7 +101,12 @@ impl OpenraftGroup {
     pub(crate) async fn campaign(&self) {
         // A transfer to no replica ends openraft's lease on the last leader, which never expires.
         let release = TransferLeaderRequest::new(self.vote(), ReplicaId::default(), None);
+        let was_parked = self.instance.is_parked();
         self.request(async |core| {
+            if was_parked {
+                // openraft skips the pre-vote until the clock has advanced since its start.
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
             drop(core.handle_transfer_leader(release).await?);
             core.trigger().elect(true).await
         })
