@@ -30,8 +30,8 @@ use self::seeds::{Ended, assert_all_pass, assert_deterministic, run_here, run_un
 const PACKAGE: &str = "drave-raft";
 /// Seeds of an ordinary run; `SIM_SEEDS` asks for more, `SIM_FIRST` for others.
 const SEEDS: u64 = 200;
-/// A broken build has to be caught within this many.
-const BROKEN_SEEDS: u64 = 100;
+/// Bounds the search for a seed that catches a broken build. About 1% of seeds catch the rarest.
+const BROKEN_SEEDS: u64 = 1_000;
 
 #[test]
 fn hundreds_of_seeds_lose_nothing_and_recover() {
