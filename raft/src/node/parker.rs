@@ -22,6 +22,8 @@ use crate::replica::instance::Metrics;
 
 /// Time between two rounds, unless replicas are parked sooner than that.
 const ROUND: Duration = Duration::from_millis(250);
+/// The running replicas are visited less often than in each round if there are more than this.
+const VISITS_PER_ROUND: usize = 2_000;
 /// While memory is short, a replica that has had commands is parked after this time. Parking it
 /// between the writes of a slow producer would cost more CPU time than the writes.
 const WRITTEN_IDLE_MIN: Duration = Duration::from_secs(5);
@@ -179,11 +181,17 @@ impl Parker {
 /// Runs for as long as the node does.
 pub(crate) async fn run_parker(node: Arc<NodeInner>) {
     let mut parker = Parker::default();
+    let mut visits = 0;
     loop {
         sleep(ROUND.min(node.parking.policy().idle)).await;
         let (policy, now) = (node.parking.policy(), Instant::now());
-        parker.update_usage(&node, now);
         parker.wake_wanted(&node, now);
+        visits += VISITS_PER_ROUND;
+        if visits < parker.running.len() {
+            continue;
+        }
+        visits = 0;
+        parker.update_usage(&node, now);
         let is_stuck = |id| parker.running[&id].has_stuck_follower(now);
         let is_quiet = |id| is_quiet_now(&node, id, is_stuck(id));
         let chosen = choose(&parker.running, policy, now, is_quiet);
