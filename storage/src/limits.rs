@@ -75,6 +75,9 @@ pub(crate) const DISK_DEPTH_BYTES_INITIAL: usize = 2 * MIB;
 pub(crate) const READ_BUFFER_BYTES_DEFAULT: usize = 32 * MIB;
 /// A smaller read counts for this many bytes against the limit on device reads.
 pub(crate) const DISK_READ_BYTES_MIN: usize = 64 * KIB;
+/// A range up to this size is read without a probe of the page cache. A miss then starts a device
+/// read of this size before it has a turn.
+pub(crate) const UNPROBED_BYTES_MAX: usize = 16 * KIB;
 /// Most that is read from the disk without a pause after much was written.
 pub(crate) const DISK_READ_FREE_BYTES_MAX: usize = 16 * MIB;
 /// A log with at most this many entries …

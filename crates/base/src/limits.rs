@@ -395,6 +395,9 @@ pub const PREFIX_POINTS_MAX: usize = scaled!(4_096, 4);
 /// Keys of a partition's index that are read or deleted at once.
 pub const INDEX_KEYS_SCANNED_MAX: usize = scaled!(4_096, 3);
 
+/// Largest line, JSON record or whole file that `drave produce` reads.
+pub const INPUT_RECORD_BYTES_MAX: usize = 64 << 20;
+
 const _: () = assert!(LOGIN_REQUEST_BYTES_MAX < LOGIN_BYTES_MAX);
 const _: () = assert!(TOKENS_PER_USER_MAX < TOKENS_MAX);
 const _: () = assert!(VISITORS_PER_ADDRESS_MAX < VISITORS_MAX);

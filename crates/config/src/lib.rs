@@ -362,7 +362,7 @@ settings! {
     "tail_cache_bytes" tail_cache_bytes: Option<u64> = None;
     /// Maximum number of incremental fetch sessions; default: one per MiB of memory.max.bytes, and
     /// at least 1,000.
-    "max.incremental.fetch.session.cache.slots" fetch_session_cache_slots: Option<u64> = None;
+    "max.incremental.fetch.session.cache.slots" max_incremental_fetch_session_cache_slots: Option<u64> = None;
     /// Time without heartbeats after which a broker is considered down.
     "peer_dead_after_ms" peer_dead_after_ms: u64 = 1_000, min 100;
     /// A replica that has not reached the end of its leader's log for this long is out of sync.

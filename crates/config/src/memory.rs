@@ -87,7 +87,7 @@ impl Memory {
             running_replicas: share(4),
             store_queue: share(4).max(PARTITION_QUEUED_BYTES_MAX),
             store_cache: share(64).max(4 << 20),
-            fetch_sessions: set(config.fetch_session_cache_slots)
+            fetch_sessions: set(config.max_incremental_fetch_session_cache_slots)
                 .unwrap_or(share(1 << 20).max(FETCH_SESSIONS_MIN)),
             fetch_session_partitions: share(4 << 10).max(FETCH_SESSION_PARTITIONS_MIN),
         }
@@ -187,7 +187,7 @@ mod tests {
         let sizes = |bytes, slots| {
             let memory = Memory::of(&Config {
                 memory_max_bytes: Some(bytes),
-                fetch_session_cache_slots: slots,
+                max_incremental_fetch_session_cache_slots: slots,
                 ..Config::default()
             });
             (

@@ -116,9 +116,12 @@ pub(crate) struct LogStorage {
     pulse: Arc<Pulse>,
     flow: Arc<Flow>,
     head: Arc<Mutex<Head>>,
-    /// Also held by each append until it is synced.
-    unsynced: Arc<Arc<()>>,
+    unsynced: Arc<Unsynced>,
 }
+
+/// Each append holds a clone of the inner value until it is synced.
+#[derive(Default)]
+struct Unsynced(Arc<()>);
 
 impl LogStorage {
     /// Takes over the log as the store has opened it. Blocks on the store.
@@ -178,7 +181,7 @@ impl LogStorage {
     }
 
     pub(crate) fn has_unsynced_appends(&self) -> bool {
-        Arc::strong_count(&*self.unsynced) > 1
+        Arc::strong_count(&self.unsynced.0) > 1
     }
 
     /// Whether `vote` is the stored vote, and no other one is being stored. Without a stored vote,
@@ -493,7 +496,7 @@ impl RaftLogStorage<Types> for LogStorage {
             (head.lineage).append(entries.iter().map(|entry| (entry.index, entry.term)));
             head.appended_bytes += bytes as u64;
         }
-        let (metered, unsynced) = (self.flow.disk.begin(bytes), Arc::clone(&*self.unsynced));
+        let (metered, unsynced) = (self.flow.disk.begin(bytes), self.unsynced.0.clone());
         let done = Box::new(move |result| {
             drop(unsynced);
             callback.io_completed(result);

@@ -14,7 +14,6 @@ use futures_util::{StreamExt, stream};
 use crate::limits::BACKGROUND_WAKES_MAX;
 use crate::node::state::NodeInner;
 use crate::replication::messages::AppendReply;
-use crate::replication::parked_notices;
 use crate::types::ReplicaId;
 
 /// A parked leader repeats a commit notice that has no response after this time.
@@ -65,7 +64,7 @@ async fn notify(node: &NodeInner, group: GroupId, follower: ReplicaId) {
     let Some(leader) = node.group(group) else {
         return;
     };
-    match parked_notices::send(&leader, follower, NOTICE_TIMEOUT).await {
+    match leader.parked_notices().send(follower, NOTICE_TIMEOUT).await {
         Some(AppendReply::Stored(_)) => return,
         Some(AppendReply::Conflict(_) | AppendReply::HigherVote(_)) => {
             node.parking.wake_later(group);

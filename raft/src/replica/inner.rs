@@ -24,7 +24,7 @@ use crate::replica::leadership::{Action, Event, GroupView, LEASE};
 use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replication::network::Network;
-use crate::replication::parked_notices;
+use crate::replication::parked_notices::ParkedNotices;
 use crate::replication::past::ReplicaHistory;
 use crate::runtime::Tasks;
 use crate::transport::Transport;
@@ -227,6 +227,15 @@ impl ReplicaInner {
         }
     }
 
+    pub(crate) fn parked_notices(&self) -> ParkedNotices<'_> {
+        ParkedNotices {
+            group: self.id,
+            replica: self.replica,
+            raft: &self.raft,
+            transport: &self.transport,
+        }
+    }
+
     /// Whether the replica's broker is alive, and its disk is not stalled.
     pub(crate) fn can_store(&self, replica: ReplicaId) -> bool {
         self.transport.is_replica_alive(replica) && !self.network.flow.is_stalled(replica.broker)
@@ -327,7 +336,7 @@ impl ReplicaInner {
         let Some(term) = self.raft.leading_term() else {
             return Some(false);
         };
-        if parked_notices::confirm(self, term, wait).await {
+        if self.parked_notices().confirm(term, wait).await {
             return Some(true);
         }
         // Before the round begins: the heartbeats of a waking leader are not sent.

@@ -9,11 +9,8 @@ use super::loading::Loader;
 use super::record::Place;
 use super::segments::Segments;
 use crate::block::Buffer;
+use crate::limits::UNPROBED_BYTES_MAX;
 use crate::slabs::{SLAB_BYTES, SLAB_FILL_BYTES_MIN};
-
-/// A range up to this size is read without a probe. A miss then starts a device read of this size
-/// before it has a turn.
-const UNPROBED_BYTES_MAX: usize = 16 << 10;
 
 /// The places to read. They fit into a slab, unless the first one alone is larger.
 #[derive(Default)]

@@ -12,6 +12,7 @@ use crate::journal::RECORDS_START;
 use crate::journal::simulated_device::SimulatedDevice;
 use crate::limits::WRITE_BUFFER_BYTES_DEFAULT;
 use crate::log::{Entry, Write};
+use crate::poison::Unpoisoned;
 use crate::space::sizes::Sizes;
 use crate::store::LogStore;
 
@@ -23,11 +24,11 @@ fn only_appends_behind_no_other_write_of_their_group_complete_before_the_index_u
     let (process, completed) = (world.process(), Arc::new(Mutex::new(Vec::new())));
     let commit = |group: usize, name: &'static str, write| {
         let (log, completed) = (process.engine.log(GROUPS[group]), completed.clone());
-        let completion = Box::new(move |_| completed.lock().unwrap().push(name));
+        let completion = Box::new(move |_| completed.lock().unpoisoned().push(name));
         log.unwrap().submit(write, Some(completion));
         assert!(process.step(Job::Commit).unwrap());
     };
-    let taken = || std::mem::take(&mut *completed.lock().unwrap());
+    let taken = || std::mem::take(&mut *completed.lock().unpoisoned());
     let append = |index| Write::Append(vec![entry(index, 2, 600)]);
     commit(0, "vote", Write::Vote("vote".into()));
     commit(0, "first", append(0));

@@ -11,6 +11,7 @@ use crate::group_id::GroupId;
 use crate::journal::simulated_device::Random;
 use crate::log::{Completion, Entry, SharedLog, Write};
 use crate::memory::{MemoryDisk, Sync};
+use crate::poison::Unpoisoned;
 use crate::store::LogStore;
 
 pub(super) const GROUPS: [GroupId; 3] = [GroupId(1), GroupId(2), GroupId(3)];
@@ -108,7 +109,7 @@ impl Oracle {
 
     /// Compares a group with the model, without waiting for any queued write.
     pub(super) fn check(&self, process: &Process, group: GroupId) -> Result<(), Violation> {
-        let completed = self.completed.lock().unwrap().get(&group).cloned();
+        let completed = self.completed.lock().unpoisoned().get(&group).cloned();
         ensure(completed.unwrap_or_default().is_sorted(), || {
             format!("the writes of {group} complete out of order")
         })?;

@@ -6,14 +6,12 @@ use std::pin::Pin;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
+use drave_base::limits::INPUT_RECORD_BYTES_MAX;
 use drave_base::text::{Marks, TextReader};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 use super::json_input::JsonInput;
 use crate::inspect::json_fields::JsonFields;
-
-/// Largest line, or largest file with `--whole`.
-const RECORD_BYTES_MAX: u64 = 64 << 20;
 
 /// How the input is divided into records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -129,7 +127,7 @@ impl<'a> RecordReader<'a> {
 
     async fn next_line(&mut self) -> anyhow::Result<Option<InputRecord<'_>>> {
         self.text.clear();
-        let mut limited = (&mut self.input).take(RECORD_BYTES_MAX);
+        let mut limited = (&mut self.input).take(INPUT_RECORD_BYTES_MAX as u64);
         let read = limited.read_until(b'\n', &mut self.text).await;
         if read.context("cannot read the input")? == 0 {
             return Ok(None);
@@ -143,7 +141,7 @@ impl<'a> RecordReader<'a> {
     }
 
     async fn whole(&mut self) -> anyhow::Result<InputRecord<'_>> {
-        let mut limited = (&mut self.input).take(RECORD_BYTES_MAX);
+        let mut limited = (&mut self.input).take(INPUT_RECORD_BYTES_MAX as u64);
         let read = limited.read_to_end(&mut self.text).await;
         read.context("cannot read the input")?;
         self.line = 1;
@@ -152,7 +150,7 @@ impl<'a> RecordReader<'a> {
     }
 
     fn check_size(&self) -> anyhow::Result<()> {
-        let is_whole = (self.text.len() as u64) < RECORD_BYTES_MAX;
+        let is_whole = self.text.len() < INPUT_RECORD_BYTES_MAX;
         ensure!(is_whole, "line {} is too long", self.line);
         Ok(())
     }

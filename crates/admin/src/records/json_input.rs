@@ -2,12 +2,11 @@
 //! can span several lines.
 
 use anyhow::{Context, anyhow, bail};
+use drave_base::limits::INPUT_RECORD_BYTES_MAX;
 use drave_base::text::NotUtf8;
 
 use crate::inspect::json_fields::JsonFields;
 
-/// Largest record.
-const RECORD_BYTES_MAX: usize = 64 << 20;
 /// What messages show of text that is no record.
 const SHOWN_LETTERS: usize = 20;
 
@@ -82,7 +81,7 @@ impl JsonInput {
                 return self.take().map(Some);
             }
             if let Some(begun) = &self.begun
-                && self.at - begun.at >= RECORD_BYTES_MAX
+                && self.at - begun.at >= INPUT_RECORD_BYTES_MAX
             {
                 bail!("line {}: the record is too long", begun.line);
             }
