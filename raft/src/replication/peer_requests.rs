@@ -432,8 +432,13 @@ impl Inbound for Receiver {
             }
             kind::SNAPSHOT_PIECE => {
                 let id = group.id;
-                let install =
-                    move |snapshot, reply| on_snapshot(node, group, from, snapshot, reply);
+                // Weak, because an incomplete transfer waits for minutes, and the node owns it.
+                let (node, group) = (self.node.clone(), Arc::downgrade(&group));
+                let install = move |snapshot, reply| async move {
+                    if let Some((node, group)) = node.upgrade().zip(group.upgrade()) {
+                        on_snapshot(node, group, from, snapshot, reply).await;
+                    }
+                };
                 self.transfers.receive((id, from), &message, reply, install);
             }
             unknown => warn!(%from, kind = unknown, "message of unknown kind ignored"),

@@ -290,3 +290,22 @@ async fn a_commit_index_of_a_later_term_is_ignored() {
     leader.shutdown().await;
     follower.shutdown().await;
 }
+
+#[tokio::test]
+async fn an_incomplete_snapshot_does_not_keep_the_store_of_a_stopped_node_open() {
+    let disk = MemoryDisk::new(Sync::Manual);
+    let store: SharedStore = Arc::new(disk.clone());
+    let (leader, follower) = syncing(&disk, start(store.clone())).await;
+    let header = codec::decode_message(&snapshot(TERM, 9).header).expect("a header");
+    let state = Bytes::from(vec![0; crate::limits::SNAPSHOT_PIECE_BYTES + 1]);
+    let first = super::snapshot_pieces::split(GROUP, &header, &state).swap_remove(0);
+    leader.request(2, first, SOON).await.expect("acknowledged");
+    leader.shutdown().await;
+    syncing(&disk, follower.shutdown()).await;
+    drop(follower);
+    let deadline = Instant::now() + SOON;
+    while Arc::strong_count(&store) > 1 {
+        assert!(Instant::now() < deadline, "the store is still held");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
