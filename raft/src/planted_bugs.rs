@@ -19,6 +19,3 @@ pub const POSTPONE_PURGES: PlantedBug = PlantedBug::named("postpone-purges");
 
 /// A leader resumes its term after a crash, as it does after it was parked.
 pub const RESUME_TERM_AFTER_CRASH: PlantedBug = PlantedBug::named("resume-term-after-crash");
-
-/// A parked follower accepts the heartbeats of a leader that it has voted out.
-pub const PARKED_ACCEPTS_ANY_LEADER: PlantedBug = PlantedBug::named("parked-accepts-any-leader");

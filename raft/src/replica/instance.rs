@@ -393,7 +393,7 @@ impl InstanceCell {
         };
         let (vote, applied) = (parked.metrics.vote, parked.metrics.last_applied);
         let has_same_leader = append.vote == vote && self.parts.network.log.has_vote(&vote);
-        (has_same_leader || planted_bugs::PARKED_ACCEPTS_ANY_LEADER.is_planted())
+        has_same_leader
             && append.entries.is_empty()
             && (append.prev_log_id.is_none() || append.prev_log_id == applied)
             && append.leader_commit <= applied

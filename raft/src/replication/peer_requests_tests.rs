@@ -309,3 +309,31 @@ async fn an_incomplete_snapshot_does_not_keep_the_store_of_a_stopped_node_open()
         sleep(Duration::from_millis(10)).await;
     }
 }
+
+/// A majority of such responses would confirm a deposed leader's read barrier.
+#[tokio::test]
+async fn a_parked_follower_refuses_the_heartbeat_of_an_earlier_term() {
+    let disk = MemoryDisk::new(Sync::Manual);
+    let (leader, follower) = syncing(&disk, start(Arc::new(disk.clone()))).await;
+    follower.set_parking(crate::ParkingPolicy {
+        idle: Duration::from_millis(1),
+        budget_bytes: usize::MAX,
+    });
+    let request = async |message| -> AppendReply {
+        let response = syncing(&disk, leader.request(2, message, SOON)).await;
+        codec::decode_message(&response.expect("a response").header).expect("a reply")
+    };
+    request(append(0, 1)).await;
+    request(probe(TERM + 1, 0, true)).await;
+    let (group, deadline) = (follower.group(GROUP).expect("open"), Instant::now() + SOON);
+    while !group.is_parked() {
+        assert!(Instant::now() < deadline, "the follower is not parked");
+        syncing(&disk, sleep(Duration::from_millis(10))).await;
+    }
+    let current = request(probe(TERM + 1, 0, true)).await;
+    assert!(matches!(current, AppendReply::Stored(_)) && group.is_parked());
+    let deposed = request(probe(TERM, 0, true)).await;
+    assert!(matches!(deposed, AppendReply::HigherVote(_)));
+    leader.shutdown().await;
+    syncing(&disk, follower.shutdown()).await;
+}

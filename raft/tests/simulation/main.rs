@@ -77,17 +77,14 @@ fn seeds_write_to_parked_leaders() {
 
 #[test]
 #[cfg(feature = "planted-bugs")]
-fn each_planted_bug_of_parking_is_caught() {
-    for bug in ["resume-term-after-crash", "parked-accepts-any-leader"] {
-        let output = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["hundreds_of_seeds", "--nocapture"])
-            .env("DRAVE_PLANTED_BUG", bug)
-            .output()
-            .unwrap();
-        let printed = String::from_utf8_lossy(&output.stderr);
-        let violation = printed.lines().find(|line| line.starts_with("violation: "));
-        println!("{bug}: {}", violation.expect(bug));
-    }
+fn a_leader_that_resumes_its_term_after_a_crash_is_caught() {
+    let output = std::process::Command::new(std::env::current_exe().unwrap())
+        .args(["hundreds_of_seeds", "--nocapture"])
+        .env("DRAVE_PLANTED_BUG", "resume-term-after-crash")
+        .output()
+        .unwrap();
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(printed.contains("was applied before"), "{printed}");
 }
 
 /// How every other test runs its seeds.
