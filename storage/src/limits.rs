@@ -71,6 +71,8 @@ pub(crate) const DISK_DEPTH_BYTES_MIN: usize = 256 * KIB;
 pub(crate) const DISK_DEPTH_BYTES_MAX: usize = 8 * MIB;
 /// That limit after a startup.
 pub(crate) const DISK_DEPTH_BYTES_INITIAL: usize = 2 * MIB;
+/// A smaller range is never read with direct I/O.
+pub(crate) const DIRECT_READ_BYTES_MIN: usize = 128 * KIB;
 /// Default of the reusable buffers for reads of blocks.
 pub(crate) const READ_BUFFER_BYTES_DEFAULT: usize = 32 * MIB;
 /// A smaller read counts for this many bytes against the limit on device reads.

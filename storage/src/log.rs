@@ -62,6 +62,7 @@ impl Block {
             entries: entries.collect(),
             buffer: Buffer::Heap(buffer),
             is_partial: false,
+            is_direct: false,
         }
     }
 }

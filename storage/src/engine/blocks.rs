@@ -38,7 +38,7 @@ impl Shared {
         });
         let is_valid = has_terms && inner.truncations == truncations && next > range.start;
         drop(inner);
-        if is_valid && self.index.segments.has_device_reads() {
+        if is_valid && !block.is_direct && self.index.segments.has_device_reads() {
             let bytes = block.entries.iter().map(|it| it.payload.len()).sum();
             self.read_ahead.request(group.id, next..on_disk.end, bytes);
         }

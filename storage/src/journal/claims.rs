@@ -22,12 +22,9 @@ pub(super) struct Claim<'a> {
 
 /// Whether a claim covers the middle of `range`. A small overlap is not worth a wait.
 fn is_claimed(claimed: &[Place], range: Place) -> bool {
-    let middle = Place {
-        offset: range.offset.saturating_add(range.bytes / 2),
-        bytes: range.bytes.min(1),
-        ..range
-    };
-    claimed.iter().any(|claimed| claimed.includes(middle))
+    claimed
+        .iter()
+        .any(|claimed| claimed.includes(range.middle()))
 }
 
 impl Claims {

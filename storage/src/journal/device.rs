@@ -30,8 +30,9 @@ pub(crate) trait Device: Send + Sync {
     /// Lists a directory, which is created if it is missing. The listed names are durable.
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>>;
-    /// Opens a file for writes of whole, aligned pages that bypass the page cache. They are durable
-    /// after a sync through any descriptor. This or a write may fail with `ErrorKind::InvalidInput`.
+    /// Opens a file for reads and writes of whole, aligned pages that bypass the page cache. Writes
+    /// are durable after a sync through any descriptor. Any call may fail with
+    /// `ErrorKind::InvalidInput`.
     fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>>;
     /// Creates an empty file with a durable name.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>>;
@@ -65,6 +66,8 @@ pub(crate) trait DeviceFile: Send + Sync {
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> io::Result<bool>;
     /// Starts a device read of the pages of a range that are not cached.
     fn prefetch(&self, range: Range<u64>);
+    /// Drops the page of a byte from the page cache, if the page is clean.
+    fn evict(&self, offset: u64);
     /// Keeps later reads from loading more than their own pages.
     fn disable_read_ahead(&self);
 }
@@ -92,7 +95,7 @@ impl Device for FileSystem {
     }
 
     fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>> {
-        let flags = OFlags::WRONLY | OFlags::CLOEXEC | OFlags::DIRECT;
+        let flags = OFlags::RDWR | OFlags::CLOEXEC | OFlags::DIRECT;
         let file = rustix::fs::open(path, flags, Mode::empty())?;
         Ok(Arc::new(File::from(file)))
     }
@@ -229,6 +232,16 @@ impl DeviceFile for File {
             let length = NonZeroU64::new(call.end - call.start);
             advise(self, call.start, length, Advice::WillNeed);
         }
+    }
+
+    fn evict(&self, offset: u64) {
+        let page = PAGE_BYTES as u64;
+        advise(
+            self,
+            offset - offset % page,
+            NonZeroU64::new(page),
+            Advice::DontNeed,
+        );
     }
 
     fn disable_read_ahead(&self) {

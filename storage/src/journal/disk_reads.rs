@@ -10,7 +10,9 @@ use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use super::read_depth::ReadDepth;
-use crate::limits::{DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX};
+use crate::limits::{
+    DISK_DEPTH_BYTES_INITIAL, DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX,
+};
 use crate::poison::Unpoisoned;
 
 /// There are writes if the last one was so short a time ago.
@@ -79,6 +81,12 @@ impl DiskReads {
     /// Whether a load has needed the device just now.
     pub(super) fn has_reads(&self) -> bool {
         (self.state.lock().unpoisoned().read).is_some_and(|read| read.elapsed() < READS_PRESENT)
+    }
+
+    /// Whether the device reads at least 250 MB/s, and large reads do not delay syncs.
+    pub(super) fn is_device_fast(&self) -> bool {
+        let state = self.state.lock().unpoisoned();
+        state.depth.bytes(state.has_writes(Instant::now())) >= DISK_DEPTH_BYTES_INITIAL
     }
 
     /// Waits for a turn. It may be for fewer bytes than are `wanted`.

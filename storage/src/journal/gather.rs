@@ -1,16 +1,36 @@
 //! Reads several places into one buffer, within the limits on device reads.
 //!
-//! A small range in the page cache takes one system call. All other ranges are loaded into the page
-//! cache together, and then copied.
+//! A small range in the page cache takes one system call. A large range that is not cached is read
+//! with direct I/O, if the device is fast and [no other reader](super::sharing) follows. All other
+//! ranges are loaded into the page cache together, and then copied.
 
 use std::io;
 
+use super::PAGE_BYTES;
 use super::loading::Loader;
 use super::record::Place;
 use super::segments::Segments;
 use crate::block::Buffer;
-use crate::limits::UNPROBED_BYTES_MAX;
+use crate::limits::{DIRECT_READ_BYTES_MIN, UNPROBED_BYTES_MAX};
 use crate::slabs::{SLAB_BYTES, SLAB_FILL_BYTES_MIN};
+
+fn is_large(range: Place) -> bool {
+    range.bytes as usize >= DIRECT_READ_BYTES_MIN
+}
+
+/// The size of the whole pages that contain a range.
+fn page_bytes(range: Place) -> usize {
+    (range.offset as usize % PAGE_BYTES + range.bytes as usize).next_multiple_of(PAGE_BYTES)
+}
+
+/// The space that a range takes in a buffer. For a large range, it includes aligned whole pages.
+fn space(range: Place) -> usize {
+    if is_large(range) {
+        page_bytes(range) + PAGE_BYTES
+    } else {
+        range.bytes as usize
+    }
+}
 
 /// The places to read. They fit into a slab, unless the first one alone is larger.
 #[derive(Default)]
@@ -30,6 +50,8 @@ pub(crate) struct Gathered {
     pub(crate) starts: Vec<usize>,
     /// The position of the reserved bytes.
     pub(crate) reserved: usize,
+    /// Whether direct I/O was chosen for the large ranges that were not cached.
+    pub(crate) is_direct: bool,
 }
 
 impl Gather {
@@ -47,7 +69,7 @@ impl Gather {
             Some(joined) => (joined, last),
             None => (place, None),
         };
-        if !self.reserve((range.bytes - replaced.map_or(0, |it| it.bytes)) as usize) {
+        if !self.reserve(space(range) - replaced.map_or(0, space)) {
             return false;
         }
         self.ranges.pop_if(|_| replaced.is_some());
@@ -65,12 +87,39 @@ impl Segments {
         let mut buffer = slab.map_or_else(|| Buffer::Heap(vec![0; gather.bytes]), Buffer::Slab);
         let (memory, mut free) = (buffer.as_mut(), 0);
         let mut starts = Vec::with_capacity(gather.ranges.len());
+        let large = gather.ranges.iter().filter(|range| is_large(**range));
+        let is_shared = large.map(|range| self.sharing.note_read(*range)).max();
+        let mut is_direct = is_shared == Some(false) && self.reads.is_device_fast();
         let (mut loader, mut unread) = (Loader::new(self), Vec::new());
+        let mut is_cold = false;
         for &range in &gather.ranges {
-            let part = free..free + range.bytes as usize;
-            starts.push(part.start);
-            free = part.end;
-            if part.len() > UNPROBED_BYTES_MAX {
+            let mut start = free;
+            free += space(range);
+            if is_large(range) {
+                start += memory[start..].as_ptr().addr().wrapping_neg() % PAGE_BYTES;
+                start += range.offset as usize % PAGE_BYTES;
+            }
+            starts.push(start);
+            let part = start..start + range.bytes as usize;
+            if is_direct && is_large(range) {
+                // A probe that misses is a device read, so the first miss decides for all ranges.
+                let probed = (!is_cold).then(|| loader.missing_byte(range)).flatten();
+                is_cold |= probed.is_some();
+                if is_cold {
+                    // A thread must not wait for a turn while it has one.
+                    loader.wait();
+                    let pages = &mut memory[start - range.offset as usize % PAGE_BYTES..];
+                    is_direct = self.read_direct(range, pages).is_ok();
+                    if is_direct {
+                        // Otherwise later probes would mistake the range for a cached one.
+                        if let Some(probed) = probed {
+                            loader.file(range.segment)?.evict(probed);
+                        }
+                        continue;
+                    }
+                    loader.load_missing(range);
+                }
+            } else if part.len() > UNPROBED_BYTES_MAX {
                 loader.load(range);
             } else if (loader.file(range.segment)?)
                 .read_cached(range.offset.into(), &mut memory[part.clone()])?
@@ -90,7 +139,25 @@ impl Segments {
             buffer,
             starts: places.map(|(range, at)| starts[*range] + at).collect(),
             reserved: free,
+            is_direct,
         })
+    }
+
+    /// Reads the pages of a range into the start of the aligned `memory`. Fails if the file system
+    /// has no direct I/O, or if the file ends within the last page.
+    fn read_direct(&self, range: Place, memory: &mut [u8]) -> io::Result<()> {
+        // The file is not reused while the segment is held.
+        let segment = self.get(range.segment).ok_or(io::ErrorKind::NotFound)?;
+        let file = segment.open_direct()?;
+        let start = range.offset as usize - range.offset as usize % PAGE_BYTES;
+        let (length, mut filled) = (page_bytes(range), 0);
+        while filled < length {
+            let turn = self.reads.take(length - filled);
+            let end = length.min(filled + turn.bytes().next_multiple_of(PAGE_BYTES));
+            file.read_into((start + filled) as u64, &mut memory[filled..end])?;
+            filled = end;
+        }
+        Ok(())
     }
 }
 
@@ -103,7 +170,8 @@ mod tests {
 
     #[test]
     fn places_of_any_size_and_alignment_are_read_until_a_slab_is_full() -> io::Result<()> {
-        const LARGE: u32 = UNPROBED_BYTES_MAX as u32;
+        const SMALL: u32 = UNPROBED_BYTES_MAX as u32;
+        const LARGE: u32 = DIRECT_READ_BYTES_MIN as u32;
         let content: Vec<u8> = (0..4 * SLAB_BYTES).map(|at| (at % 251) as u8).collect();
         for slabs in [0, SLAB_BYTES] {
             let folder = tempfile::tempdir()?;
@@ -112,7 +180,8 @@ mod tests {
                 Segments::open(device, folder.path(), 16 << 20, 8)?.with_read_buffers(slabs);
             let mut writer = PackWriter::begin(&segments, 0, 16 << 20)?;
             let (start, segment) = (writer.append(content.clone())?, writer.segment());
-            for bytes in [4_097, LARGE - 1, LARGE, LARGE + 1, SLAB_BYTES as u32 + 1] {
+            let around = [SMALL, LARGE].into_iter().flat_map(|it| it - 1..=it + 1);
+            for bytes in around.chain([4_097, SLAB_BYTES as u32 + 1]) {
                 for gap in [0, 1, 4_095, 4_096, 4_097] {
                     let mut gather = Gather::default();
                     let offsets = (gap..).step_by((bytes + gap) as usize);

@@ -1,7 +1,7 @@
 //! Loads ranges of segments into the page cache, within the limits on device reads.
 //!
-//! The page cache is the only cache of old payloads, so all readers of a range share one device
-//! read. The kernel's read-ahead is disabled, because it would load the payloads of other logs and
+//! The page cache is the only cache of old payloads. Through it, the readers of a range share one
+//! device read. The kernel's read-ahead is disabled, because it would load the payloads of other logs and
 //! escape the limits. [`super::claims`] keeps concurrent readers from counting a range twice, and
 //! [`super::windows`] replaces many small reads with a large one.
 //!
@@ -93,13 +93,13 @@ impl<'a> Loader<'a> {
     pub(super) fn load(&mut self, range: Place) {
         let is_large = range.bytes as usize >= DISK_READ_BYTES_MIN;
         if is_large && self.is_cold || self.is_missing(range) {
-            self.is_cold |= is_large;
             self.load_missing(range);
         }
     }
 
     /// Requests a range that has missed the page cache.
     pub(super) fn load_missing(&mut self, range: Place) {
+        self.is_cold |= range.bytes as usize >= DISK_READ_BYTES_MIN;
         if self.claims.iter().any(|it| it.range().includes(range)) {
             return;
         }
@@ -119,16 +119,18 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Probes both ends of a range and its middle. The ends alone do not suffice, because they
-    /// share their pages with other payloads.
     fn is_missing(&mut self, range: Place) -> bool {
-        let Ok(file) = self.file(range.segment) else {
-            return false;
-        };
+        self.missing_byte(range).is_some()
+    }
+
+    /// Probes both ends of a range and its middle, and returns the first probe that misses. The
+    /// ends alone do not suffice, because they share their pages with other payloads.
+    pub(super) fn missing_byte(&mut self, range: Place) -> Option<u64> {
+        let file = self.file(range.segment).ok()?;
         let (first, last) = (u64::from(range.offset), range.end().saturating_sub(1));
         let pages = (last / PAGE_BYTES as u64 + 1).saturating_sub(first / PAGE_BYTES as u64);
         let probes = [first, last, first.midpoint(last)].into_iter();
-        probes.take(pages as usize).any(|at| !file.is_cached(at))
+        probes.take(pages as usize).find(|at| !file.is_cached(*at))
     }
 
     /// Requests a range in as many turns as it needs.

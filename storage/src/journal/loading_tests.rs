@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 
+use super::loading::Loader;
 use super::simulated_device::{DeviceReads, SimulatedDevice};
 use super::{Gather, PAGE_BYTES, PackWriter, Place, Segments};
+use crate::limits::DIRECT_READ_BYTES_MIN;
 
 const KIB: u32 = 1 << 10;
 const FILE_BYTES: u32 = 4_096 * KIB;
@@ -18,7 +20,14 @@ struct Cold {
 }
 
 impl Cold {
+    /// On a file system without direct I/O.
     fn new() -> Cold {
+        let cold = Cold::with_direct_reads();
+        cold.device.state().refuses_direct_io = true;
+        cold
+    }
+
+    fn with_direct_reads() -> Cold {
         let device = SimulatedDevice::new(0, 1 << 30);
         let segments =
             Segments::open(Arc::new(device.clone()), Path::new("/"), 1 << 24, 8).unwrap();
@@ -100,9 +109,49 @@ fn five_readers_of_a_range_read_the_device_once_together_or_in_sequence() {
 }
 
 #[test]
+fn direct_reads_return_any_range_and_leave_nothing_in_the_page_cache() {
+    const LARGE: u32 = DIRECT_READ_BYTES_MIN as u32;
+    for at in [0, 1, 4_095, 4_096] {
+        for bytes in [LARGE - 1, LARGE, LARGE + 1, 3_000 * KIB] {
+            let cold = Cold::with_direct_reads();
+            let range = cold.place(at, bytes);
+            cold.read(&[range]);
+            let is_direct = cold.reads().direct_bytes >= bytes as usize;
+            assert_eq!(is_direct, bytes >= LARGE, "{at}, {bytes}");
+            let missing = Loader::new(&cold.segments).missing_byte(range);
+            assert_eq!(missing, is_direct.then_some(range.offset.into()));
+        }
+    }
+}
+
+#[test]
+fn readers_that_follow_each_other_switch_to_the_page_cache() {
+    let cold = Cold::with_direct_reads();
+    for place in cold.log(0, 1, 128 * KIB) {
+        (0..5).for_each(|_| cold.read(&[place]));
+    }
+    let reads = cold.reads();
+    assert_eq!(reads.direct_bytes, 128 * KIB as usize);
+    assert_eq!(
+        reads.bytes - reads.direct_bytes,
+        FILE_BYTES as usize + PAGE_BYTES
+    );
+}
+
+#[test]
+fn a_slow_device_is_read_through_the_page_cache() {
+    let cold = Cold::with_direct_reads();
+    let turn = cold.segments.reads.take(1);
+    std::thread::sleep(std::time::Duration::from_millis(10));
+    drop(turn);
+    cold.read(&[cold.place(0, 512 * KIB)]);
+    assert_eq!(cold.reads().direct_bytes, 0);
+}
+
+#[test]
 fn a_reader_of_a_range_that_is_being_loaded_takes_no_turn() {
     let cold = &Cold::new();
-    let range = cold.place(0, 128 * KIB);
+    let range = cold.place(0, 100 * KIB);
     let claim = cold.segments.claims.try_claim(range).unwrap();
     std::thread::scope(|scope| {
         let (sender, ended) = mpsc::channel();

@@ -59,6 +59,7 @@ mod record;
 mod replay;
 mod segment;
 mod segments;
+mod sharing;
 #[cfg(test)]
 pub(crate) mod simulated_device;
 #[cfg(test)]

@@ -25,6 +25,15 @@ pub(crate) struct Place {
 }
 
 impl Place {
+    /// The byte in the middle.
+    pub(super) fn middle(self) -> Place {
+        Place {
+            offset: self.offset.saturating_add(self.bytes / 2),
+            bytes: self.bytes.min(1),
+            ..self
+        }
+    }
+
     pub(super) fn end(self) -> u64 {
         u64::from(self.offset) + u64::from(self.bytes)
     }

@@ -11,6 +11,7 @@ use super::claims::Claims;
 use super::device::{Device, DeviceFile, FileSize};
 use super::disk_reads::DiskReads;
 use super::segment::{Found, Segment};
+use super::sharing::Sharing;
 use super::windows::Windows;
 use crate::planted_bugs::{SPARE_FILES_COUNT_AS_FREE, last_step};
 use crate::poison::Unpoisoned;
@@ -44,6 +45,7 @@ pub(crate) struct Segments {
     pub(super) reads: DiskReads,
     pub(super) claims: Claims,
     pub(super) windows: Windows,
+    pub(super) sharing: Sharing,
     pub(super) slabs: Slabs,
 }
 
@@ -104,6 +106,7 @@ impl Segments {
             reads: DiskReads::default(),
             claims: Claims::default(),
             windows: Windows::default(),
+            sharing: Sharing::default(),
             slabs: Slabs::new(0),
         })
     }

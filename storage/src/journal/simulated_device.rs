@@ -83,6 +83,8 @@ pub(crate) struct DeviceReads {
     pub(crate) bytes: usize,
     /// The bytes that a read has loaded without an earlier probe or prefetch.
     pub(crate) blocking_bytes: usize,
+    /// The bytes that were read with direct I/O.
+    pub(crate) direct_bytes: usize,
 }
 
 /// The device's files and faults.
@@ -95,8 +97,8 @@ pub(crate) struct State {
     /// Bytes that another program has taken.
     pub(crate) foreign_bytes: u64,
     pub(crate) punches_holes: bool,
-    /// Direct writes fail, as on a file system that needs a larger alignment.
-    pub(crate) refuses_direct_writes: bool,
+    /// Direct reads and writes fail, as on a file system that needs a larger alignment.
+    pub(crate) refuses_direct_io: bool,
     /// Bytes of the direct writes.
     pub(crate) direct_bytes: usize,
     /// This many writes and syncs succeed, and the next one fails.
@@ -255,7 +257,17 @@ impl DeviceFile for SimulatedFile {
         }
         let range = offset as usize..offset as usize + bytes;
         let mut state = self.0.state();
-        state.reads.blocking_bytes += state.load(&self.1, offset, bytes);
+        if self.2 == Route::Direct {
+            assert!((offset as usize | bytes).is_multiple_of(PAGE_BYTES));
+            if state.refuses_direct_io {
+                return Err(io::ErrorKind::InvalidInput.into());
+            }
+            state.reads.requests += 1;
+            state.reads.bytes += bytes;
+            state.reads.direct_bytes += bytes;
+        } else {
+            state.reads.blocking_bytes += state.load(&self.1, offset, bytes);
+        }
         Ok(state.inode(&self.1)?.cache.get(range).map(<[u8]>::to_vec))
     }
 
@@ -268,7 +280,7 @@ impl DeviceFile for SimulatedFile {
         // A direct write is as volatile as any other, because the device has a cache too.
         if self.2 == Route::Direct {
             assert!((offset as usize | bytes.len()).is_multiple_of(PAGE_BYTES));
-            if state.refuses_direct_writes {
+            if state.refuses_direct_io {
                 return Err(io::ErrorKind::InvalidInput.into());
             }
             state.direct_bytes += bytes.len();
@@ -360,6 +372,15 @@ impl DeviceFile for SimulatedFile {
 
     fn prefetch(&self, range: Range<u64>) {
         (self.0.state()).load(&self.1, range.start, (range.end - range.start) as usize);
+    }
+
+    fn evict(&self, offset: u64) {
+        let page = offset as usize / PAGE_BYTES;
+        if let Ok(file) = self.0.state().inode(&self.1)
+            && !file.dirty.contains(&page)
+        {
+            file.evicted.insert(page);
+        }
     }
 
     fn disable_read_ahead(&self) {}

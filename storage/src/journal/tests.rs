@@ -452,7 +452,7 @@ fn a_refused_direct_write_is_repeated_through_the_page_cache() {
     let (segments, mut journal) = simulated_journal(&device);
     assert_eq!(write_direct(&mut journal, &[9_000; 2]).0, Route::Direct);
     assert_eq!(device.state().direct_bytes, 3 * PAGE_BYTES);
-    device.state().refuses_direct_writes = true;
+    device.state().refuses_direct_io = true;
     let (route, written) = write_direct(&mut journal, &[9_000; 2]);
     assert_eq!(route, Route::Cached);
     device.state().cut_power();
