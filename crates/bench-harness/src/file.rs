@@ -22,7 +22,7 @@ pub enum ReadError {
     Version {
         /// Version in the file.
         found: u64,
-        /// Version that this program reads.
+        /// Version that this binary reads.
         reads: u32,
     },
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub struct Operation {
     /// Number of the client, which has at most one operation in flight.
     pub client: u32,
-    /// What the operation reads or changes.
+    /// The object that the operation reads or changes.
     pub object: Object,
     /// Type of the operation.
     pub asked: Asked,

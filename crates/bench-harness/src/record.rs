@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_says_what_it_is_and_any_flipped_bit_shows() {
+    fn a_value_encodes_its_id_and_any_flipped_bit_is_detected() {
         for bytes in [0, 16, 17, 24, 100] {
             let id = RecordId {
                 producer: 7,

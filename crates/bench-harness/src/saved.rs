@@ -13,16 +13,16 @@ pub const FORMAT_VERSION: u32 = 1;
 /// Larger files are refused.
 pub const HISTORY_BYTES_MAX: u64 = 4 << 30;
 
-/// History of one scenario, and where it comes from.
+/// The history of one scenario, with the names of the scenario and the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Saved {
-    /// [`FORMAT_VERSION`] of the program that wrote the file.
+    /// [`FORMAT_VERSION`] of the binary that wrote the file.
     pub version: u32,
     /// Name of the tested cluster, as in the report.
     pub target: String,
     /// Name of the scenario.
     pub scenario: String,
-    /// Input of the judge.
+    /// Input of the checker.
     pub history: History,
 }
 

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_short_and_keep_what_matters() {
+    fn numbers_and_durations_are_formatted_compactly() {
         let durations = [
             0, 7, 1_000, 9_949, 9_950, 612_400, 999_499, 999_500, 1_234_567,
         ];

@@ -15,9 +15,9 @@ use crate::record::RecordId;
 pub struct Visible<'a> {
     /// The record.
     pub write: &'a Write,
-    /// When it was written.
+    /// When the record was written.
     pub written_us: u64,
-    /// When the first consumer read it, if one did.
+    /// When the first consumer read the record, if any did.
     pub seen_us: Option<u64>,
 }
 

@@ -116,7 +116,7 @@ fn the_longest_gap_is_between_the_first_send_and_the_stop() {
 }
 
 #[test]
-fn of_gaps_of_one_length_the_first_is_told() {
+fn the_first_of_equally_long_gaps_is_reported() {
     let mut history = run(1, 300);
     for answered in [100, 200] {
         acknowledge(&mut history, 0, 0, answered);
@@ -152,7 +152,7 @@ fn outages_are_the_gaps_above_the_threshold() {
 }
 
 #[test]
-fn a_failover_is_timed_where_it_happened_and_not_where_nothing_happened() {
+fn failover_is_measured_only_for_interrupted_partitions() {
     let mut history = run(5, 10_000);
     steady(&mut history, 0, &[(3012, 4500)]);
     steady(&mut history, 1, &[]);
@@ -179,7 +179,7 @@ fn a_failover_is_timed_where_it_happened_and_not_where_nothing_happened() {
 }
 
 #[test]
-fn a_gap_that_begins_late_in_a_fault_is_a_short_outage_and_a_late_recovery() {
+fn a_gap_late_in_a_fault_has_a_short_outage_and_a_long_recovery_time() {
     let mut history = run(2, 20_000);
     // The node returns at 9 s and causes elections.
     steady(&mut history, 0, &[(9302, 9800)]);
@@ -191,7 +191,7 @@ fn a_gap_that_begins_late_in_a_fault_is_a_short_outage_and_a_late_recovery() {
 }
 
 #[test]
-fn what_comes_long_after_a_fault_is_not_its_doing() {
+fn a_gap_long_after_a_fault_is_not_attributed_to_it() {
     let mut history = run(1, 20_000);
     let end_ms = 9000 + AFTERMATH_US / MS;
     steady(&mut history, 0, &[(end_ms + 12, end_ms + 700)]);
@@ -203,7 +203,7 @@ fn what_comes_long_after_a_fault_is_not_its_doing() {
 }
 
 #[test]
-fn a_partition_that_never_came_back_says_so() {
+fn a_partition_that_never_recovers_is_reported_as_unrecovered() {
     let mut history = run(1, 8000);
     for sent in (0..3000).step_by(10) {
         acknowledge(&mut history, 0, sent, sent + 2);
@@ -215,7 +215,7 @@ fn a_partition_that_never_came_back_says_so() {
 }
 
 #[test]
-fn the_pace_of_a_slow_load_is_no_interruption() {
+fn gaps_from_a_low_produce_rate_are_not_interruptions() {
     let mut history = run(1, 20_000);
     for sent in (0..20_000).step_by(500) {
         // Records acknowledged together count as one for the pace.
@@ -228,7 +228,7 @@ fn the_pace_of_a_slow_load_is_no_interruption() {
 }
 
 #[test]
-fn a_fault_after_all_answers_has_no_impact() {
+fn a_fault_after_the_last_response_has_no_impact() {
     let mut history = run(1, 1000);
     steady(&mut history, 0, &[]);
     fault(&mut history, 5000, 6000);
@@ -244,7 +244,7 @@ fn a_fault_after_all_answers_has_no_impact() {
 }
 
 #[test]
-fn latency_is_told_by_phase() {
+fn latency_is_reported_by_phase() {
     let mut history = run(1, 30_000);
     steady(&mut history, 0, &[(4002, 5000), (15_002, 18_000)]);
     // The first fault ends after the recovery, the second one before it.
@@ -270,7 +270,7 @@ fn latency_is_told_by_phase() {
 }
 
 #[test]
-fn a_fault_within_another_ends_nothing() {
+fn a_nested_fault_does_not_end_the_enclosing_fault_phase() {
     let mut history = run(1, 10_000);
     steady(&mut history, 0, &[]);
     fault(&mut history, 4000, 8000);
@@ -282,7 +282,7 @@ fn a_fault_within_another_ends_nothing() {
 }
 
 #[test]
-fn without_faults_all_is_before_the_first() {
+fn without_faults_all_latencies_are_in_the_before_phase() {
     let mut history = run(1, 1000);
     for waited in 1..=1000 {
         acknowledge(&mut history, 0, 0, waited);
@@ -300,7 +300,7 @@ fn without_faults_all_is_before_the_first() {
 }
 
 #[test]
-fn errors_are_counted_and_only_so_many_are_listed() {
+fn errors_are_counted_and_their_list_is_capped() {
     let mut history = run(1, 1000);
     let mut give_up = |error: String| write(&mut history, 0, 0, 1, Outcome::GivenUp { error });
     (0..3).for_each(|_| give_up("timed out".to_owned()));
@@ -320,7 +320,7 @@ fn errors_are_counted_and_only_so_many_are_listed() {
 }
 
 #[test]
-fn what_was_sent_again_is_told_apart_from_what_was_given_up() {
+fn retried_batches_and_failed_records_are_counted_separately() {
     let mut history = run(1, 1000);
     let repeated = [("connection lost", 2), ("NOT_LEADER_OR_FOLLOWER", 30)];
     history.repeated = (repeated.iter())
@@ -336,7 +336,7 @@ fn what_was_sent_again_is_told_apart_from_what_was_given_up() {
 }
 
 #[test]
-fn the_timeline_counts_each_acknowledgement_in_its_slice() {
+fn the_timeline_counts_each_acknowledgement_in_its_bucket() {
     let mut history = run(1, 40_000);
     steady(&mut history, 0, &[(10_000, 12_000)]);
     let timeline = measured(&history).timeline;
@@ -356,7 +356,7 @@ fn the_timeline_counts_each_acknowledgement_in_its_slice() {
 }
 
 #[test]
-fn nothing_is_measured_of_nothing() {
+fn an_empty_history_has_no_gaps() {
     let nothing = measured(&History::default());
     assert_eq!(nothing.longest_gap(), None);
     assert_eq!(nothing.timeline.buckets.len(), 1);
@@ -364,7 +364,7 @@ fn nothing_is_measured_of_nothing() {
 
 proptest! {
     #[test]
-    fn whatever_happened_is_measured_without_contradiction(
+    fn measurements_of_random_histories_are_consistent(
         writes in prop::collection::vec((0..4_u32, 0..1_u64 << 40, 0..1_u64 << 30, any::<bool>()), 0..80),
         faults in prop::collection::vec((0..1_u64 << 40, 0..1_u64 << 30), 0..4),
         stopped_us in 0..1_u64 << 41,

@@ -1,4 +1,4 @@
-//! Verdicts of the judge on small hand-written histories.
+//! Tests of the checker on small hand-written histories.
 
 mod histories;
 
@@ -99,7 +99,7 @@ fn assert_tolerated(history: &History, kind: FindingKind) {
 const TOLD: [Option<i64>; 4] = [Some(0), Some(1), None, Some(3)];
 
 #[test]
-fn a_record_that_was_given_up_may_be_there_or_not() {
+fn a_failed_record_may_or_may_not_be_in_the_log() {
     for found in [
         &[(0, 0), (1, 1), (2, 2), (3, 3)][..],
         &[(0, 0), (1, 1), (3, 3)],
@@ -130,7 +130,7 @@ fn an_empty_history_is_clean() {
 }
 
 #[test]
-fn a_lost_record_is_found() {
+fn a_lost_record_is_detected() {
     let history = history(IDEMPOTENT, &TOLD, &[(0, 0), (3, 3)]);
     assert_only(
         &history,
@@ -141,7 +141,7 @@ fn a_lost_record_is_found() {
 }
 
 #[test]
-fn a_lost_tail_is_found_although_another_record_took_its_offset() {
+fn a_lost_tail_is_detected_even_if_its_offset_is_reused() {
     let history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 2)]);
     assert_only(
         &history,
@@ -152,13 +152,13 @@ fn a_lost_tail_is_found_although_another_record_took_its_offset() {
 }
 
 #[test]
-fn only_what_came_after_the_first_copy_may_be_lost_when_a_cluster_is_restored() {
+fn a_restore_may_lose_only_records_written_after_the_first_backup() {
     let mut history = history(
         ALL,
         &[Some(0), Some(1), Some(2), Some(3)],
         &[(0, 0), (1, 3)],
     );
-    // The last record was written after the restored cluster ran, where the lost ones had been.
+    // The last record was written after the restore, at the offset of a lost record.
     history.writes[3].outcome = Outcome::Acknowledged { offset: Some(1) };
     history.live = vec![live(0, log(&[(0, 0), (1, 1), (2, 2)]))];
     history.live[0].seen[0].0 = 7;
@@ -175,7 +175,7 @@ fn only_what_came_after_the_first_copy_may_be_lost_when_a_cluster_is_restored() 
 }
 
 #[test]
-fn a_record_that_was_acknowledged_without_an_offset_may_be_anywhere_but_not_nowhere() {
+fn a_record_acknowledged_without_an_offset_must_be_in_the_log() {
     let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (9, 3)]);
     history.writes[3].outcome = Outcome::Acknowledged { offset: None };
     assert_eq!(judge(&history).violations, []);
@@ -188,7 +188,7 @@ fn a_record_that_was_acknowledged_without_an_offset_may_be_anywhere_but_not_nowh
 }
 
 #[test]
-fn a_record_at_another_offset_is_found() {
+fn a_record_at_another_offset_than_acknowledged_is_detected() {
     let history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (4, 3)]);
     assert_only(
         &history,
@@ -199,7 +199,7 @@ fn a_record_at_another_offset_is_found() {
 }
 
 #[test]
-fn acks_1_promises_neither_presence_nor_place() {
+fn acks_1_guarantees_neither_durability_nor_the_offset() {
     let lost = history(ONE, &TOLD, &[(0, 0), (1, 1)]);
     assert_tolerated(&lost, FindingKind::AcknowledgedAndLost);
     let moved = history(ONE, &TOLD, &[(0, 0), (1, 1), (4, 3)]);
@@ -207,7 +207,7 @@ fn acks_1_promises_neither_presence_nor_place() {
 }
 
 #[test]
-fn a_duplicate_is_found_once_however_often_it_is_there() {
+fn a_duplicate_is_reported_once_regardless_of_its_number_of_copies() {
     let twice = [(0, 0), (1, 1), (3, 3), (4, 1), (7, 1)];
     assert_only(
         &history(IDEMPOTENT, &TOLD, &twice),
@@ -218,7 +218,7 @@ fn a_duplicate_is_found_once_however_often_it_is_there() {
 }
 
 #[test]
-fn a_record_that_was_given_up_is_not_there_twice() {
+fn a_duplicate_of_a_failed_record_is_detected() {
     let history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (2, 2), (3, 3), (4, 2)]);
     assert_only(
         &history,
@@ -228,7 +228,7 @@ fn a_record_that_was_given_up_is_not_there_twice() {
 }
 
 #[test]
-fn another_order_is_found() {
+fn reordered_records_are_detected() {
     let told = [Some(0), Some(2), None, Some(1)];
     let found = [(0, 0), (1, 3), (2, 1)];
     assert_only(
@@ -241,14 +241,14 @@ fn another_order_is_found() {
 }
 
 #[test]
-fn two_producers_may_be_interleaved_in_any_way() {
+fn records_of_two_producers_may_be_interleaved_in_any_order() {
     let mut history = history(IDEMPOTENT, &[Some(1), Some(2)], &[(1, 0), (2, 1)]);
     history.producers.push(ProducerKind {
         producer: 8,
         acks: -1,
         idempotent: true,
     });
-    // Its sequences begin between those of the other producer and have a gap, because some
+    // The second producer's sequences begin between those of the first, and have a gap because some
     // records went to another partition.
     for (sequence, offset) in [(1, 0), (3, 3), (4, 4)] {
         let id = RecordId {
@@ -271,7 +271,7 @@ fn two_producers_may_be_interleaved_in_any_way() {
 }
 
 #[test]
-fn corrupted_bytes_are_found_and_the_record_under_them_is_not_lost_as_well() {
+fn a_corrupted_record_is_reported_as_corrupted_and_not_as_lost() {
     let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
     history.finals[0].seen.as_mut().unwrap()[1].record = Err("a value of 3 bytes".to_owned());
     // A consumer that read the record before it was corrupted saw nothing wrong.
@@ -285,7 +285,7 @@ fn corrupted_bytes_are_found_and_the_record_under_them_is_not_lost_as_well() {
 }
 
 #[test]
-fn bytes_that_only_a_consumer_saw_corrupted_excuse_no_loss() {
+fn corruption_that_only_a_consumer_saw_does_not_hide_a_lost_record() {
     let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (3, 3)]);
     let mut seen = log(&[(0, 0), (1, 1)]);
     seen[1].record = Err("a value of 3 bytes".to_owned());
@@ -300,7 +300,7 @@ fn bytes_that_only_a_consumer_saw_corrupted_excuse_no_loss() {
 }
 
 #[test]
-fn corrupted_bytes_are_told_in_their_order_and_blamed_on_no_record_that_is_there() {
+fn corruption_is_reported_in_order_and_not_attributed_to_intact_records() {
     let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (2, 1), (3, 2), (4, 3)]);
     for place in [1, 3] {
         let seen = history.finals[0].seen.as_mut().unwrap();
@@ -321,7 +321,7 @@ fn corrupted_bytes_are_told_in_their_order_and_blamed_on_no_record_that_is_there
 }
 
 #[test]
-fn a_dirty_read_is_found_once_however_many_consumers_saw_it() {
+fn a_dirty_read_by_several_consumers_is_reported_once() {
     let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
     for consumer in [1, 2] {
         history
@@ -337,9 +337,9 @@ fn a_dirty_read_is_found_once_however_many_consumers_saw_it() {
 }
 
 #[test]
-fn a_consumer_that_goes_backwards_is_found() {
+fn a_consumer_whose_offsets_go_backwards_is_detected() {
     let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
-    // After going back, it may skip records that it has already read.
+    // After going back, the consumer may skip records that it has already read.
     let seen = log(&[(0, 0), (1, 1), (3, 3), (0, 0), (3, 3)]);
     history.live.push(live(1, seen));
     assert_only(
@@ -350,7 +350,7 @@ fn a_consumer_that_goes_backwards_is_found() {
 }
 
 #[test]
-fn a_hole_in_the_offsets_is_found_only_if_a_record_is_in_it() {
+fn an_offset_gap_is_reported_only_if_it_skips_a_record() {
     let mut clean = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
     clean.live.push(live(1, log(&[(0, 0), (1, 1), (3, 3)])));
     assert_eq!(judge(&clean).violations, []);
@@ -364,7 +364,7 @@ fn a_hole_in_the_offsets_is_found_only_if_a_record_is_in_it() {
 }
 
 #[test]
-fn a_replica_that_lacks_a_record_disagrees_and_the_record_is_not_lost() {
+fn a_record_missing_on_one_replica_is_a_disagreement_and_not_a_loss() {
     for lacking in [0, 1] {
         let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
         history.finals.push(FinalRead {
@@ -386,7 +386,7 @@ fn a_replica_that_lacks_a_record_disagrees_and_the_record_is_not_lost() {
 }
 
 #[test]
-fn a_partition_that_cannot_be_read_is_found_and_nothing_is_said_of_its_records() {
+fn an_unreadable_partition_is_reported_without_findings_on_its_records() {
     let mut history = history(IDEMPOTENT, &TOLD, &[]);
     history.live.push(live(1, log(&[(0, 0), (1, 1)])));
     history.finals[0].seen = Err("no leader".to_owned());
@@ -404,7 +404,7 @@ fn a_partition_that_cannot_be_read_is_found_and_nothing_is_said_of_its_records()
 }
 
 #[test]
-fn a_record_from_nowhere_is_found() {
+fn a_record_that_was_never_sent_to_its_partition_is_detected() {
     let found = [(0, 0), (1, 1), (3, 3), (4, 77)];
     assert_only(
         &history(IDEMPOTENT, &TOLD, &found),
@@ -428,7 +428,7 @@ fn a_record_from_nowhere_is_found() {
 }
 
 #[test]
-fn a_history_that_contradicts_itself_is_never_clean() {
+fn an_inconsistent_history_is_a_violation() {
     let base = || history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
     let mut twice = base();
     twice.writes.push(twice.writes[1].clone());
@@ -468,7 +468,7 @@ fn a_history_that_contradicts_itself_is_never_clean() {
 }
 
 #[test]
-fn all_are_counted_and_few_are_shown() {
+fn a_finding_counts_all_occurrences_but_caps_its_samples() {
     let told: Vec<_> = (0..100).map(Some).collect();
     let verdict = judge(&history(IDEMPOTENT, &told, &[]));
     assert_eq!(verdict.violations.len(), 1);
@@ -477,7 +477,7 @@ fn all_are_counted_and_few_are_shown() {
 }
 
 #[test]
-fn every_defect_is_found_in_a_history_of_many_parts() {
+fn every_planted_defect_is_detected_in_a_complex_history() {
     let fates = [
         Fate::Acknowledged,
         Fate::GivenUpAndWritten,
@@ -507,7 +507,8 @@ fn every_defect_is_found_in_a_history_of_many_parts() {
     }
     kinds.sort();
     kinds.dedup();
-    // Those about operations, compacted topics, share groups, and groups that transform records have their own tests.
+    // The findings for operations, compacted topics, share groups and consume-transform-produce
+    // have their own tests.
     let elsewhere = [
         FindingKind::NotLinearizable,
         FindingKind::StaleMetadata,
@@ -545,7 +546,7 @@ fn every_defect_is_found_in_a_history_of_many_parts() {
 }
 
 #[test]
-fn a_verdict_reads_the_same_from_json_and_its_kinds_have_plain_names() {
+fn a_verdict_round_trips_through_json_with_readable_kind_names() {
     let found = [(0, 0), (1, 1), (3, 3), (4, 1)];
     let verdict = judge(&history(ALL, &TOLD, &found));
     let text = serde_json::to_string(&verdict).unwrap();

@@ -1,5 +1,5 @@
-//! Verdicts of the judge on a small hand-written history of a compacted topic. Each test plants one anomaly and expects
-//! nothing else.
+//! Tests of the checker on a small hand-written history of a compacted topic. Each test plants one
+//! anomaly and expects no other finding.
 
 use drave_bench::history::{
     Compaction, FinalRead, History, Key, LiveRead, Outcome, ProducerKind, Seen, Write,
@@ -7,9 +7,10 @@ use drave_bench::history::{
 use drave_bench::judge::{FindingKind, judge};
 use drave_bench::record::RecordId;
 
-/// The records of two keys, by offset. The last one of the first key deletes it, and the second one of the other key.
+/// The records of two keys, by offset. The tombstones are the last record of the first key and the
+/// second record of the other key.
 const SEQUENCES: [u64; 8] = [0, 1, 128, 129, 256, 257, 384, 385];
-/// Offsets of the deletions.
+/// Offsets of the tombstones.
 const DELETIONS: [i64; 2] = [3, 6];
 
 fn id(offset: i64) -> RecordId {
@@ -25,7 +26,8 @@ fn seen(offset: i64) -> Seen {
     Seen { offset, record }
 }
 
-/// A record is sent every 10 ms. One consumer reads each 1 ms later, and two replicas have these offsets left.
+/// A record is sent every 10 ms, and one consumer reads it 1 ms later. `left` has the offsets that
+/// each of two replicas retains.
 fn history(left: [&[i64]; 2]) -> History {
     let writes = (0..8).map(|offset| Write {
         id: id(offset),
@@ -72,7 +74,7 @@ fn found(history: &History) -> Vec<FindingKind> {
 }
 
 #[test]
-fn replicas_may_be_cleaned_one_after_the_other() {
+fn replicas_may_be_at_different_compaction_rounds() {
     for deletion in DELETIONS {
         assert_eq!(Key::of(id(deletion)).deletion(), id(deletion));
     }
@@ -83,13 +85,13 @@ fn replicas_may_be_cleaned_one_after_the_other() {
 }
 
 #[test]
-fn a_deleted_key_never_comes_back() {
+fn a_deleted_key_must_not_reappear() {
     let history = history([&[4, 7], &[4, 7]]);
     assert_eq!(found(&history), [FindingKind::DeletedKeyCameBack]);
 }
 
 #[test]
-fn the_newest_record_of_a_key_stays() {
+fn the_newest_record_of_a_key_must_be_retained() {
     let mut lost = history([&[5, 6], &[5, 6]]);
     lost.live[0].seen.pop();
     assert_eq!(found(&lost), [FindingKind::AcknowledgedAndLost]);
@@ -98,15 +100,15 @@ fn the_newest_record_of_a_key_stays() {
 }
 
 #[test]
-fn a_consumer_is_given_each_deletion_that_it_passes_in_time() {
+fn a_consumer_must_receive_each_tombstone_within_its_retention() {
     let mut missed = history([&[7], &[7]]);
     let read = &mut missed.live[0].seen;
     assert_eq!(read.remove(6).1.offset, 6);
     assert_eq!(found(&missed), [FindingKind::DeletionMissed]);
-    // Retained until 110 ms.
+    // The tombstone is retained until 110 ms.
     missed.live[0].seen[6].0 = 110_000;
     assert_eq!(found(&missed), []);
-    // A newer record of the same key, sent at 50 ms, may have replaced the other deletion.
+    // A newer record of the same key, sent at 50 ms, may have replaced the other tombstone.
     let read = &mut missed.live[0].seen;
     read.drain(3..5);
     assert_eq!((read[3].0, read[3].1.offset), (51_000, 5));

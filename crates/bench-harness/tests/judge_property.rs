@@ -1,4 +1,4 @@
-//! The judge finds nothing in valid histories, and exactly the planted defect in others.
+//! The checker reports nothing for valid histories, and exactly the planted defect for others.
 
 mod histories;
 
@@ -91,7 +91,7 @@ fn assert_clean(verdict: &Verdict) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn a_clean_history_is_clean_and_counted(history in histories()) {
+    fn a_valid_history_has_no_violations_and_correct_counts(history in histories()) {
         let verdict = judge(&history);
         assert_clean(&verdict)?;
         let acknowledged = (history.writes.iter())
@@ -111,7 +111,7 @@ proptest! {
     }
 
     #[test]
-    fn a_planted_defect_is_found_and_nothing_besides(
+    fn exactly_the_planted_defect_is_detected(
         history in histories(),
         defect in prop::sample::select(Defect::ALL.to_vec()),
         pick in 0..10_000_usize,

@@ -1,5 +1,5 @@
-//! Verdicts of the judge on a small hand-written history of a share group. Each test plants one anomaly and expects
-//! nothing else.
+//! Tests of the checker on a small hand-written history of a share group. Each test plants one
+//! anomaly and expects no other finding.
 
 use drave_bench::history::{
     Acknowledged, Acknowledgement, Delivery, Ending, Fault, FinalRead, History, LostFetch, Outcome,
@@ -49,7 +49,8 @@ fn delivery(
     }
 }
 
-/// Four records, of which the second one is released once, the third one rejected and the last one out of deliveries.
+/// Four records: the second is released once, the third is rejected, and the last reaches the
+/// delivery count limit.
 fn history() -> History {
     use Treatment::{Accepted, Rejected, Released};
     let writes = (0..4).map(|offset| Write {
@@ -119,16 +120,16 @@ fn assert_found(history: &History, expected: &[FindingKind]) {
 }
 
 #[test]
-fn a_group_that_settles_each_record_once_is_clean() {
+fn a_group_that_finishes_each_record_once_has_no_violations() {
     assert_found(&history(), &[]);
 }
 
 #[test]
-fn a_record_that_nobody_was_given_is_found() {
+fn a_record_that_was_never_delivered_is_detected() {
     let mut history = history();
     history.shares.deliveries.remove(0);
     assert_found(&history, &[FindingKind::NeverDelivered]);
-    // Each of them may have counted as a delivery.
+    // Each lost fetch may have counted as a delivery.
     (0..3).for_each(|_| lose_fetch(&mut history, 9_000));
     assert_found(&history, &[]);
     history.shares.lost_fetches.clear();
@@ -137,7 +138,7 @@ fn a_record_that_nobody_was_given_is_found() {
 }
 
 #[test]
-fn a_released_record_that_never_comes_again_is_found() {
+fn a_released_record_that_is_never_redelivered_is_detected() {
     let mut last = history();
     last.shares.deliveries.pop();
     assert_found(&last, &[FindingKind::NeverSettled]);
@@ -154,7 +155,7 @@ fn a_released_record_that_never_comes_again_is_found() {
 }
 
 #[test]
-fn a_lost_fetch_excuses_nothing_that_was_delivered_long_after_it() {
+fn a_lost_fetch_cannot_count_as_a_much_later_delivery() {
     let mut history = history();
     history.shares.deliveries.pop();
     lose_fetch(&mut history, 6_000);
@@ -162,7 +163,7 @@ fn a_lost_fetch_excuses_nothing_that_was_delivered_long_after_it() {
     let again = delivery(2, 3, 20_000_000, 2, Treatment::Released);
     history.shares.deliveries[5] = again;
     assert_found(&history, &[FindingKind::NeverSettled]);
-    // The broker was out of reach meanwhile.
+    // The broker was unreachable in between.
     history.faults.push(Fault {
         name: "a cut".to_owned(),
         from_us: 5_000,
@@ -171,7 +172,7 @@ fn a_lost_fetch_excuses_nothing_that_was_delivered_long_after_it() {
     assert_found(&history, &[]);
 }
 
-/// A member that holds the second record while another one is given it.
+/// A history in which one member holds the second record while another member acquires it.
 fn held_by_two(until_us: u64) -> History {
     let mut history = history();
     let held = acknowledgement(&mut history, 1);
@@ -181,14 +182,14 @@ fn held_by_two(until_us: u64) -> History {
 }
 
 #[test]
-fn a_record_with_two_holders_is_found() {
+fn a_record_acquired_by_two_members_at_once_is_detected() {
     assert_found(&held_by_two(3_200), &[FindingKind::TwoHolders]);
-    // The other one has it from 3,100 µs on.
+    // The other member holds the record from 3,100 µs on.
     assert_found(&held_by_two(3_100), &[]);
 }
 
 #[test]
-fn a_lock_ends_with_its_time_its_session_and_its_leader() {
+fn a_lock_is_released_on_expiry_session_close_or_leader_change() {
     let mut slow = held_by_two(5_000_000);
     slow.shares.deliveries[1].lock_us = 11_000;
     assert_found(&slow, &[]);
@@ -203,7 +204,7 @@ fn a_lock_ends_with_its_time_its_session_and_its_leader() {
 }
 
 #[test]
-fn a_record_that_comes_after_it_was_settled_is_found() {
+fn redelivery_of_an_accepted_or_rejected_record_is_detected() {
     for (offset, place) in [(0, 0), (2, 3)] {
         let mut history = history();
         let again = delivery(2, offset, 9_000, 2, Treatment::Accepted);
@@ -216,14 +217,14 @@ fn a_record_that_comes_after_it_was_settled_is_found() {
 }
 
 #[test]
-fn a_delivery_count_that_falls_skips_or_exceeds_the_limit_is_found() {
+fn a_delivery_count_that_falls_skips_or_exceeds_the_limit_is_detected() {
     let wrong = [FindingKind::WrongDeliveryCount];
     let count = |place: usize, count| {
         let mut history = history();
         history.shares.deliveries[place].records[0].delivery_count = count;
         history
     };
-    // The release was acknowledged, so that the second delivery counts on.
+    // The release was acknowledged, so the second delivery must increment the count.
     assert_found(&count(2, 1), &wrong);
     assert_found(&count(2, 3), &wrong);
     assert_found(&count(0, 0), &wrong);
@@ -235,7 +236,7 @@ fn a_delivery_count_that_falls_skips_or_exceeds_the_limit_is_found() {
 }
 
 #[test]
-fn a_delivery_that_was_not_acknowledged_may_be_forgotten() {
+fn an_unacknowledged_delivery_may_be_forgotten() {
     let mut history = history();
     history.shares.deliveries[1].acknowledgement = None;
     history.shares.deliveries[2].records[0].delivery_count = 1;
@@ -243,7 +244,7 @@ fn a_delivery_that_was_not_acknowledged_may_be_forgotten() {
 }
 
 #[test]
-fn a_member_that_is_given_what_was_aborted_is_found() {
+fn delivery_of_an_aborted_record_is_detected() {
     let mut history = history();
     history.producers.push(ProducerKind {
         producer: 1,

@@ -1,4 +1,5 @@
-//! The judge finds nothing in what a correct broker does with a share group, whatever happens to members and leaders.
+//! The checker reports nothing for the share group of a correct broker, despite member crashes and
+//! leader changes.
 
 use drave_bench::history::{
     Acknowledged, Acknowledgement, Delivery, FinalRead, History, LostFetch, Outcome, ProducerKind,
@@ -12,19 +13,22 @@ const RECORDS: usize = 12;
 const MEMBERS: usize = 3;
 const DELIVERIES_MAX: u16 = 4;
 const LOCK_US: u64 = 1_000_000;
-/// How long a request is under way, and its response.
+/// One-way latency of a request or response.
 const WAY_US: u64 = 50;
 
-/// What happens next, some time after the last step.
+/// The next event, some time after the previous one.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// The member fetches, or acknowledges what it has. The number chooses how many records, and what it does with them.
+    /// The member fetches, or acknowledges its records. The number selects the record count and the
+    /// acknowledgement type.
     Turn(usize, u32),
-    /// The member's connection ends.
+    /// The member's connection is closed.
     Crash(usize),
-    /// The response to its acknowledgement is lost; the request has taken effect or not.
+    /// The response to the member's acknowledgement is lost. The flag is whether the request took
+    /// effect.
     LoseAnswer(usize, bool),
-    /// The broker takes up a fetch this long after it was sent, and nobody waits for the response any more.
+    /// The broker processes a fetch this long after it was sent, when the client no longer waits
+    /// for the response.
     LoseFetch(u64),
     ChangeLeader,
 }
@@ -46,7 +50,7 @@ struct Record {
     settled: bool,
     /// Stored number of deliveries.
     deliveries: u16,
-    /// Member, and end of its lock.
+    /// The member that holds the record, and the expiry of its lock.
     holder: Option<(usize, u64)>,
 }
 
@@ -63,7 +67,7 @@ struct Broker {
     now_us: u64,
     epoch: i32,
     records: [Record; RECORDS],
-    /// Place of each member's open delivery in the history.
+    /// Index of each member's open delivery in the history.
     open: [Option<usize>; MEMBERS],
     shares: Shares,
 }
@@ -104,7 +108,7 @@ impl Broker {
             Step::ChangeLeader => {
                 self.epoch += 1;
                 self.records.iter_mut().for_each(|it| it.holder = None);
-                // Their sessions are over.
+                // The members' sessions are closed.
                 self.open = [None; MEMBERS];
             }
         }
@@ -149,7 +153,8 @@ impl Broker {
         });
     }
 
-    /// Takes the acknowledgement if the member still has all records. An odd number releases them.
+    /// Applies the acknowledgement if the member still holds all records. An odd `choice` releases
+    /// them.
     fn acknowledge(&mut self, member: usize, place: usize, choice: u32) {
         let delivery = &mut self.shares.deliveries[place];
         let until_us = delivery.sent_us + WAY_US + LOCK_US;
@@ -181,7 +186,7 @@ impl Broker {
         });
     }
 
-    /// Goes on until every record is settled.
+    /// Continues until every record is finished.
     fn drain(&mut self) {
         while self.records.iter().any(|it| !it.settled) {
             for member in 0..MEMBERS {
@@ -234,7 +239,7 @@ fn history(mut shares: Shares) -> History {
 
 proptest! {
     #[test]
-    fn nothing_is_found_where_members_crash_and_leaders_change(steps in steps()) {
+    fn member_crashes_and_leader_changes_cause_no_false_violations(steps in steps()) {
         let mut broker = Broker::default();
         for (after_us, step) in steps {
             broker.play(after_us, step);

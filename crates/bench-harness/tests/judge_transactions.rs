@@ -1,4 +1,4 @@
-//! Verdicts of the judge on small hand-written histories with transactions.
+//! Tests of the checker on small hand-written histories with transactions.
 
 use drave_bench::history::{
     Ending, FinalRead, History, LiveRead, Outcome, ProducerKind, Seen, Transaction, Write,
@@ -90,7 +90,7 @@ fn assert_only(history: &History, kind: FindingKind, sample: &str) {
 }
 
 #[test]
-fn a_committed_transaction_is_there_an_aborted_one_is_not_and_an_unknown_one_is_either() {
+fn committed_records_must_exist_aborted_must_not_and_unknown_may() {
     let (all, none) = (&[0, 1, 2, 3][..], &[][..]);
     for (ending, found) in [
         (COMMITTED, all),
@@ -109,7 +109,7 @@ fn a_committed_transaction_is_there_an_aborted_one_is_not_and_an_unknown_one_is_
 }
 
 #[test]
-fn half_a_transaction_is_found_whose_commit_was_never_answered() {
+fn a_partial_transaction_with_an_unconfirmed_commit_is_detected() {
     assert_only(
         &history(UNKNOWN, &[0, 2]),
         FindingKind::TornTransaction,
@@ -120,7 +120,7 @@ fn half_a_transaction_is_found_whose_commit_was_never_answered() {
 }
 
 #[test]
-fn a_committed_transaction_that_is_gone_is_lost_and_one_that_is_torn_is_half_as_well() {
+fn a_committed_transaction_with_missing_records_is_lost_or_also_torn() {
     let lost = FindingKind::AcknowledgedAndLost;
     assert_found(&history(COMMITTED, &[]), &[(lost, 4)]);
     let torn = history(COMMITTED, &[0, 1, 3]);
@@ -128,14 +128,14 @@ fn a_committed_transaction_that_is_gone_is_lost_and_one_that_is_torn_is_half_as_
 }
 
 #[test]
-fn a_record_of_an_aborted_transaction_is_never_to_be_read() {
+fn a_read_of_an_aborted_record_is_detected() {
     assert_only(
         &history(Ending::Aborted, &[2]),
         FindingKind::AbortedRead,
         "partition 0: broker 1 received producer 0 sequence 2 in the final read, from transaction \
          7, which was never committed",
     );
-    // It is right that the record is missing from the log: it should never have been read.
+    // The record is correctly missing from the log; the violation is that it was read.
     let mut live = history(Ending::Aborted, &[]);
     give(&mut live, 1, 500);
     give(&mut live, 1, 600);
@@ -145,7 +145,7 @@ fn a_record_of_an_aborted_transaction_is_never_to_be_read() {
         "partition 1: consumer 1 received producer 0 sequence 1 at 500 µs, from transaction 7, \
          which was never committed",
     );
-    // Nor is it a partial transaction, although some of its records exist.
+    // The transaction is not reported as partial, although some of its records exist.
     assert_found(
         &history(Ending::Aborted, &[0, 1, 2]),
         &[(FindingKind::AbortedRead, 3)],
@@ -153,7 +153,7 @@ fn a_record_of_an_aborted_transaction_is_never_to_be_read() {
 }
 
 #[test]
-fn a_record_that_is_read_before_its_commit_is_asked_for_is_found() {
+fn a_read_before_the_commit_request_is_detected() {
     for ending in [COMMITTED, UNKNOWN] {
         let mut history = history(ending, &[0, 1, 2, 3]);
         give(&mut history, 3, 40);
@@ -169,7 +169,7 @@ fn a_record_that_is_read_before_its_commit_is_asked_for_is_found() {
 }
 
 #[test]
-fn what_a_consumer_was_given_of_an_unknown_transaction_stays() {
+fn a_consumed_record_of_an_unconfirmed_transaction_must_stay_in_the_log() {
     let mut kept = history(UNKNOWN, &[0, 1, 2, 3]);
     give(&mut kept, 2, 50);
     assert_found(&kept, &[]);
@@ -179,7 +179,7 @@ fn what_a_consumer_was_given_of_an_unknown_transaction_stays() {
 }
 
 #[test]
-fn an_offset_that_an_aborted_record_has_is_not_skipped() {
+fn offsets_of_aborted_records_do_not_count_as_skipped() {
     let mut history = history(Ending::Aborted, &[]);
     // Offsets 0 and 1 of partition 0 belong to the transaction, offset 2 is its marker.
     for (sequence, offset) in [(4, 3), (5, 4)] {
@@ -207,7 +207,7 @@ fn an_offset_that_an_aborted_record_has_is_not_skipped() {
 }
 
 #[test]
-fn what_nobody_can_read_tears_no_transaction() {
+fn unreadable_or_corrupted_records_do_not_count_as_a_torn_transaction() {
     let mut unreadable = history(UNKNOWN, &[0, 2]);
     unreadable.finals[1].seen = Err("no leader".to_owned());
     assert_found(&unreadable, &[(FindingKind::Unreadable, 1)]);
@@ -217,7 +217,7 @@ fn what_nobody_can_read_tears_no_transaction() {
 }
 
 #[test]
-fn transactions_that_contradict_the_records_are_a_broken_history() {
+fn transactions_that_contradict_their_records_make_the_history_invalid() {
     let all = [0, 1, 2, 3];
     let mut unlisted = history(COMMITTED, &all);
     unlisted.transactions[0].number = 8;

@@ -1,5 +1,5 @@
-//! Verdicts of the judge on a small hand-written history of a consumer group that transforms records in transactions.
-//! Each test plants one anomaly and expects nothing else.
+//! Tests of the checker on a small hand-written history of a consumer group that transforms records
+//! in transactions. Each test plants one anomaly and expects no other finding.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,12 @@ use drave_bench::history::{
 use drave_bench::judge::{FindingKind, READABLE_US_MAX, judge};
 use drave_bench::record::RecordId;
 
-/// Writes eight records to partition 0, of which the first and the fifth are transformed.
+/// The producer that writes eight records to partition 0. The first and the fifth are transformed.
 const SOURCE: u32 = 0;
-/// Derives a record from each in two transactions, and writes them to partition 1.
+/// The member that derives a record from each of those two, in two transactions, and writes them to
+/// partition 1.
 const MEMBER: u32 = 1;
-/// Another member, which does nothing by itself.
+/// A second member, which is idle by default.
 const OTHER: u32 = 2;
 
 fn record(producer: u32, sequence: u64, offset: i64) -> Seen {
@@ -148,7 +149,7 @@ fn begun() -> History {
     history
 }
 
-/// Two transactions, of the offsets before `middle` and from there on.
+/// A history with two transactions, which split the offsets at `middle`.
 fn history(middle: i64) -> History {
     let mut history = begun();
     transact(&mut history, 1, 0..middle, 90, committed(100));
@@ -169,12 +170,12 @@ fn assert_found(history: &History, expected: &[(FindingKind, u64)]) {
 }
 
 #[test]
-fn a_group_that_processes_each_record_once_is_clean() {
+fn a_group_that_processes_each_record_once_has_no_violations() {
     assert_found(&history(4), &[]);
 }
 
 #[test]
-fn a_member_that_polls_an_aborted_record_is_found() {
+fn a_poll_of_an_aborted_record_is_detected() {
     let mut history = history(4);
     history.transactions.push(Transaction {
         number: 3,
@@ -189,7 +190,7 @@ fn a_member_that_polls_an_aborted_record_is_found() {
 }
 
 #[test]
-fn a_member_that_polls_a_record_before_its_commit_is_found() {
+fn a_poll_of_a_record_before_its_commit_is_detected() {
     let mut history = history(4);
     history.transactions.push(Transaction {
         number: 3,
@@ -204,7 +205,7 @@ fn a_member_that_polls_a_record_before_its_commit_is_found() {
 }
 
 #[test]
-fn transactions_that_read_each_other_are_found() {
+fn transactions_that_read_each_others_records_are_detected() {
     let mut history = history(4);
     let (here, there) = (record(MEMBER, 3, 8), record(OTHER, 1, 4));
     for (number, producer, seen, partition) in [(3, MEMBER, &here, 0), (4, OTHER, &there, 1)] {
@@ -234,7 +235,7 @@ fn transactions_that_read_each_other_are_found() {
             seen: vec![seen.clone()],
         });
     }
-    // What partition 1 has before was polled and committed in time.
+    // The earlier records of partition 1 were polled and committed in time.
     history.transforms.polls.insert(
         2,
         Poll {
@@ -252,21 +253,21 @@ fn transactions_that_read_each_other_are_found() {
 }
 
 #[test]
-fn a_derived_record_that_is_gone_is_a_lost_write() {
+fn a_missing_derived_record_is_a_lost_write() {
     let mut history = history(4);
     history.finals[1].seen.as_mut().unwrap().pop();
     assert_found(&history, &[(FindingKind::AcknowledgedAndLost, 1)]);
 }
 
 #[test]
-fn records_without_the_offsets_of_their_transaction_are_torn() {
+fn records_committed_without_their_offsets_are_a_torn_transaction() {
     let mut history = history(4);
     history.transforms.committed = Some(BTreeMap::from([(0, 4)]));
     assert_found(&history, &[(FindingKind::TornTransaction, 1)]);
 }
 
 #[test]
-fn a_member_that_skips_a_record_is_found() {
+fn a_member_that_skips_a_record_is_detected() {
     let mut between = history(5);
     between.transforms.polls[1].from_offset = 6;
     between.transforms.polls[1].seen.remove(0);
@@ -277,7 +278,7 @@ fn a_member_that_skips_a_record_is_found() {
 }
 
 #[test]
-fn a_member_that_goes_back_behind_its_commit_is_found() {
+fn a_poll_before_the_committed_offset_is_detected() {
     let mut history = history(5);
     history.transforms.polls[1].from_offset = 4;
     history.transforms.polls[1].seen.insert(0, source(4));
@@ -285,7 +286,7 @@ fn a_member_that_goes_back_behind_its_commit_is_found() {
 }
 
 #[test]
-fn a_group_that_goes_on_behind_an_aborted_transaction_is_found() {
+fn skipping_the_input_of_an_aborted_transaction_is_detected() {
     let aborted = |next: i64| {
         let mut history = begun();
         transact(&mut history, 1, 0..5, 90, committed(100));
@@ -300,7 +301,7 @@ fn a_group_that_goes_on_behind_an_aborted_transaction_is_found() {
 }
 
 #[test]
-fn offsets_that_are_taken_from_a_member_of_an_earlier_generation_are_found() {
+fn an_accepted_offset_commit_from_an_earlier_generation_is_detected() {
     let mut history = history(4);
     history.transforms.assignments.push(Assignment {
         member: OTHER,
@@ -323,7 +324,7 @@ fn a_member_may_join_the_same_generation_again() {
 }
 
 #[test]
-fn a_partition_with_two_owners_is_found() {
+fn a_partition_with_two_owners_is_detected() {
     let mut history = history(4);
     history.transforms.assignments.push(Assignment {
         member: OTHER,
@@ -335,7 +336,7 @@ fn a_partition_with_two_owners_is_found() {
 }
 
 #[test]
-fn what_is_taken_from_a_replaced_producer_is_found() {
+fn requests_accepted_from_a_fenced_producer_are_detected() {
     let mut history = history(4);
     let fenced = |at_us| Fenced {
         producer: MEMBER,
@@ -350,7 +351,7 @@ fn what_is_taken_from_a_replaced_producer_is_found() {
 }
 
 #[test]
-fn a_commit_that_a_replaced_producer_asks_for_is_never_to_take_effect() {
+fn a_commit_requested_by_a_fenced_producer_must_not_take_effect() {
     let mut history = history(4);
     history.transforms.fenced = vec![Fenced {
         producer: MEMBER,
@@ -362,14 +363,14 @@ fn a_commit_that_a_replaced_producer_asks_for_is_never_to_take_effect() {
     let log = history.finals[1].seen.as_mut().unwrap();
     let late = log.pop().unwrap();
     assert_found(&history, &[]);
-    // Its offset is not committed, so the record is torn from it besides.
+    // The offset of the input record is not committed, so the transaction is also torn.
     history.finals[1].seen.as_mut().unwrap().push(late);
     let found = [FindingKind::AbortedRead, FindingKind::TornTransaction];
     assert_found(&history, &found.map(|kind| (kind, 1)));
 }
 
 #[test]
-fn a_record_that_is_processed_twice_or_never_is_found() {
+fn a_record_that_is_processed_twice_or_never_is_detected() {
     let mut twice = history(4);
     derive(&mut twice, 2, 0, 3, 3, 193);
     assert_found(&twice, &[(FindingKind::ProcessedTwice, 1)]);
@@ -381,7 +382,7 @@ fn a_record_that_is_processed_twice_or_never_is_found() {
 }
 
 #[test]
-fn a_record_that_nobody_can_read_in_time_is_found() {
+fn a_record_that_becomes_readable_too_late_is_detected() {
     let live = |last: Option<u64>| {
         let mut history = history(4);
         let early = (0..7).map(|offset| (20, source(offset)));

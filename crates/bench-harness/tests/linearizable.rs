@@ -128,7 +128,7 @@ fn any_calls<S: std::fmt::Debug + Clone>(
 
 proptest! {
     #[test]
-    fn a_register_is_judged_as_by_trying_every_order(
+    fn the_result_for_a_register_matches_an_exhaustive_search(
         calls in any_calls(
             prop_oneof![
                 (0..4_u64).prop_map(Did::Wrote),
@@ -141,7 +141,7 @@ proptest! {
     }
 
     #[test]
-    fn a_name_is_judged_as_by_trying_every_order(
+    fn the_result_for_a_name_matches_an_exhaustive_search(
         calls in any_calls(
             prop_oneof![
                 Just(Made::Taken),
@@ -187,14 +187,14 @@ fn a_long_history_takes_a_few_steps_for_each_operation() {
 }
 
 #[test]
-fn a_search_without_end_is_given_up() {
+fn a_search_that_exceeds_the_step_limit_is_undecided() {
     let mut calls: Vec<_> = (0..40).map(|n| write(n, 0, Some(100))).collect();
     calls.push(read(Some(99), 200, 201));
     assert_eq!(check(&Register, &calls, 10_000), CheckResult::Undecided);
 }
 
 #[test]
-fn many_lost_answers_that_ask_for_the_same_do_not_multiply() {
+fn equal_operations_without_a_result_do_not_blow_up_the_search() {
     let lost = |step, called_us| Call {
         called_us,
         answered_us: None,
@@ -225,7 +225,7 @@ fn many_lost_answers_that_ask_for_the_same_do_not_multiply() {
 }
 
 #[test]
-fn what_overlaps_by_a_microsecond_overlaps() {
+fn a_call_and_a_return_in_the_same_microsecond_overlap() {
     let calls = [write(1, 0, Some(5)), read(None, 5, 6)];
     assert_eq!(
         check(&Register, &calls, 100),
@@ -239,7 +239,7 @@ fn what_overlaps_by_a_microsecond_overlaps() {
 }
 
 #[test]
-fn nothing_is_explained_by_nothing() {
+fn a_history_without_completed_operations_is_linearizable() {
     assert_eq!(
         check(&Register, &[], 0),
         CheckResult::Linearizable(Vec::new())

@@ -111,7 +111,7 @@ fn transfer(network: &Network, bytes: usize) -> Duration {
 }
 
 #[test]
-fn a_whole_network_passes_everything() {
+fn a_network_without_faults_delivers_all_packets() {
     let Some(network) = network(0) else { return };
     let bytes = 32 << 20;
     let took = transfer(&network, bytes);
@@ -124,7 +124,7 @@ fn a_whole_network_passes_everything() {
 }
 
 #[test]
-fn a_stream_survives_loss_and_delay() {
+fn a_tcp_stream_survives_loss_and_delay() {
     let Some(network) = network(1) else { return };
     network.set_all(Link {
         lost: 0.05,
@@ -138,7 +138,7 @@ fn a_stream_survives_loss_and_delay() {
 }
 
 #[test]
-fn what_is_cut_one_way_arrives_the_other_way_and_elsewhere() {
+fn a_one_way_cut_affects_no_other_direction() {
     let Some(network) = network(0) else { return };
     let [first, second, third] = sockets(&network);
     network.set(1, 2, Link::CUT);
@@ -155,7 +155,7 @@ fn what_is_cut_one_way_arrives_the_other_way_and_elsewhere() {
 }
 
 #[test]
-fn a_broker_that_is_cut_off_is_alone_until_it_is_healed() {
+fn an_isolated_broker_is_unreachable_until_its_links_are_restored() {
     let Some(network) = network(0) else { return };
     let [first, second, third] = sockets(&network);
     network.cut(1);
@@ -173,7 +173,7 @@ fn a_broker_that_is_cut_off_is_alone_until_it_is_healed() {
 }
 
 #[test]
-fn thirty_percent_loss_loses_thirty_percent() {
+fn a_link_drops_the_configured_fraction_of_packets() {
     let Some(network) = network(5) else { return };
     let [first, second, _] = sockets(&network);
     network.set(
@@ -211,7 +211,7 @@ fn thirty_percent_loss_loses_thirty_percent() {
 }
 
 #[test]
-fn a_delay_each_way_shows_twice_in_a_round_trip_and_keeps_the_order() {
+fn a_delay_counts_twice_in_a_round_trip_and_preserves_order() {
     let Some(network) = network(0) else { return };
     let [first, second, _] = sockets(&network);
     let delay = Duration::from_millis(50);
@@ -242,7 +242,7 @@ fn a_delay_each_way_shows_twice_in_a_round_trip_and_keeps_the_order() {
 }
 
 #[test]
-fn nothing_is_left_of_a_network_that_was_dropped() {
+fn dropping_a_network_deletes_its_namespaces_and_devices() {
     let Some(network) = network(0) else { return };
     let left = |of: &[&str], tag: &str| {
         let output = Command::new("ip").args(of).output().expect("ip runs");

@@ -1,10 +1,9 @@
-//! Verdicts of the judge on operations on topics and committed offsets.
+//! Tests of the checker on operations on topics and committed offsets.
 
 use drave_bench::history::History;
 use drave_bench::judge::{Counts, Finding, FindingKind, Verdict, judge};
 use drave_bench::operation::{Answer, Asked, Object, Operation};
 
-/// Microseconds in a millisecond.
 const MS: u64 = 1_000;
 
 fn topic(name: &str) -> Object {
@@ -64,7 +63,7 @@ fn assert_violated(history: &History, sample: &str) {
 }
 
 #[test]
-fn commits_and_fetches_in_order_are_clean_and_counted() {
+fn sequential_commits_and_fetches_are_accepted_and_counted() {
     let history = about(
         &offset(),
         &[
@@ -89,7 +88,7 @@ fn commits_and_fetches_in_order_are_clean_and_counted() {
 }
 
 #[test]
-fn a_fetch_of_what_was_overwritten_is_found() {
+fn a_fetch_of_an_overwritten_offset_is_detected() {
     let history = about(
         &offset(),
         &[
@@ -107,7 +106,7 @@ fn a_fetch_of_what_was_overwritten_is_found() {
 }
 
 #[test]
-fn a_lost_commit_is_found() {
+fn a_lost_commit_is_detected() {
     let history = about(
         &offset(),
         &[
@@ -124,7 +123,7 @@ fn a_lost_commit_is_found() {
 }
 
 #[test]
-fn two_fetches_that_disagree_on_the_order_of_commits_are_found() {
+fn two_fetches_that_disagree_on_the_order_of_commits_are_detected() {
     let told = |first, second| {
         about(
             &offset(),
@@ -148,7 +147,7 @@ fn two_fetches_that_disagree_on_the_order_of_commits_are_found() {
 }
 
 #[test]
-fn a_commit_without_an_answer_may_take_effect_late_or_never_but_once() {
+fn a_commit_without_a_response_takes_effect_at_most_once_at_any_time() {
     let told = |third, fourth| {
         about(
             &offset(),
@@ -169,8 +168,8 @@ fn a_commit_without_an_answer_may_take_effect_late_or_never_but_once() {
 }
 
 #[test]
-fn many_commits_without_an_answer_do_not_hide_one_that_was_lost() {
-    // Every second one took effect, in order, and was observed.
+fn many_commits_without_a_response_do_not_hide_a_lost_commit() {
+    // Every second commit took effect, in order, and was observed.
     let mut operations: Vec<_> = (0..100)
         .map(|n| (n as u32, Asked::CommitOffset(n), 0, 1, lost()))
         .collect();
@@ -192,7 +191,7 @@ fn many_commits_without_an_answer_do_not_hide_one_that_was_lost() {
 }
 
 #[test]
-fn an_offset_that_nobody_committed_or_whose_commit_was_refused_is_found() {
+fn a_fetch_of_an_uncommitted_or_rejected_offset_is_detected() {
     let refused = Answer::Refused("ILLEGAL_GENERATION".to_owned());
     let history = about(
         &offset(),
@@ -226,7 +225,7 @@ fn an_offset_that_nobody_committed_or_whose_commit_was_refused_is_found() {
 }
 
 #[test]
-fn of_two_creates_one_succeeds() {
+fn only_one_of_two_creates_of_a_topic_may_succeed() {
     let told = |second| {
         about(
             &topic("t"),
@@ -246,7 +245,7 @@ fn of_two_creates_one_succeeds() {
 }
 
 #[test]
-fn a_deleted_topic_that_comes_back_is_found() {
+fn a_deleted_topic_that_reappears_is_detected() {
     let told = |answer| {
         about(
             &topic("t"),
@@ -267,7 +266,7 @@ fn a_deleted_topic_that_comes_back_is_found() {
 }
 
 #[test]
-fn a_delete_that_does_not_find_what_is_there_is_found() {
+fn a_delete_that_misses_an_existing_topic_is_detected() {
     let history = about(
         &topic("t"),
         &[
@@ -283,7 +282,7 @@ fn a_delete_that_does_not_find_what_is_there_is_found() {
 }
 
 #[test]
-fn a_create_without_an_answer_may_take_effect_after_its_topic_was_not_found() {
+fn a_create_without_a_response_may_take_effect_after_a_failed_lookup() {
     let history = about(
         &topic("t"),
         &[
@@ -312,7 +311,7 @@ fn a_create_without_an_answer_may_take_effect_after_its_topic_was_not_found() {
 }
 
 #[test]
-fn stale_metadata_is_told_as_tolerated_answer_by_answer() {
+fn each_stale_metadata_response_is_reported_as_tolerated() {
     let history = about(
         &topic("t"),
         &[
@@ -340,7 +339,7 @@ fn stale_metadata_is_told_as_tolerated_answer_by_answer() {
 }
 
 #[test]
-fn brokers_that_contradict_each_other_are_told_even_if_either_one_can_be_right() {
+fn contradictory_metadata_is_reported_even_if_either_broker_may_be_right() {
     let history = about(
         &topic("t"),
         &[
@@ -358,7 +357,7 @@ fn brokers_that_contradict_each_other_are_told_even_if_either_one_can_be_right()
 }
 
 #[test]
-fn objects_do_not_explain_each_other() {
+fn each_object_is_checked_independently() {
     let mut history = about(&topic("a"), &[(0, Asked::CreateTopic, 0, 1, Answer::Done)]);
     let other = about(
         &topic("b"),
@@ -378,11 +377,11 @@ fn objects_do_not_explain_each_other() {
 }
 
 #[test]
-fn what_is_not_decided_is_not_fine() {
+fn an_undecided_check_is_a_violation() {
     let mut operations: Vec<_> = (0..64)
         .map(|n| (n as u32, Asked::CommitOffset(n), 0, 9, Answer::Done))
         .collect();
-    // None of the 2^64 subsets of commits leads to it.
+    // None of the 2^64 subsets of commits results in this offset.
     let fetched = Answer::Offset(Some(99));
     operations.push((64, Asked::FetchOffset, 10, 11, fetched));
     let verdict = judge(&about(&offset(), &operations));
@@ -395,7 +394,7 @@ fn what_is_not_decided_is_not_fine() {
 }
 
 #[test]
-fn what_no_client_can_have_been_told_is_a_broken_history() {
+fn an_impossible_response_makes_the_history_invalid() {
     for (asked, answered, answer) in [
         (Asked::CommitOffset(1), 1, Answer::AlreadyExists),
         (Asked::CreateTopic, 3, Answer::Done),
@@ -413,7 +412,7 @@ fn what_no_client_can_have_been_told_is_a_broken_history() {
 }
 
 #[test]
-fn operations_read_the_same_from_json_and_older_histories_have_none() {
+fn operations_round_trip_through_json_and_older_histories_have_none() {
     let history = about(
         &topic("t"),
         &[

@@ -1,5 +1,5 @@
-//! The judge accepts all histories of objects that really process their operations sequentially,
-//! and finds any planted contradiction.
+//! The checker accepts all histories of objects that process their operations sequentially, and
+//! detects any planted contradiction.
 
 use drave_bench::history::History;
 use drave_bench::judge::{FindingKind, judge};
@@ -117,8 +117,8 @@ fn topic_history(plans: &[Plan]) -> History {
     })
 }
 
-/// Offsets that can't have been committed during `fetch`: one that was committed later, one
-/// that had been replaced before, and one that nobody committed.
+/// Offsets that can't have been current during `fetch`: one that was committed later, one that had
+/// been replaced before, and one that was never committed.
 fn impossible(operations: &[Operation], fetch: &Operation) -> Vec<i64> {
     let before = |earlier: &Operation, later: &Operation| {
         earlier.answer == Answer::Done && earlier.answered_us < later.called_us
@@ -155,7 +155,7 @@ fn assert_not_linearizable(history: &History) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn an_impossible_offset_is_found_and_nothing_besides(
+    fn an_impossible_offset_is_the_only_finding(
         plans in plans(),
         pick in any::<prop::sample::Index>(),
         wrong in any::<prop::sample::Index>(),
@@ -173,7 +173,7 @@ proptest! {
     }
 
     #[test]
-    fn a_topic_that_is_created_too_often_is_found_and_nothing_besides(plans in plans()) {
+    fn a_topic_that_is_created_too_often_is_the_only_finding(plans in plans()) {
         let mut history = topic_history(&plans);
         assert_clean(&history)?;
         // Each delete with a lost response allows one more successful create.

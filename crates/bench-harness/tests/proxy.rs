@@ -1,4 +1,5 @@
-//! The proxy between clients and a broker, with a listener that answers each frame and counts what takes effect.
+//! Tests of the proxy, with a mock broker that responds to each frame and counts the requests that
+//! take effect.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often each request took effect, by correlation id.
 type Effects = Arc<Mutex<BTreeMap<i32, u32>>>;
 
-/// Answers each request with its correlation id.
+/// Responds to each request with its correlation id.
 async fn answer(mut client: TcpStream, effects: Effects) -> io::Result<()> {
     loop {
         let mut frame = vec![0; client.read_u32().await? as usize];
@@ -46,7 +47,7 @@ async fn start(faults: RequestFaults) -> (Proxy, Effects) {
     (proxy, effects)
 }
 
-/// Sends a request and returns the correlation id of the answer.
+/// Sends a request and returns the correlation id of the response.
 async fn ask(client: &mut TcpStream, api_key: i16, id: i32) -> io::Result<i32> {
     let mut frame = 8u32.to_be_bytes().to_vec();
     frame.extend(api_key.to_be_bytes());
@@ -63,7 +64,7 @@ async fn ask(client: &mut TcpStream, api_key: i16, id: i32) -> io::Result<i32> {
 }
 
 #[tokio::test]
-async fn a_request_whose_answer_is_lost_has_taken_effect_and_can_be_sent_again() {
+async fn a_request_with_a_dropped_response_takes_effect_and_can_be_retried() {
     let lost = RequestFaults {
         lost: 1.0,
         ..RequestFaults::default()
@@ -86,7 +87,7 @@ async fn a_request_whose_answer_is_lost_has_taken_effect_and_can_be_sent_again()
 }
 
 #[tokio::test]
-async fn a_request_that_is_delivered_twice_has_one_answer() {
+async fn a_duplicated_request_gets_one_response() {
     let twice = RequestFaults {
         twice: 1.0,
         ..RequestFaults::default()
@@ -119,7 +120,7 @@ async fn a_delayed_request_arrives_and_stays_in_order() {
 }
 
 #[tokio::test]
-async fn what_a_client_sent_before_it_gave_up_arrives() {
+async fn requests_sent_before_the_client_disconnects_are_delivered() {
     let delayed = RequestFaults {
         delayed: 1.0,
         delay: Duration::from_millis(50),

@@ -80,7 +80,7 @@ fn assert_sound(page: &str) {
 }
 
 #[test]
-fn the_page_is_whole_and_needs_nothing_else() {
+fn the_page_is_well_formed_and_self_contained() {
     let page = html(&made_up::report());
     assert_sound(&page);
     for elsewhere in [
@@ -103,7 +103,7 @@ fn the_page_is_whole_and_needs_nothing_else() {
 }
 
 #[test]
-fn the_page_says_everything() {
+fn the_page_shows_all_results() {
     let report = made_up::report();
     let page = html(&report);
     let page = parsed(&page);
@@ -152,7 +152,7 @@ fn the_page_says_everything() {
 }
 
 #[test]
-fn the_page_counts_transactions_where_there_are_some() {
+fn the_page_counts_transactions_if_there_are_any() {
     let mut report = made_up::report();
     let said = |report: &Report| text(parsed(&html(report)).root_element());
     assert!(!said(&report).contains("transaction"));
@@ -165,7 +165,7 @@ fn the_page_counts_transactions_where_there_are_some() {
 }
 
 #[test]
-fn the_overview_has_a_row_a_scenario_and_says_how_each_ended() {
+fn the_overview_shows_each_scenario_with_its_result() {
     let report = made_up::report();
     let standing = |target, name| scenario(&report, target, name).result();
     assert_eq!(standing(0, "kill -9 of leaders"), ScenarioResult::Held);
@@ -226,7 +226,7 @@ fn the_overview_has_a_row_a_scenario_and_says_how_each_ended() {
 }
 
 #[test]
-fn all_text_is_data_never_markup() {
+fn all_text_is_escaped() {
     let evil = |what: &str| {
         format!(
             "{what}</title></style></script><script>alert('{what}')</script>&lt;\"'>]]>\u{1b}[2J\0"
@@ -292,7 +292,7 @@ fn all_text_is_data_never_markup() {
 }
 
 #[test]
-fn odd_reports_have_pages_too() {
+fn empty_and_extreme_reports_render_valid_pages() {
     let whole = made_up::report();
     let mut report = whole.clone();
     report.targets.truncate(1);
@@ -356,7 +356,7 @@ fn odd_reports_have_pages_too() {
 }
 
 #[test]
-fn json_comes_back_as_it_was_and_other_formats_are_refused() {
+fn a_report_round_trips_through_json_and_other_versions_are_rejected() {
     let report = made_up::report();
     let mut json = Vec::new();
     report.to_writer(&mut json).unwrap();

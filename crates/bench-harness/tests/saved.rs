@@ -8,7 +8,7 @@ use histories::defects::Defect;
 use histories::{Fate, Planned, Settled, clean};
 
 #[test]
-fn a_saved_history_comes_back_and_gets_the_same_verdict() {
+fn a_saved_history_round_trips_and_gets_the_same_verdict() {
     let fates = [
         Fate::Acknowledged,
         Fate::GivenUpAndWritten,

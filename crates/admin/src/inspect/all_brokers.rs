@@ -12,7 +12,7 @@ use super::controller::{ASK_TIMEOUT, outage};
 pub struct Listed<T> {
     /// The items, without those of brokers that did not respond.
     pub lines: Vec<T>,
-    /// What the list lacks, and why.
+    /// One message for each broker whose items are missing, with the reason.
     missing: Vec<String>,
 }
 

@@ -30,7 +30,8 @@ impl From<CleaningStatus> for Cleaning {
     }
 }
 
-/// Returns the state of each compacted partition whose leader has answered; none from clusters that don't send it.
+/// Returns the state of each compacted partition whose leader responded. Empty if the cluster does
+/// not report it.
 pub(crate) async fn of_topic(
     cluster: &Cluster,
     topic: &str,

@@ -32,7 +32,7 @@ impl<'a> Owner<'a> {
         }
     }
 
-    /// Kafka's number and name of the resource.
+    /// Kafka's resource type and resource name.
     pub(crate) fn resource(self) -> (i8, String) {
         match self {
             Owner::Topic(name) => (2, name.to_owned()),
@@ -54,7 +54,7 @@ impl fmt::Display for Owner<'_> {
     }
 }
 
-/// Where a value comes from.
+/// The source of a config value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
@@ -71,7 +71,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// By Kafka's number.
+    /// Converts Kafka's `config_source` code.
     fn of(number: i8) -> Source {
         match number {
             1 => Source::Topic,
@@ -122,9 +122,9 @@ pub async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<InFo
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let answer = match owner {
-        // Only the broker itself knows how it was started.
+        // Only the broker itself knows its static config.
         Owner::Broker(id) => {
-            // It tells the address.
+            // The Metadata response provides the broker's address.
             cluster.metadata_with_retry(Some(&[])).await?;
             let broker = cluster.broker(i32::try_from(id)?).await?;
             broker.call(&request, ASK_TIMEOUT).await?

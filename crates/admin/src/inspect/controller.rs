@@ -14,8 +14,8 @@ pub const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// First version of DescribeCluster whose response includes fenced brokers.
 const DESCRIBES_DEAD_BROKERS: i16 = 2;
 
-/// Asks a broker to describe the cluster, including fenced brokers and the client's permissions.
-/// `None` if the broker does not support that.
+/// Sends DescribeCluster, including fenced brokers and the client's permissions. Returns `None` if
+/// the broker does not support the request.
 pub(super) async fn try_describe(
     connection: &Connection,
 ) -> Result<Option<DescribeClusterResponse>, ClientError> {

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_reason_makes_the_health() {
+    fn the_most_severe_problem_determines_the_health() {
         let judged = |controller, without, state| health_of(&overview(controller, without, state));
         assert_eq!(judged(Some(1), 0, State::Up), (Health::Healthy, vec![]));
         let (health, reasons) = judged(Some(1), 0, State::Down);

@@ -12,7 +12,8 @@ use super::json_record::Content;
 /// Name and value; a name may occur more than once.
 type Header = (String, Option<Bytes>);
 
-/// A record, without what says where it was before.
+/// A record from JSON input. The fields that describe its origin, such as topic and offset, are
+/// ignored.
 #[derive(Debug, Deserialize)]
 #[serde(
     deny_unknown_fields,
@@ -109,7 +110,7 @@ impl<'de> Visitor<'de> for HeadersVisitor {
 /// An item in a list of headers.
 enum Item {
     Header(Header),
-    /// The next item is its value.
+    /// A header name. The next item is its value.
     Name(String),
 }
 
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kcat_and_rpk_print_is_taken() {
+    fn the_output_of_kcat_and_rpk_is_accepted() {
         let kcat = r#"{"topic":"t","partition":0,"offset":3,"tstype":"create","ts":5,"broker":1,"headers":["a","1","b",null],"key":null,"payload":"v"}"#;
         let rpk = r#"{"topic":"t","key":"k","value":"v","headers":[{"key":"a","value":"1"}],"timestamp":5,"partition":0,"offset":3}"#;
         for (line, headers) in [(kcat, 2), (rpk, 1)] {
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_left_out_or_misspelt_is_no_tombstone() {
+    fn an_omitted_or_misspelled_value_is_not_a_tombstone() {
         for line in [
             r#"{"key":"a"}"#,
             r#"{"key":"a","vlaue":"b","value":null}"#,

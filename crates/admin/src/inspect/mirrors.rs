@@ -148,7 +148,7 @@ pub struct Lag {
 }
 
 impl Lag {
-    /// Adds up partitions.
+    /// Aggregates the lag of the partitions.
     pub fn of<'a>(partitions: impl IntoIterator<Item = &'a Option<PartitionStatus>>) -> Lag {
         let all = Vec::from_iter(partitions);
         let records = all.iter().map(|it| it.as_ref()?.lag_records);
@@ -178,7 +178,7 @@ pub fn following(mirror: &Description) -> impl Iterator<Item = &TopicStatus> {
     mirror.topics.iter().filter(|it| it.phase.follows_source())
 }
 
-/// The problems about promoted topics whose source has later records.
+/// The problems of promoted topics whose source has received more records.
 pub fn late_writes(mirror: &Description) -> impl Iterator<Item = &Problem> {
     mirror
         .problems
@@ -189,7 +189,8 @@ pub fn late_writes(mirror: &Description) -> impl Iterator<Item = &Problem> {
 /// A problem of a mirror, or the problems of partitions that have the same kind and remedy.
 #[derive(Debug, Serialize)]
 pub struct Fault {
-    /// The problem of the first partition. Those of the others can name other offsets.
+    /// The problem of the first partition. The problems of the other partitions can have other
+    /// offsets.
     #[serde(flatten)]
     pub problem: Problem,
     /// The first partition as `TOPIC-INDEX`; `None` for a problem of the mirror.

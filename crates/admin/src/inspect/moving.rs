@@ -34,7 +34,7 @@ pub struct Moving {
 }
 
 impl Moving {
-    /// Share of the data that is copied.
+    /// The fraction of the data that has been copied.
     pub fn share(&self) -> f64 {
         match self.total_bytes {
             0 => 0.0,
@@ -77,7 +77,7 @@ pub(crate) async fn by_partition(
     Ok(partitions.collect())
 }
 
-/// Lists the partitions of a topic that are being moved, without their progress.
+/// Lists the partitions of a topic that are being reassigned, without their progress.
 pub async fn of_topic(cluster: &Cluster, topic: &str) -> anyhow::Result<Vec<Moving>> {
     let mut topics = list(cluster).await?;
     topics.retain(|it| it.name.as_str() == topic);
@@ -161,7 +161,7 @@ async fn add_sizes(cluster: &Cluster, overview: &Overview, topic: &str, moving: 
     }
 }
 
-/// Bytes of partitions by broker and partition.
+/// Partition sizes in bytes, by broker and partition.
 async fn sizes(
     cluster: &Cluster,
     topic: &str,

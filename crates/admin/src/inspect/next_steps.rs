@@ -5,7 +5,7 @@ use drave_metadata::name_brokers;
 
 use super::overview::{BrokerLine, Overview, State, named};
 
-/// A disk of which less than this part is free is worth a word.
+/// An action is recommended if a disk's free fraction is below this threshold.
 const DISK_FREE_MIN: f64 = 0.15;
 
 /// Returns the recommended actions, if any.
@@ -61,7 +61,7 @@ pub fn of(overview: &Overview) -> Vec<String> {
              topics, expand the disk, or add a broker."
         ));
     }
-    // The rest can wait, and would move replicas.
+    // The remaining actions are not urgent, and would reassign replicas.
     if down.is_some() || lacks_majority || is_behind {
         return steps;
     }
@@ -102,7 +102,7 @@ mod tests {
     type Change = fn(&mut Overview);
 
     #[test]
-    fn each_state_has_its_step_and_a_healthy_cluster_none() {
+    fn each_problem_has_a_recommendation_and_a_healthy_cluster_has_none() {
         let step = |change: Change| {
             let broker = |id| BrokerLine {
                 id,

@@ -50,13 +50,13 @@ pub struct Overview {
     pub partitions: usize,
     /// Number of partitions without a leader, which can't be read or written.
     pub without_leader: usize,
-    /// Names of the first [`NAMES_MAX`] of them.
+    /// Names of the first [`NAMES_MAX`] leaderless partitions.
     pub leaderless: Vec<String>,
     /// Number of partitions with replicas that are not in sync.
     pub under_replicated: usize,
-    /// Names of topics with a partition that has fewer replicas than a new topic gets.
+    /// Names of topics with a partition below the default replication factor.
     pub fewer_replicas: Vec<String>,
-    /// Replicas that a new topic gets; `None` if unknown.
+    /// The default replication factor; `None` if unknown.
     pub default_replicas: Option<u32>,
     /// Brokers that get no new replicas.
     pub cordoned: Vec<u32>,
@@ -73,11 +73,11 @@ pub struct Overview {
     pub stalled_replicas: Vec<String>,
     /// Disk faults and background tasks that keep failing, one sentence each.
     pub faults: Vec<String>,
-    /// What the balancer cannot do for lack of disk space or brokers, one sentence each.
+    /// Balancer goals that are unmet for lack of disk space or brokers, one sentence each.
     pub not_enough_capacity: Vec<String>,
     /// The known brokers, including those that are down.
     pub brokers: Vec<BrokerLine>,
-    /// What authorization has removed from this overview.
+    /// The part of the cluster that authorization has removed from this overview.
     #[serde(skip)]
     pub hidden: Option<Hidden>,
 }
@@ -104,43 +104,44 @@ pub struct BrokerLine {
     pub address: String,
     /// The broker's `broker.rack`, if known.
     pub rack: Option<String>,
-    /// Whether the controller considers it alive.
+    /// Whether the controller considers the broker alive.
     pub alive: bool,
-    /// Whether it is alive and responds.
+    /// Whether the broker is alive and responds.
     pub state: State,
     /// Error of the connection or request, in state [`State::NoAnswer`].
     pub no_answer_because: Option<String>,
-    /// Number of partitions that it leads.
+    /// Number of partitions that the broker leads.
     pub leads: usize,
-    /// Number of partitions of which it has a replica.
+    /// Number of partition replicas on the broker.
     pub replicas: usize,
-    /// Number of its replicas that are not in sync.
+    /// Number of the broker's replicas that are not in sync.
     pub behind: usize,
-    /// Number of its Raft groups: partitions and internal groups.
+    /// Number of Raft groups on the broker: partitions and internal groups.
     pub groups: Option<u32>,
     /// Number of groups in which its replica is catching up or knows no leader. `None` while
     /// the broker is down or starting, and while there is no controller, since replicas then
     /// wait for a leader and not for data.
     pub catching_up: Option<u32>,
-    /// Why it refuses records, one sentence for each reason.
+    /// The reasons why the broker rejects records, one sentence each.
     pub refuses_because: Vec<String>,
-    /// Whether one of those reasons is a full disk.
+    /// Whether the broker rejects records because its disk is full.
     #[serde(skip)]
     pub is_disk_full: bool,
     /// Free disk space; `None` if unknown.
     pub disk_free_bytes: Option<u64>,
     /// Size of the disk; `None` if unknown.
     pub disk_bytes: Option<u64>,
-    /// Part of that size that only a privileged user may write.
+    /// Disk space that is reserved for privileged users.
     #[serde(skip)]
     pub disk_privileged_bytes: u64,
-    /// Its `balancer.disk.max.load`; `None` if unknown.
+    /// The broker's `balancer.disk.max.load`; `None` if unknown.
     pub disk_max_load: Option<f64>,
-    /// Whether an operator has reassigned all its partitions, so that the balancer leaves it empty.
+    /// Whether an operator has reassigned all partitions away from the broker, so that the balancer
+    /// leaves it empty.
     pub emptied: bool,
-    /// How far its clock is ahead of the local clock; `None` if unknown.
+    /// How far the broker's clock is ahead of the local clock; `None` if unknown.
     pub clock_ahead_ms: Option<i64>,
-    /// Its file descriptor limit; `None` if unknown.
+    /// The broker's file descriptor limit; `None` if unknown.
     pub open_files_max: Option<u64>,
 }
 
@@ -232,11 +233,11 @@ impl Overview {
 
 /// Responses of one broker.
 struct Answer {
-    /// Where it was asked.
+    /// The address that the requests were sent to.
     address: String,
     metadata: MetadataResponse,
     described: Option<DescribeClusterResponse>,
-    /// The time here while that was described.
+    /// The local time at the midpoint of the DescribeCluster request.
     described_at_ms: i64,
 }
 
@@ -308,7 +309,7 @@ impl Answer {
         field.map_or_else(Vec::new, |field| stalled_replicas::decode(field))
     }
 
-    /// All brokers that it knows, including fenced ones.
+    /// All brokers in the responses, including fenced ones.
     fn brokers(&self) -> BTreeMap<i32, BrokerLine> {
         let mut brokers = BTreeMap::new();
         let mut add = |id: i32, address: String, rack: Option<String>, alive: bool| {
@@ -335,8 +336,8 @@ impl Answer {
     }
 }
 
-/// Asks all reachable brokers and combines their responses. Fails if the principal may not describe
-/// the cluster and all its topics.
+/// Queries all reachable brokers and combines their responses. Fails if the principal may not
+/// describe the cluster and all its topics.
 pub async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
     let overview = visible_overview(cluster).await?;
     match overview.hidden {
@@ -438,7 +439,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         hidden: (answers.values().chain([best])).find_map(|answer| answer.hidden()),
         ..Overview::default()
     };
-    // Without a controller, nobody knows more about them than about the partitions.
+    // Without a controller, the state of the internal groups is as stale as that of the partitions.
     let internal = best.internal_groups();
     if let Some(internal) = internal.filter(|_| best.controller().is_some()) {
         overview.default_replicas = Some(internal.default_replicas);
@@ -453,7 +454,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
     Ok(overview)
 }
 
-/// Asks every live broker for its free disk space. Brokers that don't respond are skipped.
+/// Queries the free disk space of every live broker. Brokers that don't respond are skipped.
 pub async fn load_free_disk_space(cluster: &Cluster, brokers: &mut [BrokerLine]) {
     let request = &DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
     let up = (brokers.iter_mut()).filter(|broker| broker.state == State::Up);
@@ -503,10 +504,10 @@ pub(crate) fn is_coordinators(topic: &MetadataResponseTopic) -> bool {
     topic.is_internal && name == OFFSETS_TOPIC
 }
 
-/// Of a broker that is in sync, and whose address clients are not told.
+/// The reason shown for an in-sync broker whose address is not advertised to this client.
 const NO_LISTENER: &str = "it has no listener with the same name as the bootstrap listener";
 
-/// Most topics or partitions that are listed by name.
+/// Maximum number of topics or partitions that are listed by name.
 pub(crate) const NAMES_MAX: usize = 5;
 
 fn count_partitions(
@@ -538,7 +539,8 @@ fn count_partitions(
         }
         for (at, partition) in topic.partitions.iter().enumerate() {
             let index = partition.partition_index;
-            // drave lists them in order. Kafka need not, and its brokers all say the same.
+            // drave lists partitions in order. Kafka may not, but all its brokers return the same
+            // state.
             let known = own
                 .get(&(*partition.leader_id, name))
                 .and_then(|all| all.get(at));

@@ -21,7 +21,7 @@ pub enum StartPosition {
     Time(i64),
 }
 
-/// A text is not a [`StartPosition`].
+/// The error for text that is not a valid [`StartPosition`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "expected beginning, end, an offset, -N for the last N records, or {}",
@@ -84,7 +84,7 @@ impl StartPosition {
                 StartPosition::Offset(offset) => offset,
                 StartPosition::Last(count) => end.saturating_sub(count),
                 _ => match *wanted.as_ref()?.get(&partition)? {
-                    // There is no such record.
+                    // No record has this timestamp or a later one.
                     ..0 => end,
                     offset => offset,
                 },
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_is_a_word_an_offset_a_tail_or_a_time() {
+    fn a_start_position_is_a_keyword_an_offset_a_count_or_a_time() {
         for (text, start) in [
             ("beginning", StartPosition::Beginning),
             ("latest", StartPosition::End),

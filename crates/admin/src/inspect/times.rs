@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_read_with_and_without_a_zone() {
+    fn dates_are_parsed_with_and_without_a_time_zone() {
         for text in [
             "2026-12-17T18:00:00Z",
             "2026-12-17T19:00:00+01:00",

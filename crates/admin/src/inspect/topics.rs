@@ -139,7 +139,7 @@ pub async fn describe(cluster: &Cluster, name: &str) -> anyhow::Result<TopicDesc
     });
     let mut partitions: Vec<PartitionLine> = lines.collect();
     partitions.sort_by_key(|line| line.partition);
-    // Who may read a topic need not know how it is configured.
+    // A principal that may read a topic may lack the permission to describe its configs.
     let known = match configs::changed(cluster, configs::Owner::Topic(name)).await {
         Err(error) if is_denied(&error) => Vec::new(),
         known => known?,

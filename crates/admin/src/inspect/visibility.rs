@@ -20,7 +20,7 @@ pub enum Hidden {
          with the Describe permission on the cluster and on all topics"
     )]
     Cluster,
-    /// This many topics.
+    /// The number of hidden topics.
     #[error(
         "this principal is not authorized to describe {}: authenticate as a principal with the \
          Describe permission on all topics",

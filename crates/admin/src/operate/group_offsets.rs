@@ -83,7 +83,7 @@ impl IdleGroup {
         );
         let first = StartPosition::Beginning.offsets(cluster, topic).await?;
         let end = StartPosition::End.offsets(cluster, topic).await?;
-        // Within the range of the log.
+        // Clamps the shifted offset to the range of the log.
         let shift = |(partition, offset): (&i32, &i64)| {
             let (first, end) = (*first.get(partition)?, *end.get(partition)?);
             Some((*partition, offset.saturating_add(by).clamp(first, end)))

@@ -8,7 +8,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsRes
 
 use crate::inspect::mirrors::check_response;
 
-/// Changes a mirror. Retries the actions whose repetition has the same response.
+/// Changes a mirror. Retries only idempotent actions.
 pub async fn act(cluster: &Cluster, name: &str, action: &Action) -> Result<(), ClientError> {
     let message = serde_json::to_vec(action).expect("all map keys are strings");
     let resource = AlterConfigsResource::default()

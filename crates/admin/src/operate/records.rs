@@ -30,20 +30,21 @@ pub async fn write(
         let written = written.clone();
         move |batch: BatchReport| {
             let outcome = batch.outcome.map(|offset| (batch.partition, offset));
-            // There is one batch.
+            // The callback runs once, because there is only one batch.
             *written.lock().unpoisoned() = Some(outcome);
         }
     };
     let timeout = cluster.retry_timeout();
     let config = ProducerConfig {
-        // A repetition is seen and can be deleted; the right to it is not asked of people.
+        // The operator can see and delete a duplicate, and should not need the permission for
+        // idempotent writes.
         idempotent: false,
         linger: Duration::ZERO,
         request_timeout: timeout,
         delivery_timeout: timeout,
         ..ProducerConfig::default()
     };
-    // A producer would have it made.
+    // Fails if the topic does not exist. The producer would auto-create it.
     cluster.all_leaders(topic, false).await?;
     let producer = Producer::new(cluster.clone(), topic, config, report).await?;
     let partitions = producer.partitions();

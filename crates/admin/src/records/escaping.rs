@@ -5,7 +5,7 @@ use std::borrow::Cow;
 /// Whether control characters are escaped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Escaping {
-    /// Output to a file or pipe: bytes as they are.
+    /// Output to a file or pipe, which gets the bytes unchanged.
     Off,
     /// Output to a terminal, which would interpret control characters.
     On,
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_terminal_gets_no_control_characters() {
+    fn control_characters_are_escaped_for_a_terminal() {
         assert_eq!(
             &*escape_controls("žluť\tok".as_bytes()),
             "žluť\tok".as_bytes()

@@ -38,7 +38,7 @@ pub struct InputOptions {
     pub tombstones: bool,
     /// Replaces the key.
     pub key: Option<String>,
-    /// Follow the record's own headers.
+    /// Headers to append to the record's own headers.
     pub headers: Vec<(String, Option<Bytes>)>,
     /// Replaces the timestamp.
     pub timestamp: Option<i64>,
@@ -49,7 +49,7 @@ pub struct InputOptions {
 /// A record from the input, completed by the options.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct InputRecord<'a> {
-    /// The line on which it begins.
+    /// The input line on which the record begins.
     pub(super) line: u64,
     pub(super) partition: Option<usize>,
     pub(super) timestamp: Option<i64>,
@@ -64,7 +64,7 @@ pub(super) struct RecordReader<'a> {
     input: BufReader<Pin<Box<dyn AsyncRead + Send>>>,
     text: Vec<u8>,
     json: JsonInput,
-    /// Lines of text so far.
+    /// Number of lines read so far.
     line: u64,
 }
 
@@ -78,7 +78,7 @@ impl<'a> RecordReader<'a> {
             None => Box::pin(tokio::io::stdin()),
         };
         let input: Pin<Box<dyn AsyncRead + Send>> = match options.format {
-            // It may be binary.
+            // The input may be binary, so it is not decoded.
             InputFormat::Whole => input,
             InputFormat::Lines => Box::pin(TextReader::new(input, Marks::Only)),
             InputFormat::Json => Box::pin(TextReader::new(input, Marks::AndGuess)),
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_adds_to_what_a_line_says() {
+    fn command_line_options_are_merged_with_each_input_line() {
         let options = InputOptions {
             key: Some("k".into()),
             headers: vec![("a".into(), Some("1=2".into()))],

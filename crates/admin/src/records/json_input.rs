@@ -7,10 +7,10 @@ use drave_base::text::NotUtf8;
 
 use crate::inspect::json_fields::JsonFields;
 
-/// What messages show of text that is no record.
+/// Number of characters of invalid input that an error message shows.
 const SHOWN_LETTERS: usize = 20;
 
-/// Where the next record may stand.
+/// The parser's position between records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     Outside,
@@ -19,12 +19,12 @@ enum Place {
     AfterComma,
 }
 
-/// A record that has begun.
+/// A partially read record.
 #[derive(Clone, Copy, Debug)]
 struct Begun {
     at: usize,
     line: u64,
-    /// Brackets that are open.
+    /// Number of open brackets.
     depth: usize,
     in_text: bool,
     escaped: bool,
@@ -34,9 +34,9 @@ struct Begun {
 #[derive(Debug)]
 pub(super) struct JsonInput {
     text: Vec<u8>,
-    /// How much of the text was looked at.
+    /// Number of bytes scanned so far.
     at: usize,
-    /// Line of that place.
+    /// The line number at `at`.
     line: u64,
     place: Place,
     begun: Option<Begun>,
@@ -100,7 +100,7 @@ impl JsonInput {
         }
     }
 
-    /// Looks at a byte that is in no record.
+    /// Processes a byte outside of any record.
     fn begin(&mut self, byte: u8) -> anyhow::Result<()> {
         self.place = match (byte, self.place) {
             (b' ' | b'\t' | b'\r' | b'\n', place) => place,
@@ -144,7 +144,7 @@ impl JsonInput {
         NotUtf8 { line }.into()
     }
 
-    /// Takes the record that has begun, whole or not.
+    /// Removes and parses the current record, even if it is incomplete.
     fn take(&mut self) -> anyhow::Result<(u64, JsonFields)> {
         let begun = self.begun.take().context("no record has begun")?;
         let text = &self.text[begun.at..self.at];
@@ -168,12 +168,12 @@ impl JsonInput {
 }
 
 impl Begun {
-    /// Returns whether the record ends with `byte`, as it should or because it is none.
+    /// Returns whether `byte` ends the record, because the record is complete or invalid.
     fn ends_with(&mut self, byte: u8) -> bool {
         if self.in_text {
             let was_escaped = std::mem::replace(&mut self.escaped, false);
             match byte {
-                // Text ends on its line: the parser says so.
+                // A JSON string cannot span lines. The parser reports the error.
                 b'\n' => return true,
                 b'\\' => self.escaped = !was_escaped,
                 b'"' => self.in_text = was_escaped,
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn records_stand_in_lines_in_lists_and_over_several_lines() {
+    fn records_are_read_from_lines_arrays_and_multiline_objects() {
         let a = (1, "a]}\"\\".to_owned());
         let one = r#"{"value": "a]}\"\\"}"#;
         for piece in [1, 7, 1_000] {

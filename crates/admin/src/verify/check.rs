@@ -30,7 +30,7 @@ pub struct Checked {
     pub differences: Vec<Difference>,
     /// Replicas that were not compared, or not to the end, by broker.
     pub unverified: BTreeMap<i32, Unavailable>,
-    /// Brokers that met corrupt log entries and repaired them, with the first affected offset.
+    /// Brokers that found corrupt log entries and repaired them, with the first affected offset.
     pub repaired_on_read: BTreeMap<i32, i64>,
     pub(super) can_add_replicas: bool,
     /// A replica's broker that refuses producers for lack of disk space.
@@ -57,7 +57,7 @@ type Responses = BTreeMap<i32, (ReplicaState, Scan)>;
 struct Checker<'a> {
     client: &'a Client<'a>,
     checked: Checked,
-    /// The partition's Raft group, once a replica has named it.
+    /// The partition's Raft group id, once a replica has reported it.
     group: u64,
 }
 
@@ -94,7 +94,7 @@ impl<'a> Checker<'a> {
         Ok(checker.checked)
     }
 
-    /// Waits until every replica has applied what any replica had applied at first.
+    /// Waits until every replica has applied all entries that any replica had applied at the start.
     async fn catch_up(&mut self) -> Result<Responses, ClientError> {
         let first = self.request_all(None, |_, _| None).await?;
         let progress = |state: &ReplicaState| (state.group, state.applied);
@@ -275,7 +275,7 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// The first offset in a corrupt log entry, for each broker that has met one.
+/// The first offset in a corrupt log entry, for each broker that has found one.
 fn first_corrupt(responses: &Responses) -> BTreeMap<i32, i64> {
     let is_corrupt = |span: &&Span| match span.content {
         Content::Unreadable {

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_name_the_minority_and_exactly_their_offsets_within_the_window() {
+    fn differences_identify_the_minority_and_its_exact_offsets_in_the_window() {
         assert_eq!(found(0..4, &["a.cd", "a.cd", "a.cd"]), []);
         let logs = ["abcdef", "XbXXeX", "abcdef"];
         let different = |first, last| (2, Kind::Different, first, last);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_that_no_replica_can_read_are_not_an_agreement() {
+    fn offsets_that_no_replica_can_read_are_reported_as_unreadable() {
         let all = [1, 2, 3].map(|broker| (broker, Kind::Unreadable, 0, 1));
         assert_eq!(found(0..3, &["!!c", "!!c", "!!c"]), all);
     }
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_needs_a_majority_that_is_intact_everywhere_and_lacks_nothing() {
+    fn a_repair_requires_an_intact_majority_that_has_every_record() {
         let sources = |logs: &[&str]| repair_sources(&[3, 2, 1], &differences(0..2, logs, 3));
         assert_eq!(sources(&["ab", "X!", "ab"]), Ok(vec![3, 1]));
         for logs in [

@@ -96,13 +96,14 @@ impl Plan {
             && matches!(self.is_reassigning(client).await, Ok(false))
             && matches!(client.refresh(assignment).await, Ok(Some(now)) if now == *assignment);
         if !is_refused {
-            // Also after a failure, which must not leave the partition with fewer replicas.
+            // This also runs after a failure, which must not leave the partition with fewer
+            // replicas.
             let restored = self.reassign(client, &assignment.replicas).await;
             let command = self.restore_command();
             restored.with_context(|| format!("can't add the replicas again; run `{command}`"))?;
         }
         removed?;
-        // Copying a large partition takes as long as it takes.
+        // There is no timeout, because copying a large partition can take arbitrarily long.
         self.wait_reassigned(client, Duration::MAX).await?;
         let Some(checked) = check(client, assignment.clone()).await? else {
             bail!("the topic was deleted during the repair");

@@ -1,4 +1,4 @@
-//! Generates a report from invented histories, which are judged and measured like real ones.
+//! Generates a report from synthetic histories, which are checked and measured like real ones.
 
 use drave_bench::availability::{self, Availability, OUTAGE_US_DEFAULT};
 use drave_bench::history::{
@@ -17,7 +17,7 @@ const PACE_US: u64 = 2_000;
 /// The producer's delivery timeout.
 const TIMEOUT_US: u64 = 5_000_000;
 
-/// Settings of an invented scenario.
+/// Settings of a synthetic scenario.
 #[derive(Clone, Default)]
 struct Plan {
     name: &'static str,

@@ -1,5 +1,5 @@
-//! Writes a report with invented results, to see what the page looks like:
-//! `cargo run --release -p drave-bench --example report -- report.html`.
+//! Writes a report with synthetic results, to preview the page: `cargo run --release -p drave-bench
+//! --example report -- report.html`.
 
 mod made_up;
 

@@ -56,7 +56,7 @@ fn interruption_us(acknowledgements: &Acknowledgements, calm_until_us: u64) -> u
     INTERRUPTION_US_MIN.max(pace.saturating_mul(INTERRUPTION_PACES))
 }
 
-/// `None`: no records were sent to the partition during the fault.
+/// Returns `None` if no records were sent to the partition during the fault.
 fn partition_impact(
     partition: u32,
     gaps: &[Gap],

@@ -18,7 +18,7 @@ pub(super) fn acknowledgements(history: &History) -> Vec<Acknowledgements> {
         .map(|_| Acknowledgements::default())
         .collect();
     for write in &history.writes {
-        // The judge reports records for partitions that don't exist.
+        // The checker reports records for partitions that don't exist.
         let Some(acknowledgements) = partitions.get_mut(write.partition as usize) else {
             continue;
         };

@@ -4,7 +4,7 @@ use super::types::{Bucket, FaultImpact, Latency, LatencyByPhase, Timeline};
 use crate::history::{History, Outcome, Write};
 use crate::visibility;
 
-/// Most buckets in a timeline.
+/// Maximum number of buckets in a timeline.
 pub const BUCKETS_MAX: u64 = 400;
 
 /// Smallest width of a bucket.
@@ -41,8 +41,8 @@ pub(super) fn by_phase(history: &History, faults: &[FaultImpact]) -> LatencyByPh
     }
 }
 
-/// Time until the first consumer read each record that one did read. A record can arrive there before its
-/// acknowledgement does.
+/// The time until a record was first read, over all records that a consumer read. A consumer can
+/// receive a record before the producer receives its acknowledgement.
 pub(super) fn visible(history: &History) -> Option<Latency> {
     let seen = visibility::visible(history);
     let waits = seen.filter_map(|it| Some(it.seen_us?.saturating_sub(it.written_us)));
@@ -80,7 +80,7 @@ fn latency(waited_us: &mut [u64]) -> Option<Latency> {
     })
 }
 
-/// Returns the smallest value that is not exceeded by this many per mille of the values.
+/// Returns the percentile, which is given in thousandths: 990 is p99.
 fn percentile(values: &mut [u64], per_mille: usize) -> Option<u64> {
     let place = (values.len() * per_mille).div_ceil(1000).checked_sub(1)?;
     Some(*values.select_nth_unstable(place).1)
@@ -95,7 +95,7 @@ pub(super) fn timeline(history: &History) -> Timeline {
     let bucket_us = bucket_us(end_us);
     let bucket = |write: &Write| (write.answered_us / bucket_us) as usize;
 
-    // All latencies in one vector, grouped by bucket: count the records, then sort them in.
+    // All latencies share one vector, grouped by bucket with a counting sort.
     let mut ends = vec![0; (end_us / bucket_us) as usize + 1];
     acknowledged(history).for_each(|write| ends[bucket(write)] += 1);
     let mut next = Vec::with_capacity(ends.len());

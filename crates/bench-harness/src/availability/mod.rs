@@ -33,7 +33,7 @@ pub use types::*;
 /// Default threshold for outages, in microseconds.
 pub const OUTAGE_US_DEFAULT: u64 = 500_000;
 
-/// Most distinct errors in a list; the others are summed up.
+/// Maximum number of distinct errors in a list; the rest are combined in one entry.
 pub const ERRORS_MAX: usize = 50;
 
 /// Measures a history. Gaps longer than `outage_us` are listed as outages.
@@ -68,7 +68,7 @@ pub fn measure(history: &History, outage_us: u64) -> Availability {
     }
 }
 
-/// Counts the errors of records that producers gave up.
+/// Counts the errors of failed records.
 fn given_up(history: &History) -> Vec<ErrorCount> {
     let mut counts: HashMap<&str, u64> = HashMap::new();
     for write in &history.writes {

@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 /// Availability of a cluster during one scenario.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Availability {
-    /// In order of partition indexes.
+    /// The availability of each partition, ordered by index.
     pub partitions: Vec<PartitionAvailability>,
-    /// In the order of the history.
+    /// The impact of each fault, in the order of the history.
     pub faults: Vec<FaultImpact>,
-    /// Errors of records that producers gave up, most frequent first.
+    /// Errors of failed records, most frequent first.
     pub errors: Vec<ErrorCount>,
-    /// Errors after which producers sent a batch again, most frequent first.
+    /// Errors after which producers retried a batch, most frequent first.
     pub repeated: Vec<ErrorCount>,
     /// Latency of acknowledged records.
     pub latency: LatencyByPhase,
@@ -31,14 +31,14 @@ impl Availability {
     }
 }
 
-/// A time in which a partition acknowledged nothing.
+/// An interval in which a partition acknowledged no records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
     /// Time of the previous acknowledgement, or of the first record sent.
     pub from_us: u64,
     /// Time of the next acknowledgement, or of the stop of the producers.
     pub until_us: u64,
-    /// Whether it ended with an acknowledgement.
+    /// Whether the gap ended with an acknowledgement.
     pub recovered: bool,
 }
 
@@ -67,9 +67,9 @@ pub struct PartitionAvailability {
 pub struct FaultImpact {
     /// Description of the fault.
     pub name: String,
-    /// When it began.
+    /// When the fault began.
     pub from_us: u64,
-    /// When it was repaired.
+    /// When the fault was repaired.
     pub until_us: u64,
     /// Impact on each partition to which records were sent.
     pub partitions: Vec<PartitionImpact>,
@@ -88,7 +88,7 @@ pub struct PartitionImpact {
     pub partition: u32,
     /// Longest gap that the fault can have caused.
     pub gap: Gap,
-    /// Whether the gap is too long for the normal pace of the load.
+    /// Whether the gap is too long to be explained by the produce rate.
     pub interrupted: bool,
     /// From the beginning of the gap or of the fault, whichever is later, to the end of the
     /// gap.
@@ -113,7 +113,7 @@ pub struct Spread {
 pub struct ErrorCount {
     /// Text of the error.
     pub error: String,
-    /// Number of records that were given up, or of batches that were sent again.
+    /// Number of failed records, or of retried batches.
     pub count: u64,
 }
 
@@ -121,17 +121,17 @@ pub struct ErrorCount {
 /// interrupted partitions have recovered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LatencyByPhase {
-    /// Acknowledged before the first fault.
+    /// Records acknowledged before the first fault.
     pub before: Option<Latency>,
-    /// In flight during a fault.
+    /// Records in flight during a fault.
     pub during: Option<Latency>,
-    /// Sent and acknowledged between two faults.
+    /// Records sent and acknowledged between two faults.
     pub between: Option<Latency>,
-    /// Sent after the last fault.
+    /// Records sent after the last fault.
     pub after: Option<Latency>,
 }
 
-/// Distribution of a time over records.
+/// A latency distribution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Latency {
     /// Number of records.

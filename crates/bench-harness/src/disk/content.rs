@@ -39,7 +39,7 @@ fn page_up(offset: u64) -> u64 {
     offset.div_ceil(PAGE_BYTES)
 }
 
-/// Asks the backing file system which pages of a file are not holes.
+/// Queries the backing file system for the pages of a file that are not holes.
 fn pages_with_data(file: &File, size: u64) -> io::Result<Extents> {
     use rustix::fs::{SeekFrom, seek};
     let mut pages = Extents::default();
@@ -57,7 +57,7 @@ fn pages_with_data(file: &File, size: u64) -> io::Result<Extents> {
 }
 
 impl Content {
-    /// Loads an existing file, which is durable as it is.
+    /// Loads an existing file, whose content counts as durable.
     pub(super) fn of(file: &File, space: &Space) -> io::Result<Self> {
         let metadata = file.metadata()?;
         let size = metadata.len();
@@ -122,7 +122,7 @@ impl Content {
         Ok(end.min(reached * PAGE_BYTES))
     }
 
-    /// Frees the space of a file without a name.
+    /// Frees the space of an unlinked file.
     pub(super) fn free_all(&mut self, space: &Space) {
         self.allocated.free(0, u64::MAX, space);
     }
@@ -197,7 +197,7 @@ impl Content {
         Ok(())
     }
 
-    /// Makes the holes durable whose space the disk has needed since they were punched.
+    /// Makes holes durable if the disk has needed their space since they were punched.
     pub(super) fn commit_holes(&mut self, shared: &Shared) {
         let committed = self.allocated.take_committed(shared.space.commits());
         self.discard_old_pages(&committed, &shared.images);
@@ -267,8 +267,8 @@ impl Content {
         if let Some(last) = self.before.get_mut(&(self.size / PAGE_BYTES))
             && self.lost.contains(&(self.size / PAGE_BYTES))
         {
-            // The truncation is durable: restoring the page must not bring back the bytes
-            // behind the new end.
+            // The truncation is durable: restoring the page must not bring back the bytes after the
+            // new end.
             let mut bytes = images.load(last)?;
             bytes[kept..].fill(0);
             images.release(std::mem::replace(last, images.save(&bytes)?));

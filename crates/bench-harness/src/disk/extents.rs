@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Disjoint ranges of pages that don't touch: start to end (exclusive).
+/// Disjoint, non-adjacent ranges of pages: start to end (exclusive).
 #[derive(Clone, Debug, Default)]
 pub(super) struct Extents {
     ranges: BTreeMap<u64, u64>,
@@ -111,7 +111,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn extents_are_a_set_of_pages(
+        fn extents_behave_like_a_set_of_pages(
             steps in prop::collection::vec((any::<bool>(), 0..60_u64, 0..12_u64), 1..60),
             (from, length) in (0..60_u64, 0..20_u64),
         ) {

@@ -60,7 +60,7 @@ pub(super) struct Change {
 /// Node id, type and name of a directory entry.
 pub(super) type Entry = (u64, FileType, OsString);
 
-/// One instance for each time that the power is on.
+/// The file system during one period in which the power is on.
 #[derive(Debug)]
 pub(super) struct FileSystem {
     on: RwLock<bool>,

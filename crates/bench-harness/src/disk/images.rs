@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_are_used_again_and_the_file_shrinks() {
+    fn slots_are_reused_and_the_file_shrinks() {
         let folder = tempfile::tempdir().expect("a folder");
         let images = Images::create(folder.path()).expect("a file");
         let page = |number: u64| [(number % 250) as u8 + 1; PAGE_BYTES as usize];

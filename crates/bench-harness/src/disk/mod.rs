@@ -74,17 +74,17 @@ pub enum NamesPolicy {
     LostUnlessSynced,
 }
 
-/// What a power cut leaves of unsynced file content.
+/// The effect of a power cut on unsynced file content.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Torn {
-    /// Nothing: every file has its content of the last sync.
+    /// All unsynced content is lost: every file has its content of the last sync.
     #[default]
     No,
-    /// A random half of the written pages of 4096 bytes. The file ends with the last of them; a
-    /// truncation is kept or reverted as a whole.
+    /// A random half of the written 4096-byte pages survives. The file ends with the last of them;
+    /// a truncation is kept or reverted as a whole.
     Pages,
-    /// A random half of the written sectors of 512 bytes.
+    /// A random half of the written 512-byte sectors survives.
     Sectors,
 }
 
@@ -104,7 +104,7 @@ impl Torn {
 pub struct Options {
     /// Seed for torn writes.
     pub seed: u64,
-    /// What a power cut leaves of unsynced file content.
+    /// The effect of a power cut on unsynced file content.
     pub torn: Torn,
     /// When directory entries become durable.
     pub names: NamesPolicy,
@@ -113,11 +113,11 @@ pub struct Options {
 /// Throughput and IOPS limits of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
-    /// Bytes of files.
+    /// Write throughput of file content.
     pub bytes_per_second: u64,
     /// Syncs of files and directories.
     pub operations_per_second: u32,
-    /// Writers wait when the disk is this far behind them, as a kernel limits its dirty pages.
+    /// Writers block when the backlog exceeds this time, as with a kernel's limit on dirty pages.
     pub backlog_max: Duration,
 }
 
@@ -132,7 +132,7 @@ pub struct Stats {
     pub bytes_not_durable: u64,
 }
 
-/// What a power cut reverted.
+/// The changes that a power cut reverted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
     /// Files whose content changed.

@@ -27,7 +27,7 @@ use tracing::warn;
 /// Threads that handle FUSE requests.
 const THREADS: usize = 4;
 
-/// Time limit for these threads to end after an unmount.
+/// Time limit for the FUSE threads to exit after an unmount.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A simulated disk. Dropping it unmounts the file system. If the power is on, the backing
@@ -50,10 +50,11 @@ struct Running {
 
 impl Disk {
     /// Mounts the directory `backing` at `at`, an empty directory outside of it. The content of
-    /// `backing` is durable; nobody else may change it while the power is on.
+    /// `backing` is durable; no other process may change it while the power is on.
     ///
     /// # Errors
-    /// Without access to /dev/fuse, which requires root, and when one of the directories can't
+    ///
+    /// Fails without access to /dev/fuse, which requires root, or if one of the directories can't
     /// be used.
     pub fn mount(backing: &Path, at: &Path, options: Options) -> io::Result<Self> {
         let backing = backing.canonicalize()?;
@@ -131,13 +132,13 @@ impl Disk {
         Ok(())
     }
 
-    /// Makes everything durable that was written so far, as a kernel does by itself after some
-    /// time (Linux after 30 s). Tools that set up a cluster may sync nothing; after this call,
-    /// a power cut does not undo their work.
+    /// Makes all earlier writes durable, as a kernel's writeback does after some time (30 s on
+    /// Linux). Tools that set up a cluster may sync nothing; after this call, a power cut does not
+    /// undo their work.
     ///
     /// # Errors
-    /// When the power is off, when syncs are set to fail, and on errors of the backing
-    /// directory.
+    ///
+    /// Fails if the power is off, if syncs are set to fail, and on errors of the backing directory.
     pub fn sync_all(&self) -> io::Result<()> {
         let running = self.running.lock();
         // Data written through shared mappings is still in the kernel, and syncfs(2) does not
@@ -269,7 +270,7 @@ fn detach(at: &Path) -> io::Result<()> {
     Ok(unmount(at, UnmountFlags::FORCE | UnmountFlags::DETACH)?)
 }
 
-/// Waits until the threads have ended, at most [`END_TIMEOUT`].
+/// Waits until the threads have exited, at most [`END_TIMEOUT`].
 fn join_threads(session: BackgroundSession) {
     let begun = Instant::now();
     while !session.guard.is_finished() && begun.elapsed() < END_TIMEOUT {

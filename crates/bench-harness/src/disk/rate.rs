@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::Rate;
 
-/// When the device has written everything.
+/// A rate-limited device, which tracks when its queued work completes.
 #[derive(Debug, Default)]
 pub(super) struct Device {
     pub(super) rate: Option<Rate>,
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sync_waits_for_what_was_written_before_and_a_writer_for_what_is_too_much() {
+    fn a_sync_waits_for_earlier_writes_and_a_write_for_excess_backlog() {
         let now = Instant::now();
         let mut device = Device::default();
         assert_eq!(device.synced(now), Duration::ZERO);

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 
-/// Shared by all files of a disk.
+/// The space accounting that all files of a disk share.
 #[derive(Debug, Default)]
 pub(super) struct Space {
     usage: Mutex<Usage>,

@@ -60,7 +60,7 @@ impl Node {
         }
     }
 
-    /// Whether any process has it open.
+    /// Whether any process has the node open.
     pub(super) fn is_open(&self) -> bool {
         self.opens > 0
     }
@@ -245,8 +245,8 @@ impl Tree {
         self.bind(folder, name, id)
     }
 
-    /// Removes an entry. `folders` says whether it has to be a directory, which must be empty,
-    /// or must not be one.
+    /// Removes an entry. If `folders` is set, the entry must be an empty directory; otherwise it
+    /// must not be a directory.
     pub(super) fn unlink(&mut self, folder: u64, name: &OsStr, folders: bool) -> io::Result<()> {
         let id = self.child(folder, name)?;
         match &self.node(id)?.kind {
@@ -307,7 +307,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Remembers what an entry points to at the last sync, before it changes.
+    /// Saves an entry's target as of the last sync, before the entry changes.
     fn remember(&mut self, folder: u64, name: &OsStr) -> io::Result<()> {
         if self.policy == NamesPolicy::Durable {
             return Ok(());
@@ -358,7 +358,7 @@ impl Tree {
             return Ok(());
         }
         if node.remembered > 0 {
-            // It no longer uses capacity: a real file system would reuse the space.
+            // The node no longer uses capacity: a real file system would reuse the space.
             if let NodeKind::File(file) = &node.kind {
                 file.with(|content| content.free_all(&self.shared.space));
             }
@@ -385,7 +385,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Ends a reference from the state of the last sync to a node.
+    /// Releases a reference to a node from the state of the last sync.
     pub(super) fn release_reference(&mut self, id: u64) -> io::Result<()> {
         self.node_mut(id)?.remembered -= 1;
         self.delete_unused(id)

@@ -35,7 +35,7 @@ pub(super) struct Brokers {
     network: Option<Network>,
     /// One per broker; empty if the scenario injects no disk faults.
     disks: Vec<Disk>,
-    /// One per broker; empty if the scenario does not hurt the requests of clients.
+    /// One per broker; empty if the scenario injects no faults into client requests.
     proxies: Vec<Proxy>,
     /// Whether each broker has its own wall clock, which can jump.
     clocks: bool,
@@ -47,7 +47,7 @@ pub(super) struct FaultInjection {
     /// Runs each broker in a network namespace with links that drop and delay packets. Holds the
     /// seed for dropped packets.
     pub(super) links: Option<u64>,
-    /// These links from the start, so that TCP never measures a shorter round trip.
+    /// The initial properties of the links, so that TCP never measures a shorter round trip.
     pub(super) initial_link: Link,
     /// Puts the data of each broker on a disk that can fail, with these options.
     pub(super) disks: Option<Options>,
@@ -57,13 +57,13 @@ pub(super) struct FaultInjection {
     pub(super) without_holes: Option<u32>,
     /// Gives each broker a wall clock that can jump.
     pub(super) clocks: bool,
-    /// Puts a proxy between clients and each broker. Holds the seed for what happens to requests.
+    /// Puts a proxy between clients and each broker. Holds the seed for request faults.
     pub(super) requests: Option<u64>,
-    /// Has brokers look for compacted logs to clean, and for expired records, all the time.
+    /// Makes brokers check for logs to compact and for expired records at short intervals.
     pub(super) cleaning: bool,
     /// Gives the brokers a shared directory as remote storage.
     pub(super) remote_storage: bool,
-    /// Brokers besides the usual [`BROKERS`].
+    /// Number of brokers in addition to [`BROKERS`].
     pub(super) more_brokers: u32,
 }
 
@@ -159,14 +159,14 @@ impl Brokers {
             .context("this scenario runs without a simulated network")
     }
 
-    /// Changes what happens to the requests of clients to all brokers.
+    /// Sets the request faults on the proxies of all brokers.
     pub(super) fn set_requests(&self, faults: RequestFaults) {
         for proxy in &self.proxies {
             proxy.set(faults);
         }
     }
 
-    /// Number of requests of clients to which something happened.
+    /// Number of client requests that the proxies have injected faults into.
     pub(super) fn affected_requests(&self) -> Affected {
         let mut all = Affected::default();
         for affected in self.proxies.iter().map(Proxy::affected) {
@@ -239,7 +239,7 @@ impl Brokers {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
-            // A Ctrl-C in the terminal must not reach the brokers: this process ends them.
+            // A Ctrl-C in the terminal must not reach the brokers: this process stops them.
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start broker {id}"))?;
@@ -247,16 +247,16 @@ impl Brokers {
         Ok(())
     }
 
-    /// Sends SIGKILL and waits until the process has ended.
+    /// Sends SIGKILL and waits until the process has exited.
     pub(super) fn kill(&mut self, id: u32) {
         if let Some(mut child) = self.children[id as usize - 1].take() {
-            // Fails if it has ended by itself.
+            // Fails if the process has already exited.
             child.kill().ok();
             child.wait().ok();
         }
     }
 
-    /// Sends SIGTERM and waits until the process has ended; kills it after [`STOP_TIMEOUT`].
+    /// Sends SIGTERM and waits until the process has exited; kills it after [`STOP_TIMEOUT`].
     pub(super) async fn stop(&mut self, id: u32) -> anyhow::Result<()> {
         self.signal(id, Signal::TERM)?;
         let deadline = Instant::now() + STOP_TIMEOUT;
@@ -287,13 +287,13 @@ impl Brokers {
         kill_process(pid, signal).with_context(|| format!("broker {id}"))
     }
 
-    /// Everything that a broker has printed so far.
+    /// The broker's output so far.
     pub(super) fn log(&self, id: u32) -> String {
         let log = std::fs::read(self.config(id).folder.join("log")).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
     }
 
-    /// Exit status and last log line of a broker that has ended by itself.
+    /// Exit status and last log line of a broker that has exited on its own.
     pub(super) fn exit_reason(&mut self, id: u32) -> Option<String> {
         let child = self.children[id as usize - 1].as_mut()?;
         let status = child.try_wait().ok()??;
@@ -303,8 +303,9 @@ impl Brokers {
         Some(format!("{status}: {}", line.unwrap_or("its log is empty")))
     }
 
-    /// Has a stopped cluster go on from what its disks have, whatever state they were put back in. Returns what the last
-    /// broker was told; nothing if the implementation needs no such step.
+    /// Runs `drave recover restore` on a stopped cluster, so that it can start from its restored
+    /// disks in any state. Returns the command's output for the last broker, or `None` if the
+    /// implementation needs no such step.
     pub(super) fn restore(&self) -> anyhow::Result<Option<String>> {
         if !matches!(self.implementation, Implementation::Drave { .. }) {
             return Ok(None);

@@ -62,7 +62,7 @@ impl Caller {
         self.client
     }
 
-    /// Waits until the next operation is due. `false`: the scenario stops.
+    /// Waits until the next operation is due. Returns `false` if the scenario stops.
     pub(super) async fn next_turn(&mut self) -> bool {
         loop {
             tokio::select! {
@@ -87,13 +87,13 @@ impl Caller {
         }
     }
 
-    /// Connects to a random broker. `None`: it can't be reached.
+    /// Connects to a random broker. Returns `None` if it is unreachable.
     pub(super) async fn any(&mut self) -> Option<(i32, Connection)> {
         let id = *self.brokers.choose(&mut self.rng)?;
         Some((id, self.broker(id).await?))
     }
 
-    /// Connects to a broker. `None`: it can't be reached.
+    /// Connects to a broker. Returns `None` if it is unreachable.
     pub(super) async fn broker(&self, id: i32) -> Option<Connection> {
         let connected = self.cluster.broker(id).await;
         if connected.is_err() {
@@ -157,7 +157,7 @@ mod tests {
     use drave_client::check;
 
     #[test]
-    fn only_a_final_refusal_says_that_nothing_was_done() {
+    fn only_a_non_retriable_error_means_that_the_operation_had_no_effect() {
         let interpret = |error: ResponseError| {
             result_of_error(&check(error.code(), || "t".to_owned(), None).expect_err("an error"))
         };

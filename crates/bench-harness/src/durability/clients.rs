@@ -24,14 +24,15 @@ const COMMITTERS: u32 = 3;
 /// Replication factor of the created topics: less than the number of brokers, so that topics
 /// can be created while one is down.
 const REPLICAS_MAX: usize = 2;
-/// Configs of a compacted topic, which is cleaned as soon as it has new records.
+/// Configs of a topic that is compacted as soon as it has new records.
 const COMPACTED: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
     ("min.cleanable.dirty.ratio", "0.01"),
     ("segment.ms", "100"),
     ("delete.retention.ms", "3000"),
 ];
-/// `delete.retention.ms` of [`COMPACTED`]. Deletions go while the scenario runs, and later than consumers pass them.
+/// `delete.retention.ms` of [`COMPACTED`]. Tombstones expire during the scenario, but only after
+/// consumers have read them.
 const DELETE_RETENTION_MS: u64 = 3_000;
 /// Highest rate of [`Load::light`], in records per second.
 const LIGHT_RATE_MAX: u32 = 200;
@@ -61,7 +62,8 @@ pub struct Load {
     pub rate: u32,
     /// Size of a record's value.
     pub value_bytes: usize,
-    /// Whether the topic is compacted. Records have keys then, some delete theirs, and one consumer lags.
+    /// Whether the topic is compacted. If so, records have keys, some are tombstones, and one
+    /// consumer lags.
     pub compacted: bool,
     /// `request.timeout.ms` of the producers without transactions; `None`: 500 ms.
     pub request_timeout: Option<Duration>,

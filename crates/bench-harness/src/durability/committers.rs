@@ -22,8 +22,8 @@ use drave_client::{ClientError, Cluster, Connection, check, delete_group, str_by
 const GROUPS: usize = 2;
 /// Partition for which offsets are committed.
 const PARTITION: i32 = 0;
-/// The coordinator is looked up again for one in so many operations, and after an operation without
-/// a result.
+/// The coordinator is looked up again for one in this many operations, and after an operation
+/// without a result.
 const OPERATIONS_PER_SEARCH: u32 = 8;
 /// Offsets are unique: a multiple of this number plus the client's number.
 const CLIENTS_MAX: i64 = 1_000;
@@ -72,7 +72,7 @@ pub(super) async fn commit(mut caller: Caller, topic: String) -> Vec<Operation> 
     caller.operations()
 }
 
-/// Asks a random broker for the group's coordinator.
+/// Sends FindCoordinator for the group to a random broker.
 async fn find_coordinator(caller: &mut Caller, group: &str) -> Option<i32> {
     let (_, connection) = caller.any().await?;
     let request = FindCoordinatorRequest::default()
@@ -164,7 +164,7 @@ pub(super) async fn prepare(cluster: &Cluster, topic: &str) -> Result<(), Client
     Ok(())
 }
 
-/// Deletes the groups, that of the transformers included.
+/// Deletes the groups, including the group of the transformers.
 pub(super) async fn remove(cluster: &Cluster, topic: &str) -> Result<(), ClientError> {
     for group in groups(topic)
         .into_iter()

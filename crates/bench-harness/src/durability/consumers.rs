@@ -22,8 +22,9 @@ use drave_client::{
 
 /// Pause before a failed consumer starts again.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long a consumer that lags reads at a time, and how long it pauses then: a compacted log is cleaned meanwhile, on slow machines
-/// too, and deletions that were there when the pause began are still retained.
+/// How long a lagging consumer reads, and how long it then pauses. The pause is long enough for a
+/// compaction round, even on slow machines, and short enough that earlier tombstones are still
+/// retained.
 const READS_FOR: Duration = Duration::from_millis(300);
 const LAGS_FOR: Duration = Duration::from_secs(2);
 /// Time limit for reading a partition after the last fault.
@@ -31,7 +32,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for the log end to reach the last acknowledged record: a new leader learns its
 /// high watermark from its followers.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for consumers to reach the end after the load: longer than the judge allows them.
+/// Time limit for consumers to reach the log end after the load stops. It exceeds the checker's
+/// limit.
 const READ_TO_END_TIMEOUT: Duration = Duration::from_micros(READABLE_US_MAX + 5_000_000);
 
 /// End of a partition.
@@ -42,7 +44,7 @@ struct End {
     stable: i64,
 }
 
-/// Reads all partitions from offset 0 until the scenario stops. The consumer has a number, and may lag.
+/// Reads all partitions from offset 0 until the scenario stops, optionally with lag.
 pub(super) async fn consume(
     cluster: Cluster,
     topic: String,
@@ -95,7 +97,8 @@ pub(super) fn config() -> ConsumerConfig {
     }
 }
 
-/// Waits until a consumer has reached the end of every partition, or for as long as the judge allows.
+/// Waits until a consumer has reached the end of every partition, or the checker's time limit has
+/// passed.
 pub(super) async fn wait_read(cluster: &Cluster, topic: &str, counters: &Counters) {
     let ends = async {
         let ends = list_offsets(cluster, topic, LATEST).await?;
@@ -110,7 +113,7 @@ pub(super) async fn wait_read(cluster: &Cluster, topic: &str, counters: &Counter
         }
         Ok::<_, ClientError>(())
     };
-    // The judge finds out who was not read in time.
+    // The checker reports the records that were not read in time.
     timeout(READ_TO_END_TIMEOUT, ends).await.ok();
 }
 
@@ -152,8 +155,8 @@ pub(super) fn collect(fetched: &Fetched, position: &mut i64, mut add: impl FnMut
     *position = fetched.next_offset.max(*position);
 }
 
-/// As [`read_back`], but repeated until nothing changes: while a log is cleaned, a reader may get a value from before a
-/// round, and miss its deletion after the next one.
+/// Repeats [`read_back`] until the result is stable. During compaction, a reader may get a value
+/// before one round and miss its tombstone after the next.
 pub(super) async fn read_back_settled(
     cluster: &Cluster,
     topic: &str,
@@ -242,8 +245,8 @@ async fn ends_now(
     partitions: usize,
 ) -> Result<Vec<End>, ClientError> {
     let ends = list_offsets(cluster, topic, LATEST).await?;
-    // Requested after the log ends, so that it can't be lower only because records arrived in
-    // between.
+    // The last stable offsets are requested after the log end offsets, so that records that arrive
+    // in between can't make them appear lower.
     let stable = last_stable_offsets(cluster, topic).await?;
     let of = |offsets: &BTreeMap<i32, i64>, partition| offsets.get(&partition).copied();
     let ends = (0..partitions as i32).map(|partition| End {

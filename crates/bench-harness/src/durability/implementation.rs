@@ -59,8 +59,8 @@ pub(super) struct BrokerConfig {
     pub(super) folder: PathBuf,
     /// Data directory.
     pub(super) data: PathBuf,
-    /// Whether the broker looks for compacted logs to clean every [`CLEANER_BACKOFF_MS`], and for
-    /// expired records every [`RETENTION_CHECK_MS`].
+    /// Whether the broker checks for logs to compact every [`CLEANER_BACKOFF_MS`], and for expired
+    /// records every [`RETENTION_CHECK_MS`].
     pub(super) cleans: bool,
     /// Whether the links to the other brokers have a long round trip.
     pub(super) has_distant_peers: bool,
@@ -96,7 +96,8 @@ impl Implementation {
         }
     }
 
-    /// Load before the first measurement and fault: a JVM has to compile its hot code.
+    /// Duration of the load before the first measurement and fault: a JVM has to compile its hot
+    /// code.
     pub(super) fn warm_up(&self) -> Duration {
         match self {
             Implementation::Drave { .. } => Duration::ZERO,
@@ -212,7 +213,7 @@ impl Implementation {
     }
 }
 
-/// Program and arguments that run a way of `drave recover` on a stopped broker.
+/// Builds the `drave recover` subcommand `way` for a stopped broker.
 pub(super) fn recover(command: &[OsString], way: &str) -> Command {
     let (program, flags) = (&command[0], &command[2..]);
     let mut recover = Command::new(program);
@@ -243,7 +244,7 @@ fn kafka_version(libs: &Path) -> Option<String> {
     })
 }
 
-/// Kafka's defaults with replication over three nodes, but for what a scenario needs.
+/// Kafka's defaults with a replication factor of 3, plus the settings that the scenario needs.
 fn kafka_properties(config: &BrokerConfig, all: &[BrokerConfig], fsync: bool) -> String {
     let voters: Vec<String> = all
         .iter()

@@ -38,7 +38,7 @@ pub(super) struct Counters {
     pub(super) worst_gap_us: AtomicU64,
     /// Highest offset that a consumer has reached in each partition.
     pub(super) read_to: Vec<AtomicI64>,
-    /// When a member of the share group was last given records, or could not fetch, in microseconds.
+    /// When a share consumer last received records or failed to fetch, in microseconds.
     pub(super) last_shared_us: AtomicU64,
     /// Next number for a producer.
     next_producer: AtomicU32,
@@ -81,7 +81,7 @@ pub(super) struct ProducerTask {
     /// Records per second.
     pub(super) rate: u32,
     pub(super) value_bytes: usize,
-    /// Whether records have keys, and some delete theirs.
+    /// Whether records have keys. If so, some records are tombstones.
     pub(super) keyed: bool,
     pub(super) request_timeout: Duration,
     pub(super) clock: Clock,
@@ -112,8 +112,8 @@ pub(super) struct ProducerHistory {
 }
 
 impl ProducerHistory {
-    /// Adds the records of a producer that has ended; `error` is the result of records without
-    /// a response.
+    /// Adds the records of a producer that has stopped; `error` is the result of records without a
+    /// response.
     pub(super) fn add(
         &mut self,
         kind: ProducerKind,
@@ -161,7 +161,7 @@ impl RecordedWrites {
         }))
     }
 
-    /// Ends all records that have no result yet.
+    /// Fails all records that have no result yet.
     fn fail_pending(&mut self, error: &str, now_us: u64) {
         for write in self.writes.iter_mut().filter(|it| it.answered_us == 0) {
             write.answered_us = now_us;
@@ -172,7 +172,7 @@ impl RecordedWrites {
     }
 }
 
-/// Writes until the scenario stops. A producer that fails for good, for example on an invalid
+/// Writes until the scenario stops. A producer that fails permanently, for example on an invalid
 /// sequence, is replaced by one with a new number.
 pub(super) async fn produce(
     task: ProducerTask,
@@ -238,7 +238,7 @@ async fn write(
                         producer: kind.producer,
                         sequence,
                     };
-                    // Each partition in turn.
+                    // Records are distributed over the partitions round-robin.
                     let partition = if task.keyed {
                         Key::of(id).partition(task.partitions)
                     } else {
@@ -294,7 +294,7 @@ pub(super) async fn flush(producer: &Producer) -> Result<(), String> {
     }
 }
 
-/// Records and sends a record. `false`: the client's buffer is full.
+/// Records and sends a record. Returns `false` if the client's buffer is full.
 pub(super) fn send_record(
     task: &ProducerTask,
     recorded: &Mutex<RecordedWrites>,

@@ -36,7 +36,7 @@ const WARM_UP_TOPIC: &str = "warm-up";
 
 /// Runs scenarios on new clusters of one implementation.
 pub struct Runner {
-    /// Which brokers to start.
+    /// The broker implementation to start.
     pub implementation: Implementation,
     /// Load during each scenario.
     pub load: Load,
@@ -44,9 +44,9 @@ pub struct Runner {
     pub rounds: u32,
     /// Seed for the choice and timing of faults.
     pub seed: u64,
-    /// What a power cut leaves of unsynced bytes.
+    /// The effect of a power cut on unsynced bytes.
     pub torn: Torn,
-    /// What a power cut leaves of unsynced directory entries.
+    /// The effect of a power cut on unsynced directory entries.
     pub names: NamesPolicy,
     /// Size of the `ageing` scenario, which ignores `load` and `rounds`.
     pub ageing: Ageing,
@@ -55,9 +55,9 @@ pub struct Runner {
 /// Result of a scenario.
 #[derive(Debug, Default)]
 pub struct ScenarioOutcome {
-    /// Input of the judge.
+    /// Input of the checker.
     pub history: History,
-    /// Findings of a scenario that has its own checker. Its history is not for the judge.
+    /// Findings of a scenario that has its own checker. The general checker skips its history.
     pub verdict: Option<Verdict>,
     /// Notes for the report.
     pub notes: Vec<String>,
@@ -165,7 +165,7 @@ impl Runner {
             compaction.delete_retention_ms = 0;
         }
         if let Err(error) = clients.stop(clock, &mut history, &mut testbed.notes).await {
-            // The records of the failed client are lost, so the history can't be judged.
+            // The records of the failed client are lost, so the history can't be checked.
             return Ok(ScenarioOutcome {
                 broken_off: Some(format!("a load client failed: {error:#}")),
                 ..ScenarioOutcome::default()
@@ -179,7 +179,7 @@ impl Runner {
                     .await
             }
             Err(error) => {
-                // The fault was not repaired. Judge what can still be read.
+                // The fault was not repaired. Check the data that is still readable.
                 if let Some(fault) = testbed.faults.last_mut() {
                     fault.until_us = history.stopped_us;
                 }

@@ -43,7 +43,7 @@ pub(super) struct Testbed<'a> {
     /// Notes for the report.
     pub(super) notes: Vec<String>,
     pub(super) flipped: Vec<FlippedBit>,
-    /// Time that is lost, as the cluster was restored to an earlier state.
+    /// The interval that was lost because the cluster was restored to an earlier state.
     pub(super) rollback: Option<Rollback>,
 }
 
@@ -196,8 +196,9 @@ impl Testbed<'_> {
         Ok(())
     }
 
-    /// Starts the brokers again that have ended since they found a flipped bit only now, while too few others were there
-    /// to replace their data. Returns whether there are any; each bit is found once.
+    /// Restarts the brokers that exited because they detected a flipped bit late, while too few
+    /// other brokers were up to repair it. Returns whether any was restarted. Each bit is detected
+    /// only once.
     pub(super) fn restart_damaged(&mut self) -> anyhow::Result<bool> {
         let mut has_damage = false;
         for id in self.brokers.ids() {
@@ -213,7 +214,7 @@ impl Testbed<'_> {
         Ok(has_damage)
     }
 
-    /// Adds a note for each flipped bit, with what the broker logged about the file.
+    /// Adds a note for each flipped bit, with the broker's log line about the file.
     pub(super) fn note_flipped_bits(&mut self) {
         for bit in std::mem::take(&mut self.flipped) {
             let (broker, file, at) = (bit.broker, bit.file.display(), bit.at);
@@ -243,7 +244,7 @@ pub(super) async fn wait_in_sync(cluster: &Cluster, topic: &str) -> anyhow::Resu
     wait_topics_in_sync(cluster, |name| name == topic).await
 }
 
-/// The same for all topics whose names `is_wanted` accepts.
+/// Waits until all topics whose names `is_wanted` accepts have leaders and are in sync.
 pub(super) async fn wait_topics_in_sync(
     cluster: &Cluster,
     is_wanted: impl Fn(&str) -> bool,

@@ -22,9 +22,9 @@ use drave_client::{ClientError, Cluster, Producer, ProducerConfig, TransactionMa
 
 /// How long records are added to a transaction.
 const LENGTH: Duration = Duration::from_millis(100);
-/// Most partitions in a transaction.
+/// Maximum number of partitions in a transaction.
 pub(super) const PARTITIONS: u32 = 3;
-/// One in so many transactions is aborted.
+/// One in this many transactions is aborted.
 pub(super) const ABORTED_ONE_IN: u32 = 5;
 /// `transaction.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,7 +39,7 @@ pub(super) fn transactional_id(topic: &str, number: u32) -> String {
     format!("{topic}-{number}")
 }
 
-/// Waits until the cluster is ready for transactions. `false`: it does not support them.
+/// Waits until the cluster is ready for transactions. Returns `false` if it does not support them.
 pub(super) async fn prepare(cluster: &Cluster, topic: &str) -> Result<bool, ClientError> {
     let supported = cluster
         .retry(RESPONSE_TIMEOUT, || {
@@ -84,8 +84,8 @@ pub(super) async fn produce(
         sleep(PAUSE).await;
     }
     if left_open {
-        // An open transaction would block `read_committed` consumers until the cluster aborts
-        // it. If this fails, it does so after the timeout.
+        // An open transaction would block `read_committed` consumers. If this request fails, the
+        // cluster aborts the transaction after its timeout.
         init_transactions(&task.cluster, &transactional_id)
             .await
             .ok();

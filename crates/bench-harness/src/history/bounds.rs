@@ -31,7 +31,7 @@ pub enum Bound {
 /// A measured time and its limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
-    /// What was measured, such as `reconnection`.
+    /// The name of the measurement, such as `reconnection`.
     pub name: String,
     /// The measured time.
     pub took_us: u64,

@@ -5,11 +5,11 @@ use crate::record::{self, RecordId};
 
 /// Number of records of each key.
 const RECORDS: u64 = 4;
-/// A producer writes so many keys in turn, [`RECORDS`] times, and then other ones.
+/// A producer cycles through this many keys [`RECORDS`] times, and then moves on to new keys.
 const KEYS: u64 = 128;
 const KEY_BYTES: usize = 4 + 8;
 
-/// Key of a record. Producers share no keys, so that it is known which record of a key is the newest.
+/// Key of a record. Producers share no keys, so the newest record of each key is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key {
     producer: u32,
@@ -35,7 +35,7 @@ impl Key {
         })
     }
 
-    /// The record without a value, which deletes the key: the last one, or the second one for every other key.
+    /// The key's tombstone: its last record if the key's number is even, and otherwise its second.
     pub fn deletion(self) -> RecordId {
         let nth = if self.number.is_multiple_of(2) {
             RECORDS - 1
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_has_four_records_of_which_one_deletes_it() {
+    fn a_key_has_four_records_including_one_tombstone() {
         for sequence in 0..5 * KEYS * RECORDS {
             let id = RecordId {
                 producer: 3,

@@ -24,12 +24,13 @@ pub use shares::{
 };
 pub use transforms::{Assignment, Derived, Fenced, OffsetCommit, Poll, Transforms, is_transformed};
 
-/// Input of the judge.
+/// Input of the checker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
     /// Number of partitions of the topic.
     pub partitions: u32,
-    /// How the topic is compacted, if it is. Its records have a [`Key`] then, and all producers are idempotent.
+    /// The compaction settings, if the topic is compacted. Its records then have a [`Key`], and all
+    /// producers are idempotent.
     #[serde(default)]
     pub compaction: Option<Compaction>,
     /// Producers in order of their numbers. A producer that fails is replaced by one with a new
@@ -39,7 +40,7 @@ pub struct History {
     pub writes: Vec<Write>,
     /// All transactions, in order of their numbers.
     pub transactions: Vec<Transaction>,
-    /// Number of batches that producers sent again, by kind of error.
+    /// Number of batches that producers retried, by kind of error.
     pub repeated: BTreeMap<String, u64>,
     /// Records that consumers read while faults were injected.
     pub live: Vec<LiveRead>,
@@ -59,10 +60,11 @@ pub struct History {
     /// Availability that the scenario requires during its faults.
     #[serde(default)]
     pub bounds: Vec<Bound>,
-    /// The cluster was restored to an earlier state. Without transactions and groups.
+    /// Set if the cluster was restored to an earlier state. Such a history has no transactions or
+    /// groups.
     #[serde(default)]
     pub rollback: Option<Rollback>,
-    /// When the producers were told to stop.
+    /// When the producers received the stop signal.
     pub stopped_us: u64,
     /// When the consumers stopped, after they had time to read the last records.
     #[serde(default)]
@@ -72,12 +74,12 @@ pub struct History {
 /// Settings of a compacted topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compaction {
-    /// `delete.retention.ms`: how long a record stays that deletes its key. 0 if the brokers' clocks jump, since they
-    /// measure it.
+    /// `delete.retention.ms`: how long a tombstone is retained. 0 if the brokers' clocks jump,
+    /// because those clocks measure it.
     pub delete_retention_ms: u64,
 }
 
-/// Settings of a producer that decide what the cluster promises it.
+/// The settings of a producer that determine its guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerKind {
     /// Unique within the scenario.
@@ -91,17 +93,17 @@ pub struct ProducerKind {
 /// One record that a producer sent, with the result.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Write {
-    /// Encoded in the record's value.
+    /// The record's id, which is encoded in its value.
     pub id: RecordId,
     /// Partition index.
     pub partition: u32,
-    /// Number of its transaction; `None`: it was sent outside of one.
+    /// Number of the record's transaction; `None` for a non-transactional record.
     pub transaction: Option<u32>,
-    /// When it was passed to the client's `send`.
+    /// When the record was passed to the client's `send`.
     pub sent_us: u64,
     /// When the client reported the result.
     pub answered_us: u64,
-    /// Whether it was acknowledged.
+    /// Whether the record was acknowledged.
     pub outcome: Outcome,
 }
 
@@ -109,12 +111,12 @@ pub struct Write {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// A broker acknowledged it.
+    /// A broker acknowledged the record.
     Acknowledged {
         /// `None`: the broker did not return an offset, for example for an old duplicate.
         offset: Option<i64>,
     },
-    /// The client gave up. The record may be in the log or not.
+    /// The send failed. The record may or may not be in the log.
     GivenUp {
         /// Last error of the client.
         error: String,
@@ -128,11 +130,11 @@ pub struct Transaction {
     pub number: u32,
     /// Number of the producer.
     pub producer: u32,
-    /// Whether it was committed.
+    /// Whether the transaction was committed.
     pub ending: Ending,
 }
 
-/// End of a transaction, as its producer knows it.
+/// The outcome of a transaction, as its producer knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ending {
@@ -196,8 +198,8 @@ pub struct FinalRead {
 pub struct Fault {
     /// Description, such as `kill -9 of broker 2`.
     pub name: String,
-    /// When it began.
+    /// When the fault began.
     pub from_us: u64,
-    /// When it was repaired and the replicas were in sync again.
+    /// When the fault was repaired and the replicas were in sync again.
     pub until_us: u64,
 }

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use super::{History, Outcome};
 use crate::operation::{Answer, Asked};
 
-/// The time that a restored cluster may have lost.
+/// The interval whose writes a restored cluster may have lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollback {
-    /// When the first of the copies was made from which it was restored.
+    /// When the earliest of the restored backups was taken.
     pub from_us: u64,
-    /// When the restored cluster ran.
+    /// When the restored cluster was running again.
     pub until_us: u64,
 }
 
@@ -22,8 +22,9 @@ impl Rollback {
 }
 
 impl History {
-    /// The history as far as it binds the cluster: what was acknowledged or read in the lost time may be there or not.
-    /// Consumers are not followed after it, since their offsets may belong to other records.
+    /// Returns the history that the guarantees cover. Records that were acknowledged or read in the
+    /// lost interval may or may not exist. Later reads are dropped, because the consumers' offsets
+    /// may refer to other records.
     pub(crate) fn without_lost_time(&self) -> Option<History> {
         let lost = self.rollback?;
         let mut history = self.clone();

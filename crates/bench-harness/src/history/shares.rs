@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 
 use super::Seen;
 
-/// Everything that the members of a share group saw. All of them read the whole topic from its beginning, with
-/// `share.isolation.level=read_committed`.
+/// The observations of all members of a share group. They read the whole topic from its beginning,
+/// with `share.isolation.level=read_committed`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Shares {
     /// `share.delivery.count.limit`; 0: there was no share group.
     pub deliveries_max: u16,
-    /// Whether the members had time to settle all records after the last fault was repaired.
+    /// Whether the members had time to finish all records after the last fault was repaired.
     pub had_time: bool,
     /// Ordered by `arrived_us`.
     pub deliveries: Vec<Delivery>,
@@ -20,7 +20,7 @@ pub struct Shares {
 }
 
 impl Shares {
-    /// Adds what another member saw.
+    /// Adds the observations of another member.
     pub fn append(&mut self, mut other: Shares) {
         self.deliveries.append(&mut other.deliveries);
         self.lost_fetches.append(&mut other.lost_fetches);
@@ -33,15 +33,15 @@ impl Shares {
     }
 }
 
-/// Records of one partition that a member was given in one response.
+/// The records of one partition that a member received in one response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Delivery {
     /// Number of the member.
     pub member: u32,
     /// Partition index.
     pub partition: u32,
-    /// Epoch in which the broker led the partition, if that was the same before the request and after the response: only
-    /// the leader knows who has which records.
+    /// The partition's leader epoch, if it was the same before the request and after the response.
+    /// Only the leader knows the acquisition locks.
     pub leader_epoch: Option<i32>,
     /// When the request was sent.
     pub sent_us: u64,
@@ -49,43 +49,43 @@ pub struct Delivery {
     pub arrived_us: u64,
     /// How long the records are locked for the member.
     pub lock_us: u64,
-    /// In order of their offsets.
+    /// The records, in offset order.
     pub records: Vec<SharedRecord>,
-    /// `None`: the member crashed or left without a word about them.
+    /// `None` if the member crashed or left without acknowledging the records.
     pub acknowledgement: Option<Acknowledgement>,
 }
 
-/// A record, and what the member did with it.
+/// A delivered record and its acknowledgement type.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SharedRecord {
     /// The record.
     pub seen: Seen,
-    /// How often it was delivered according to the broker, this time included.
+    /// The delivery count that the broker reported, including this delivery.
     pub delivery_count: u16,
-    /// What the acknowledgement says of it.
+    /// The acknowledgement type.
     pub treatment: Treatment,
 }
 
-/// What a member does with a record.
+/// The acknowledgement type that a member chooses for a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Treatment {
-    /// It is never to come again.
+    /// The record must not be delivered again.
     Accepted,
-    /// It is to come again.
+    /// The record must be delivered again.
     Released,
-    /// As [`Treatment::Accepted`].
+    /// The record must not be delivered again, as with [`Treatment::Accepted`].
     Rejected,
 }
 
 /// The request that acknowledges all records of a delivery.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Acknowledgement {
-    /// When it was sent.
+    /// When the request was sent.
     pub sent_us: u64,
     /// When the member knew the outcome.
     pub answered_us: u64,
-    /// What it was told.
+    /// The result of the request.
     pub outcome: Acknowledged,
 }
 
@@ -93,18 +93,18 @@ pub struct Acknowledgement {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Acknowledged {
-    /// The broker has taken it.
+    /// The broker applied the acknowledgement.
     Done,
-    /// It has no effect: the member did not have the records any more.
+    /// The acknowledgement had no effect, because the member no longer held the records.
     Refused,
-    /// It may have taken effect or not.
+    /// The acknowledgement may or may not have taken effect.
     Unknown {
         /// Error of the client.
         error: String,
     },
 }
 
-/// A fetch without a response that can be read. The broker may have counted a delivery.
+/// A fetch without a readable response. The broker may have counted a delivery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostFetch {
     /// Partition indexes.

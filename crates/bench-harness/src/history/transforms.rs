@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::Seen;
 use crate::record::RecordId;
 
-/// One in so many records of each producer is transformed: it has one derived record.
+/// One in this many records of each producer is transformed into one derived record.
 const TRANSFORMED_ONE_IN: u64 = 4;
 
-/// Whether a member that polls this record derives another one from it. That holds for derived records too, so there
-/// are always fewer derived records than others.
+/// Whether a member that polls this record derives another record from it. The rule also applies to
+/// derived records, so there are always fewer derived records than original ones.
 pub fn is_transformed(id: RecordId) -> bool {
     id.sequence.is_multiple_of(TRANSFORMED_ONE_IN)
 }
@@ -37,7 +37,7 @@ pub struct Transforms {
 }
 
 impl Transforms {
-    /// Adds what another member did.
+    /// Adds the history of another member.
     pub fn append(&mut self, mut other: Transforms) {
         self.assignments.append(&mut other.assignments);
         self.polls.append(&mut other.polls);
@@ -112,11 +112,13 @@ pub struct OffsetCommit {
     pub committed_us: Option<u64>,
 }
 
-/// End of a producer: another one with the same transactional id was initialised.
+/// A producer that was fenced, because another producer with the same transactional id was
+/// initialised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fenced {
     /// Number of the replaced producer.
     pub producer: u32,
-    /// When the cluster confirmed the new one. It must accept nothing that the old one sends later.
+    /// When the cluster confirmed the new producer. It must reject all later requests of the old
+    /// producer.
     pub at_us: u64,
 }

@@ -27,8 +27,8 @@ fn table(log: &Log<'_>) -> Table {
 }
 
 impl Case<'_> {
-    /// Whether a record may be gone because it deletes its key, or because a newer record has the same key. The final
-    /// reads must have been checked.
+    /// Whether compaction may have removed a record, because it is a tombstone or a newer record
+    /// has the same key. The final reads must have been checked.
     pub(super) fn may_be_cleaned(&self, id: RecordId) -> bool {
         if self.history.compaction.is_none() {
             return false;
@@ -44,7 +44,8 @@ impl Case<'_> {
         id == key.deletion() || newer.any(replaces)
     }
 
-    /// Checks and compares the keys of all replicas. Their records may differ, since each cleans its log by itself.
+    /// Checks and compares the keys of all replicas. Their records may differ, because each replica
+    /// is compacted independently.
     pub(super) fn compare_keys(&mut self) {
         let logs = std::mem::take(&mut self.logs);
         for (partition, logs) in logs.iter().enumerate() {
@@ -79,7 +80,7 @@ impl Case<'_> {
         self.logs = logs;
     }
 
-    /// Whether the key of a record was deleted after it, and that was acknowledged.
+    /// Whether the record's key has a later, acknowledged tombstone.
     fn is_deleted(&self, id: RecordId) -> bool {
         let deletion = Key::of(id).deletion();
         let sent = self
@@ -92,7 +93,8 @@ impl Case<'_> {
         })
     }
 
-    /// Checks whether consumers were given the deletions that they passed before `delete.retention.ms` was over.
+    /// Checks that consumers received every tombstone whose offset they passed within
+    /// `delete.retention.ms`.
     pub(super) fn check_deletions(&mut self) {
         let history = self.history;
         let Some(compaction) = history.compaction else {

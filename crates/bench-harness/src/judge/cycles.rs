@@ -6,10 +6,10 @@ use super::Case;
 use super::kinds::FindingKind;
 use crate::history::Ending;
 
-/// Most transactions that a sample lists.
+/// Maximum number of transactions in a sample.
 const LISTED_MAX: usize = 10;
 
-/// For each transaction, those that read records of it.
+/// For each transaction, the transactions that read its records.
 type Readers = BTreeMap<u32, BTreeSet<u32>>;
 
 impl Case<'_> {
@@ -24,8 +24,8 @@ impl Case<'_> {
         }
     }
 
-    /// Edges from writers to readers. Aborted transactions have no effect that could be read, nor one that depends on
-    /// what they read.
+    /// Returns the edges from writers to readers. Aborted transactions are omitted, because they
+    /// have no effect.
     fn readers(&self) -> Readers {
         let counts = |number: u32| {
             let transaction = self.transactions.numbered(number);
@@ -48,9 +48,9 @@ impl Case<'_> {
     }
 }
 
-/// Groups of transactions that can reach each other.
+/// Finds the strongly connected components.
 fn circles(readers: &Readers) -> Vec<BTreeSet<u32>> {
-    // What is left is in a circle, or between two of them.
+    // Each remaining transaction is in a cycle, or on a path between two cycles.
     let left = reversed(&peeled(&reversed(&peeled(readers))));
     let mut circles: Vec<BTreeSet<u32>> = Vec::new();
     for start in left.keys() {
@@ -66,7 +66,7 @@ fn circles(readers: &Readers) -> Vec<BTreeSet<u32>> {
     circles
 }
 
-/// Removes those that read nobody's records, then those that read only theirs, and so on.
+/// Repeatedly removes the transactions that read no records of a remaining transaction.
 fn peeled(readers: &Readers) -> Readers {
     let mut writers: BTreeMap<u32, usize> = readers.keys().map(|writer| (*writer, 0)).collect();
     for reader in readers.values().flatten() {
@@ -87,7 +87,7 @@ fn peeled(readers: &Readers) -> Readers {
     left
 }
 
-/// Turns all edges around.
+/// Reverses all edges.
 fn reversed(readers: &Readers) -> Readers {
     let mut writers = Readers::new();
     for (writer, readers) in readers {

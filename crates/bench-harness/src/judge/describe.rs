@@ -4,7 +4,8 @@ use super::models::RecordedCall;
 use crate::linearizable::Stuck;
 use crate::operation::{Answer, Asked, Object, Operation};
 
-/// Most operations that a sample shows before and beside the inexplicable one.
+/// Maximum number of earlier and concurrent operations that a sample shows with the
+/// non-linearizable one.
 const NEIGHBOURS_MAX: usize = 3;
 
 /// Describes the state of a model.

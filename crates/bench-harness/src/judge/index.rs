@@ -53,7 +53,7 @@ impl<'a> Index<'a> {
                 findings.violation(FindingKind::BrokenHistory, || {
                     format!("producer {producer} wrote, but is not listed")
                 });
-                // Assume the strictest promises.
+                // Assume the strictest guarantees.
                 index.insert(ProducerKind {
                     producer,
                     acks: -1,
@@ -91,7 +91,7 @@ impl<'a> Index<'a> {
         slot
     }
 
-    /// Finds a record; `None`: nobody sent it.
+    /// Finds a record. Returns `None` if no producer sent it.
     ///
     /// Sequences usually have no gaps, so the position is guessed before searching.
     pub(super) fn find(&self, id: RecordId) -> Option<SentRecord> {

@@ -24,7 +24,8 @@ pub enum FindingKind {
     IntermediateRead,
     /// Counts groups of transactions that depend on each other.
     CircularRead,
-    /// Counts transactions, and polled records whose offsets are not committed with what was derived.
+    /// Counts transactions, and polled records whose derived record was committed without their
+    /// offset.
     TornTransaction,
     /// Counts records and commits.
     ZombieAccepted,
@@ -60,7 +61,7 @@ pub enum FindingKind {
     ReadableTooLate,
     /// Counts keys.
     DeletedKeyCameBack,
-    /// Counts deletions, for each consumer.
+    /// Counts tombstones, for each consumer.
     DeletionMissed,
     /// Counts offsets, or keys of a compacted topic.
     ReplicasDisagree,

@@ -35,8 +35,8 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Checks a record that was read during the faults. `in_the_end`: the partition's logs, and whether one of them has
-    /// the record at its offset.
+    /// Checks a record that was read during the faults. `in_the_end` holds the partition's final
+    /// logs, and whether one of them has the record at its offset.
     pub(super) fn check_seen(
         &mut self,
         partition: u32,

@@ -67,7 +67,7 @@ impl<'a> Log<'a> {
         self.at(seen.offset).is_some_and(|it| is_same(it, seen))
     }
 
-    /// Describes what the log has at an offset.
+    /// Describes the log's content at an offset.
     pub(super) fn describe(&self, offset: i64) -> String {
         match self.at(offset).map(|it| &it.record) {
             Some(Ok(id)) => format!("{} has {} there", self.from, describe_record(*id)),
@@ -103,7 +103,7 @@ pub(super) fn held_by_all<'a>(
     offsets.filter(|offset| logs[1..].iter().all(|log| log.at(*offset).is_some()))
 }
 
-/// Describes what each log of a partition has at an offset.
+/// Describes the content of each replica's log at an offset.
 pub(super) fn describe_all(logs: &[Log<'_>], offset: i64) -> String {
     let words: Vec<_> = logs.iter().map(|log| log.describe(offset)).collect();
     words.join(", ")

@@ -151,7 +151,7 @@ pub fn judge(history: &History) -> Verdict {
     }
 }
 
-/// State of a judgement.
+/// The checker's state for one history.
 struct Case<'a> {
     history: &'a History,
     index: Index<'a>,
@@ -169,30 +169,30 @@ struct Case<'a> {
     dirty: HashSet<(u32, i64, RecordId)>,
 }
 
-/// What is known about a write.
+/// The checker's observations of one write.
 #[derive(Clone, Copy, Default)]
 struct WriteState {
-    /// Number of the last final read that contained it, counted from 1; 0: none.
+    /// Number of the last final read that contained the record, counted from 1; 0: none.
     read: u32,
-    /// Whether a final read contained it at its acknowledged offset.
+    /// Whether a final read contained the record at its acknowledged offset.
     at_acknowledged_offset: bool,
-    /// Whether a final read contained it more than once.
+    /// Whether a final read contained the record more than once.
     duplicated: bool,
-    /// Whether a final read contained it after a record that was sent later.
+    /// Whether a final read contained the record after one that was sent later.
     reordered: bool,
-    /// Whether a consumer read it during the faults.
+    /// Whether a consumer read the record during the faults.
     seen_live: bool,
-    /// Whether it was read before its transaction was committed.
+    /// Whether the record was read before its transaction was committed.
     read_uncommitted: bool,
 }
 
 /// A record value that no producer sent.
 struct Corrupted {
-    /// Who read it.
+    /// The consumer or final read that received the value.
     reader: String,
-    /// What is wrong with the value.
+    /// The reason why the value is invalid.
     why: String,
-    /// Whether a final read contained it.
+    /// Whether a final read contained the value.
     in_final_read: bool,
     /// Record that was acknowledged at this offset.
     expected: Option<RecordId>,

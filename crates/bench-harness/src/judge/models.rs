@@ -104,8 +104,8 @@ impl Model for ForeseenOffset {
     }
 }
 
-/// Converts an operation on a topic for the check. `Ok(None)`: its result says nothing about
-/// the state.
+/// Converts an operation on a topic for the check. Returns `Ok(None)` if its result does not
+/// constrain the state.
 pub(super) fn topic_call(operation: &Operation) -> Result<Option<Call<TopicStep>>, String> {
     let seen = |exists| Some(TopicStep::Seen { exists });
     let step = match (&operation.asked, &operation.answer) {
@@ -121,8 +121,8 @@ pub(super) fn topic_call(operation: &Operation) -> Result<Option<Call<TopicStep>
     Ok(step.map(|step| call(operation, step)))
 }
 
-/// Converts an operation on a committed offset for the check. `Ok(None)`: its result says
-/// nothing about the state.
+/// Converts an operation on a committed offset for the check. Returns `Ok(None)` if its result does
+/// not constrain the state.
 pub(super) fn offset_call(operation: &Operation) -> Result<Option<Call<OffsetStep>>, String> {
     let step = match (&operation.asked, &operation.answer) {
         (Asked::CommitOffset(offset), Answer::Done | Answer::Unknown(_)) => {
@@ -168,7 +168,8 @@ pub(super) fn simplify_commits<T>(calls: &mut Vec<(T, Call<OffsetStep>)>) {
             return true;
         };
         let first = fetched.get(&offset);
-        // Fetched before it was sent: leave it to the check, which fails.
+        // If the offset was fetched before the commit was sent, the linearizability check reports
+        // that.
         call.answered_us = first.copied().filter(|first| *first >= call.called_us);
         first.is_some()
     });

@@ -119,8 +119,8 @@ fn check_topic(findings: &mut Findings, object: &Object, all: &[RecordedCall<'_,
     }
 }
 
-/// Checks with [`ForeseenOffset`], which can't tell where the order breaks. To describe a
-/// violation, searches again with [`CommittedOffset`] for a limited time.
+/// Checks with [`ForeseenOffset`], which can't locate a violation. To describe one, searches again
+/// with [`CommittedOffset`] for a limited time.
 fn check_offset(findings: &mut Findings, object: &Object, calls: &[RecordedCall<'_, OffsetStep>]) {
     let foreseen = ForeseenOffset::new(calls.iter().map(|(_, call)| &call.step));
     match search(&foreseen, calls, STEPS_MAX) {

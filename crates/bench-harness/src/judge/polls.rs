@@ -107,7 +107,7 @@ impl Case<'_> {
         all
     }
 
-    /// Checks the records of a poll: those that the log has between its two positions, in their order.
+    /// Checks that a poll returned exactly the log's records between its two positions, in order.
     fn check_polled(&mut self, poll: &Poll, logs: &[Log<'_>]) {
         let mut last = poll.from_offset - 1;
         for seen in &poll.seen {

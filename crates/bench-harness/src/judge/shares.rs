@@ -9,12 +9,13 @@ use super::kinds::FindingKind;
 use crate::history::{Acknowledged, Acknowledgement, Delivery, History, SharedRecord, Treatment};
 use crate::record::RecordId;
 
-/// Brokers count locks in whole milliseconds, and end them by timers.
+/// Tolerance for lock expiry: brokers count in whole milliseconds and use timers.
 const LOCK_MARGIN_US: u64 = 10_000;
-/// How long after it was sent a broker may take up a request, if there was no fault.
+/// Longest time from sending a request until a broker processes it, without faults.
 const LATE_US: u64 = 10_000_000;
 
-/// Partition, offset and id of a record. After a loss the log may have another one at the same offset.
+/// Partition, offset and id of a record. After data loss, the log may have another record at the
+/// same offset.
 type RecordAt = (u32, i64, RecordId);
 
 /// One delivery of one record.
@@ -25,7 +26,7 @@ struct Given<'a> {
 }
 
 impl Given<'_> {
-    /// The acknowledgement, if the broker has taken it.
+    /// The acknowledgement, if the broker has applied it.
     fn acknowledged(&self) -> Option<&Acknowledgement> {
         let acknowledgement = self.delivery.acknowledgement.as_ref();
         acknowledgement.filter(|it| it.outcome == Acknowledged::Done)
@@ -35,9 +36,10 @@ impl Given<'_> {
         self.record.treatment != Treatment::Released
     }
 
-    /// When the record was certainly locked for the member: from the response on until the lock's duration after the
-    /// request, or until the member acknowledged it. An answer to that shows that the session was open, without which a
-    /// broker gives the records to others.
+    /// The interval in which the member certainly held the lock: from the response until the
+    /// acknowledgement, or until the lock duration had passed since the request. It requires a
+    /// response to the acknowledgement, which proves that the session was open. A broker releases
+    /// the records of a closed session.
     fn locked(&self) -> Option<(u64, u64)> {
         let delivery = self.delivery;
         let acknowledgement = delivery.acknowledgement.as_ref()?;
@@ -72,10 +74,10 @@ fn describe((partition, offset, id): RecordAt) -> String {
 
 /// Fetches without a response. Each may have delivered any record of its partitions once.
 struct LostFetches {
-    /// When they were sent, by partition.
+    /// The send times of the fetches, by partition.
     sent_us: BTreeMap<u32, Vec<u64>>,
-    /// How long after that a broker may have taken them up. TCP repeats a segment after pauses that double, so that it can
-    /// arrive as long after a fault as the fault lasted.
+    /// Longest time until a broker may have processed such a fetch. TCP doubles its retransmission
+    /// timeout, so a segment can arrive as long after a fault as the fault lasted.
     late_us: u64,
 }
 
@@ -95,7 +97,7 @@ impl LostFetches {
         }
     }
 
-    /// Number of those that a broker may have taken up within this time.
+    /// Number of lost fetches that a broker may have processed within this interval.
     fn between(&self, partition: u32, from_us: u64, until_us: u64) -> usize {
         let sent = self.sent_us.get(&partition);
         let sent = sent.into_iter().flatten();
@@ -105,7 +107,7 @@ impl LostFetches {
 }
 
 impl<'a> Case<'a> {
-    /// Checks all deliveries, and what the group has left in the end.
+    /// Checks all deliveries, and the records that are unfinished at the end.
     pub(super) fn check_shares(&mut self) {
         let shares = &self.history.shares;
         if shares.deliveries_max == 0 {
@@ -134,7 +136,7 @@ impl<'a> Case<'a> {
         self.logs = logs;
     }
 
-    /// Checks that members could be given these records at all. Returns the deliveries of each record.
+    /// Checks that the delivered records were valid to read. Returns the deliveries of each record.
     fn check_given(&mut self) -> BTreeMap<RecordAt, Vec<Given<'a>>> {
         let history = self.history;
         let logs = std::mem::take(&mut self.logs);
@@ -165,7 +167,8 @@ impl<'a> Case<'a> {
         given
     }
 
-    /// Reports a record that two members had at the same time. With its leader a partition loses its locks.
+    /// Reports a record that two members held at the same time. A leader change releases the
+    /// partition's locks.
     fn check_locks(&mut self, at: RecordAt, given: &[Given<'_>]) {
         for (place, later) in given.iter().enumerate() {
             let Some((from_us, until_us)) = later.locked() else {
@@ -187,7 +190,8 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Reports a record that was fetched after a member had been told that it is settled.
+    /// Reports a record that was fetched after the broker had confirmed its acceptance or
+    /// rejection.
     fn check_settled_once(&mut self, at: RecordAt, given: &[Given<'_>]) {
         let settled = given.iter().filter(|it| it.settles());
         let settled = settled.filter_map(|it| Some((it, it.acknowledged()?.answered_us)));
@@ -204,7 +208,8 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// When the record was delivered last, or else sent by its producer. Its count then has all lost deliveries before.
+    /// The time of the record's last delivery, or else the time when it was produced. Its delivery
+    /// count then includes all earlier lost deliveries.
     fn last_us<'g, 'd: 'g>(&self, at: RecordAt, given: impl Iterator<Item = &'g Given<'d>>) -> u64 {
         let delivered = given.map(|it| it.delivery.sent_us).max();
         delivered.unwrap_or_else(|| {
@@ -213,8 +218,8 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// Checks the delivery counts. One that was acknowledged is stored; others may be forgotten with the leader, and a
-    /// delivery that was lost on its way counts too.
+    /// Checks the delivery counts. An acknowledged delivery is persisted; others may be forgotten
+    /// in a leader change. A delivery whose response was lost also counts.
     fn check_counts(&mut self, at: RecordAt, given: &[Given<'_>], lost: &LostFetches) {
         for it in given {
             let (sent_us, arrived_us) = (it.delivery.sent_us, it.delivery.arrived_us);
@@ -243,7 +248,7 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Reports a record of the log that the group has left behind.
+    /// Reports a record in the log that the group has not finished.
     fn check_end(&mut self, at: RecordAt, given: &[Given<'_>], lost: &LostFetches) {
         let may_be_settled = |it: &Given<'_>| {
             let acknowledgement = it.delivery.acknowledgement.as_ref();

@@ -102,7 +102,7 @@ fn settle(transaction: Transaction, fenced: &HashMap<u32, u64>) -> Transaction {
 /// Whether an acknowledged record has to be in the log after the last fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Presence {
-    /// It is committed, or belongs to no transaction.
+    /// The record is committed or non-transactional.
     There,
     /// The commit was requested, but not confirmed.
     Either,
@@ -190,7 +190,7 @@ impl Case<'_> {
             let ending = match transaction.ending {
                 Ending::Committed { .. } => "which was committed",
                 Ending::Unknown { .. } => "whose commit result is unknown",
-                // Any record of it in the log is reported as an aborted read.
+                // Any of the transaction's records in the log is reported as an aborted read.
                 Ending::Aborted => continue,
             };
             if let (Some(there), Some(missing)) = (found.first_there, found.first_missing) {

@@ -9,12 +9,12 @@ use super::transactions::Presence;
 use super::{Case, WriteState};
 use crate::history::{Derived, Seen, is_transformed};
 
-/// Records that were derived from the same one.
+/// The records that were derived from one input record.
 #[derive(Default)]
 struct Copies<'a> {
-    /// In the log.
+    /// The derived records that are in the log.
     there: Vec<&'a Derived>,
-    /// Whether one may be there unseen, or is reported as lost already.
+    /// Whether a derived record may be in an unreadable partition, or is already reported as lost.
     explained: bool,
 }
 
@@ -37,7 +37,7 @@ impl<'a> Case<'a> {
         self.logs = logs;
     }
 
-    /// `processed`: whether the group's committed offset is behind the record.
+    /// `processed` is whether the group's committed offset is past the record.
     fn check_processed(
         &mut self,
         partition: u32,
@@ -68,7 +68,7 @@ impl<'a> Case<'a> {
         });
     }
 
-    /// Derived records by partition and offset of the polled one.
+    /// Derived records by partition and offset of their input record.
     fn copies(&self) -> HashMap<(u32, i64), Copies<'a>> {
         let mut all: HashMap<(u32, i64), Copies<'a>> = HashMap::new();
         for derived in &self.history.transforms.derived {

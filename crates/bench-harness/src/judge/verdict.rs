@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 use super::kinds::FindingKind;
 use crate::history::Timing;
 
-/// Most samples in a finding.
+/// Maximum number of samples in a finding.
 pub const SAMPLES_MAX: usize = 5;
 
-/// Findings of the judge about one history.
+/// The checker's findings for one history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// Broken promises, one finding for each kind.
+    /// Violated guarantees, one finding for each kind.
     pub violations: Vec<Finding>,
-    /// Anomalies that the cluster did not promise to prevent.
+    /// Anomalies that violate no guarantee.
     pub tolerated: Vec<Finding>,
     /// The measurement for each availability bound, whether exceeded or not.
     #[serde(default)]
@@ -39,7 +39,7 @@ pub struct Counts {
     pub sent: u64,
     /// Records that were acknowledged.
     pub acknowledged: u64,
-    /// Records that producers gave up.
+    /// Records whose send failed.
     pub given_up: u64,
     /// Records in at least one final read.
     pub read_back: u64,
@@ -51,7 +51,7 @@ pub struct Counts {
     pub transactions_aborted: u64,
     /// Transactions with a commit that was not confirmed.
     pub transactions_unknown: u64,
-    /// Deliveries to a share group that were the first of their record, as the brokers count.
+    /// Deliveries to a share group with a delivery count of 1.
     #[serde(default)]
     pub shared: u64,
     /// All other deliveries to a share group.
@@ -77,7 +77,7 @@ impl Counts {
 pub struct Finding {
     /// Kind of the anomaly.
     pub kind: FindingKind,
-    /// Number of occurrences; the kind says what is counted.
+    /// Number of occurrences; the unit depends on the kind.
     pub count: u64,
     /// Descriptions of the first [`SAMPLES_MAX`] occurrences.
     pub samples: Vec<String>,

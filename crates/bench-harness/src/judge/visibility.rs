@@ -8,12 +8,13 @@ use super::kinds::FindingKind;
 use crate::history::{Outcome, Write};
 use crate::visibility::visible;
 
-/// How long after its acknowledgement a record may be unreadable, not counting faults: somewhat longer than the
-/// timeout of the clients' transactions, since an abandoned one holds up all records behind it.
+/// How long after its acknowledgement a record may be unreadable, not counting faults. It exceeds
+/// the clients' transaction timeout, because an abandoned transaction blocks all later records.
 pub const READABLE_US_MAX: u64 = 20_000_000;
 
 impl Case<'_> {
-    /// Reports records that no consumer read in time. Lost and skipped ones are reported as such.
+    /// Reports records that no consumer read in time. Lost and skipped records are reported
+    /// separately.
     pub(super) fn check_visibility(&mut self) {
         let history = self.history;
         let mut highest: HashMap<u32, i64> = HashMap::new();
@@ -60,7 +61,8 @@ impl Case<'_> {
             .is_some_and(|last| *last < offset)
     }
 
-    /// When a record that was written at this time has to be readable: the limit begins again after each fault.
+    /// The deadline by which a record written at this time must be readable. The limit restarts
+    /// after each fault.
     fn due_us(&self, written_us: u64) -> u64 {
         let mut due_us = written_us + READABLE_US_MAX;
         for fault in &self.history.faults {

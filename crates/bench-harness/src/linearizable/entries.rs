@@ -35,11 +35,11 @@ impl Entries {
         for (number, call) in calls.iter().enumerate() {
             if let Some(answered_us) = call.answered_us {
                 sorted.push((call.called_us, false, number));
-                // The judge reports a result that is earlier than its call.
+                // The checker reports a result that is earlier than its call.
                 sorted.push((answered_us.max(call.called_us), true, number));
             }
         }
-        // Calls before returns of the same time.
+        // Calls sort before returns with the same time.
         sorted.sort_unstable();
         let end = sorted.len();
         let mut list = Entries {
@@ -124,7 +124,7 @@ impl Entries {
         }
     }
 
-    /// Puts back the operation that was removed last.
+    /// Reinserts the operation that was removed last.
     pub(super) fn put_back(&mut self, operation: usize) {
         for position in [self.answer[operation], self.call[operation]] {
             let (previous, next) = (self.previous[position], self.next[position]);
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_out_comes_back_to_its_place() {
+    fn a_removed_operation_is_reinserted_at_its_position() {
         let call = |called_us, answered_us| Call {
             called_us,
             answered_us,

@@ -59,7 +59,7 @@ pub enum CheckResult<T> {
 /// Longest order that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stuck<T> {
-    /// Operations whose results it explains.
+    /// The operations in this order, whose results it explains.
     pub order: Vec<usize>,
     /// State after these operations.
     pub state: T,

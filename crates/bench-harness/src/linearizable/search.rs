@@ -33,7 +33,7 @@ pub(super) struct Search<'a, M: Model> {
 /// An operation on the stack.
 struct PlacedOperation<T> {
     operation: usize,
-    /// Its group in `alike`, if it has no result.
+    /// The operation's group in `alike`, if it has no result.
     alike: Option<usize>,
     /// State before the operation.
     before: T,
@@ -51,7 +51,7 @@ struct Configuration<T> {
     state: T,
 }
 
-/// What to try next.
+/// The next attempt of the search.
 enum Next {
     /// Place the completed operation that is called here. At a return, no further one can come
     /// next.

@@ -16,7 +16,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Settings of the measurement.
 #[derive(Clone, Debug)]
 pub struct LatencyLoad {
-    /// Name of the topic. Nobody else may write to it during the measurement.
+    /// Name of the topic. No other client may write to it during the measurement.
     pub topic: String,
     /// Number of records, sent one after the other.
     pub records: u64,

@@ -18,7 +18,7 @@ pub use produce::{ProduceLoad, produce};
 pub use share::{ShareLoad, share};
 pub use usage::Usage;
 
-/// Longer latencies count as this one. In microseconds.
+/// Latencies are capped at this value, in microseconds.
 const LATENCY_MAX: u64 = 120_000_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -40,7 +40,7 @@ pub struct Progress {
 pub struct Measurement {
     /// Records within the measured time.
     pub records: u64,
-    /// Their size, as in [`Progress::bytes`].
+    /// Total size of the records, as in [`Progress::bytes`].
     pub bytes: u64,
     /// Duration of the measurement, without the warm-up.
     pub elapsed: Duration,
@@ -78,7 +78,8 @@ impl RandomValues {
     }
 
     fn of(&self, number: u64) -> &[u8] {
-        // One after the other, as the processor reads ahead; each time round they begin elsewhere.
+        // Values are consecutive, which suits CPU prefetching. Each pass over the buffer starts at
+        // another position.
         let at = (number as usize).wrapping_mul(self.bytes | 1) % (1 << 20);
         &self.random[at..at + self.bytes]
     }
@@ -122,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_have_their_size_and_differ() {
+    fn values_have_the_requested_size_and_differ() {
         for bytes in [0, 1, 100, 3 << 20] {
             let values = RandomValues::new(bytes);
             for number in [0, 1, u64::MAX] {

@@ -22,9 +22,9 @@ pub struct ProduceLoad {
     pub topic: String,
     /// Size of a record's value. Values are incompressible.
     pub record_bytes: usize,
-    /// How many keys the records have, in random order. `None`: they have none.
+    /// Number of distinct keys, which are used in random order. `None`: records have no keys.
     pub keys: Option<u64>,
-    /// Records per second; delayed records are made up for. `None`: as many as possible.
+    /// Records per second; the producer catches up after delays. `None`: unlimited.
     pub rate: Option<u64>,
     /// Time before the measurement begins.
     pub warm_up: Duration,
@@ -38,7 +38,7 @@ pub struct ProduceLoad {
     pub pids: Vec<u32>,
 }
 
-/// Updated by the producer's reports.
+/// Counters that the producer's batch reports update.
 struct Counted {
     /// When the measurement begins; `None`: not decided yet.
     from: Option<Instant>,
@@ -74,7 +74,7 @@ impl Counted {
     }
 }
 
-/// A number that looks random, but is always the same for `number`.
+/// A deterministic pseudo-random function of `number`.
 fn scattered(number: u64) -> u64 {
     let mixed = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

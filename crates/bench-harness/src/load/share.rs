@@ -15,7 +15,7 @@ use drave_client::{
     ShareSession, delete_group, list_offsets, set_group_config,
 };
 
-/// How long no record may arrive, and how long members may wait for their partitions.
+/// Time limit for the next record to arrive, and for members to receive their assignments.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 /// Time between the heartbeats of members that wait for their partitions.
@@ -171,7 +171,7 @@ async fn measure(
     })
 }
 
-/// Begins a session of each member with each leader of its partitions.
+/// Opens a share session between each member and each leader of its partitions.
 async fn begin(
     cluster: &Cluster,
     load: &ShareLoad,

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_uses_memory_and_no_process_is_an_error() {
+    fn usage_is_read_for_this_process_and_fails_for_a_missing_one() {
         let usage = Usage::of(&[std::process::id()]).unwrap();
         assert!(usage.resident_bytes > 1 << 20);
         assert!(Usage::of(&[u32::MAX]).is_err());

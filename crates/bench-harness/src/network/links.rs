@@ -11,8 +11,8 @@ use rand::{RngExt, SeedableRng};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// Most packets in flight in one direction; further packets are dropped. Enough for 80 MB/s in
-/// packets of 1500 bytes with a delay of 70 ms.
+/// Maximum number of packets in flight in one direction; further packets are dropped. Enough for 80
+/// MB/s in packets of 1500 bytes with a delay of 70 ms.
 const IN_FLIGHT_MAX: usize = 4096;
 /// Longest wait of a packet for a link of limited bandwidth.
 const QUEUE_MAX: Duration = Duration::from_millis(200);
@@ -38,7 +38,7 @@ struct DirectionState {
     link: Link,
     chance: StdRng,
     in_flight: VecDeque<InFlight>,
-    /// When a link of limited bandwidth will have sent all that it has taken.
+    /// When a link of limited bandwidth will have sent all queued packets.
     busy_until: Option<Instant>,
     traffic: Traffic,
 }
@@ -57,7 +57,7 @@ impl Links {
         let directions = pairs.zip(0..).map(|(direction, number)| DirectionState {
             direction,
             link: Link::default(),
-            // Own random numbers, so that the traffic of other directions does not change which
+            // Each direction has its own generator, so that other traffic does not change which
             // packets are dropped.
             chance: StdRng::seed_from_u64(seed.wrapping_add(number)),
             in_flight: VecDeque::new(),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_passes_at_once_where_nothing_is_said() {
+    fn a_default_link_delivers_packets_immediately() {
         let mut links = Links::new(3, 0);
         let now = Instant::now();
         assert_eq!(links.take(1, &packet(0), now), Some(DIRECTION));
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_loses_everything_in_its_direction_and_nothing_in_another() {
+    fn a_cut_link_drops_all_packets_in_its_direction_only() {
         let mut links = links(0, Link::CUT);
         let now = Instant::now();
         for number in 0..1_000 {
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_says_which_packets_are_lost() {
+    fn the_seed_determines_which_packets_are_lost() {
         let fates = |seed| -> Vec<bool> {
             let lost = 0.1;
             let mut links = links(
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_packets_are_under_way_than_may_be() {
+    fn the_number_of_packets_in_flight_is_bounded() {
         let delay = milliseconds(50);
         let mut links = links(
             0,
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_of_limited_bandwidth_sends_one_packet_after_the_other_and_queues_few() {
+    fn a_bandwidth_limit_serializes_packets_and_bounds_the_queue() {
         // A packet takes 10 ms.
         let link = Link {
             bytes_per_second: Some(2_400),
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_nobody_goes_nowhere() {
+    fn packets_without_a_valid_destination_are_dropped() {
         let mut links = Links::new(3, 0);
         let now = Instant::now();
         let mut stranger = packet(0);

@@ -34,7 +34,7 @@ use std::time::Duration;
 /// Properties of the link from one broker to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Link {
-    /// Share of lost packets, from 0 to 1.
+    /// Fraction of packets that are lost, from 0 to 1.
     pub lost: f64,
     /// Mean time from sender to receiver.
     pub delay: Duration,
@@ -59,7 +59,7 @@ impl Link {
 pub struct Traffic {
     /// Delivered packets.
     pub passed: u64,
-    /// Their bytes, with the headers.
+    /// Bytes of the delivered packets, including headers.
     pub passed_bytes: u64,
     /// Packets dropped because of [`Link::lost`] or a stalled connection.
     pub lost: u64,

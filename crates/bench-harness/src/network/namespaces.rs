@@ -122,7 +122,7 @@ fn ip(arguments: &[&str], input: &str) -> io::Result<Vec<u8>> {
         .spawn()
         .map_err(|error| io_error(error.kind(), &format!("cannot run `ip`: {error}")))?;
     let mut stdin = process.stdin.take().expect("piped");
-    // Fails if `ip` has ended already; its standard error says why.
+    // Fails if `ip` has already exited; its standard error has the reason.
     stdin.write_all(input.as_bytes()).ok();
     drop(stdin);
     let ended = process.wait_with_output()?;

@@ -154,7 +154,7 @@ impl Ports {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => {
-                    // Its namespace was deleted.
+                    // The device's namespace was deleted.
                     warn!(broker = id, %error, "the TUN device of a broker failed");
                     self.devices[index] = None;
                 }

@@ -13,16 +13,16 @@ use tokio::time::sleep;
 
 use super::{Fate, Shared};
 
-/// Larger frames end the connection, as Kafka's brokers do by default.
+/// A larger frame closes the connection, as on Kafka's brokers by default.
 const FRAME_LENGTH_MAX: usize = 100 << 20;
 /// Length prefix, API key, API version and correlation id.
 const REQUEST_START: usize = 4 + 2 + 2 + 4;
 
-/// Correlation ids of the requests whose answers are to be lost.
+/// Correlation ids of the requests whose responses are to be dropped.
 type Lost = Mutex<HashSet<i32>>;
 
-/// Passes frames until both directions have ended. What a client sent before it closed the connection is delivered, as a
-/// network would.
+/// Forwards frames until both directions are closed. Requests that a client sent before it closed
+/// the connection are still delivered, as on a real network.
 pub(super) async fn serve(client: TcpStream, shared: Arc<Shared>) -> io::Result<()> {
     let broker = connect(&shared).await?;
     client.set_nodelay(true)?;
@@ -60,7 +60,7 @@ async fn requests(
                 Fate::AnswerLost => {
                     lost.lock().insert(i32::from_be_bytes([a, b, c, d]));
                 }
-                // Fails if the broker has ended, which closes this connection too.
+                // Fails if the broker has exited, which closes this connection too.
                 Fate::Twice => drop(deliver_copy(shared, &frame).await),
             }
         }
@@ -68,15 +68,16 @@ async fn requests(
     }
 }
 
-/// Sends a request on a new connection and waits for the answer.
+/// Sends a request on a new connection and waits for the response.
 async fn deliver_copy(shared: &Shared, frame: &[u8]) -> io::Result<()> {
     let mut broker = connect(shared).await?;
     broker.write_all(frame).await?;
     read_frame(&mut broker).await.map(drop)
 }
 
-/// Passes answers until the client is gone or one of them is lost, which ends the connection for the client; the others
-/// are read all the same, so that the broker goes on with the requests.
+/// Forwards responses until the client disconnects or a response is dropped, which closes the
+/// client's connection. Later responses are still read, so that the broker continues to process the
+/// requests.
 async fn answers(broker: OwnedReadHalf, client: OwnedWriteHalf, lost: &Lost) -> io::Result<()> {
     let mut broker = BufReader::new(broker);
     let mut client = Some(client);

@@ -23,25 +23,25 @@ use tokio::task::{AbortHandle, JoinSet};
 /// TxnOffsetCommit.
 const AFFECTED: [i16; 6] = [0, 22, 24, 25, 26, 28];
 
-/// How often something happens to a request, from 0 to 1 each.
+/// The probability of each fault for a request, from 0 to 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct RequestFaults {
-    /// It is delayed by up to `delay`.
+    /// The request is delayed by up to `delay`.
     pub delayed: f64,
     /// Longest delay.
     pub delay: Duration,
-    /// It takes effect, and the connection ends instead of its answer.
+    /// The request takes effect, but the connection is closed instead of returning the response.
     pub lost: f64,
-    /// It is delivered twice.
+    /// The request is delivered twice.
     pub twice: f64,
 }
 
-/// Number of requests to which something happened.
+/// Number of requests that each fault has affected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Affected {
     /// Delayed requests.
     pub delayed: u64,
-    /// Requests whose answer was lost.
+    /// Requests whose response was dropped.
     pub lost: u64,
     /// Requests that were delivered twice.
     pub twice: u64,
@@ -70,7 +70,7 @@ struct State {
     rng: StdRng,
 }
 
-/// What happens to a request.
+/// The fault, if any, to inject into a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Passes,
@@ -80,7 +80,7 @@ enum Fate {
 }
 
 impl Proxy {
-    /// Listens on a free port of this host for connections to a broker, and passes everything on.
+    /// Listens on a free local port, and forwards all traffic to and from a broker.
     pub async fn start(broker: String, seed: u64) -> io::Result<Proxy> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
@@ -105,7 +105,7 @@ impl Proxy {
         self.address
     }
 
-    /// Changes what happens to requests from now on.
+    /// Sets the faults for later requests.
     pub fn set(&self, faults: RequestFaults) {
         self.shared.state.lock().faults = faults;
     }
@@ -123,7 +123,7 @@ impl Drop for Proxy {
 }
 
 async fn listen(listener: TcpListener, shared: Arc<Shared>) {
-    // Aborted with this task.
+    // The connection tasks are aborted with this task.
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -138,7 +138,7 @@ async fn listen(listener: TcpListener, shared: Arc<Shared>) {
 }
 
 impl Shared {
-    /// Decides what happens to a request with this API key, and counts it.
+    /// Chooses the fault for a request with this API key, and counts it.
     fn fate(&self, api_key: i16) -> Fate {
         if !AFFECTED.contains(&api_key) {
             return Fate::Passes;

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn time_goes_from_left_to_right_and_no_further() {
+    fn the_time_axis_runs_left_to_right_and_clamps_later_times() {
         let time = TimeAxis { end_us: 30_000_000 };
         assert_eq!(time.at(0), LEFT);
         assert_eq!(time.at(30_000_000), RIGHT);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn latencies_are_shown_by_powers_of_ten() {
+    fn the_latency_axis_is_labelled_in_powers_of_ten() {
         let values = ValueAxis::logarithmic(1_700.0, 2_300_000.0, 90.0, 10.0);
         let ticks = values.ticks(power_of_ten);
         assert_eq!(labels(&ticks), ["1 ms", "10 ms", "100 ms", "1 s", "10 s"]);

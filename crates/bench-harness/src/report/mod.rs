@@ -32,13 +32,13 @@ pub const FORMAT_VERSION: u32 = 3;
 /// Larger files are refused.
 pub const REPORT_BYTES_MAX: u64 = 1 << 30;
 
-/// Names and values of what influences the results.
+/// Names and values of the conditions that influence the results.
 pub type Circumstances = Vec<(String, String)>;
 
 /// Results of one run of the durability benchmark.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// [`FORMAT_VERSION`] of the program that wrote it.
+    /// [`FORMAT_VERSION`] of the binary that wrote the report.
     pub version: u32,
     /// Heading of the page.
     pub title: String,
@@ -48,7 +48,7 @@ pub struct Report {
     pub seed: u64,
     /// Command line that repeats the run.
     pub command: String,
-    /// What else influences the results, such as the machine, its kernel and the load.
+    /// Other conditions that influence the results, such as the machine, its kernel and the load.
     pub circumstances: Circumstances,
     /// One entry for each tested cluster.
     pub targets: Vec<TargetReport>,
@@ -70,9 +70,9 @@ pub struct TargetReport {
 pub struct ScenarioReport {
     /// Name of the scenario.
     pub name: String,
-    /// What the scenario does, in one sentence.
+    /// A one-sentence description of the scenario.
     pub description: String,
-    /// Findings of the judge.
+    /// Findings of the checker.
     pub verdict: Verdict,
     /// Gaps, outages and latencies.
     pub availability: Availability,

@@ -67,7 +67,7 @@ fn headlines(report: &Report) -> Markup {
     }
 }
 
-/// What is needed to repeat the run.
+/// Renders the information that is needed to reproduce the run.
 fn facts(report: &Report) -> Markup {
     html! {
         dl class="facts" {

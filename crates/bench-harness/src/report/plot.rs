@@ -29,7 +29,7 @@ pub(super) struct Scale {
 }
 
 impl Scale {
-    /// Axes with room for all `runs`.
+    /// Axes that fit all `runs`.
     pub(super) fn of<'a>(runs: impl Iterator<Item = &'a Availability> + Clone) -> Scale {
         let end_us = runs.clone().map(end_us).max().unwrap_or(0);
         let largest = largest_rate(runs.clone().flat_map(rates));
@@ -231,7 +231,7 @@ pub(super) fn shade_faults(time: TimeAxis, faults: &[Fault], top: f64, bottom: f
     }
 }
 
-/// Numbers and names of the faults above a plot, as far as there is room.
+/// Draws the numbers and names of the faults above a plot, where they fit.
 fn names(time: TimeAxis, faults: &[Fault]) -> Markup {
     let mut shown = Vec::new();
     let mut free = 0.0;
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_does_not_flatten_the_rest() {
+    fn a_burst_does_not_flatten_the_throughput_curve() {
         // Ten seconds with 500 records per second, two without any, and a burst of the delayed
         // records.
         let pace = (0..100).map(|_| 50);
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_latency_without_neighbours_is_drawn_and_silence_is_not() {
+    fn an_isolated_latency_point_is_drawn_and_empty_buckets_are_not() {
         let run = run([0, 5, 0, 0, 5, 5, 0].into_iter());
         let scale = Scale::of([&run].into_iter());
         let path = curve(&scale, &run, |bucket| bucket.p50_us);
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_faults_do_not_lie_on_each_other() {
+    fn fault_labels_do_not_overlap() {
         let time = TimeAxis { end_us: 10_000_000 };
         let fault = |from_us| Fault {
             name: "kill -9 of a broker".to_owned(),

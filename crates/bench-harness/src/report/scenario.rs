@@ -10,7 +10,7 @@ use crate::availability::{Availability, ErrorCount, FaultImpact, Latency};
 use crate::judge::Finding;
 use crate::units;
 
-/// Most characters shown of an error or a sample.
+/// Maximum number of characters shown of an error or a sample.
 const CHARACTERS_MAX: usize = 600;
 
 /// Renders the section of `row` with this HTML id.

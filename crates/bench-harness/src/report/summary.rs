@@ -245,8 +245,8 @@ pub(super) fn headline(target: &TargetReport) -> (ScenarioResult, String) {
     (result, sentence)
 }
 
-/// The end of that sentence: longest gap and worst failover. Empty if no record was acknowledged.
-/// Has no median, which would mix different kinds of faults.
+/// The end of the headline: longest gap and worst failover. Empty if no record was acknowledged. It
+/// has no median, which would mix different kinds of faults.
 fn availability(target: &TargetReport) -> String {
     let run = || {
         let scenarios = target.scenarios.iter();
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_comes_down_to_one_sentence() {
+    fn a_target_is_summarized_in_one_sentence() {
         let kill = scenario("kill", 9, &[(50, true), (400, true), (600, true)]);
         let stop = scenario("stop", 9, &[(1_200, true)]);
         let silent = scenario("silent", 0, &[(9_000, false)]);
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_that_did_not_end_is_longer_than_was_seen() {
+    fn an_unfinished_outage_is_shown_as_a_lower_bound() {
         let stuck = scenario("stuck", 9, &[(300, true), (5_000, false)]);
         assert_eq!(longest_gap(&stuck), "over 5.00 s");
         assert_eq!(failover(&stuck), "300 ms / over 5.00 s");
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn scenarios_of_one_name_are_beside_each_other() {
+    fn scenarios_with_the_same_name_share_a_row() {
         let target = |names: &[&str]| TargetReport {
             name: "target".to_owned(),
             settings: String::new(),

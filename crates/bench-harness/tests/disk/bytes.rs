@@ -10,7 +10,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 const PAGE: usize = 4096;
 
 #[test]
-fn what_was_synced_survives_and_what_was_only_written_is_gone() {
+fn synced_data_survives_a_power_cut_and_unsynced_data_is_lost() {
     let Some(rig) = plain() else { return };
     rig.synced("synced", b"stays");
     fs::write(rig.path("written"), b"goes").expect("written");
@@ -28,7 +28,7 @@ fn what_was_synced_survives_and_what_was_only_written_is_gone() {
 }
 
 #[test]
-fn an_overwritten_file_returns_to_its_synced_bytes() {
+fn an_overwritten_file_reverts_to_its_synced_content() {
     let Some(rig) = plain() else { return };
     let bytes: Vec<u8> = (0..3 * PAGE + 100).map(|at| (at % 251) as u8).collect();
     let file = rig.synced("file", &bytes);
@@ -47,7 +47,7 @@ fn an_overwritten_file_returns_to_its_synced_bytes() {
 }
 
 #[test]
-fn a_size_is_durable_with_fdatasync() {
+fn fdatasync_makes_the_file_size_durable() {
     let Some(rig) = plain() else { return };
     let mut bytes = vec![5; 3 * PAGE];
     let mut file = rig.synced("file", &bytes);
@@ -81,7 +81,7 @@ fn a_size_is_durable_with_fdatasync() {
 }
 
 #[test]
-fn synchronous_writes_survive() {
+fn synchronous_writes_survive_a_power_cut() {
     let Some(rig) = plain() else { return };
     for (name, flags) in [("sync", OFlags::SYNC), ("dsync", OFlags::DSYNC)] {
         let mut file = File::options()
@@ -99,7 +99,7 @@ fn synchronous_writes_survive() {
 }
 
 #[test]
-fn direct_writes_are_not_durable_by_themselves() {
+fn direct_writes_are_not_durable_without_a_sync() {
     let Some(rig) = plain() else { return };
     let page = vec![3; 4 * PAGE];
     let file = File::options()
@@ -121,7 +121,7 @@ fn direct_writes_are_not_durable_by_themselves() {
 }
 
 #[test]
-fn allocated_and_punched_space_follows_the_rules_of_sizes() {
+fn a_power_cut_reverts_unsynced_fallocate_calls() {
     let Some(rig) = plain() else { return };
     let file = rig.synced("file", &[6; 4 * PAGE]);
     fallocate(&file, FallocateFlags::KEEP_SIZE, 0, 1 << 20).expect("allocated");
@@ -144,7 +144,7 @@ fn allocated_and_punched_space_follows_the_rules_of_sizes() {
 }
 
 #[test]
-fn a_file_unlinked_while_open_is_used_to_its_end() {
+fn an_unlinked_file_stays_usable_while_it_is_open() {
     let Some(rig) = plain() else { return };
     let mut file = rig.synced("file", b"first ");
     fs::remove_file(rig.path("file")).expect("removed");
@@ -163,7 +163,7 @@ fn a_file_unlinked_while_open_is_used_to_its_end() {
 }
 
 #[test]
-fn handles_fail_from_the_cut_on_and_the_disk_comes_back() {
+fn handles_fail_after_a_power_cut_and_the_disk_can_be_powered_on() {
     let Some(rig) = plain() else { return };
     let file = rig.synced("file", b"old");
     file.write_all_at(b"new", 0).expect("written");
@@ -187,7 +187,7 @@ fn handles_fail_from_the_cut_on_and_the_disk_comes_back() {
 }
 
 #[test]
-fn torn_writes_leave_whole_pages_of_old_or_new() {
+fn torn_writes_leave_each_page_entirely_old_or_new() {
     for (kind, unit) in [(Torn::Pages, PAGE), (Torn::Sectors, 512)] {
         let mut results = Vec::new();
         for seed in [1, 2, 1] {

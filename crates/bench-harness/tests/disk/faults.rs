@@ -1,4 +1,4 @@
-//! Slow and failing syncs, full disks, and owners that crash.
+//! Slow and failing syncs, full disks, and crashes of the process that mounted the disk.
 
 use crate::rig::{plain, rig, strict};
 use drave_bench::disk::{Disk, Loss, Options};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const PAGE: u64 = 4096;
 
 #[test]
-fn a_failed_sync_loses_what_it_should_have_kept() {
+fn a_power_cut_reverts_the_pages_of_a_failed_sync() {
     let Some(rig) = plain() else { return };
     let file = rig.synced("file", &[1; 3 * PAGE as usize + 10]);
     file.write_all_at(&[2; 5], 0).expect("written");
@@ -39,7 +39,7 @@ fn a_failed_sync_loses_what_it_should_have_kept() {
 }
 
 #[test]
-fn what_a_failed_sync_lost_does_not_come_back_beyond_a_shorter_file() {
+fn truncated_bytes_do_not_reappear_after_a_failed_sync() {
     let Some(rig) = plain() else { return };
     let file = rig.synced("file", &[1; PAGE as usize]);
     file.set_len(100).expect("shortened");
@@ -58,7 +58,7 @@ fn what_a_failed_sync_lost_does_not_come_back_beyond_a_shorter_file() {
 }
 
 #[test]
-fn a_failed_sync_of_a_folder_keeps_no_names() {
+fn a_failed_directory_sync_makes_no_entries_durable() {
     let Some(rig) = strict() else { return };
     rig.synced("file", b"bytes");
     rig.disk.fail_syncs(true);
@@ -70,7 +70,7 @@ fn a_failed_sync_of_a_folder_keeps_no_names() {
 }
 
 #[test]
-fn a_settled_disk_loses_nothing() {
+fn a_power_cut_after_sync_all_loses_nothing() {
     let Some(rig) = strict() else { return };
     fs::create_dir(rig.path("folder")).expect("a folder");
     fs::write(rig.path("folder/file"), b"bytes").expect("written");
@@ -86,7 +86,7 @@ fn a_settled_disk_loses_nothing() {
 }
 
 #[test]
-fn a_slow_sync_keeps_nobody_else_waiting() {
+fn a_slow_sync_does_not_block_other_operations() {
     let Some(rig) = plain() else { return };
     let delay = Duration::from_secs(1);
     let syncs = rig.disk.stats().syncs;
@@ -112,7 +112,7 @@ fn a_slow_sync_keeps_nobody_else_waiting() {
 }
 
 #[test]
-fn a_sync_that_waits_when_the_power_goes_keeps_nothing() {
+fn a_sync_interrupted_by_a_power_cut_makes_nothing_durable() {
     let Some(rig) = plain() else { return };
     rig.disk.set_sync_delay(Duration::from_secs(5));
     let mut file = File::create(rig.path("file")).expect("a file");
@@ -129,7 +129,7 @@ fn a_sync_that_waits_when_the_power_goes_keeps_nothing() {
 }
 
 #[test]
-fn a_full_disk_refuses_writes_until_there_is_room() {
+fn a_full_disk_rejects_writes_until_space_is_freed() {
     let Some(rig) = plain() else { return };
     let file = rig.synced("file", &[1; 8 * PAGE as usize]);
     rig.disk.set_capacity(Some(10 * PAGE + 100));
@@ -175,7 +175,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
 }
 
 #[test]
-fn removed_files_take_no_room_even_while_they_may_come_back() {
+fn deleted_files_use_no_space_even_if_a_power_cut_can_restore_them() {
     let Some(rig) = strict() else { return };
     let file = rig.synced("file", &[1; 8 * PAGE as usize]);
     rig.sync_folder("");
@@ -194,7 +194,7 @@ fn removed_files_take_no_room_even_while_they_may_come_back() {
 }
 
 #[test]
-fn a_drop_keeps_what_was_written_and_ends_a_busy_disk() {
+fn dropping_a_busy_disk_unmounts_it_and_keeps_unsynced_data() {
     let Some(rig) = plain() else { return };
     let file = rig.synced("file", b"synced");
     file.write_all_at(b" and written", 6).expect("written");
@@ -211,7 +211,7 @@ fn a_drop_keeps_what_was_written_and_ends_a_busy_disk() {
 }
 
 #[test]
-fn a_drop_without_power_leaves_what_was_durable() {
+fn dropping_a_disk_after_a_power_cut_keeps_only_durable_data() {
     let Some(rig) = plain() else { return };
     let file = rig.synced("file", b"synced");
     file.write_all_at(b" and written", 6).expect("written");
@@ -272,7 +272,7 @@ fn a_mount_point_can_be_used_again_when_its_owner_was_killed() {
 }
 
 #[test]
-fn folders_that_can_not_be_used_are_refused() {
+fn mounting_rejects_unusable_directories() {
     let Some(rig) = plain() else { return };
     let folder = tempfile::tempdir().expect("a folder");
     fs::create_dir(folder.path().join("inside")).expect("a folder");

@@ -76,7 +76,7 @@ fn msync_makes_a_mapped_file_durable() {
 }
 
 #[test]
-fn a_mapped_file_without_msync_is_as_it_was() {
+fn a_power_cut_reverts_a_mapped_file_without_msync() {
     let Some(rig) = plain() else { return };
     for killed_first in [true, false] {
         rig.synced("file", &old());
@@ -96,7 +96,7 @@ fn a_mapped_file_without_msync_is_as_it_was() {
 }
 
 #[test]
-fn a_settled_disk_has_what_was_written_through_mappings() {
+fn sync_all_makes_writes_through_mappings_durable() {
     let Some(rig) = plain() else { return };
     rig.synced("file", &old());
     let Some(writer) = map_and_write(&rig.path("file"), 0) else {

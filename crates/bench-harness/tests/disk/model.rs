@@ -1,4 +1,4 @@
-//! Random operations on a disk, compared with a model of what is durable.
+//! Random operations on a disk, compared with a model of its durable state.
 
 use crate::rig::{Rig, plain, rig};
 use drave_bench::disk::{NamesPolicy, Options, Torn};
@@ -245,7 +245,7 @@ fn config() -> ProptestConfig {
 }
 
 #[test]
-fn a_disk_keeps_exactly_what_is_durable() {
+fn a_power_cut_keeps_exactly_the_durable_state() {
     if plain().is_none() {
         return;
     }
@@ -265,7 +265,7 @@ fn a_disk_keeps_exactly_what_is_durable() {
 }
 
 #[test]
-fn a_torn_disk_keeps_a_mixture_of_old_and_new() {
+fn torn_writes_leave_a_mixture_of_old_and_new_content() {
     if plain().is_none() {
         return;
     }

@@ -9,7 +9,7 @@ fn both() -> Option<[(Rig, bool); 2]> {
 }
 
 #[test]
-fn a_rename_is_durable_at_once_or_with_its_folder() {
+fn a_rename_is_durable_immediately_or_after_a_directory_sync() {
     let Some(rigs) = both() else { return };
     for (rig, lost) in rigs {
         rig.synced("current", b"old");
@@ -33,7 +33,7 @@ fn a_rename_is_durable_at_once_or_with_its_folder() {
 }
 
 #[test]
-fn a_new_file_needs_its_folder_synced_to_be_found() {
+fn a_new_file_survives_only_if_its_directory_is_synced() {
     let Some(rigs) = both() else { return };
     for (rig, lost) in rigs {
         fs::create_dir_all(rig.path("logs/topic-0")).expect("folders");
@@ -56,7 +56,7 @@ fn a_new_file_needs_its_folder_synced_to_be_found() {
 }
 
 #[test]
-fn what_was_removed_comes_back_unless_its_folder_was_synced() {
+fn a_deleted_file_reappears_unless_its_directory_is_synced() {
     let Some(rigs) = both() else { return };
     for (rig, lost) in rigs {
         fs::create_dir(rig.path("folder")).expect("a folder");
@@ -90,7 +90,7 @@ fn what_was_removed_comes_back_unless_its_folder_was_synced() {
 }
 
 #[test]
-fn a_file_has_all_the_names_that_are_durable() {
+fn a_file_keeps_exactly_its_durable_links() {
     let Some(rig) = strict() else { return };
     for folder in ["one", "other"] {
         fs::create_dir(rig.path(folder)).expect("a folder");
@@ -114,7 +114,7 @@ fn a_file_has_all_the_names_that_are_durable() {
 }
 
 #[test]
-fn a_folder_that_moved_is_in_one_place() {
+fn a_moved_directory_has_one_parent_after_a_power_cut() {
     let Some(rig) = strict() else { return };
     for folder in ["one", "other", "one/topic"] {
         fs::create_dir(rig.path(folder)).expect("a folder");
@@ -138,7 +138,7 @@ fn a_folder_that_moved_is_in_one_place() {
 }
 
 #[test]
-fn refusals_are_those_of_any_file_system() {
+fn invalid_operations_fail_with_the_standard_errors() {
     let Some(rigs) = both() else { return };
     for (rig, _) in rigs {
         fs::create_dir(rig.path("full")).expect("a folder");

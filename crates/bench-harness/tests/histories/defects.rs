@@ -31,7 +31,7 @@ pub(crate) enum Defect {
     SentElsewhere,
     SentTwice,
     UnlistedProducer,
-    /// The remaining ones are in [`super::transactions`].
+    /// This and the following defects are planted by [`super::transactions`].
     LostOfTransaction,
     HalfIsMissing,
     HalfIsThere,
@@ -76,7 +76,7 @@ impl Defect {
         Self::CommittedWithoutRecord,
     ];
 
-    /// The findings that the judge has to report.
+    /// The findings that the checker must report.
     pub(crate) fn kinds(self) -> Vec<FindingKind> {
         let kind = match self {
             Self::Lost | Self::LostTail => FindingKind::AcknowledgedAndLost,
@@ -96,7 +96,7 @@ impl Defect {
             | Self::UnlistedProducer
             | Self::UnlistedTransaction
             | Self::CommittedWithoutRecord => FindingKind::BrokenHistory,
-            // It breaks a promise to the producer and one to the consumers.
+            // This defect violates one guarantee to the producer and one to the consumers.
             Self::LostOfTransaction => {
                 return vec![
                     FindingKind::AcknowledgedAndLost,
@@ -110,10 +110,10 @@ impl Defect {
         vec![kind]
     }
 
-    /// Plants the defect. Requires a history from [`clean`] with at least two partitions and
-    /// one replica. Partition 0 must have three records of producer 0 that are acknowledged
-    /// with offsets, one that was given up but written, and one that was given up and not
-    /// written; and there must be a complete transaction with each ending.
+    /// Plants the defect. Requires a history from [`clean`] with at least two partitions and one
+    /// replica, and a complete transaction with each ending. Partition 0 must have these records of
+    /// producer 0: three acknowledged with offsets, one that failed but was written, and one that
+    /// failed and was not written.
     pub(crate) fn plant(self, history: &mut History, pick: usize) {
         match self {
             Self::Lost => {
@@ -320,7 +320,7 @@ fn neighbours(history: &History) -> Vec<(u32, i64, i64)> {
     all.collect()
 }
 
-/// Records that producer 0 gave up and that were written, or were not.
+/// The failed records of producer 0 that are in the log if `written`, or else those that are not.
 fn given_up(history: &History, written: bool) -> Vec<(u32, RecordId)> {
     let given_up = history.writes.iter().filter(|write| {
         let there = logs(history, write.partition).iter();

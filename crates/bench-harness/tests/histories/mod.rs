@@ -15,9 +15,9 @@ pub(crate) enum Fate {
     Acknowledged,
     /// Acknowledged without an offset.
     AcknowledgedSomewhere,
-    /// Given up, but written.
+    /// The send failed, but the record was written.
     GivenUpAndWritten,
-    /// Given up and not written.
+    /// The send failed, and the record was not written.
     GivenUp,
 }
 
@@ -27,11 +27,11 @@ pub(crate) struct Planned {
     pub(crate) producer: u32,
     pub(crate) partition: u32,
     pub(crate) fate: Fate,
-    /// Number of unused offsets before it.
+    /// Number of unused offsets before the record.
     pub(crate) hole: i64,
 }
 
-/// End of a transaction in a valid history.
+/// The outcome of a transaction in a valid history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Settled {
     Committed,

@@ -90,7 +90,8 @@ fn transactions(history: &History, ending: impl Fn(&Ending) -> bool) -> Vec<Tran
     all.copied().collect()
 }
 
-/// Partition, offset and id of a record in such a transaction that is in the log, or is not.
+/// Partition, offset and id of a record in a matching transaction, selected by whether it is in the
+/// log.
 fn record(
     history: &History,
     ending: impl Fn(&Ending) -> bool,

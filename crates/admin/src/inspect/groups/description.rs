@@ -28,7 +28,7 @@ pub struct Member {
 }
 
 impl Description {
-    /// Positions in `members` by topic and partition.
+    /// Maps each assigned topic and partition to its member.
     pub(crate) fn owners(&self) -> BTreeMap<(String, i32), &Member> {
         let members = self.members.iter();
         let owned = members.flat_map(|member| {
@@ -39,7 +39,7 @@ impl Description {
     }
 }
 
-/// Brokers put a slash before the address, as Java prints it.
+/// Removes the leading slash, which brokers add as Java does.
 pub(crate) fn address(host: &str) -> String {
     host.trim_start_matches('/').to_owned()
 }

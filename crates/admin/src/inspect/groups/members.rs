@@ -14,7 +14,7 @@ use super::{GROUP_ID_NOT_FOUND, NO_SUCH_GROUP, ask, share, streams};
 /// Describes the group.
 pub async fn describe(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
     match describe_once(cluster, name).await {
-        // Its protocol may have changed between two questions, when its first member joined.
+        // The group's protocol can change between two requests, when its first member joins.
         Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => {
             describe_once(cluster, name).await
         }
@@ -22,7 +22,7 @@ pub async fn describe(cluster: &Cluster, name: &str) -> Result<Description, Clie
     }
 }
 
-/// Asks for a group of each protocol, one after the other.
+/// Tries the describe request of each group protocol in turn.
 async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
     let mut not_found = NO_SUCH_GROUP;
     let mut rules_out_protocol = |error: &ClientError| match error.code() {
@@ -51,7 +51,7 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
     let check = |answer: &DescribeGroupsResponse| {
         let mut groups = answer.groups.iter();
         groups.try_for_each(|group| {
-            // The broker says that it is no classic one.
+            // The broker's message would only report that the group is not a classic group.
             let message = match group.error_code {
                 GROUP_ID_NOT_FOUND => Some(not_found),
                 _ => group.error_message.as_deref(),
@@ -110,8 +110,9 @@ async fn describe_consumer_group(
     })
 }
 
-/// Partitions in a consumer's assignment: a version, a count, and names with their partitions. None if it is something else,
-/// as that of a Connect worker. A wrong count allocates nothing.
+/// Decodes the partitions of a consumer assignment: a version, a count, and topics with their
+/// partitions. Returns `None` for other formats, such as a Connect worker's. An invalid count
+/// causes no allocation.
 fn assigned(mut assignment: Bytes) -> Option<Vec<(String, i32)>> {
     assignment.try_get_i16().ok()?;
     let mut assigned = Vec::new();
@@ -133,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_assignment_is_read_and_anything_else_is_none() {
+    fn only_consumer_assignments_are_decoded() {
         let bytes = b"\0\x01\0\0\0\x01\0\x06orders\0\0\0\x02\0\0\0\0\0\0\0\x03\xff\xff\xff\xff";
         let orders = |partition| ("orders".to_owned(), partition);
         let owned = assigned(Bytes::from_static(bytes));

@@ -17,7 +17,7 @@ use serde::Serialize;
 pub use self::description::Member;
 use super::all_brokers::{self, Listed};
 
-/// Error for a group that does not exist, or uses another protocol than the request is about.
+/// Error code for a group that does not exist, or whose protocol does not match the request.
 pub const GROUP_ID_NOT_FOUND: i16 = 69;
 /// Error message for a group that does not exist.
 pub const NO_SUCH_GROUP: &str = "there is no such group";

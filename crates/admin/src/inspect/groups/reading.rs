@@ -14,7 +14,7 @@ use super::share::Progress;
 use super::{Member, ask_offsets, members, share};
 use crate::inspect::controller::ASK_TIMEOUT;
 
-/// Client id of what is read here, which is not to be taken for a member's.
+/// Client id of this module's fetches, which must not be mistaken for those of a member.
 const CLIENT_ID: &str = "drave-describe";
 
 /// A group with its offsets and lag.
@@ -60,7 +60,7 @@ pub struct Line {
     pub is_watched: bool,
 }
 
-/// What the leaders of a topic say about its partitions.
+/// The state of a topic's partitions, as their leaders report it.
 struct Topic {
     leaders: Vec<i32>,
     ends: BTreeMap<i32, i64>,
@@ -72,7 +72,7 @@ struct Topic {
 pub async fn of_group(cluster: &Cluster, name: &str) -> anyhow::Result<Reading> {
     let mut read = without_ages(cluster, name).await?;
     let fetching = cluster.with_client_id(CLIENT_ID);
-    // It has to know the brokers' addresses.
+    // The new client needs the brokers' addresses.
     fetching.metadata_with_retry(Some(&[])).await?;
     let ages = read.offsets.iter_mut().map(async |line| {
         if let (Some(1..), Some(leader), Some(offset)) = (line.lag, line.leader, line.committed) {
@@ -109,7 +109,7 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Readi
     let asked = join_all(names.iter().map(|topic| ask_leaders(cluster, topic))).await;
     let mut topics: BTreeMap<String, Topic> = names.into_iter().cloned().zip(asked).collect();
     if is_share {
-        // Leaders tell who fetches for itself, not who fetches for a share group.
+        // Leaders report the clients that send Fetch requests, but not share consumers.
         topics.values_mut().for_each(|topic| topic.readers.clear());
     }
     let lines = committed.into_iter().map(|(at, offset)| {
@@ -125,7 +125,8 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Readi
     })
 }
 
-/// A topic that is deleted, or whose partitions have no leader, lacks what its leaders would say.
+/// Queries the partition leaders. The result is incomplete for a deleted topic and for leaderless
+/// partitions.
 async fn ask_leaders(cluster: &Cluster, topic: &str) -> Topic {
     let leaders = cluster.leaders(topic, false).await.unwrap_or_default();
     let ends = available_offsets(cluster, topic, LATEST)
@@ -159,7 +160,8 @@ async fn ask_leaders(cluster: &Cluster, topic: &str) -> Topic {
 }
 
 impl Topic {
-    /// `told_lag` is what the leader says of a share group, which may have settled records behind its offset.
+    /// `told_lag` is the lag that the leader reports for a share group, which may have finished
+    /// records after its start offset.
     fn line(
         &self,
         (topic, partition): (String, i32),

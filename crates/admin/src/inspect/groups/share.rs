@@ -22,7 +22,8 @@ use super::{TopicOffsets, ask};
 /// Name of the protocol in the output.
 pub const PROTOCOL: &str = "share";
 
-/// Describes a share group. Fails with [`GROUP_ID_NOT_FOUND`](super::GROUP_ID_NOT_FOUND) if it is none.
+/// Describes a share group. Fails with [`GROUP_ID_NOT_FOUND`](super::GROUP_ID_NOT_FOUND) for any
+/// other group.
 pub(crate) async fn ask_group(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
     let ids = vec![GroupId(str_bytes(name))];
     let request = ShareGroupDescribeRequest::default().with_group_ids(ids);
@@ -58,7 +59,8 @@ pub(crate) async fn ask_group(cluster: &Cluster, name: &str) -> Result<Descripti
 pub struct Progress {
     /// Start offsets, below which the group has finished all records.
     pub offsets: Vec<TopicOffsets>,
-    /// Records that are left, where the broker tells: those behind the offset may be done with, too.
+    /// The lag of each partition, if the broker reports it. It excludes finished records after the
+    /// start offset.
     pub(crate) lags: BTreeMap<(String, i32), i64>,
 }
 
@@ -110,7 +112,7 @@ pub async fn delete_offsets(
     ask(cluster, name, &request, check).await.map(|_| ())
 }
 
-/// Sets the offsets from which on the group gets records.
+/// Sets the share group's start offsets.
 pub(crate) async fn set_offsets(
     cluster: &Cluster,
     name: &str,

@@ -32,7 +32,7 @@ fn subtopologies(group: &mut DescribedGroup) -> Vec<DescribedSubtopology> {
 /// Topics that exist only for this streams group. A group of another protocol has none.
 pub async fn internal_topics(cluster: &Cluster, name: &str) -> Result<Vec<String>, ClientError> {
     let mut group = match describe(cluster, name).await {
-        // It is none, or the cluster has no streams groups yet.
+        // The group is not a streams group, or the cluster does not support streams groups.
         Err(ClientError::Refused { .. } | ClientError::Unsupported(_)) => return Ok(Vec::new()),
         described => described?,
     };
@@ -48,7 +48,8 @@ pub async fn internal_topics(cluster: &Cluster, name: &str) -> Result<Vec<String
     Ok(existing.map(|name| name.to_string()).collect())
 }
 
-/// Describes a streams group. Fails with [`GROUP_ID_NOT_FOUND`](super::GROUP_ID_NOT_FOUND) if it is none.
+/// Describes a streams group. Fails with [`GROUP_ID_NOT_FOUND`](super::GROUP_ID_NOT_FOUND) for any
+/// other group.
 pub(crate) async fn ask_group(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
     let mut group = describe(cluster, name).await?;
     let subtopologies = subtopologies(&mut group);
@@ -69,7 +70,7 @@ pub(crate) async fn ask_group(cluster: &Cluster, name: &str) -> Result<Descripti
     })
 }
 
-/// Partitions that tasks read: those of their number in each topic of their subtopology.
+/// The partitions that tasks read. Task N reads partition N of each topic of its subtopology.
 fn read(tasks: &TaskIds, subtopologies: &[DescribedSubtopology]) -> Vec<(String, i32)> {
     let mut subtopologies = subtopologies.iter();
     let subtopology = subtopologies.find(|it| it.subtopology_id == tasks.subtopology_id);

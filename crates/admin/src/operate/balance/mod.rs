@@ -90,7 +90,7 @@ pub enum Outcome {
     Done,
     /// The caller stopped it, or one of its reassignments was cancelled.
     Interrupted,
-    /// The disks have filled since it was made.
+    /// The disks have filled up since the plan was made.
     NoCapacity,
 }
 
@@ -102,7 +102,8 @@ pub async fn make_plan(
 ) -> anyhow::Result<Plan> {
     let survey = Survey::take(cluster, initiator).await?;
     if let (Goal::Rebalance, Some(broker)) = (goal, survey.silent_broker) {
-        // A plan without it would be empty, and pass for a balanced cluster.
+        // Without the broker's disk usage the plan would be empty, which suggests a balanced
+        // cluster.
         anyhow::bail!("broker {broker} did not report its disk: run the command again");
     }
     let (mut planner, mut partitions) = (survey.planner, survey.partitions);
@@ -248,8 +249,8 @@ fn cannot_finish(survey: &Survey, ceiling: Ceiling) -> BTreeSet<PartitionName> {
     positions.into_iter().map(|at| names[at].clone()).collect()
 }
 
-/// Cancels every reassignment, whoever started it, that adds a replica to a `lost` broker or to a
-/// disk that cannot hold it. Returns the partitions.
+/// Cancels every reassignment, regardless of its origin, that adds a replica to a `lost` broker or
+/// to a disk that cannot hold it. Returns the partitions.
 pub async fn cancel_stuck(
     cluster: &Cluster,
     lost: &BTreeSet<u32>,

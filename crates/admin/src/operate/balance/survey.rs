@@ -31,7 +31,7 @@ pub(super) struct Survey {
     pub planner: Planner,
     /// Partitions that can be reassigned now.
     pub partitions: Vec<Partition>,
-    /// Their names, in the same order.
+    /// The names of `partitions`, in the same order.
     pub names: Vec<PartitionName>,
     /// Reassignments in flight, except those of coordinator groups.
     pub in_flight: BTreeMap<PartitionName, Reassignment>,
@@ -48,7 +48,7 @@ impl Survey {
         let mut moving = moving::by_partition(cluster).await?;
         let metadata = cluster.metadata_with_retry(None).await?;
         moving.extend(moving::by_partition(cluster).await?);
-        // Disks come last, so that they include every reassignment that has ended.
+        // Disk usage is read last, so that it includes every completed reassignment.
         let directories = log_directories(cluster, &overview).await;
         let brokers = overview.brokers.iter().filter_map(|line| {
             let id = u32::try_from(line.id).ok()?;
@@ -86,7 +86,7 @@ impl Survey {
             let topic_name = topic.name.as_ref().map_or("", |name| name.as_str());
             for partition in &topic.partitions {
                 let name = (topic_name.to_owned(), partition.partition_index);
-                // A partition of unknown size may be large: it stays where it is.
+                // A partition of unknown size may be large, so it is not reassigned.
                 let Some(sizes) = sizes.get(&name) else {
                     continue;
                 };
@@ -98,7 +98,7 @@ impl Survey {
                 let replicas = partition.replica_nodes.iter().map(|id| **id);
                 let replicas = broker_ids(replicas);
                 self.planner.count(&replicas, bytes);
-                // Without a majority its reassignment would never end.
+                // The reassignment of a partition without a majority would never complete.
                 if partition.offline_replicas.len() * 2 < replicas.len() {
                     self.partitions.push(Partition::new(replicas, bytes));
                     self.names.push(name);

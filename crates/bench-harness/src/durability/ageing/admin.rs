@@ -31,7 +31,7 @@ const TIMEOUT_MS: i32 = 15_000;
 /// Kafka's resource type of topics.
 const TOPIC_RESOURCE: i8 = 2;
 
-/// Like [`check`], but accepts the error with which a repeated request finds its work done.
+/// Like [`check`], but accepts the error that a retry gets if an earlier attempt succeeded.
 fn check_repeated(code: i16, done: ResponseError, topic: &str) -> Result<(), ClientError> {
     let code = if code == done.code() { 0 } else { code };
     check(code, || format!("topic {topic}"), None)
@@ -186,7 +186,7 @@ pub(super) async fn elect(
         {
             check(result.error_code, about, result.error_message.as_deref())?;
         }
-        // The metadata has the result of the election.
+        // The result of the election is read from the metadata.
         cluster.call(&elect).await?;
         if cluster
             .leaders(topic, false)

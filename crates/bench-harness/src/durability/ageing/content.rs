@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 pub(super) const VALUE_BYTES_MAX: u32 = 900_000;
 /// Keys have between 1 and this many bits. Low keys are overwritten at once, high keys rarely.
 const KEY_BITS_MAX: u64 = 12;
-/// One in so many records is a tombstone.
+/// One in this many records is a tombstone.
 const TOMBSTONE_ONE_IN: u64 = 32;
 /// Number of positions in [`NOISE`] at which a value can begin.
 const NOISE_STARTS: u64 = 1 << 20;

@@ -20,9 +20,9 @@ use crate::judge::{FindingKind, Findings};
 
 /// Tolerated difference between the brokers' clock and the writer's.
 const CLOCK_SLACK_US: u64 = 1_000_000;
-/// Upper bound of what a record adds to its value.
+/// Upper bound of a record's size without its value.
 const RECORD_OVERHEAD_BYTES: u64 = 16;
-/// Upper bound of what a batch adds to its records, including a transaction marker.
+/// Upper bound of a batch's size without its records, including a transaction marker.
 const BATCH_OVERHEAD_BYTES: u64 = 256;
 
 /// Number and size of the records in a batch.
@@ -40,14 +40,14 @@ impl Shape {
     }
 }
 
-/// Whether `read_committed` consumers get a batch.
+/// Whether `read_committed` consumers receive a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// They must; also for a batch outside of transactions.
+    /// Consumers must receive the batch. This also applies to non-transactional batches.
     Committed,
-    /// They must not.
+    /// Consumers must not receive the batch.
     Aborted,
-    /// They may: the commit was requested but not confirmed.
+    /// Consumers may receive the batch: the commit was requested but not confirmed.
     Unknown,
 }
 
@@ -79,7 +79,7 @@ impl Batch {
     }
 }
 
-/// Configs that may have been in effect: from their request until the next were acknowledged.
+/// Configs that may have been in effect from their request until the next change was acknowledged.
 #[derive(Clone, Copy, Debug)]
 struct Period {
     cleanup: Cleanup,
@@ -105,7 +105,7 @@ impl Pass {
     }
 }
 
-/// What a broker served for a range of offsets.
+/// The records that a broker served for a range of offsets.
 pub(super) struct Read<'a> {
     pub(super) broker: i32,
     pub(super) at_us: u64,
@@ -126,7 +126,7 @@ pub(super) struct Ledger {
     settled_sequence: u64,
     /// When a batch was sent, and the bytes that were sent up to and including it.
     bytes_sent: Vec<(u64, u64)>,
-    /// Ascending. The first `settled` have their final outcome.
+    /// In ascending order. The first `settled` batches have their final outcome.
     batches: Vec<Batch>,
     settled: usize,
     periods: Vec<Period>,
@@ -301,8 +301,8 @@ impl Ledger {
         }
         let count = served.len() as u64;
         let mut served = served.into_iter().peekable();
-        // A slower reader may get a value before one round of cleaning, and miss its tombstone
-        // after a later one.
+        // A slower reader may get a value before one compaction round, and miss its tombstone after
+        // a later round.
         let is_quick = read.at_us.saturating_sub(pass.began_us) < DELETE_RETENTION_MS * 1_000 / 2;
         for (batch, offset) in self.records_in(read.offsets.clone()) {
             while let Some(stray) = served.next_if(|record| record.offset < offset) {
@@ -368,7 +368,7 @@ impl Ledger {
         }
     }
 
-    /// The highest log start offset for which there was a cause at some time up to `now_us`.
+    /// The highest log start offset that was justified at any time up to `now_us`.
     fn deletable_below(&self, now_us: u64) -> i64 {
         let requested = self.deletions.iter().filter(|(at_us, _)| *at_us <= now_us);
         let requested = requested.map(|(_, offset)| *offset).max();

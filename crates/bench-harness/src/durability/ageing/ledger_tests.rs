@@ -83,7 +83,8 @@ impl Case {
         kinds(findings)
     }
 
-    /// Number of records that are deleted without cause if the log starts at `start` then.
+    /// Number of records that are deleted without cause if the log starts at `start` at that
+    /// `second`.
     fn deleted_without_cause(mut self, start: i64, second: u64) -> u64 {
         let mut findings = Findings::default();
         self.ledger.observe_log_start(1, start, second * SECOND);
@@ -103,7 +104,7 @@ fn written(cleanup: Cleanup) -> Case {
 }
 
 #[test]
-fn missing_changed_and_repeated_records_are_each_reported_once() {
+fn missing_changed_and_duplicated_records_are_each_reported_once() {
     assert_eq!(written(Cleanup::NONE).read(10), []);
     for position in [0, 99, 100, 999] {
         let mut case = written(Cleanup::NONE);
@@ -179,7 +180,7 @@ fn records_after_a_change_to_the_delete_policy_are_not_compacted() {
 }
 
 #[test]
-fn the_log_start_offset_needs_a_cause() {
+fn the_log_start_offset_advances_only_by_retention_or_delete_records() {
     assert_eq!(written(Cleanup::NONE).deleted_without_cause(1, 100), 1);
     for (start, second, expected) in [(150, 20, 0), (151, 20, 1), (150, 19, 150)] {
         let mut case = written(Cleanup::NONE);

@@ -110,8 +110,8 @@ impl Ageing {
         self.conclude(testbed, &state, stopped_us)
     }
 
-    /// Runs the workloads and injects faults until the time is over or something has stalled.
-    /// Returns the writers, each with whether it still works, and when they were told to stop.
+    /// Runs the workloads and injects faults until the time is over or a request has stalled.
+    /// Returns the writers, each with whether it is still healthy, and the time of the stop signal.
     async fn age(
         &self,
         testbed: &mut Testbed<'_>,
@@ -254,7 +254,7 @@ async fn verify(
     Ok(())
 }
 
-/// Reports a writer that has failed. Returns whether it still works.
+/// Reports a writer if it has failed. Returns whether it is still healthy.
 fn report_writer(state: &State, writer: &Writer, result: anyhow::Result<()>) -> bool {
     let report = |error: &_| state.stalled(&format!("topic {}", writer.topic().name), error);
     result.inspect_err(report).is_ok()

@@ -33,7 +33,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two fetches of a partition during the run.
 const AUDIT_INTERVAL: Duration = Duration::from_millis(400);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// After so many empty responses in a row before the end of the log, the records count as not
+/// After this many consecutive empty responses before the end of the log, the records count as not
 /// served. A broker may return a single one, for example when its fetch buffers are in use.
 const EMPTY_RESPONSES_MAX: u32 = 4;
 
@@ -47,8 +47,8 @@ struct Cursor<'a> {
     empty_responses: u32,
 }
 
-/// Reads the current topic of a writer from its leaders, from start to end and again, until the
-/// task is aborted. Most records are deleted long before the final reads, and are checked here.
+/// Repeatedly reads a writer's current topic from its leaders, from start to end, until the task is
+/// aborted. Most records are deleted long before the final reads, and are checked here.
 pub(super) async fn audit(
     state: Arc<State>,
     cluster: Cluster,
@@ -116,7 +116,7 @@ impl<'a> Cursor<'a> {
                 continue;
             };
             let leader = leaders.get(self.partition).copied().unwrap_or(-1);
-            // Leaders change, and replicas are at different rounds of cleaning.
+            // Leaders change, and replicas are at different compaction rounds.
             let mut pass = Pass::new(self.state.clock.now_us());
             // Errors are expected during faults; the final reads report the permanent ones.
             if let Ok(served) = self.advance(leader, &mut pass).await {

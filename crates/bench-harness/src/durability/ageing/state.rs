@@ -34,7 +34,7 @@ pub(super) struct Results {
     pub(super) topic_deletions: u64,
     /// Checked records that were below the broker's local log start offset, by workload.
     pub(super) remote_reads: BTreeMap<&'static str, u64>,
-    /// Whether something has stalled, so that the run should end.
+    /// Whether any work has stalled, which ends the run.
     pub(super) has_stalled: bool,
 }
 

@@ -68,20 +68,20 @@ pub(super) struct LocalRetention {
     bytes: u64,
 }
 
-/// What a topic's writer does besides producing.
+/// The additional behaviour of a topic's writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Behaviour {
-    /// Nothing else.
+    /// Only produces.
     Produces,
-    /// Writes a burst of up to so many bytes now and then, and pauses until all have expired.
+    /// Occasionally writes a burst of up to this many bytes, and pauses until all have expired.
     Idles(u64),
-    /// Writes a burst of up to so many bytes now and then, and sends DeleteRecords.
+    /// Occasionally writes a burst of up to this many bytes, and sends DeleteRecords.
     Purges(u64),
     /// Produces in transactions, and aborts some.
     Transacts,
-    /// Sends DeleteRecords, at the latest after so many bytes.
+    /// Sends DeleteRecords after at most this many bytes.
     DeletesRecords(u64),
-    /// Deletes the topic and creates another, at the latest after so many bytes.
+    /// Deletes the topic and creates another after at most this many bytes.
     DeletesTopic(u64),
     /// Changes `retention.ms` and `retention.bytes` every few seconds.
     ChangesRetention,
@@ -98,7 +98,7 @@ pub(super) struct Workload {
     /// `None`: the topic is not tiered.
     pub(super) local_retention: Option<LocalRetention>,
     pub(super) behaviour: Behaviour,
-    /// For all partitions together.
+    /// The total write rate of all partitions.
     pub(super) bytes_per_second: u64,
     /// Shortest time between two batches of a partition.
     pub(super) interval_min: Duration,
@@ -151,7 +151,7 @@ impl Workload {
     }
 }
 
-/// All topics.
+/// The workloads of all topics.
 pub(super) fn workloads(options: &Ageing) -> Vec<Workload> {
     let disk = |divisor: u64| options.disk_bytes / divisor;
     let rate = |percent: u64| (options.bytes_per_second * percent / 100).max(1);

@@ -29,7 +29,7 @@ const BATCH_RECORDS_MAX: u32 = 500;
 const PRODUCER_BATCH_BYTES: usize = 1_000_000;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
-/// One in so many transactions is aborted.
+/// One in this many transactions is aborted.
 const ABORTED_ONE_IN: u32 = 5;
 /// After an outage the writer catches up with its rate for at most this long.
 const CATCH_UP_MAX: Duration = Duration::from_millis(500);
@@ -37,7 +37,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Batches per partition after time-based retention is turned off at the end.
 const LAST_BATCHES: u32 = 5;
 
-/// A batch of a burst.
+/// The shape of each batch in a burst.
 const BURST_SHAPE: Shape = Shape {
     records: 8,
     value_bytes: 100_000,
@@ -99,12 +99,12 @@ impl Writer {
         self.topic.borrow().clone()
     }
 
-    /// Follows the current topic, which changes when the writer deletes it.
+    /// Watches the current topic, which changes when the writer deletes it.
     pub(super) fn watch_topic(&self) -> watch::Receiver<Arc<Topic>> {
         self.topic.subscribe()
     }
 
-    /// Works until `stop` changes. Then turns time-based retention off and writes a few more
+    /// Writes until `stop` changes. Then turns time-based retention off and writes a few more
     /// batches, so that every partition has records for the final reads.
     pub(super) async fn run(&mut self, mut stop: watch::Receiver<bool>) -> anyhow::Result<()> {
         let mut due = Instant::now();
@@ -350,7 +350,7 @@ impl Writer {
         }
     }
 
-    /// Does what is due besides the steady writes.
+    /// Runs the admin requests and bursts that are due.
     async fn administer(&mut self) -> anyhow::Result<()> {
         let is_time = Instant::now() >= self.event_at;
         let is_full = self.bytes >= self.deletion_at_bytes;

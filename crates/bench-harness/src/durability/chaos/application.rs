@@ -30,11 +30,11 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub struct Application {
     /// Bootstrap addresses, `HOST:PORT` separated by commas.
     pub bootstrap: String,
-    /// Topic to read; its name is that of the consumer group too.
+    /// The input topic. Its name is also the consumer group id.
     pub from: String,
-    /// Topic to write, with as many partitions.
+    /// The output topic, with the same number of partitions.
     pub to: String,
-    /// Distinguishes the instances. One that replaces another has the same number.
+    /// The instance number. A replacement instance keeps the number of its predecessor.
     pub number: u32,
 }
 
@@ -84,7 +84,7 @@ impl Application {
             }
         };
         let ended: anyhow::Result<()> = copied.await;
-        // Its partitions go to another instance at once, not after the session timeout.
+        // Leaving reassigns the partitions immediately, not after the session timeout.
         member.leave().await.ok();
         ended
     }
@@ -101,7 +101,7 @@ impl Application {
         Ok(Consumer::start(cluster.clone(), &self.from, &positions, config).await?)
     }
 
-    /// Copies what was polled, and commits the offsets after it, in one transaction.
+    /// Copies the polled records and commits their offsets in one transaction.
     async fn transact(
         &self,
         manager: &TransactionManager,

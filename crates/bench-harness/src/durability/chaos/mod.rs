@@ -43,7 +43,7 @@ const TICK: Duration = Duration::from_millis(20);
 /// Settings of a run.
 #[derive(Clone, Debug)]
 pub struct Chaos {
-    /// How long processes are killed.
+    /// Duration of the phase in which processes are killed.
     pub time: Duration,
     /// Records per second.
     pub rate: u32,
@@ -51,7 +51,7 @@ pub struct Chaos {
     pub seed: u64,
 }
 
-/// What a run has found.
+/// The result of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChaosOutcome {
     /// Number of kills of brokers.
@@ -81,7 +81,7 @@ impl ChaosOutcome {
 
 /// The processes of the application. Dropping this kills them.
 struct Applications {
-    /// Program and arguments of each.
+    /// Program and arguments of each instance.
     commands: Vec<Vec<OsString>>,
     children: Vec<Child>,
 }
@@ -127,7 +127,7 @@ impl Applications {
 
     fn kill(&mut self, number: usize) {
         let child = &mut self.children[number];
-        // Fails if it has ended by itself.
+        // Fails if the process has already exited.
         child.kill().ok();
         child.wait().ok();
     }
@@ -191,7 +191,8 @@ impl Chaos {
         Ok(outcome)
     }
 
-    /// Kills a broker, then an application, and so on. A broker is back before the next one is killed.
+    /// Kills brokers and applications alternately. Each broker restarts before the next one is
+    /// killed.
     async fn kill_by_turns(
         &self,
         brokers: &mut Brokers,
@@ -221,7 +222,7 @@ async fn pause(rng: &mut StdRng) {
     sleep(Duration::from_millis(rng.random_range(500..3_000))).await;
 }
 
-/// Writes the input until it is told to stop. Returns the acknowledged records.
+/// Writes the input until the stop signal. Returns the acknowledged records.
 async fn write(
     cluster: Cluster,
     rate: u32,

@@ -29,8 +29,8 @@ async fn replace_disk(testbed: &mut Testbed<'_>, id: u32) -> anyhow::Result<()> 
     restart(testbed, &[id]).await
 }
 
-/// Restores one broker's disk from an old copy. The records written since are on the other two; the
-/// last of them only on the third, which starts last.
+/// Restores one broker's disk from an old backup. The records written since are on the other two
+/// brokers. The newest are only on the third broker, which starts last.
 pub(super) async fn restored_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let all = testbed.shuffled();
     let [restored, behind, knowing] = all[..] else {
@@ -60,7 +60,7 @@ pub(super) async fn restored_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<(
     testbed.end_fault().await
 }
 
-/// Copies a folder of a broker that writes nothing meanwhile.
+/// Copies a broker's directory. The broker must not write meanwhile.
 pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -78,7 +78,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
 /// Flips bits in the leader's files. If the broker refuses to start, it gets an empty disk, as an
 /// operator would do.
 pub(super) async fn flipped_bits(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
-    // Bits that nobody has read yet would make this a fault of two disks at once.
+    // Undetected corruption from an earlier round would make this a fault of two disks at once.
     if let Some(bad) = testbed.flipped.last().map(|bit| bit.broker) {
         testbed.begin_fault(format!("the disk of broker {bad} is replaced"));
         replace_disk(testbed, bad).await?;
@@ -178,7 +178,7 @@ pub(super) async fn full_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     testbed.end_fault().await
 }
 
-/// Restarts the brokers that ended because of disk errors.
+/// Restarts the brokers that exited because of disk errors.
 pub(super) fn run_again(testbed: &mut Testbed<'_>, ids: &[u32]) -> anyhow::Result<()> {
     for id in ids {
         if let Some(why) = testbed.brokers.exit_reason(*id) {

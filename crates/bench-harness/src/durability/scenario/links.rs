@@ -86,7 +86,7 @@ pub(super) async fn one_way_loss(testbed: &mut Testbed<'_>) -> anyhow::Result<()
     cut(testbed, name, &lost).await
 }
 
-/// Drops one in ten packets between all brokers.
+/// Drops 10% of the packets between all brokers.
 pub(super) async fn lossy(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let link = Link {
         lost: 0.1,
@@ -107,7 +107,7 @@ pub(super) async fn slow(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     spoil(testbed, name.to_owned(), link).await
 }
 
-/// Changes all links for ten seconds, and adds a note about what happened to the packets.
+/// Degrades all links for 10 s, and adds a note with the packet counts.
 async fn spoil(testbed: &mut Testbed<'_>, name: String, link: Link) -> anyhow::Result<()> {
     testbed.begin_fault(name);
     let before = testbed.brokers.network()?.all_traffic();

@@ -14,24 +14,25 @@ use super::moves::{SIDES, start, wait_moved};
 use super::processes::{join_ids, restart};
 use crate::durability::testbed::Testbed;
 
-/// Time limit for a request, and for its repetitions.
+/// Time limit for a request and for its retries.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Bytes per second that a leader sends to new replicas: fewer than producers write, so that no copy is complete before
-/// its time.
+/// Replication throttle in bytes per second. It is below the produce rate, so that no reassignment
+/// completes early.
 const SLOW: u64 = 300_000;
 const FAST: u64 = 1 << 40;
 /// Kafka's types of config resources.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
-/// How a broker ends in the middle of a copy.
+/// How a broker is stopped during a reassignment.
 #[derive(Clone, Copy)]
 pub(super) enum Ending {
     Stopped,
     Killed,
 }
 
-/// Plays it twice: a broker that has the only whole copy is started again, then one that gets a new one.
+/// Runs two rounds. The first restarts a source broker, which has the only complete replica. The
+/// second restarts a target broker.
 pub(super) async fn there_and_slowly_back(
     testbed: &mut Testbed<'_>,
     ending: Ending,

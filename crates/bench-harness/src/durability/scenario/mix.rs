@@ -26,9 +26,9 @@ const SLOW: Link = Link {
     bytes_per_second: None,
 };
 
-/// Plays one schedule, and waits until the cluster has recovered from it.
+/// Executes one schedule, and waits until the cluster has recovered from it.
 pub(super) async fn mix(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
-    // Each round has the next theme.
+    // Each round uses the next theme.
     let planned = plan::random(&mut testbed.rng, testbed.faults.len());
     let names: Vec<String> = planned.iter().map(describe).collect();
     testbed.begin_fault(names.join(", "));
@@ -57,7 +57,7 @@ fn begin(testbed: &mut Testbed<'_>, fault: Fault) -> anyhow::Result<()> {
     let brokers = &mut *testbed.brokers;
     match fault {
         Fault::Killed(id) => brokers.kill(id),
-        // It may have ended by itself, which is noted in the end.
+        // The broker may have exited on its own, which is reported at the end.
         Fault::Paused(id) => drop(brokers.signal(id, Signal::STOP)),
         Fault::WithoutPower(id) => {
             brokers.kill(id);

@@ -175,10 +175,10 @@ impl Scenario {
         }
     }
 
-    /// Number of replicas that the partitions begin with.
+    /// The initial replication factor.
     pub(super) fn replicas(self) -> u32 {
         match self {
-            // Their logs begin with a single voter.
+            // The logs of these partitions begin with a single voter.
             Scenario::Move | Scenario::MoveAndKill => 1,
             _ => BROKERS,
         }
@@ -200,7 +200,7 @@ impl Scenario {
             .map(|error| format!("not supported on this machine: {error:#}"))
     }
 
-    /// Injects the scenario's faults and repairs them; faults of single moments are repeated
+    /// Injects the scenario's faults and repairs them. Timing-sensitive faults are repeated
     /// `rounds` times.
     pub(super) async fn run(self, testbed: &mut Testbed<'_>, rounds: u32) -> anyhow::Result<()> {
         for _ in 0..if self.is_repeated() { rounds } else { 1 } {

@@ -16,17 +16,18 @@ use tokio::time::{Instant, sleep};
 use super::processes::{join_ids, restart};
 use crate::durability::testbed::Testbed;
 
-/// Brokers besides the usual ones.
+/// Number of additional brokers.
 pub(super) const MORE_BROKERS: u32 = 3;
-/// The brokers that the partitions move between. They begin on the second side.
+/// The two sets of brokers that partitions are reassigned between. Partitions start on the second
+/// set.
 pub(super) const SIDES: [[u32; 3]; 2] = [[4, 5, 6], [1, 2, 3]];
-/// Time limit for a request, and for its repetitions.
+/// Time limit for a request and for its retries.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for a move.
+/// Time limit for a reassignment.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(100);
 
-/// Who is killed during a move.
+/// The broker to kill during a reassignment.
 #[derive(Clone, Copy)]
 enum Victim {
     Leader,
@@ -48,7 +49,7 @@ pub(super) async fn there_and_back(testbed: &mut Testbed<'_>) -> anyhow::Result<
     Ok(())
 }
 
-/// Kills a broker at a random moment of each move.
+/// Kills a broker at a random moment of each reassignment.
 pub(super) async fn with_kills(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let victims = [Victim::Leader, Victim::Target, Victim::Controller];
     for (number, victim) in victims.into_iter().chain(victims).enumerate() {
@@ -72,7 +73,8 @@ pub(super) async fn with_kills(testbed: &mut Testbed<'_>) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Begins to move all partitions to so many of these brokers. The preferred leader is each in turn.
+/// Starts reassigning each partition to `replicas` of the brokers in `to`, rotating the preferred
+/// leader.
 pub(super) async fn start(
     testbed: &Testbed<'_>,
     to: [u32; 3],
@@ -138,7 +140,7 @@ pub(super) async fn wait_moved(testbed: &Testbed<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether any partition is being moved; `None` while nobody knows.
+/// Whether any partition is being reassigned; `None` if unknown.
 pub(super) async fn is_moving(cluster: &Cluster) -> Option<bool> {
     let request = ListPartitionReassignmentsRequest::default()
         .with_timeout_ms(10_000)

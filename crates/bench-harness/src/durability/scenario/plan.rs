@@ -15,7 +15,7 @@ use crate::durability::brokers::BROKERS;
 pub(super) const LENGTH_MS: u64 = 20_000;
 /// Duration of one fault.
 const FAULT_MS: Range<u64> = 1_000..8_000;
-/// Number of random faults besides those that a theme gives.
+/// Number of random faults in addition to those of the theme.
 const MORE: Range<usize> = 4..9;
 /// Furthest jump of a clock, in seconds.
 const JUMP_MAX: i64 = 7_200;
@@ -27,23 +27,23 @@ pub(super) enum Fault {
     Killed(u32),
     /// SIGSTOP.
     Paused(u32),
-    /// Its process dies, and what it had not synced is gone.
+    /// The process is killed, and its unsynced data is lost.
     WithoutPower(u32),
     /// Packets from the first broker to the second are lost.
     Cut(u32, u32),
     /// Some of the packets between all brokers are lost.
     Lossy,
-    /// All packets between brokers take longer.
+    /// All packets between brokers are delayed.
     Slow,
-    /// Syncs take longer.
+    /// Syncs are delayed.
     SlowSync(u32),
     /// A wall clock is this many seconds ahead.
     Clock(u32, i64),
-    /// Requests of clients are delayed, lose their answers, or are delivered twice.
+    /// Client requests are delayed or duplicated, or their responses are dropped.
     Requests,
 }
 
-/// A fault with its begin and end, in milliseconds since the schedule began.
+/// A fault with its start and end, in milliseconds since the schedule began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Planned {
     pub(super) fault: Fault,
@@ -51,7 +51,7 @@ pub(super) struct Planned {
     pub(super) until_ms: u64,
 }
 
-/// What can have only one fault at a time.
+/// A component that can have only one fault at a time.
 #[derive(PartialEq, Eq)]
 enum Part {
     Process(u32),
@@ -91,7 +91,7 @@ impl Fault {
 }
 
 impl Part {
-    /// Whether a fault of one would undo one of the other.
+    /// Whether a fault of this component would undo a fault of `other`.
     fn disturbs(&self, other: &Part) -> bool {
         let is_link = |part: &Part| matches!(part, Part::Link(..) | Part::AllLinks);
         let any_link = matches!(self, Part::AllLinks) || matches!(other, Part::AllLinks);
@@ -99,8 +99,12 @@ impl Part {
     }
 }
 
-/// A schedule, ordered by begin. The themes take turns: a power cut, a pause and a cut in different places; a paused
-/// majority; scrambled clocks on all brokers. Random faults are added to each.
+/// Generates a schedule, ordered by start time, from a theme and additional random faults. The
+/// themes rotate:
+///
+/// - A power cut, a pause and a network cut in different places.
+/// - A paused majority.
+/// - Clock jumps on all brokers.
 pub(super) fn random(rng: &mut StdRng, theme: usize) -> Vec<Planned> {
     let mut ids: Vec<u32> = (1..=BROKERS).collect();
     ids.shuffle(rng);
@@ -120,7 +124,7 @@ pub(super) fn random(rng: &mut StdRng, theme: usize) -> Vec<Planned> {
             .collect(),
     };
     for fault in themes {
-        // All are in effect together for some time.
+        // All faults of the theme overlap for some time.
         let until_ms = from_ms + rng.random_range(5_000..FAULT_MS.end);
         let from_ms = from_ms + rng.random_range(0..1_000);
         all.push(Planned {
@@ -161,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_gives_one_schedule_in_which_no_part_has_two_faults_at_once() {
+    fn a_schedule_is_deterministic_and_no_component_has_overlapping_faults() {
         for seed in 0..200 {
             for theme in 0..3 {
                 let all = plan(seed, theme);
@@ -180,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_themes_hurt_three_places_a_majority_and_all_clocks_at_once() {
+    fn themes_affect_three_components_a_majority_or_all_clocks_at_once() {
         let together = |theme, is_of: fn(&Fault) -> bool| {
             let all = plan(7, theme);
             let of_theme: Vec<_> = all.iter().filter(|it| is_of(&it.fault)).collect();

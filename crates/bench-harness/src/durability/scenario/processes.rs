@@ -68,7 +68,7 @@ pub(super) async fn restart(testbed: &mut Testbed<'_>, ids: &[u32]) -> anyhow::R
     Ok(())
 }
 
-/// Broker ids as an enumeration for fault names.
+/// Formats a list of broker ids for fault names.
 pub(super) fn join_ids(ids: &[u32]) -> String {
     let ids: Vec<String> = ids.iter().map(u32::to_string).collect();
     ids.join(", ")

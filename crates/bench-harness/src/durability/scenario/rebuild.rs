@@ -16,16 +16,16 @@ use crate::history::Bound;
 use crate::network::Link;
 
 const LINK_BYTES_PER_SECOND: u32 = 5_000_000;
-/// Each direction between two brokers.
+/// The link between two brokers, in each direction.
 pub(super) const LINK: Link = Link {
     lost: 0.0,
     delay: Duration::from_millis(15),
     jitter: Duration::ZERO,
     bytes_per_second: Some(LINK_BYTES_PER_SECOND),
 };
-/// Share of a full packet that is not IP and TCP headers.
+/// The fraction of a full packet that is TCP payload.
 const PAYLOAD_SHARE: f64 = 1448.0 / 1500.0;
-/// Share of the link's spare rate that the rebuild must reach.
+/// The fraction of the link's spare bandwidth that the rebuild must use.
 const UTILIZATION_MIN: f64 = 0.7;
 const LATENCY_FACTOR_MAX: u64 = 2;
 

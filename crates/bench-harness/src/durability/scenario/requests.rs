@@ -7,10 +7,10 @@ use tokio::time::sleep;
 use crate::durability::testbed::Testbed;
 use crate::proxy::RequestFaults;
 
-/// Duration of each kind.
+/// Duration of each kind of fault.
 const TIME: Duration = Duration::from_secs(6);
 
-/// Less than clients wait for an answer.
+/// Delays that are shorter than the time that clients wait for a response.
 const DELAYED: RequestFaults = RequestFaults {
     delayed: 0.2,
     delay: Duration::from_millis(1_500),
@@ -29,7 +29,7 @@ const TWICE: RequestFaults = RequestFaults {
     lost: 0.0,
     twice: 0.3,
 };
-/// Some of each.
+/// A mix of all kinds of request faults.
 pub(super) const ALL: RequestFaults = RequestFaults {
     delayed: 0.05,
     delay: Duration::from_millis(1_500),
@@ -37,7 +37,7 @@ pub(super) const ALL: RequestFaults = RequestFaults {
     twice: 0.1,
 };
 
-/// One kind after the other, then all at once.
+/// Injects each kind of request fault in turn, then all at once.
 pub(super) async fn hurt(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let kinds = [
         (DELAYED, "20% of client requests are delayed"),
@@ -59,7 +59,7 @@ pub(super) async fn hurt(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Adds a note about what happened to requests so far.
+/// Adds a note with the number of affected requests so far.
 pub(super) fn note(testbed: &mut Testbed<'_>) {
     let affected = testbed.brokers.affected_requests();
     testbed.notes.push(format!(

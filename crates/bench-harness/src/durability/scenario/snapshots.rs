@@ -12,14 +12,15 @@ use super::processes::join_ids;
 use crate::durability::testbed::Testbed;
 use crate::history::Rollback;
 
-/// Starts of a broker that has refused to give up its data. A supervisor makes them by itself.
+/// Number of restarts, as by a supervisor, of a broker that has refused to discard its data.
 const STARTS_AGAIN: u32 = 5;
-/// A broker that is not refused by then goes on with the others.
+/// A broker that has not exited after this time is assumed to have joined the cluster.
 const REFUSAL_MAX: Duration = Duration::from_secs(20);
 
-/// The volumes are snapshotted some seconds apart, each at one moment of its running broker. Two brokers come back, and
-/// go on, before the third one, whose snapshot is the newest. It may refuse to follow them, and then has to refuse it for
-/// as long as nobody has decided. At last all are restored from what they have.
+/// Takes a point-in-time snapshot of each running broker's volume, a few seconds apart. Two brokers
+/// start from their snapshots and continue before the third, whose snapshot is the newest. The
+/// third may refuse to follow them, and must then keep refusing until an operator decides. Finally,
+/// the whole cluster is restored from its disks.
 pub(super) async fn restore_all(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let all = testbed.shuffled();
     let [first, second, newest] = all[..] else {
@@ -82,7 +83,7 @@ pub(super) async fn restore_all(testbed: &mut Testbed<'_>) -> anyhow::Result<()>
     testbed.end_fault().await
 }
 
-/// Waits until a broker ends by itself, and returns why; `None` if it does not.
+/// Waits until a broker exits on its own, and returns the reason; `None` if it keeps running.
 async fn refusal(testbed: &mut Testbed<'_>, id: u32) -> Option<String> {
     let until = Instant::now() + REFUSAL_MAX;
     while Instant::now() < until {

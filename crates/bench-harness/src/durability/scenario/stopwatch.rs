@@ -61,7 +61,7 @@ impl Stopwatch {
         })
     }
 
-    /// Limits the outages from the start until now.
+    /// Returns a bound on the outages from the start until now.
     pub(super) fn writable(self, limit: Duration) -> Bound {
         Bound::Writable {
             during_us: self.interval_us(),

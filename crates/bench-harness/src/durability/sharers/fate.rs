@@ -9,37 +9,38 @@ use tokio::time::Instant;
 
 use crate::history::{Seen, Treatment};
 
-/// How long a member acknowledges everything before it is interrupted.
+/// How long a member runs normally before it is interrupted.
 const LIFE_MS: Range<u64> = 2_000..6_000;
-/// How long it works on the records of one response.
+/// How long a member processes the records of one response.
 const WORK_MS: Range<u64> = 0..20;
-/// How long a member stands still beyond the end of its locks.
+/// How long a member stays paused after its acquisition locks have expired.
 const BEYOND_LOCK_MS: Range<u64> = 100..2_000;
-/// Of a hundred records, how many are released and rejected.
+/// The percentages of records that are released and rejected.
 const RELEASED: u32 = 8;
 const REJECTED: u32 = 2;
-/// One in so many records of each producer is released every time, until it is out of deliveries.
+/// One in this many records of each producer is always released, until it reaches the delivery
+/// count limit.
 const NEVER_ACCEPTED_ONE_IN: u64 = 1_024;
 
-/// What happens to a member that has records.
+/// The next action of a member that has acquired records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It acknowledges them after this time.
+    /// The member acknowledges the records after this time.
     Works(Duration),
-    /// Its connections end, and it comes back with new ones.
+    /// The member drops its connections and reconnects.
     Crashes,
-    /// It goes on as if nothing had happened, this long after its locks have ended.
+    /// The member pauses, and resumes this long after its locks have expired.
     StandsStill(Duration),
-    /// It leaves the group with them, and another member joins.
+    /// The member leaves the group without acknowledging the records, and another member joins.
     Leaves,
 }
 
-/// Decides for one member and those that take its place.
+/// Makes the random choices for one member and its replacements.
 pub(super) struct Chance {
     rng: StdRng,
     /// Number of interruptions so far.
     interrupted: u32,
-    /// When the next one is due.
+    /// When the next interruption is due.
     until: Instant,
 }
 
@@ -59,7 +60,8 @@ impl Chance {
         self.until = Instant::now() + Duration::from_millis(life_ms);
     }
 
-    /// Chooses what happens next. Nobody is interrupted once the producers have stopped.
+    /// Chooses the member's next action. There are no interruptions once the producers have
+    /// stopped.
     pub(super) fn next(&mut self, has_stopped: bool) -> Fate {
         let mut after = |range| Duration::from_millis(self.rng.random_range(range));
         if has_stopped || Instant::now() < self.until {
@@ -75,7 +77,7 @@ impl Chance {
         }
     }
 
-    /// Chooses what the member does with a record.
+    /// Chooses the acknowledgement type of a record.
     pub(super) fn treatment(&mut self, seen: &Seen, has_stopped: bool) -> Treatment {
         let is_never_accepted = (seen.record.as_ref())
             .is_ok_and(|id| id.sequence % NEVER_ACCEPTED_ONE_IN == NEVER_ACCEPTED_ONE_IN - 1);

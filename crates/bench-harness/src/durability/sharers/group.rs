@@ -10,23 +10,23 @@ use crate::durability::clock::Clock;
 use crate::durability::producers::{Counters, PAUSE};
 use drave_client::{ClientError, Cluster, ShareMember, set_group_config};
 
-/// Configs without which the judge's rules don't hold.
+/// Group configs that the checker's rules depend on.
 const CONFIGS: [(&str, &str); 2] = [
     ("share.auto.offset.reset", "earliest"),
     ("share.isolation.level", "read_committed"),
 ];
-/// How long records are locked, so that a member can stand still for longer.
+/// The acquisition lock duration, short enough that a member's pause can exceed it.
 const LOCK: (&str, Duration) = ("share.record.lock.duration.ms", Duration::from_secs(3));
-/// How often a record is delivered at most: so often that faults alone don't use it up.
+/// The delivery count limit, high enough that faults alone don't exhaust it.
 const DELIVERIES_MAX: (&str, u16) = ("share.delivery.count.limit", 10);
-/// Kafka's defaults, for clusters that refuse these.
+/// Kafka's defaults, for clusters that reject the configs above.
 const LOCK_DEFAULT: Duration = Duration::from_secs(30);
 const DELIVERIES_MAX_DEFAULT: u16 = 5;
 /// Clusters advertise new features some time after they have started.
 const FEATURE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The group has settled everything when it is given nothing for this much longer than a lock lasts.
+/// The group has finished all records if it receives none for the lock duration plus this time.
 const QUIET: Duration = Duration::from_secs(2);
-/// Time limit for that after the last fault.
+/// Time limit for the group to finish all records after the last fault.
 const SETTLED_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The share group that reads a topic.
@@ -45,7 +45,8 @@ pub(in crate::durability) fn group(topic: &str) -> String {
 }
 
 impl ShareGroup {
-    /// Configures a group of so many members. Without support for share groups it has none, and the report gets a note.
+    /// Configures a group with this many members. If the cluster does not support share groups, the
+    /// group has no members and the report gets a note.
     pub(in crate::durability) async fn prepare(
         cluster: &Cluster,
         topic: &str,
@@ -85,7 +86,7 @@ impl ShareGroup {
         Ok(prepared)
     }
 
-    /// Waits until nothing is delivered any more, or for as long as the group may take to settle everything.
+    /// Waits until deliveries stop, or until the time limit for finishing all records has passed.
     pub(in crate::durability) async fn wait_settled(self, counters: &Counters, clock: Clock) {
         let deadline = Instant::now() + SETTLED_TIMEOUT;
         let quiet_us = (self.lock + QUIET).as_micros() as u64;
@@ -103,7 +104,7 @@ impl ShareGroup {
 async fn are_supported(cluster: &Cluster) -> Result<bool, ClientError> {
     let deadline = Instant::now() + FEATURE_TIMEOUT;
     loop {
-        // A broker tells its features when a connection begins.
+        // A broker reports its features only when a connection is opened.
         let supported = ShareMember::are_supported(&cluster.with_own_connections()).await?;
         if supported || Instant::now() > deadline {
             return Ok(supported);

@@ -31,7 +31,7 @@ use drave_client::{
 
 /// Time limit for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// The error that says for certain that an acknowledgement has no effect.
+/// The error code that proves that an acknowledgement had no effect.
 const INVALID_RECORD_STATE: i16 = 121;
 
 fn config() -> ShareFetchConfig {
@@ -43,13 +43,14 @@ fn config() -> ShareFetchConfig {
     }
 }
 
-/// What a member works on.
+/// The settings of one share consumer.
 pub(super) struct ShareConsumerTask {
     pub(super) cluster: Cluster,
     pub(super) topic: String,
     pub(super) clock: Clock,
     pub(super) counters: Arc<Counters>,
-    /// Set when the producers stop. From then on nothing interrupts the member, and it accepts what it can.
+    /// Set when the producers stop. From then on, the member is not interrupted and accepts records
+    /// where possible.
     pub(super) has_stopped: watch::Receiver<bool>,
 }
 
@@ -79,7 +80,7 @@ pub(super) async fn share(
         }
         for (broker, partitions) in sharer.leaders.clone() {
             if sharer.leaders.is_empty() {
-                // It has just joined in the place of another one.
+                // The member has left, and its replacement has not joined yet.
                 break;
             }
             if sharer.take_turn(broker, &partitions).await.is_err() {
@@ -99,9 +100,9 @@ struct ShareConsumer {
     number: u32,
     chance: Chance,
     member: ShareMember,
-    /// Connections to the leaders, which end when the member crashes.
+    /// Connections to the leaders, which are closed when the member crashes.
     cluster: Cluster,
-    /// By broker.
+    /// Share sessions by broker id.
     sessions: BTreeMap<i32, OpenSession>,
     /// Partitions by the broker that leads them; empty before the member has joined.
     leaders: BTreeMap<i32, BTreeSet<i32>>,
@@ -110,22 +111,23 @@ struct ShareConsumer {
     shares: Shares,
 }
 
-/// A session, and the epochs in which its broker has last led the partitions.
+/// A share session, and the last known leader epochs of the broker's partitions.
 struct OpenSession {
     session: ShareSession,
     epochs: BTreeMap<i32, i32>,
 }
 
-/// Records that wait for their acknowledgement.
+/// Acquired records that are not acknowledged yet.
 struct Given {
-    /// Place of the first one in the history's deliveries.
+    /// Index of the first delivery in the history.
     first: usize,
     acknowledgements: BTreeMap<i32, Acknowledgements>,
     lock: Duration,
 }
 
 impl ShareConsumer {
-    /// Sends a heartbeat, and looks for the partitions' leaders. Without an answer the member goes on with what it has.
+    /// Sends a heartbeat and refreshes the partition leaders. Without a response, the member keeps
+    /// its current state.
     async fn beat(&mut self) {
         self.beat_at = Instant::now() + HEARTBEAT_INTERVAL;
         timeout(RESPONSE_TIMEOUT, self.member.heartbeat())
@@ -145,7 +147,7 @@ impl ShareConsumer {
             .retain(|broker, _| leaders.contains_key(broker));
     }
 
-    /// Fetches from a broker, and acknowledges what comes. An error ends the session.
+    /// Fetches from a broker and acknowledges the records. An error ends the session.
     async fn take_turn(
         &mut self,
         broker: i32,
@@ -199,7 +201,7 @@ impl ShareConsumer {
         leader_epochs(session.leader(), topic, &partitions, RESPONSE_TIMEOUT).await
     }
 
-    /// Fetches records and adds them to the history. `None`: there were none.
+    /// Fetches records and adds them to the history. Returns `None` if there were no records.
     async fn fetch(
         &mut self,
         open: &mut OpenSession,
@@ -227,7 +229,7 @@ impl ShareConsumer {
             return Ok(None);
         }
         self.note_activity();
-        // What is acquired counts though this may fail.
+        // The acquired records are recorded even if this request fails.
         let now = self.epochs(&open.session, partitions).await;
         let before = std::mem::replace(&mut open.epochs, now.unwrap_or_default());
         let mut given = Given {
@@ -254,7 +256,7 @@ impl ShareConsumer {
         Ok(Some(given))
     }
 
-    /// Decides what becomes of each record.
+    /// Chooses the acknowledgement type of each record.
     fn treat(&mut self, acquired: &Acquired) -> (Vec<SharedRecord>, Acknowledgements) {
         let has_stopped = *self.task.has_stopped.borrow();
         let gaps = acquired.gaps.iter();
@@ -303,7 +305,8 @@ impl ShareConsumer {
         answered.map(|_| ())
     }
 
-    /// Ends the sessions, which gives unacknowledged records to others, and has another member take this one's place.
+    /// Closes the sessions, which releases the unacknowledged records, and replaces this member
+    /// with a new one.
     async fn leave(&mut self) {
         for (_, open) in std::mem::take(&mut self.sessions) {
             open.session.end(RESPONSE_TIMEOUT).await.ok();
@@ -316,8 +319,8 @@ impl ShareConsumer {
         timeout(RESPONSE_TIMEOUT, left.leave()).await.ok();
     }
 
-    /// Notes partitions that could not be fetched. Without a broker's error code it may have delivered records that nobody
-    /// has seen.
+    /// Records the partitions whose fetch failed. Unless the broker returned an error code, it may
+    /// have delivered records that never arrived.
     fn note_failed<'e>(
         &mut self,
         failed: impl Iterator<Item = (i32, &'e ClientError)>,
@@ -328,7 +331,7 @@ impl ShareConsumer {
             return;
         }
         self.note_activity();
-        // They may have other leaders.
+        // The leaders may have changed.
         self.beat_at = Instant::now();
         let unanswered = failed.iter().filter(|(_, error)| error.code().is_none());
         let partitions: Vec<u32> = unanswered.map(|(partition, _)| *partition as u32).collect();

@@ -10,34 +10,34 @@ use tokio::time::Instant;
 
 use crate::durability::transactions::ABORTED_ONE_IN;
 
-/// Longest time for which a member stands still in the middle of a transaction: longer than the session timeout.
+/// Longest pause of a member in the middle of a transaction. It exceeds the session timeout.
 const STILL_MS_MAX: u64 = 8_000;
-/// How long a member processes records before it ends.
+/// How long a member processes records before it is replaced.
 const LIFE_MS: Range<u64> = 1_000..5_000;
-/// Fewest transactions before that.
+/// Minimum number of transactions before a member is replaced.
 const TRANSACTIONS_MIN: u32 = 3;
 
-/// What happens to a member in a transaction.
+/// The action of a member in a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     Commits,
     Aborts,
-    /// It ends without another request.
+    /// The member stops without sending another request.
     Crashes,
-    /// It goes on after this time.
+    /// The member pauses, and resumes after this time.
     StandsStill(Duration),
-    /// It commits, and leaves the group.
+    /// The member commits, and leaves the group.
     Leaves,
 }
 
-/// Decides the fates of all members with the same transactional id.
+/// Makes the random choices for all members with the same transactional id.
 pub(super) struct Chance {
     rng: StdRng,
-    /// Number of members so far that did not end with the scenario.
+    /// Number of members that were replaced so far.
     ended: u32,
-    /// When the current one is to end.
+    /// When the current member is due to be replaced.
     until: Instant,
-    /// Number of its transactions.
+    /// Number of transactions of the current member.
     transactions: u32,
 }
 
@@ -51,17 +51,17 @@ impl Chance {
         }
     }
 
-    /// Begins the life of another member, when it has joined.
+    /// Starts the lifetime of a new member that has joined the group.
     pub(super) fn begin(&mut self) {
         let life_ms = self.rng.random_range(LIFE_MS);
         self.until = Instant::now() + Duration::from_millis(life_ms);
         self.transactions = 0;
     }
 
-    /// Chooses what happens in the next transaction.
+    /// Chooses the action for the next transaction.
     pub(super) fn next(&mut self) -> Fate {
         self.transactions += 1;
-        // On a slow machine too, each member commits, aborts, and goes on from there.
+        // Even on a slow machine, each member commits, aborts, and continues after the abort.
         if Instant::now() < self.until || self.transactions <= TRANSACTIONS_MIN {
             return match self.transactions % ABORTED_ONE_IN {
                 2 => Fate::Aborts,

@@ -46,13 +46,13 @@ pub(super) fn group(topic: &str) -> String {
     format!("{topic}-transformers")
 }
 
-/// How a member ended.
+/// How a member stopped.
 enum End {
-    /// It leaves the group.
+    /// The member leaves the group.
     Leaves,
-    /// The group has to notice it.
+    /// The member crashed, and the coordinator has to detect that.
     Crashed,
-    /// It stands still before it goes on with these records.
+    /// The member pauses before it continues with these records.
     StandsStill(Vec<Poll>, Duration),
 }
 
@@ -106,7 +106,7 @@ pub(super) async fn transform(
 struct Transformer {
     task: Arc<ProducerTask>,
     kind: ProducerKind,
-    /// When its producer was initialised, which fenced the previous one.
+    /// When the member's producer was initialised, which fenced the previous producer.
     began_us: u64,
     manager: TransactionManager,
     producer: Producer,
@@ -181,7 +181,7 @@ impl Transformer {
         Ok(partitions)
     }
 
-    /// Processes the partitions until a rebalance (`None`), or the end of this member.
+    /// Processes the partitions until a rebalance (`None`), or until this member stops.
     async fn process(
         &mut self,
         partitions: &[i32],
@@ -228,7 +228,7 @@ impl Transformer {
         Some(End::Leaves)
     }
 
-    /// Completes polls with the identity of this member.
+    /// Adds this member's identity to the polls.
     fn own(&self, mut polls: Vec<Poll>) -> Vec<Poll> {
         let generation = self.member.committer().generation;
         for poll in &mut polls {
@@ -237,7 +237,8 @@ impl Transformer {
         polls
     }
 
-    /// Sends what is derived from the polled records, and commits their offsets. An error leaves the transaction open.
+    /// Sends the derived records, and commits the offsets of the polled records. An error leaves
+    /// the transaction open.
     async fn transact(&mut self, mut polls: Vec<Poll>, fate: Fate) -> Result<(), String> {
         let text = |error: ClientError| error.to_string();
         let task = self.task.clone();
@@ -357,16 +358,16 @@ impl Transformer {
         Ok(())
     }
 
-    /// Ends this member and leaves the group.
+    /// Stops this member and leaves the group.
     async fn leave(self, produced: &mut ProducerHistory) {
         let member = self.finish(produced, "stopped");
-        // If it fails, the session ends after its timeout.
+        // If the request fails, the session expires after its timeout.
         tokio::time::timeout(LEAVE_TIMEOUT, member.leave())
             .await
             .ok();
     }
 
-    /// Ends this member without telling the group.
+    /// Stops this member without leaving the group.
     fn end(self, produced: &mut ProducerHistory, error: &str) {
         drop(self.finish(produced, error));
     }
