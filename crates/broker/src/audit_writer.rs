@@ -24,24 +24,24 @@ use uuid::Uuid;
 use crate::broker::Broker;
 use crate::broker_records::Target;
 
-/// How often repeated events are looked through.
+/// The interval at which repeated events are summarized.
 const SUM_INTERVAL: Duration = Duration::from_secs(1);
-/// Pauses between two attempts.
+/// The bounds of the retry backoff.
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
-/// Time for the topic to be created, and for this broker to hear of it.
+/// The timeout for creating the topic and seeing it in this broker's image.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time for the last records of a broker that stops.
+/// The timeout for writing the last records at shutdown.
 const FINISH_MAX: Duration = Duration::from_secs(1);
 
-/// The configs that the topic is created with: 90 days, and room for a record with a large change.
+/// The audit topic's configs: 90 days of retention, and a size limit that fits a large change.
 const CONFIGS: [(&str, &str); 3] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "7776000000"),
     ("max.message.bytes", "2097152"),
 ];
 
-/// Spawns the task, if there is anything to record.
+/// Spawns the task if auditing is enabled.
 pub(crate) fn start(broker: &Arc<Broker>) -> Option<JoinHandle<()>> {
     let broker = Arc::clone(broker);
     broker.audit.is_on().then(|| {
@@ -69,7 +69,7 @@ async fn run(broker: Arc<Broker>) {
         }
         let records = broker.audit.take(AUDIT_BATCH_BYTES_MAX);
         if records.is_empty() {
-            // Whether or not anything arrives.
+            // The timeout lets repeated events be summarized even if no new event arrives.
             drop(timeout(SUM_INTERVAL, broker.audit.arrived.notified()).await);
         } else {
             write(&broker, records).await;
@@ -77,7 +77,7 @@ async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Tries until the records are written, or refused for good.
+/// Retries until the records are written or permanently rejected.
 async fn write(broker: &Arc<Broker>, records: Vec<Queued>) {
     let mut pause = RETRY_MIN;
     loop {
@@ -91,7 +91,7 @@ async fn write(broker: &Arc<Broker>, records: Vec<Queued>) {
             Err(refused) => refused,
         };
         let is_passing = refused.is_retriable() && refused != ResponseError::CorruptMessage;
-        // A leader that changes is no news.
+        // A brief leader change is not worth a warning.
         let is_news = !is_passing || pause >= RETRY_MAX;
         if let Some(withheld) = is_news.then(|| log_message_rate::pass("audit")).flatten() {
             let records = records.len();
@@ -129,7 +129,7 @@ async fn append(broker: &Arc<Broker>, records: &[Queued]) -> Result<(), Response
     broker.append_records(to, batch).await
 }
 
-/// Where the records go: all into one partition, so that they have an order.
+/// The destination partition. All records go to one partition, so that they are ordered.
 fn target(broker: &Broker) -> Option<Target> {
     let image = broker.metadata.image();
     let topic = image.topics.get(AUDIT_TOPIC)?;

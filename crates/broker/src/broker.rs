@@ -33,7 +33,7 @@ pub struct Broker {
     pub metadata: Arc<Metadata>,
     /// Partitions with a replica on this broker.
     pub partitions: Arc<Partitions>,
-    /// Consumer groups, also those that other brokers coordinate.
+    /// Consumer groups, including those that other brokers coordinate.
     pub groups: Arc<Groups>,
     /// The transaction coordinator, and this broker's role as a transaction participant.
     pub transactions: Arc<Transactions>,

@@ -17,7 +17,7 @@ use crate::broker::Broker;
 const PRODUCE_VERSION: i16 = 13;
 /// Time for a quorum to store the records.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longer than that.
+/// The RPC timeout, which exceeds `APPEND_TIMEOUT`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A partition that brokers write to.
@@ -25,7 +25,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 pub(crate) struct Target {
     pub topic: Uuid,
     pub partition: i32,
-    /// Its Raft group.
+    /// The partition's Raft group.
     pub group: GroupId,
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn serve(broker: &Arc<Broker>) {
 }
 
 impl Broker {
-    /// Has the leader of a partition append a batch. The errors are those of Produce.
+    /// Appends a batch through the partition's leader. Returns the same errors as Produce.
     pub(crate) async fn append_records(
         &self,
         to: Target,

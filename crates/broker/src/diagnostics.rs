@@ -23,12 +23,12 @@ use crate::metrics::scrape::scrape;
 use crate::metrics::summed::Detail;
 use crate::metrics::text_format::TextFormat;
 
-/// For how long threads are watched.
+/// The duration for which threads are sampled.
 const WATCHED: Duration = Duration::from_secs(1);
 
 /// Collects the files. Takes about 1 s, during which the threads are sampled.
 pub(crate) async fn of(broker: &Arc<Broker>) -> Files {
-    // The profile may end at once, where the kernel allows none, or wait for another one.
+    // The profiler may return immediately if the kernel forbids it, or wait for another profile.
     let busy = async {
         let before = threads();
         tokio::time::sleep(WATCHED).await;
@@ -51,7 +51,7 @@ pub(crate) async fn of(broker: &Arc<Broker>) -> Files {
         .into()
 }
 
-/// The end of a long text says more than its beginning.
+/// Truncates a long text to its end, which is the more useful part.
 fn end_of(text: String) -> String {
     if text.len() <= REPORT_FILE_BYTES_MAX {
         return text;
@@ -60,7 +60,7 @@ fn end_of(text: String) -> String {
     format!("…{}", &text[from..])
 }
 
-/// Those that are not at their defaults.
+/// Lists the settings that differ from their defaults.
 fn settings(broker: &Broker) -> String {
     let config = config_in_force(&broker.metadata.image(), &broker.config);
     let defaults = drave_config::Config::default();
@@ -86,7 +86,7 @@ fn raft(broker: &Broker) -> String {
     text
 }
 
-/// Name and processor time of each thread, in hundredths of a second.
+/// The name and CPU time of each thread, in units of 10 ms.
 fn threads() -> Vec<(String, String, u64)> {
     let tasks = fs::read_dir("/proc/self/task").into_iter().flatten();
     let tasks = tasks.filter_map(|task| {
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_text_keeps_its_end() {
+    fn a_long_text_is_truncated_to_its_end() {
         let text = end_of(format!("{}end", "é".repeat(REPORT_FILE_BYTES_MAX)));
         assert!(text.ends_with("end") && text.len() <= REPORT_FILE_BYTES_MAX + 5);
     }

@@ -98,7 +98,7 @@ pub(crate) fn replica_size(broker: &Broker, topic: &str, index: i32, group: Grou
     }
 }
 
-/// What DescribeCluster returns about placement.
+/// The placement state that DescribeCluster returns.
 pub(crate) fn placement_state(broker: &Broker) -> PlacementState {
     let image = broker.metadata.image();
     PlacementState {
@@ -141,7 +141,7 @@ async fn run(broker: Arc<Broker>) {
         let mut states = history.states(&disks, Instant::now());
         for (id, state) in &mut states {
             if *state == DiskState::Available && is_unreadable.get(id) == Some(&true) {
-                // Such a broker gets no leadership.
+                // A recovering broker gets no leadership.
                 *state = DiskState::Recovering;
             }
         }

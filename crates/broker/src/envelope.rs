@@ -28,21 +28,22 @@ use crate::broker::Broker;
 use crate::handlers::dispatch::Handlers;
 use crate::handlers::throttling::Throttling;
 
-/// For a request, with the time that a broker may hold it.
+/// The RPC timeout, including the time for which a broker may delay the request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Who has used up a quota waits for it as long in one request.
+/// The longest throttle delay of one request, for a principal that has exceeded a quota.
 const MUTED_MAX: Duration = Duration::from_secs(5);
-/// How long errors are retried that pass by themselves.
+/// The time for which transient errors are retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
-/// What this broker is called until it has registered; from then on all have the addresses that clients are told.
+/// This broker's placeholder address until it has registered. Afterwards, all brokers use their
+/// advertised addresses.
 const THIS_BROKER: &str = "this broker";
-/// Brokers that support no higher feature level don't know [`Envelope`].
+/// Brokers whose highest feature level is at most this don't support [`Envelope`].
 const OLDER_LEVEL_MAX: u16 = 6;
 
-/// A request of somebody. Sent between brokers.
+/// A request and its principal. Sent between brokers.
 #[derive(Serialize, Deserialize)]
 struct Envelope {
-    /// With Kafka's type, as ACLs name it.
+    /// Includes the principal type, as in ACLs.
     principal: String,
     address: IpAddr,
     /// Header and body.
@@ -82,7 +83,7 @@ async fn answer(broker: Arc<Broker>, envelope: Envelope) -> Option<Bytes> {
     };
     let outcome = pending.await;
     handlers.closed(&connection);
-    // A client would not be read for that time.
+    // Apply the throttle delay, during which a client's connection would be muted.
     connection.mute.wait(MUTED_MAX).await;
     let mut joined = BytesMut::new();
     for chunk in outcome.ok().flatten()?.chunks {
@@ -91,7 +92,7 @@ async fn answer(broker: Arc<Broker>, envelope: Envelope) -> Option<Bytes> {
     Some(joined.freeze())
 }
 
-/// The first listener for clients: it is told of the addresses there.
+/// The first client listener. Responses to forwarded requests contain its advertised addresses.
 fn listener(broker: &Broker) -> ClientListener {
     let configured = listeners::of(&broker.config).unwrap_or_default();
     let first = configured.into_iter().next();
@@ -138,7 +139,7 @@ pub fn cluster_for(broker: &Arc<Broker>, sender: Sender, older: &Older) -> Clust
     Cluster::secured(&bootstrap, client_id, RETRY_TIMEOUT, security)
 }
 
-/// What clients are told.
+/// A broker's advertised address.
 fn address_of(broker: &Broker, id: u32) -> Option<String> {
     let image = broker.metadata.image();
     let (host, port) = image.brokers.get(&id)?.endpoint(&listener(broker))?;
@@ -158,7 +159,8 @@ fn is_older(peers: &[PeerStatus], broker: u32) -> bool {
         .any(|peer| peer.broker == broker && peer.levels.max <= OLDER_LEVEL_MAX)
 }
 
-/// Passes on what is written to a connection, one request after the other, until the client closes it or the broker would.
+/// Forwards a connection's requests in order, until the client closes it or the broker would close
+/// it.
 async fn carry(
     (broker, older): (Arc<Broker>, Older),
     sender: Sender,
@@ -205,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_broker_below_feature_level_7_is_older() {
+    fn only_a_broker_below_feature_level_7_lacks_envelope_support() {
         let peer = |broker: u32, max: u16| PeerStatus {
             broker,
             replica: None,

@@ -86,11 +86,11 @@ pub(crate) type HealthSource = Arc<dyn Fn(Readiness) -> Health + Send + Sync>;
 pub(crate) type MetricsSource =
     Arc<dyn Fn(TextFormat, Detail) -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
-/// Who sends a request.
+/// The sender of a request.
 #[derive(Clone)]
 struct Client {
     address: IpAddr,
-    /// What its certificate says, with Kafka's type.
+    /// The principal from the client certificate, including its type.
     principal: Option<Arc<str>>,
 }
 
@@ -108,7 +108,8 @@ pub(crate) async fn serve(
     accept(listener, connections_max, router, tls).await;
 }
 
-/// `/health` answers 200 if the broker is ready, else 503, and who does not log in where that is needed learns no more.
+/// `/health` returns 200 if the broker is ready, else 503. If authentication is required, anonymous
+/// clients get no details.
 fn routes(health: HealthSource, metrics: MetricsSource, console: Router, access: Access) -> Router {
     let for_health = access.clone();
     let health = move |Extension(client): Extension<Client>, uri: Uri, headers: HeaderMap| {
@@ -134,7 +135,8 @@ fn routes(health: HealthSource, metrics: MetricsSource, console: Router, access:
             }
         }
     };
-    // A scrape takes time in proportion to the partitions. There is one at a time, also when clients give up and ask again.
+    // A scrape takes time in proportion to the partitions. Only one runs at a time, even if clients
+    // time out and retry.
     let writing = Arc::new(Semaphore::new(1));
     let for_metrics = access.clone();
     let metrics = move |Extension(client): Extension<Client>, uri: Uri, headers: HeaderMap| {
@@ -315,7 +317,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_broker_that_is_not_ready_answers_503() {
+    async fn a_broker_that_is_not_ready_returns_503() {
         for (ready, status) in [(true, "200"), (false, "503")] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap();

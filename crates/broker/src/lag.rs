@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use crate::broker::Broker;
 
-/// A leader that is silent for longer is left out.
+/// A leader that does not respond within this time is skipped.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A consumer's position in a partition. Sent between brokers: never reorder the fields.
@@ -122,7 +122,7 @@ pub async fn unread_at(broker: &Broker, positions: &[Position]) -> Vec<Option<Un
     all
 }
 
-/// This broker, if it knows of none.
+/// The group's leader, or this broker if no leader is known.
 fn leader_of(raft: &RaftNode, group: GroupId) -> u32 {
     let known = raft.leadership(group);
     known.map_or(raft.replica(), |known| known.leader).broker
@@ -132,7 +132,7 @@ fn leader_of(raft: &RaftNode, group: GroupId) -> u32 {
 struct AskUnread(Vec<Position>);
 
 impl PeerRequest for AskUnread {
-    /// In the same order; `None` without a replica there.
+    /// In request order; `None` if the broker has no replica of the partition.
     type Response = Vec<Option<Unread>>;
     const SERVICE: Service = Service::Unread;
 

@@ -28,7 +28,7 @@ use crate::broker::Broker;
 /// The bits of a batch's attributes that hold its compression type.
 const COMPRESSION_MASK: i16 = 0b111;
 
-/// Answers a request whose sender is authorized.
+/// Handles a request from an authorized client.
 pub(crate) async fn answer(broker: &Broker, request: Request) -> Response {
     let partitions = &broker.partitions;
     let Some(replica) = partitions.partition(&request.topic, request.partition) else {
@@ -127,7 +127,7 @@ fn scan(
 
 struct Scanner<'a> {
     replica: &'a Partition,
-    /// Before this offset, gaps between batches are the work of compaction.
+    /// Gaps between batches before this offset result from compaction.
     compacted_end: i64,
     next: i64,
     end: i64,

@@ -16,7 +16,7 @@ use crate::broker::Broker;
 /// Re-executes the broker's binary in place of this process, or exits if that fails.
 pub fn restart_process(error: &StorageError) {
     static STARTING: Mutex<()> = Mutex::new(());
-    // Several threads may find damage; the first one replaces the process.
+    // Several threads may detect corruption; the first one replaces the process.
     let _only_once = STARTING.lock().unpoisoned();
     if let Some(damage) = error.unrecoverable_damage() {
         error!(
@@ -24,7 +24,7 @@ pub fn restart_process(error: &StorageError) {
             "the data directory has become unusable, restarting the broker"
         );
         let running = env::current_exe();
-        // The path is invalid if the program's file was replaced, by an upgrade for example.
+        // The path is invalid if the binary was replaced, for example by an upgrade.
         for program in running.into_iter().chain(["/proc/self/exe".into()]) {
             let mut command = Command::new(program);
             command.args(env::args_os().skip(1));

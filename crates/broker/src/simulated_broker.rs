@@ -36,7 +36,7 @@ use crate::startup::{assemble, health};
 pub struct SimulatedDirectory {
     /// Id of the data directory.
     pub id: u128,
-    /// Cluster that it belongs to, once it has joined one.
+    /// The id of the directory's cluster, once the broker has joined one.
     pub cluster_id: Arc<OnceLock<u128>>,
     /// Store in the directory.
     pub store: SharedStore,
@@ -58,11 +58,11 @@ pub struct ReplicaState {
     pub high_watermark: i64,
     /// Offset below which every transaction has ended.
     pub last_stable_offset: i64,
-    /// Last round of cleaning that it has run, and the digest of what the round has left.
+    /// The replica's last compaction round, and the digest of its result.
     pub cleaned: (u64, u64),
     /// Offset up to which that round has compacted the log.
     pub compacted_offset: i64,
-    /// Whether a round is ordered that is not confirmed, or that this replica does not serve yet.
+    /// Whether a compaction round is pending: unconfirmed, or not yet served by this replica.
     pub has_open_round: bool,
     /// All record batches, as readers get them.
     pub batches: Bytes,
@@ -84,7 +84,7 @@ pub struct TierState {
 }
 
 impl SimulatedBroker {
-    /// Starts a broker. Clients are told to connect to `config.advertise`.
+    /// Starts a broker that advertises `config.advertise`.
     pub async fn start(
         config: Config,
         directory: SimulatedDirectory,
@@ -305,7 +305,8 @@ impl SimulatedBroker {
         Some([status.applied, status.last_index])
     }
 
-    /// Lets a replica purge what its leader has deleted or compacted, as it does on a full disk.
+    /// Makes a replica purge the records that its leader has deleted or compacted, as on a full
+    /// disk.
     pub async fn purge_obsolete(&self, topic: &str, partition: i32) {
         if let Ok(replica) = self.open_replica(topic, partition) {
             self.broker.partitions.adopt_early(&replica).await;

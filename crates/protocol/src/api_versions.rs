@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_documents_list_every_served_version() {
+    fn the_docs_list_every_supported_version() {
         let document = include_str!("../../../docs/PROTOCOL.md");
         for api in APIS {
             let row = format!(

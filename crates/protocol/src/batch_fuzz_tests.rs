@@ -92,7 +92,7 @@ fn walk(payload: &[u8]) {
 }
 
 #[test]
-fn the_input_that_is_edited_below_is_valid() {
+fn the_unmodified_seed_batch_is_valid() {
     assert!(judge(&good()));
 }
 
@@ -120,7 +120,7 @@ proptest! {
     }
 
     #[test]
-    fn edited_batches_never_panic(edits in edits()) {
+    fn mutated_batches_never_panic(edits in edits()) {
         let batch = edited(&good(), &edits);
         judge(&batch);
         judge(&sealed(batch));

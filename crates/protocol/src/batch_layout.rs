@@ -14,9 +14,9 @@ use std::marker::PhantomData;
 
 /// Bytes before the first record.
 pub const HEADER_BYTES: usize = 61;
-/// Bytes that the batch length does not count: up to its own end.
+/// Bytes that the batch length excludes: the base offset and the length field itself.
 pub const LENGTH_OVERHEAD: usize = 12;
-/// Bytes at the start of a batch in which all lies that the broker patches: base offset and leader epoch.
+/// The length of the prefix with the fields that the broker patches: base offset and leader epoch.
 pub const PATCHED_BYTES: usize = 16;
 /// The CRC covers everything from here on.
 pub const CHECKED_FROM: usize = 21;
@@ -27,7 +27,7 @@ pub const BASE_OFFSET: Field<i64> = Field::at(0);
 pub const BATCH_LENGTH: Field<i32> = Field::at(8);
 /// Epoch of the leader that appended it; meaningless in a produced batch.
 pub const LEADER_EPOCH: Field<i32> = Field::at(12);
-/// The format: 2. It lies at the same place in all formats.
+/// The format version: 2. All formats have it at the same position.
 pub const MAGIC: Field<i8> = Field::at(16);
 /// CRC-32C of everything after this field.
 pub const CRC: Field<u32> = Field::at(17);
@@ -41,9 +41,9 @@ pub const BASE_TIMESTAMP: Field<i64> = Field::at(27);
 pub const MAX_TIMESTAMP: Field<i64> = Field::at(35);
 /// The idempotent producer, -1 for none.
 pub const PRODUCER_ID: Field<i64> = Field::at(43);
-/// Its epoch.
+/// The producer's epoch.
 pub const PRODUCER_EPOCH: Field<i16> = Field::at(51);
-/// Its number for the first record.
+/// The sequence number of the first record.
 pub const BASE_SEQUENCE: Field<i32> = Field::at(53);
 /// The number of records.
 pub const RECORD_COUNT: Field<i32> = Field::at(57);
@@ -67,19 +67,21 @@ impl<T> Field<T> {
 macro_rules! numbers {
     ($($number:ty),+) => {
         $(impl Field<$number> {
-            /// Reads it.
+            /// Reads the field.
             ///
             /// # Panics
-            /// When `batch` ends before it.
+            ///
+            /// If `batch` is too short.
             #[inline]
             pub fn of(self, batch: &[u8]) -> $number {
                 <$number>::from_be_bytes(*batch[self.at..].first_chunk().expect("a whole field"))
             }
 
-            /// Writes it.
+            /// Writes the field.
             ///
             /// # Panics
-            /// When `batch` ends before it.
+            ///
+            /// If `batch` is too short.
             #[inline]
             pub fn put(self, batch: &mut [u8], value: $number) {
                 *batch[self.at..].first_chunk_mut().expect("a whole field") = value.to_be_bytes();

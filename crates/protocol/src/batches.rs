@@ -25,7 +25,7 @@ impl Batch<'_> {
         BASE_OFFSET.of(self.bytes)
     }
 
-    /// Whether its records are as their writer left them.
+    /// Whether the batch's CRC is correct.
     pub fn is_sound(&self) -> bool {
         crc_fast::crc32_iscsi(&self.bytes[CHECKED_FROM..]) == CRC.of(self.bytes)
     }
@@ -45,7 +45,8 @@ impl Batch<'_> {
         ATTRIBUTES.of(self.bytes) & CONTROL != 0
     }
 
-    /// Time from which on its tombstones, or its marker, may be removed. Only cleaned batches have one.
+    /// The time from which the batch's tombstones or marker may be removed. Only compacted batches
+    /// have one.
     pub fn delete_horizon(&self) -> Option<i64> {
         let is_set = ATTRIBUTES.of(self.bytes) & DELETE_HORIZON != 0;
         is_set.then(|| BASE_TIMESTAMP.of(self.bytes))
@@ -57,7 +58,7 @@ impl Batch<'_> {
         i64::from(LAST_OFFSET_DELTA.of(self.bytes)) + 1
     }
 
-    /// How many records it says that it has.
+    /// The record count in the header.
     pub fn record_count(&self) -> i32 {
         RECORD_COUNT.of(self.bytes)
     }
@@ -87,8 +88,8 @@ impl Batch<'_> {
         BASE_SEQUENCE.of(self.bytes)
     }
 
-    /// Its first bytes with the offset and the epoch that it has in a partition's
-    /// log. The others go out as they are.
+    /// The batch's first bytes, with its offset and leader epoch in the partition's log. The
+    /// remaining bytes are sent unchanged.
     pub fn patched_head(&self, base_offset: i64, leader_epoch: i32) -> [u8; PATCHED_BYTES] {
         let mut head = [0; PATCHED_BYTES];
         BASE_OFFSET.put(&mut head, base_offset);

@@ -126,7 +126,7 @@ fn produced_records_are_a_slice_of_the_frame() {
 }
 
 #[test]
-fn few_records_in_a_large_frame_do_not_keep_it() {
+fn small_records_do_not_retain_a_large_frame() {
     let (_, mut their) = produce_request(9);
     let few = Bytes::from_static(&[1; 200]);
     their.topic_data[0].partition_data[1].records = Some(few.clone());
@@ -138,7 +138,7 @@ fn few_records_in_a_large_frame_do_not_keep_it() {
 }
 
 #[test]
-fn produce_replies_agree_in_every_version() {
+fn produce_responses_agree_in_every_version() {
     for version in PRODUCE_VERSION_MIN_SERVED..=PRODUCE_VERSION_MAX {
         let by_id = version >= 13;
         let hints = version >= 10;
@@ -290,7 +290,7 @@ fn fetch_requests_agree_in_every_version() {
 }
 
 #[test]
-fn tagged_fields_of_a_fetch_request_are_read_or_stepped_over() {
+fn tagged_fields_of_a_fetch_request_are_read_or_skipped() {
     let (mut our, their) = fetch_request(18);
     our.replica_id = 6;
     let mut their = their
@@ -394,7 +394,7 @@ fn fetch_response(version: i16) -> (FetchResponse, kfr::FetchResponse) {
 }
 
 #[test]
-fn fetch_replies_agree_in_every_version() {
+fn fetch_responses_agree_in_every_version() {
     for version in FETCH_VERSION_MIN..=FETCH_VERSION_MAX {
         let (our, their) = fetch_response(version);
         let bytes = ours(|writer| our.encode(writer, version));

@@ -15,7 +15,7 @@ use crate::header::{self, Request, RequestHeader};
 use crate::produce::ProduceRequest;
 use crate::{control, request_guard};
 
-/// CPU time for all edited requests. Allocating for a single wrong count takes longer.
+/// The CPU time limit for all mutated requests. Allocating for a single wrong count takes longer.
 const ALL_LENGTHS_MAX: Duration = Duration::from_secs(15);
 
 /// CPU time of this thread, which does not depend on the machine's load.
@@ -64,17 +64,17 @@ fn good(api: &Api, version: i16, seed: u64) -> Bytes {
 }
 
 #[test]
-fn the_input_that_is_edited_below_is_valid() {
+fn the_unmodified_seed_requests_are_valid() {
     for (api, version) in served() {
         let body = good(api, version, 3);
         assert!(judge(api, version, body), "{:?} v{version}", api.key);
     }
 }
 
-/// kafka-protocol allocates an array by its count, and 2^31 elements end the process. So [`request_guard`]
-/// checks every count first.
+/// kafka-protocol allocates an array from its count, and 2^31 elements abort the process.
+/// [`request_guard`] therefore checks every count first.
 #[test]
-fn nothing_is_allocated_by_a_wrong_length_in_any_field() {
+fn a_wrong_length_in_any_field_causes_no_allocation() {
     let begun = cpu_time();
     let huge: [&[u8]; 3] = [
         &[0x7f, 0xff, 0xff, 0xff],
@@ -110,7 +110,7 @@ fn truncated_requests_never_panic() {
     }
 }
 
-/// Whole frames: an edited header has other APIs and versions read the body.
+/// Fuzzes whole frames. A mutated header makes other APIs and versions decode the body.
 #[test]
 fn frames_with_requests() {
     let frames = served().enumerate().map(|(seed, (api, version))| {
@@ -127,7 +127,7 @@ fn frames_with_requests() {
         let request = header::decode(&Bytes::copy_from_slice(frame));
         request.is_ok_and(|Request { header, body }| {
             let api = api_versions::find(header.api_key).expect("a served API");
-            // Of an unknown version of ApiVersions nothing is read.
+            // The body of an unknown ApiVersions version is not read.
             !api.serves(header.api_version) || judge(api, header.api_version, body)
         })
     };
@@ -141,7 +141,7 @@ proptest! {
     #![proptest_config(config(400))]
 
     #[test]
-    fn edited_requests_never_panic(seed: u64, edits in edits()) {
+    fn mutated_requests_never_panic(seed: u64, edits in edits()) {
         for (api, version) in served() {
             judge(api, version, edited(&good(api, version, seed), &edits).into());
         }

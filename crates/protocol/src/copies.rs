@@ -15,8 +15,8 @@ pub struct Copy {
     pub value: Option<Vec<u8>>,
 }
 
-/// Calls `visitor` with the offset and a copy of each record whose offset is `wanted`. Leaves out those with more than
-/// `bytes_max` of key and value.
+/// Calls `visitor` with the offset and a copy of each record whose offset is `wanted`. Skips
+/// records whose key and value exceed `bytes_max`.
 pub fn copy(
     batch: &[u8],
     bytes_max: usize,
@@ -46,7 +46,7 @@ fn walk(
     for _ in 0..header.record_count {
         key.clear();
         value.clear();
-        // One byte too many shows that there are more than wanted.
+        // Keep one extra byte to detect that the limit is exceeded.
         let keep = |kept: &mut Vec<u8>, part: &[u8]| {
             let room = (bytes_max + 1).saturating_sub(kept.len());
             kept.extend_from_slice(&part[..part.len().min(room)]);

@@ -8,7 +8,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::wire::{CurrentLeader, Malformed, NodeEndpoint, Reader, TopicRef, Writer};
 
-/// Lower versions ask for message sets of magic 0 and 1.
+/// Lower versions request message sets of magic 0 and 1.
 #[cfg(test)]
 pub(crate) const FETCH_VERSION_MIN: i16 = 4;
 #[cfg(test)]
@@ -57,7 +57,7 @@ pub struct FetchTopic {
 pub struct FetchPartition {
     /// Partition index.
     pub index: i32,
-    /// Leader epoch that the client knows, -1 for none. Another one than the leader's is an error.
+    /// The client's leader epoch, -1 for none. A mismatch with the leader's epoch is an error.
     pub current_leader_epoch: i32,
     /// First offset to read.
     pub fetch_offset: i64,

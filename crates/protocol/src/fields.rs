@@ -21,7 +21,7 @@ pub(crate) enum Kind {
     /// A string whose null the decoder wrongly accepts in some versions.
     Name,
     Bytes,
-    /// A topic's name, and its id from this version on.
+    /// A topic name, which a topic id replaces from this version on.
     Topic(i16),
     /// An array of scalars or strings: elements without tagged fields.
     Scalars(&'static Field),

@@ -71,7 +71,7 @@ pub(crate) fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
     }
 }
 
-/// The records of a batch that stay.
+/// The records of a batch that are retained.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
     /// A bit for each record.
@@ -82,13 +82,14 @@ pub struct Selection {
     timestamp_first: i64,
     timestamp_max: i64,
     delete_horizon: i64,
-    /// Bytes of those that stay, behind the first timestamp and behind the delete horizon.
+    /// The size of the retained records, with timestamps relative to the first timestamp and to the
+    /// delete horizon.
     bytes: [u64; 2],
 }
 
 impl Selection {
-    /// Asks `stays` for each record; the arguments are those of [`visit`]. `delete_horizon` is the one that the batch
-    /// gets if it has to have one.
+    /// Calls `stays` for each record, with the arguments of [`visit`]. `delete_horizon` is used if
+    /// the batch needs one.
     pub fn of<H: Hasher + Clone>(
         batch: &[u8],
         delete_horizon: i64,
@@ -133,22 +134,22 @@ impl Selection {
         }
     }
 
-    /// Whether no record stays.
+    /// Whether no record is retained.
     pub fn is_empty(&self) -> bool {
         self.selected == 0
     }
 
-    /// Whether every record stays.
+    /// Whether every record is retained.
     pub fn is_whole(&self) -> bool {
         self.selected == self.visited
     }
 
-    /// Whether a record without a value stays.
+    /// Whether a tombstone is retained.
     pub fn has_tombstone(&self) -> bool {
         self.has_tombstone
     }
 
-    /// Writes a batch with those records of `batch` that stay, in the same compression.
+    /// Writes a batch with the retained records of `batch`, in the same compression.
     pub fn write(&self, batch: &[u8], with_delete_horizon: bool) -> io::Result<Vec<u8>> {
         let (header, body) = parts(batch)?;
         let (base_timestamp, bytes) = if with_delete_horizon {
@@ -198,18 +199,18 @@ fn compression(header: &BatchHeader) -> io::Result<Compression> {
     })
 }
 
-/// Reads the records that stay, with timestamps relative to another base.
+/// Reads the retained records, with timestamps relative to a new base.
 struct Staying<'a, R> {
     selection: &'a Selection,
     header: &'a BatchHeader,
     base_timestamp: i64,
     from: R,
-    /// Place of the next record.
+    /// The index of the next record.
     next: i32,
-    /// First fields of the present record, and how much of them was read.
+    /// The first fields of the current record, and how many of their bytes were read.
     start: Vec<u8>,
     start_read: usize,
-    /// Bytes of its other fields that are to be read.
+    /// The unread bytes of the record's other fields.
     bytes_left: u64,
 }
 
@@ -232,7 +233,7 @@ impl<'a, R: BufRead> Staying<'a, R> {
         }
     }
 
-    /// Goes on to the next record that stays. Returns `false` if there is none.
+    /// Advances to the next retained record. Returns `false` if there is none.
     fn next_record(&mut self) -> io::Result<bool> {
         while self.next < self.selection.visited {
             let place = self.next;

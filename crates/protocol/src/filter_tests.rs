@@ -66,7 +66,7 @@ fn compressions() -> impl Strategy<Value = Compression> {
 
 proptest! {
     #[test]
-    fn records_that_stay_are_the_same_at_the_same_offsets(
+    fn retained_records_keep_their_content_and_offsets(
         contents in contents(),
         compression in compressions(),
         stays: u64,
@@ -117,7 +117,7 @@ proptest! {
     }
 
     #[test]
-    fn a_key_reaches_its_hasher_whole(
+    fn the_hasher_receives_the_whole_key(
         contents in contents(),
         compression in compressions(),
     ) {
@@ -156,12 +156,12 @@ fn a_batch_without_records_still_has_offsets_and_sequence() {
 }
 
 #[test]
-fn offsets_that_go_back_or_leave_the_batch_are_refused() {
+fn descending_or_out_of_range_offsets_are_rejected() {
     let content = (Some(b"k".to_vec()), Some(b"v".to_vec()), 0);
     let original = batch(Compression::None, &[content.clone(), content]);
     let read = |batch: &[u8]| visit(batch, &DefaultHasher::new(), |_, _| {});
     assert!(read(&original).is_ok());
-    // Length, attributes and timestamp delta come before it; a record has 9 bytes.
+    // The offset delta follows the length, attributes and timestamp delta. A record has 9 bytes.
     let (first, second) = (HEADER_BYTES + 3, HEADER_BYTES + 12);
     assert_eq!((original[first], original[second]), (0, 2));
     for delta in [0, 4] {

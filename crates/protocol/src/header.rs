@@ -14,7 +14,7 @@ pub struct RequestHeader {
     pub api_key: i16,
     /// Version of the request and its response.
     pub api_version: i16,
-    /// The response repeats it.
+    /// The id that the response echoes.
     pub correlation_id: i32,
     /// Name that the client was configured with.
     pub client_id: Option<StrBytes>,
@@ -76,7 +76,8 @@ pub fn decode(frame: &Bytes) -> Result<Request, HeaderError> {
     })
 }
 
-/// A message of SASL that has no header: after version 0 of SaslHandshake it is all that a client sends. The body is the message.
+/// Wraps a SASL message without a header, as clients send after SaslHandshake version 0. The
+/// message becomes the body.
 pub fn bare_sasl(message: Bytes) -> Request {
     Request {
         header: RequestHeader {

@@ -13,7 +13,7 @@ use super::unpack::{self, TOO_MUCH};
 use crate::limits::RECORD_ERRORS_MAX;
 
 const LZ4: i16 = 3;
-/// Position of the flags in an lz4 frame; one of them says whether blocks are independent.
+/// The position of the flags in an lz4 frame, which include block independence.
 const LZ4_FLAGS_AT: usize = 4;
 const LZ4_INDEPENDENT: u8 = 1 << 5;
 
@@ -39,7 +39,7 @@ impl TimeRange {
         }
     }
 
-    /// Checks only the header's timestamps, those of the first record and the greatest.
+    /// Checks only the header's base timestamp and maximum timestamp.
     pub fn check_header(&self, header: &BatchHeader) -> Result<(), BatchError> {
         let last = header.record_count.saturating_sub(1);
         let of = [(0, header.base_timestamp), (last, header.max_timestamp)];
@@ -120,13 +120,13 @@ pub fn check_records(
     })
 }
 
-/// What the records alone say.
+/// The summary of the records, independent of the header.
 struct Walked {
     timestamp_max: i64,
     record_bytes_max: u64,
 }
 
-/// The outer error is one of the stream, the inner one of its records.
+/// The outer error concerns the stream, and the inner error its records.
 fn walk(
     from: &mut impl BufRead,
     header: &BatchHeader,

@@ -111,10 +111,10 @@ fn bytes_after_an_lz4_frame_are_refused() {
 }
 
 #[test]
-fn nothing_is_allocated_by_a_wrong_length_of_snappy() {
+fn a_wrong_snappy_length_causes_no_allocation() {
     let good = batch(Compression::Snappy, &[0], &Bytes::from_static(b"abc"));
     let mut batch = BytesMut::from(&good[..HEADER_BYTES]);
-    // Seven bytes that claim to unpack to 2 GiB.
+    // 7 bytes that claim to decompress to 2 GiB.
     batch.put_slice(&[0xff, 0xff, 0xff, 0xff, 7, 0, 0]);
     let header = BatchHeader::parse(&batch).unwrap();
     assert_eq!(

@@ -6,7 +6,7 @@ use super::filter;
 use super::record_batch::{BatchError, RecordError};
 use crate::limits::RECORD_ERRORS_MAX;
 
-/// Takes keys and does nothing with them.
+/// A hasher that discards its input.
 #[derive(Clone)]
 struct Ignored;
 
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn each_record_without_a_key_is_named() {
+    fn the_error_lists_each_record_without_a_key() {
         assert_eq!(require(&batch(&[Some("a"), Some("")])), Ok(()));
         let Err(BatchError::WithoutKey(errors)) = require(&batch(&[None, Some("a"), None])) else {
             panic!("two records have no key");

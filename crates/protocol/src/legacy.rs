@@ -20,7 +20,7 @@ use crate::unpack;
 
 const CODEC: u8 = 0b111;
 const LOG_APPEND_TIME: u8 = 0b1000;
-/// By their number in the attributes.
+/// The codecs, indexed by their number in the attributes.
 const CODECS: [Compression; 4] = [
     Compression::Uncompressed,
     Compression::Gzip(None),

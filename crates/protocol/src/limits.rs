@@ -7,16 +7,16 @@ const MIB: u64 = 1 << 20;
 pub const REQUEST_ELEMENTS_MAX: usize = 1 << 19;
 /// Byte strings up to this size are copied into a response's buffer instead of being a chunk of their own.
 pub const WRITE_COPY_BYTES_MAX: usize = 128;
-/// A compressed batch of `n` bytes may unpack to this …
+/// The base of the decompression limit, which every compressed batch gets.
 pub const UNPACKED_BYTES_FREE: u64 = 16 * MIB;
-/// … plus this times `n` …
+/// The decompression limit grows by this many bytes per compressed byte.
 pub const UNPACKED_RATIO_MAX: u64 = 256;
-/// … but not to more than this.
+/// The upper bound of the decompression limit.
 pub const UNPACKED_BYTES_MAX: u64 = 1024 * MIB;
 /// Decompressed bytes of a message in format v0 or v1, which is converted in memory.
 pub(crate) const LEGACY_UNPACKED_BYTES_MAX: u64 = 32 * MIB;
-/// Binary logarithm of the window of zstd when batches are compressed again. With more, its highest levels take up to
-/// 700 MB, and decoders need not support it (RFC 8878).
+/// The base-2 logarithm of the zstd window for recompression. With a larger window, the highest
+/// levels use up to 700 MB, and decoders need not support it (RFC 8878).
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 /// Records of one batch that an error response lists.
 pub const RECORD_ERRORS_MAX: usize = 100;

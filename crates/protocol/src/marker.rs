@@ -25,11 +25,11 @@ const RECORD_BYTES: usize = 17;
 pub struct Marker {
     /// Producer of the transaction.
     pub producer_id: i64,
-    /// Its epoch from now on.
+    /// The producer's epoch after the marker.
     pub producer_epoch: i16,
-    /// Grows with each leader of the transaction's coordinator.
+    /// Increases with each new leader of the transaction coordinator.
     pub coordinator_epoch: i32,
-    /// False: aborted.
+    /// `true` for a commit, `false` for an abort.
     pub committed: bool,
 }
 
@@ -72,7 +72,7 @@ impl Marker {
         let on_key = |part: &[u8]| key.extend_from_slice(part);
         crate::records::next_with_fields(&mut record, on_key, |part| value.extend_from_slice(part))
             .ok()?;
-        // Both begin with a version.
+        // The key and the value both begin with a version.
         let (kind, coordinator_epoch) = (
             *key.get(2..)?.first_chunk()?,
             *value.get(2..)?.first_chunk()?,
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kafkas_decoder_reads_a_marker_and_so_do_we() {
+    fn a_marker_is_readable_by_kafka_protocol_and_by_drave() {
         for committed in [false, true] {
             let marker = Marker {
                 producer_id: 7,

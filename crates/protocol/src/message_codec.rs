@@ -114,7 +114,7 @@ impl<T: Value> NullableValue for Vec<T> {
 /// Fields of later versions, by tag.
 pub(crate) type TaggedFields = BTreeMap<i32, Bytes>;
 
-/// Reads the end of a structure.
+/// Reads the tagged fields at the end of a structure.
 pub(crate) fn read_tags(reader: &mut Reader<'_>) -> Result<TaggedFields, Malformed> {
     let mut fields = TaggedFields::new();
     reader.tags(|tag, content| {
@@ -124,7 +124,7 @@ pub(crate) fn read_tags(reader: &mut Reader<'_>) -> Result<TaggedFields, Malform
     Ok(fields)
 }
 
-/// Writes the end of a structure.
+/// Writes the tagged fields at the end of a structure.
 pub(crate) fn write_tags(fields: &TaggedFields, writer: &mut Writer) {
     writer.tag_count(fields.len());
     for (tag, content) in fields {

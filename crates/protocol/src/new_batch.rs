@@ -20,7 +20,7 @@ pub struct NewRecord<'a> {
     pub headers: &'a [(&'a str, &'a [u8])],
 }
 
-/// An uncompressed batch that grows. All of its records get the same timestamp.
+/// An uncompressed batch under construction. All its records get the same timestamp.
 #[derive(Debug)]
 pub struct NewBatch {
     bytes: Vec<u8>,

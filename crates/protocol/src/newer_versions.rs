@@ -27,7 +27,7 @@ use super::wire::{Malformed, Reader, Writer};
 
 /// Tag of an added field that is the first of its structure. Kafka's own tags are small.
 const FIRST: u32 = 1 << 20;
-// By the positions in the tables.
+// Each tag adds the field's position in its table.
 const CLUSTER_ID: u32 = FIRST + 2;
 const NODE_ID: u32 = FIRST + 3;
 const ERROR_MESSAGE: u32 = FIRST + 2;
@@ -109,7 +109,8 @@ const RESPONSES: &[(ApiKey, &[Field])] = &[
     ),
 ];
 
-/// Cluster and broker that the client means to reach. `None` before version 5, and if the client does not know yet.
+/// The cluster and broker that the client expects. `None` before version 5, or if the client does
+/// not know them yet.
 pub fn meant_broker(request: &ApiVersionsRequest) -> Option<(StrBytes, i32)> {
     let field = |tag: u32| request.unknown_tagged_fields.get(&(tag as i32));
     let cluster_id = Reader::new(field(CLUSTER_ID)?, true).nullable_string();
@@ -117,7 +118,7 @@ pub fn meant_broker(request: &ApiVersionsRequest) -> Option<(StrBytes, i32)> {
     Some((cluster_id.ok()??, node_id.ok()?))
 }
 
-/// Says why a group was not deleted, to clients that ask in version 3 or later.
+/// Adds the error message for a group that was not deleted (version 3 and later).
 pub fn with_message(result: DeletableGroupResult, message: &str) -> DeletableGroupResult {
     let mut writer = Writer::new();
     writer.set_flexible(true);
@@ -126,12 +127,12 @@ pub fn with_message(result: DeletableGroupResult, message: &str) -> DeletableGro
     result.with_unknown_tagged_field(ERROR_MESSAGE as i32, field.into())
 }
 
-/// Whether a member of a share group wants no more records than it says, even from the middle of a batch (KIP-1206).
+/// Whether the member's record limit is strict, even in the middle of a batch (KIP-1206).
 pub fn has_record_limit(request: &ShareFetchRequest) -> bool {
     is_one(&request.unknown_tagged_fields, ACQUIRE_MODE)
 }
 
-/// Whether locks of records are renewed by this request (KIP-1222).
+/// Whether this request renews acquisition locks (KIP-1222).
 pub fn fetch_renews(request: &ShareFetchRequest) -> bool {
     is_one(&request.unknown_tagged_fields, FETCH_RENEWS)
 }
@@ -147,14 +148,14 @@ fn is_one(fields: &BTreeMap<i32, Bytes>, tag: u32) -> bool {
         .is_some_and(|field| **field == [1])
 }
 
-/// Says how long records are locked, to members that ask in version 2 or later.
+/// Adds the acquisition lock timeout (version 2 and later).
 pub fn with_lock_timeout(response: ShareAcknowledgeResponse, ms: i32) -> ShareAcknowledgeResponse {
     let field = Bytes::copy_from_slice(&ms.to_be_bytes());
     response.with_unknown_tagged_field(LOCK_TIMEOUT_MS as i32, field)
 }
 
-/// Says how many records a share group has left, or -1. Version 1 has it as a field of its own; in version 0 it is a tagged
-/// field, which other clients than drave's skip.
+/// Adds a share group's lag, or -1. Version 1 has a regular field for it. In version 0 it is a
+/// tagged field, which only drave's client reads.
 pub fn with_lag(
     partition: DescribeShareGroupOffsetsResponsePartition,
     lag: i64,
@@ -163,7 +164,7 @@ pub fn with_lag(
     partition.with_unknown_tagged_field(LAG as i32, field)
 }
 
-/// What [`with_lag`] has said; `None` from another broker than drave's, or if it does not know.
+/// The lag that [`with_lag`] has set; `None` if it is unknown, or the broker is not drave.
 pub fn lag(partition: &DescribeShareGroupOffsetsResponsePartition) -> Option<i64> {
     let field = partition.unknown_tagged_fields.get(&(LAG as i32))?;
     let lag = i64::from_be_bytes(field.as_ref().try_into().ok()?);
@@ -226,7 +227,8 @@ impl Translation<'_> {
             tagged.push((tag, content.rest()));
             Ok(())
         })?;
-        // Only now are the values known that belong between the other fields.
+        // The values of the added fields are known only now, so insert them between the other
+        // fields.
         for (place, tag, field) in added.into_iter().rev() {
             let rest = self.writer.buffer().split_off(place);
             match tagged.iter().position(|(known, _)| *known == tag) {
@@ -308,9 +310,9 @@ mod tests {
         bytes.collect::<Vec<_>>().into()
     }
 
-    /// The bytes are those of Java's client.
+    /// The expected bytes come from the Java client.
     #[test]
-    fn topics_are_named_by_their_ids() {
+    fn topic_ids_replace_topic_names() {
         let body = "027802670000000000000005000100000004036d6502690200000000000000010000000000000002\
                     0200000003000000000000000700000002026d000000";
         let request = TxnOffsetCommitRequest::read(bytes(body), 6).unwrap();
@@ -344,9 +346,9 @@ mod tests {
         assert_eq!(written, bytes("00000000030100000477687900010000000000"));
     }
 
-    /// The bytes are those of Java's client.
+    /// The expected bytes come from the Java client.
     #[test]
-    fn share_groups_renew_locks_and_have_a_lag() {
+    fn share_lock_renewal_and_lag_fields_are_translated() {
         let body = "0267026d0000000100000000000000000000000000000000000000000101010100";
         let fetch = ShareFetchRequest::read(bytes(body), 2).unwrap();
         assert!(has_record_limit(&fetch) && fetch_renews(&fetch));
@@ -378,7 +380,8 @@ mod tests {
         assert_eq!(written, bytes(java));
     }
 
-    /// Translates a random response to the newest version that kafka-protocol knows, has that decode it, and goes back.
+    /// Translates a random response to kafka-protocol's newest version, decodes it with that crate,
+    /// and translates it back.
     fn there_and_back<Req: ControlRequest>(seed: u64) -> Result<(), TestCaseError>
     where
         Req::Response: Decodable + Encodable,
@@ -400,7 +403,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn newer_responses_are_those_of_the_table(seed: u64) {
+        fn newer_responses_survive_a_round_trip(seed: u64) {
             there_and_back::<OffsetCommitRequest>(seed)?;
             there_and_back::<OffsetFetchRequest>(seed)?;
             there_and_back::<TxnOffsetCommitRequest>(seed)?;

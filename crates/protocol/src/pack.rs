@@ -12,7 +12,7 @@ use crate::limits::ZSTD_WINDOW_LOG_MAX;
 /// Magic of Java's snappy streams, their version, and the oldest version that can read them.
 const SNAPPY_HEADER: &[u8] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
-/// Level at which Kafka takes the fast compressor of lz4, and no level.
+/// The level at which Kafka uses lz4's fast compressor, which has no levels.
 const LZ4_FAST: u32 = 9;
 /// The highest level of zstd whose window is not above [`ZSTD_WINDOW_LOG_MAX`].
 const ZSTD_NARROW_LEVEL_MAX: i32 = 19;
@@ -20,7 +20,7 @@ const ZSTD_NARROW_LEVEL_MAX: i32 = 19;
 /// Compression of stored batches, with Kafka's levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// Records are stored as they are.
+    /// Records are stored uncompressed.
     Uncompressed,
     /// gzip; `None` is its default level.
     Gzip(Option<u32>),
@@ -44,7 +44,7 @@ impl Compression {
         }
     }
 
-    /// Compresses `records`, which have `bytes`.
+    /// Compresses `records`, whose size is `bytes`.
     pub fn pack(self, mut records: impl Read, bytes: u64, mut into: impl Write) -> io::Result<()> {
         match self {
             Compression::Uncompressed => {
@@ -59,7 +59,7 @@ impl Compression {
             }
             Compression::Snappy => snappy(records, into)?,
             Compression::Lz4(level) => {
-                // Java reads no blocks that need each other.
+                // Java cannot read dependent blocks.
                 let mut lz4 = lz4::EncoderBuilder::new()
                     .block_size(BlockSize::Max64KB)
                     .block_mode(BlockMode::Independent)
@@ -72,7 +72,7 @@ impl Compression {
             }
             Compression::Zstd(level) => {
                 let mut zstd = zstd::stream::write::Encoder::new(into, level)?;
-                // Takes no more memory than so many bytes need, and tells it readers.
+                // The pledged size limits the encoder's memory, and is recorded for decoders.
                 zstd.set_pledged_src_size(Some(bytes))?;
                 if level > ZSTD_NARROW_LEVEL_MAX {
                     zstd.window_log(ZSTD_WINDOW_LOG_MAX)?;

@@ -46,7 +46,7 @@ impl Recompression {
         ATTRIBUTES.put(&mut batch, attributes | self.to.number());
         let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
         CRC.put(&mut batch, crc);
-        // It may stay in memory for long.
+        // The batch may stay in memory for a long time.
         batch.shrink_to_fit();
         Ok(batch.into())
     }

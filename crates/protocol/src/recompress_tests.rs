@@ -84,7 +84,7 @@ fn recompressed(batch: &[u8], to: Compression, bytes_max: usize) -> Result<Bytes
 }
 
 #[test]
-fn every_compression_becomes_every_other_one_and_all_else_stays() {
+fn recompression_between_all_codecs_preserves_records_and_header() {
     // More than one block of snappy and lz4, and less than one.
     for (count, value_bytes) in [(300, 900), (2, 5)] {
         for kind in KINDS {
@@ -115,7 +115,7 @@ fn every_compression_becomes_every_other_one_and_all_else_stays() {
 }
 
 #[test]
-fn what_the_leader_has_written_into_the_header_stays() {
+fn recompression_preserves_the_base_offset() {
     let mut sent = BytesMut::from(&batch(Kind::None, 3, 10)[..]);
     BASE_OFFSET.put(&mut sent, 42);
     let packed = recompressed(&sent, Compression::Snappy, usize::MAX).expect("recompressed");
@@ -123,7 +123,7 @@ fn what_the_leader_has_written_into_the_header_stays() {
 }
 
 #[test]
-fn the_limit_is_on_the_whole_batch() {
+fn the_size_limit_applies_to_the_whole_batch() {
     let sent = batch(Kind::Zstd, 40, 1_000);
     for to in COMPRESSIONS {
         let bytes = recompressed(&sent, *to, usize::MAX)
@@ -138,7 +138,7 @@ fn the_limit_is_on_the_whole_batch() {
 }
 
 #[test]
-fn snappy_has_the_framing_of_java_and_lz4_blocks_that_stand_alone() {
+fn snappy_uses_java_framing_and_lz4_uses_independent_blocks() {
     let sent = batch(Kind::None, 100, 1_000);
     let records = |to| recompressed(&sent, to, usize::MAX).expect("recompressed")[61..].to_vec();
     let snappy = records(Compression::Snappy);

@@ -17,7 +17,8 @@ pub(crate) const COMPRESSION_MASK: i16 = 0b111;
 pub(crate) const LOG_APPEND_TIME: i16 = 1 << 3;
 pub(crate) const TRANSACTIONAL: i16 = 1 << 4;
 pub(crate) const CONTROL: i16 = 1 << 5;
-/// The base timestamp is the time from which on tombstones and markers of the batch may be removed.
+/// The flag for a base timestamp that is the delete horizon, after which tombstones and markers may
+/// be removed.
 pub(crate) const DELETE_HORIZON: i16 = 1 << 6;
 const ZSTD: i16 = 4;
 
@@ -64,7 +65,7 @@ pub struct RecordError {
 /// Why a batch is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// The bytes are damaged, or no record batch.
+    /// The bytes are corrupt, or are not a record batch.
     #[error("corrupt record batch: {0}")]
     Corrupt(&'static str),
     /// A batch with fields that a producer may not send.
@@ -78,7 +79,7 @@ pub enum BatchError {
         /// `max.message.bytes` of the topic.
         bytes_max: usize,
     },
-    /// Compressed as the topic asks for, it would be larger than its `max.message.bytes`.
+    /// The batch would exceed `max.message.bytes` after recompression with the topic's codec.
     #[error(
         "the record batch exceeds max.message.bytes of {bytes_max} after recompression to the \
          topic's compression.type"
@@ -90,7 +91,7 @@ pub enum BatchError {
     /// A compressed record that is larger than the topic's `max.decompressed.message.bytes`.
     #[error("a record of {bytes} bytes exceeds max.decompressed.message.bytes of {bytes_max}")]
     RecordTooLarge {
-        /// Size of the record when unpacked.
+        /// The decompressed size of the record.
         bytes: u64,
         /// `max.decompressed.message.bytes` of the topic.
         bytes_max: u64,
@@ -139,7 +140,7 @@ impl BatchError {
 }
 
 impl BatchHeader {
-    /// Reads the header that `bytes` begin with; `None` when they are too few.
+    /// Parses the header at the start of `bytes`; `None` if they are too short.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let head = bytes.get(..HEADER_BYTES)?;
         Some(Self {
@@ -231,7 +232,7 @@ pub fn validate(
             "the data is shorter than a batch header",
         ));
     }
-    // The magic follows, at the same place in all formats.
+    // The magic byte follows, at the same position in all formats.
     match MAGIC.of(records) {
         2 => {}
         0 | 1 => return Err(BatchError::Invalid("magic 0 and 1 are not accepted")),

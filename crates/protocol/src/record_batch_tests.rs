@@ -1,4 +1,4 @@
-//! Validates batches that kafka-protocol has encoded, and edited ones.
+//! Validates batches that kafka-protocol has encoded, and mutations of them.
 
 use kafka_protocol::indexmap::IndexMap;
 use kafka_protocol::records::{
@@ -65,7 +65,7 @@ fn refusal(records: &[u8]) -> i16 {
 }
 
 #[test]
-fn the_header_has_these_golden_bytes() {
+fn the_header_matches_its_golden_bytes() {
     let header = BatchHeader {
         base_offset: 0x0102030405060708,
         batch_length: 49,
@@ -255,7 +255,7 @@ fn bad_batches_are_refused_with_kafkas_codes() {
 }
 
 #[test]
-fn offset_deltas_that_do_not_count_up_are_refused() {
+fn non_consecutive_offset_deltas_are_rejected() {
     let mut gap = records(&[b"one", b"two"]);
     gap[1].offset = 5;
     gap[1].sequence = 105;

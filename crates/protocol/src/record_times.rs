@@ -7,9 +7,8 @@ use super::batch_layout::HEADER_BYTES;
 use super::record_batch::BatchHeader;
 use super::{records, unpack};
 
-/// The offset delta and timestamp of the first record, at `delta_min` or later
-/// in the batch, that is not earlier than `timestamp`. A batch that can't be
-/// unpacked counts as one record: its first.
+/// Returns the offset delta and timestamp of the first record from `delta_min` on that is not
+/// earlier than `timestamp`. A batch that can't be decompressed counts as only its first record.
 pub fn first_at(batch: &[u8], timestamp: i64, delta_min: i64) -> Option<(i64, i64)> {
     let header = BatchHeader::parse(batch)?;
     let delta_min = delta_min.max(0);
@@ -95,7 +94,7 @@ mod tests {
             producer_epoch: -1,
             timestamp_type: TimestampType::Creation,
             offset,
-            // Counts on, or the encoder would begin another batch.
+            // The sequence must be consecutive, or the encoder would start a new batch.
             sequence: offset as i32 - 1,
             timestamp,
             key: None,
@@ -117,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_record_not_earlier_is_found_in_every_compression() {
+    fn the_first_record_at_or_after_a_timestamp_is_found_with_every_codec() {
         for compression in [
             Compression::None,
             Compression::Gzip,
@@ -136,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn with_the_brokers_time_every_record_has_the_batches_time() {
+    fn with_log_append_time_every_record_has_the_batch_timestamp() {
         let mut batch = batch(Compression::Gzip);
         batch[22] |= 1 << 3;
         assert_eq!(first_at(&batch, 350, 0), Some((0, 400)));
@@ -145,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_unpacked_counts_as_its_first_record() {
+    fn an_undecompressable_batch_counts_as_its_first_record() {
         let mut batch = batch(Compression::Zstd);
         batch.truncate(70);
         assert_eq!(first_at(&batch, 350, 0), Some((0, 400)));

@@ -102,7 +102,7 @@ impl Start {
         })
     }
 
-    /// Writes these fields for a record whose other ones stay as they are.
+    /// Writes these fields for a record whose other fields are unchanged.
     pub(crate) fn write(&self, into: &mut Vec<u8>) {
         let length = 1 + varint_bytes(self.timestamp_delta) + self.bytes_left;
         write_varint(length as i64, into);

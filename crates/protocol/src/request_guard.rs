@@ -12,12 +12,12 @@ use super::api_versions::Api;
 use super::fields::*;
 use super::wire::{Malformed, Reader};
 
-/// First and last offset, and what happened to the records.
+/// First offset, last offset and acknowledgement types.
 const ACKNOWLEDGEMENTS: Field = array(&[I64, I64, I8S]);
 
 /// Name, number of partitions, replication factor and configs.
 const INTERNAL_TOPICS: Field = array(&[STRING, I32, I16, array(&[STRING, STRING])]);
-/// Tasks by subtopology, and how far they are.
+/// Task ids by subtopology, and task offsets.
 const TASK_IDS: Field = array(&[STRING, I32S]);
 const TASK_OFFSETS: Field = array(&[STRING, I32, I64]);
 const SUBTOPOLOGIES: Field = array(&[
@@ -30,8 +30,8 @@ const SUBTOPOLOGIES: Field = array(&[
     array(&[I16S, I16S, I16S]),
 ]);
 
-/// Fields of each request in all served versions. Produce and Fetch
-/// have codecs that check for themselves.
+/// The fields of each request in all supported versions. The codecs of Produce and Fetch do their
+/// own checks.
 const TABLES: &[(ApiKey, &[Field])] = &[
     (
         ApiKey::ListOffsets,

@@ -10,49 +10,49 @@ use crate::api_key::ApiKey;
 use crate::message_codec::{decode, encode, structures};
 
 structures! {
-    /// What a member of a streams group says. Null is what has not changed since its last heartbeat.
+    /// The heartbeat of a streams group member. A null field is unchanged since the last heartbeat.
     StreamsGroupHeartbeatRequest {
         /// Id of the group.
         group_id: StrBytes;
-        /// Id that the member has given itself.
+        /// The id that the member has generated.
         member_id: StrBytes;
         /// 0 to join, -1 to leave, -2 if a static member will come back.
         member_epoch: i32;
-        /// Of the newest `partitions_by_user_endpoint` that the member has.
+        /// The epoch of the member's newest `partitions_by_user_endpoint`.
         endpoint_information_epoch: i32;
         /// `group.instance.id` of a static member.
         instance_id: Option<StrBytes>;
         /// Rack of the member.
         rack_id: Option<StrBytes>;
-        /// Time to give up tasks; -1 if it has not changed.
+        /// The time allowed for revoking tasks; -1 if it is unchanged.
         rebalance_timeout_ms: i32;
-        /// Only from a member that joins.
+        /// The topology, which only a joining member sends.
         topology: Option<Topology>;
-        /// Active tasks that the member has not given up.
+        /// Active tasks that the member owns.
         active_tasks: Option<Vec<TaskIds>>;
-        /// Standby tasks that the member has not given up.
+        /// Standby tasks that the member owns.
         standby_tasks: Option<Vec<TaskIds>>;
-        /// Warm-up tasks that the member has not given up.
+        /// Warm-up tasks that the member owns.
         warmup_tasks: Option<Vec<TaskIds>>;
         /// Members with the same id are threads of one process.
         process_id: Option<StrBytes>;
-        /// `application.server`, where the process answers queries.
+        /// `application.server`: the endpoint for interactive queries.
         user_endpoint: Option<Endpoint>;
         /// `client.tag.*`
         client_tags: Option<Vec<KeyValue>>;
-        /// How far the member has the state of tasks on its disk.
+        /// The changelog offsets of the member's local task state.
         task_offsets: Option<Vec<TaskOffset>>;
-        /// Ends of the same tasks' changelogs.
+        /// The changelog end offsets of the same tasks.
         task_end_offsets: Option<Vec<TaskOffset>>;
-        /// All members shall shut down.
+        /// Requests that all members shut down.
         shutdown_application: bool;
     }
 
-    /// What a streams application reads and needs.
+    /// The topology of a streams application.
     Topology {
-        /// Chosen by the application.
+        /// The topology epoch, which the application sets.
         epoch: i32;
-        /// Parts of which each has tasks of its own.
+        /// The subtopologies, each with its own tasks.
         subtopologies: Vec<Subtopology>;
     }
 
@@ -66,9 +66,9 @@ structures! {
         source_topic_regex: Vec<StrBytes>;
         /// Topics with the state of its stores.
         state_changelog_topics: Vec<TopicInfo>;
-        /// Internal topics that it writes for other parts.
+        /// Internal topics that it writes for other subtopologies.
         repartition_sink_topics: Vec<StrBytes>;
-        /// Internal topics that it reads from other parts.
+        /// Internal topics that it reads from other subtopologies.
         repartition_source_topics: Vec<TopicInfo>;
         /// Topics that need the same number of partitions.
         copartition_groups: Vec<CopartitionGroup>;
@@ -76,11 +76,11 @@ structures! {
 
     /// Topics that need the same number of partitions, as positions in the lists of their subtopology.
     CopartitionGroup {
-        /// In `source_topics`.
+        /// Indexes into `source_topics`.
         source_topics: Vec<i16>;
-        /// In `source_topic_regex`.
+        /// Indexes into `source_topic_regex`.
         source_topic_regex: Vec<i16>;
-        /// In `repartition_source_topics`.
+        /// Indexes into `repartition_source_topics`.
         repartition_source_topics: Vec<i16>;
     }
 
@@ -88,7 +88,7 @@ structures! {
     TopicInfo {
         /// Name of the topic.
         name: StrBytes;
-        /// 0 if it follows from other topics.
+        /// The partition count; 0 if it is derived from other topics.
         partitions: i32;
         /// 0 for the broker's default.
         replication_factor: i16;
@@ -104,7 +104,7 @@ structures! {
         value: StrBytes;
     }
 
-    /// Where a process answers queries.
+    /// An endpoint for interactive queries.
     Endpoint {
         /// Name or address.
         host: StrBytes;
@@ -112,7 +112,7 @@ structures! {
         port: u16;
     }
 
-    /// How far the state of a task is.
+    /// The changelog offset of a task's state.
     TaskOffset {
         /// Id of the task's subtopology.
         subtopology_id: StrBytes;
@@ -130,9 +130,9 @@ structures! {
         partitions: Vec<i32>;
     }
 
-    /// What the coordinator answers to a heartbeat. Null is what has not changed since its last response.
+    /// The response to a heartbeat. A null field is unchanged since the last response.
     StreamsGroupHeartbeatResponse {
-        /// Time for which the request was held up by a quota.
+        /// The throttle time due to a quota.
         throttle_time_ms: i32;
         /// 0 without an error.
         error_code: i16;
@@ -140,7 +140,7 @@ structures! {
         error_message: Option<StrBytes>;
         /// As in the request.
         member_id: StrBytes;
-        /// Epoch with which the member goes on.
+        /// The member's new epoch.
         member_epoch: i32;
         /// When the next heartbeat is due.
         heartbeat_interval_ms: i32;
@@ -148,9 +148,9 @@ structures! {
         acceptable_recovery_lag_legacy: i32 => ..=0;
         /// How often the member has to send `task_offsets`.
         task_offset_interval_ms: i32;
-        /// Offsets that a warm-up task may lack when it becomes the active one.
+        /// The largest lag at which a warm-up task can become active.
         acceptable_recovery_lag: i64 => 1..;
-        /// What is wrong with the group.
+        /// The group's problems.
         status: Option<Vec<Status>>;
         /// Active tasks of the member.
         active_tasks: Option<Vec<TaskIds>>;
@@ -158,29 +158,29 @@ structures! {
         standby_tasks: Option<Vec<TaskIds>>;
         /// Warm-up tasks of the member.
         warmup_tasks: Option<Vec<TaskIds>>;
-        /// The coordinator asks for a description of the topology.
+        /// Whether the coordinator requests a topology description.
         topology_description_required: bool => 1..;
-        /// Grows with `partitions_by_user_endpoint`.
+        /// Increases when `partitions_by_user_endpoint` changes.
         endpoint_information_epoch: i32;
-        /// Which process has which partitions.
+        /// The partitions of each process.
         partitions_by_user_endpoint: Option<Vec<EndpointToPartitions>>;
     }
 
-    /// Something that is wrong with a group.
+    /// A problem of a group.
     Status {
-        /// Kafka's number of what it is.
+        /// Kafka's status code.
         status_code: i8;
-        /// Explains it.
+        /// A description of the problem.
         status_detail: StrBytes;
     }
 
-    /// Partitions of which a member has the tasks.
+    /// The partitions of a member's tasks.
     EndpointToPartitions {
-        /// Where the member's process answers queries.
+        /// The member's endpoint for interactive queries.
         user_endpoint: Endpoint;
-        /// Of its active tasks.
+        /// The partitions of its active tasks.
         active_partitions: Vec<TopicPartition>;
-        /// Of its other tasks.
+        /// The partitions of its other tasks.
         standby_partitions: Vec<TopicPartition>;
     }
 
@@ -192,19 +192,19 @@ structures! {
         partitions: Vec<i32>;
     }
 
-    /// Asks what the coordinator knows of streams groups.
+    /// A request to describe streams groups.
     StreamsGroupDescribeRequest {
         /// Ids of the groups.
         group_ids: Vec<StrBytes>;
-        /// Whether `authorized_operations` are asked for.
+        /// Whether to return `authorized_operations`.
         include_authorized_operations: bool;
-        /// Whether descriptions of the topologies are asked for.
+        /// Whether to return topology descriptions.
         include_topology_description: bool => 1..;
     }
 
-    /// What the coordinator knows of streams groups.
+    /// The descriptions of streams groups.
     StreamsGroupDescribeResponse {
-        /// Time for which the request was held up by a quota.
+        /// The throttle time due to a quota.
         throttle_time_ms: i32;
         /// In the order of the request.
         groups: Vec<DescribedGroup>;
@@ -220,7 +220,7 @@ structures! {
         group_id: StrBytes;
         /// `Stable`, `Empty` and so on.
         group_state: StrBytes;
-        /// Grows with the group's members and topics.
+        /// Increases when the group's members or topics change.
         group_epoch: i32;
         /// Epoch of the target assignment.
         assignment_epoch: i32;
@@ -228,11 +228,11 @@ structures! {
         topology: Option<DescribedTopology>;
         /// Members of the group.
         members: Vec<DescribedMember>;
-        /// Bit field of what the client may do.
+        /// The client's authorized operations, as a bit field.
         authorized_operations: i32;
         /// -1, for null: drave keeps no descriptions of topologies.
         topology_description: i8 => 1..;
-        /// 0 if it was not asked for, 1 if there is none.
+        /// 0 if no description was requested, 1 if none is stored.
         topology_description_status: i8 => 1..;
         /// Assignor of the next target assignment.
         assignor_name: Option<StrBytes> => 1..;
@@ -240,7 +240,7 @@ structures! {
 
     /// The topology of a group.
     DescribedTopology {
-        /// Chosen by the application.
+        /// The topology epoch, which the application sets.
         epoch: i32;
         /// `None` while topics are missing.
         subtopologies: Option<Vec<DescribedSubtopology>>;
@@ -252,11 +252,11 @@ structures! {
         subtopology_id: StrBytes;
         /// Topics that it reads.
         source_topics: Vec<StrBytes>;
-        /// Internal topics that it writes for other parts.
+        /// Internal topics that it writes for other subtopologies.
         repartition_sink_topics: Vec<StrBytes>;
         /// Topics with the state of its stores.
         state_changelog_topics: Vec<TopicInfo>;
-        /// Internal topics that it reads from other parts.
+        /// Internal topics that it reads from other subtopologies.
         repartition_source_topics: Vec<TopicInfo>;
     }
 
@@ -264,7 +264,7 @@ structures! {
     DescribedMember {
         /// Id of the member.
         member_id: StrBytes;
-        /// Epoch up to which its assignment has followed.
+        /// The epoch of the member's current assignment.
         member_epoch: i32;
         /// `group.instance.id` of a static member.
         instance_id: Option<StrBytes>;
@@ -278,17 +278,17 @@ structures! {
         topology_epoch: i32;
         /// Members with the same id are threads of one process.
         process_id: StrBytes;
-        /// Where its process answers queries.
+        /// The member's endpoint for interactive queries.
         user_endpoint: Option<Endpoint>;
         /// `client.tag.*`
         client_tags: Vec<KeyValue>;
-        /// How far it has the state of tasks on its disk.
+        /// The changelog offsets of the member's local task state.
         task_offsets: Vec<TaskOffset>;
-        /// Ends of the same tasks' changelogs.
+        /// The changelog end offsets of the same tasks.
         task_end_offsets: Vec<TaskOffset>;
-        /// Tasks that it has.
+        /// The member's current tasks.
         assignment: DescribedAssignment;
-        /// Tasks that it will have.
+        /// The member's target tasks.
         target_assignment: DescribedAssignment;
         /// Whether it uses the classic protocol.
         is_classic: bool;
@@ -296,16 +296,16 @@ structures! {
 
     /// Tasks of a member.
     DescribedAssignment {
-        /// Those that process records.
+        /// Tasks that process records.
         active_tasks: Vec<TaskIds>;
-        /// Those that keep a copy of the state.
+        /// Tasks that keep a copy of the state.
         standby_tasks: Vec<TaskIds>;
-        /// Those that prepare to take over.
+        /// Tasks that are restoring state in order to become active.
         warmup_tasks: Vec<TaskIds>;
     }
 }
 
-/// Has kafka-protocol's traits for a message.
+/// Implements kafka-protocol's traits for a message.
 macro_rules! message {
     ($message:ident, header $header:literal) => {
         impl Message for $message {

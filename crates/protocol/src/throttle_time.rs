@@ -40,7 +40,7 @@ pub fn set(header: &RequestHeader, chunks: &mut Vec<Bytes>, throttle_time_ms: i3
     }
 }
 
-/// Where a response's body has the field; `None` if that differs from response to response, or it has none.
+/// The field's offset in a response body; `None` if the offset varies or the field is absent.
 fn offset(key: ApiKey, version: i16) -> Option<usize> {
     let since = match key {
         ApiKey::Produce
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn every_response_that_can_tells_how_long_to_wait() {
+    fn throttle_time_is_set_in_every_response_that_supports_it() {
         macro_rules! all {
             ($($request:ty,)+) => {
                 [$(check::<$request>(|response| response.throttle_time_ms = 21),)+]
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_is_told_behind_its_topics() {
+    fn throttle_time_follows_the_topics_in_a_produce_response() {
         for version in [3, 9, 13] {
             let header = header(ApiKey::Produce as i16, version);
             let topic = match version {

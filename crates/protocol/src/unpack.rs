@@ -7,7 +7,7 @@ use std::io::{self, BufReader, ErrorKind, Read};
 
 use crate::limits::{UNPACKED_BYTES_FREE, UNPACKED_BYTES_MAX, UNPACKED_RATIO_MAX};
 
-/// Error for a batch that unpacks to more than its limit.
+/// The error for a batch that decompresses to more than its limit.
 pub const TOO_MUCH: ErrorKind = ErrorKind::QuotaExceeded;
 
 const BUFFER_BYTES: usize = 16 << 10;
@@ -16,7 +16,7 @@ const SNAPPY_HEADER_BYTES: usize = 16;
 /// Snappy's highest ratio: a copy instruction of 3 bytes yields 64.
 const SNAPPY_RATIO_MAX: usize = 22;
 
-/// Limit of unpacked bytes for a batch of `packed` bytes.
+/// The decompression limit for a batch of `packed` bytes.
 pub fn bytes_max(packed: usize) -> u64 {
     (packed as u64)
         .saturating_mul(UNPACKED_RATIO_MAX)
@@ -27,14 +27,15 @@ pub fn bytes_max(packed: usize) -> u64 {
 /// The decompressed records of a batch.
 pub type Records<'a> = BufReader<Decompressor<'a>>;
 
-/// A stream of unpacked bytes.
+/// A stream of decompressed bytes.
 pub struct Decompressor<'a> {
     from: Box<dyn Read + 'a>,
-    /// Bytes that may still be unpacked.
+    /// Bytes that may still be decompressed.
     left: u64,
 }
 
-/// Unpacks up to `bytes_max` of `packed`. `compression` is Kafka's compression type, but not 0 (none).
+/// Decompresses `packed` to at most `bytes_max`. `compression` is Kafka's compression type, but not
+/// 0 (none).
 pub fn records(compression: i16, packed: &[u8], bytes_max: u64) -> io::Result<Records<'_>> {
     let from: Box<dyn Read + '_> = match compression {
         1 => Box::new(flate2::bufread::MultiGzDecoder::new(packed)),
@@ -55,7 +56,7 @@ pub fn records(compression: i16, packed: &[u8], bytes_max: u64) -> io::Result<Re
 }
 
 impl Decompressor<'_> {
-    /// Bytes that may still be unpacked.
+    /// Bytes that may still be decompressed.
     pub fn left(&self) -> u64 {
         self.left
     }
@@ -155,7 +156,7 @@ impl<'a> Snappy<'a> {
         if bytes / SNAPPY_RATIO_MAX > block.len() {
             return Err(ErrorKind::InvalidData.into());
         }
-        // A block is unpacked as a whole, so its length is checked first.
+        // A block is decompressed as a whole, so its length is checked first.
         if bytes as u64 > self.bytes_max {
             return Err(TOO_MUCH.into());
         }

@@ -66,7 +66,7 @@ impl Broker {
         }
     }
 
-    /// Creates the topic. The next search finds it.
+    /// Creates the topic. The next lookup finds it.
     async fn create_queue(&self, name: String) -> Fault {
         let topic = NewTopic {
             name,
@@ -124,7 +124,7 @@ impl Broker {
                 "topic {name} does not set {DEAD_LETTERS_ENABLE}=true"
             ));
         }
-        // As in Kafka, all of a partition go into the same one.
+        // As in Kafka, all dead letters of a source partition go to the same partition.
         let at = usize::try_from(index).unwrap_or(0) % topic.partitions.len().max(1);
         let placement = topic.partitions.get(at).ok_or(Fault::Passing)?;
         Ok(Destination {

@@ -17,7 +17,7 @@ use tracing::debug;
 const REJECTED: &str = "Offset rejected by client.";
 const EXHAUSTED: &str = "Offset delivery count exceeded the threshold.";
 
-/// Where dead letters come from.
+/// The source of dead letters.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub group: String,
@@ -57,7 +57,7 @@ impl Originals {
             if is_full {
                 break;
             }
-            // Nobody can read the others of a damaged batch later either.
+            // The remaining records of a corrupt batch would not be readable on a retry either.
             if let Err(error) = read {
                 debug!(%error, "can't decode a source batch for the dead-letter queue");
             }
@@ -120,7 +120,7 @@ pub(super) fn write(
             value,
             headers: &headers,
         };
-        // If it is still too large, the topic refuses it.
+        // If the record is still too large, the topic rejects it.
         batch.push(&without, usize::MAX);
     }
     let count = batch.count();

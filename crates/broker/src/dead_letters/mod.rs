@@ -30,12 +30,13 @@ use tokio::time::sleep;
 
 use crate::broker::Broker;
 
-/// Pause between two searches for dead letters, which is how long one waits at most for its writer.
+/// The poll interval for dead letters, which bounds the delay before their writer starts.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
-/// Rounds between two searches where no group has a dead-letter queue any more: some letters may be left.
+/// The rounds between two polls when no group has a dead-letter queue. Letters may still be
+/// pending.
 const ROUNDS_WITHOUT_QUEUES: usize = 40;
 
-/// Spawns the task that looks for dead letters.
+/// Spawns the task that polls for dead letters.
 pub(crate) fn start(broker: &Arc<Broker>) -> JoinHandle<()> {
     tokio::spawn(run(Arc::clone(broker)))
 }
@@ -54,7 +55,7 @@ async fn run(broker: Arc<Broker>) {
         busy.retain(|_, writer| !writer.is_finished());
         let mut found = search(&broker);
         found.retain(|(replica, group)| !busy.contains_key(&(replica.group(), group.clone())));
-        // Each has its turn, also while others find no leader for theirs.
+        // Rotate the order, so that writers whose destination has no leader do not starve the rest.
         let first = round % found.len().max(1);
         found.rotate_left(first);
         for (replica, group) in found {
@@ -68,7 +69,8 @@ async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Partitions that are led here, with the share groups that have dead letters there.
+/// Returns the partitions that this broker leads, with each share group that has dead letters
+/// there.
 fn search(broker: &Broker) -> Vec<(Arc<Partition>, String)> {
     let registry = broker.partitions.registry();
     let slots = registry.topics().flat_map(|topic| &topic.partitions);

@@ -52,7 +52,7 @@ pub(super) async fn write(broker: Arc<Broker>, replica: Arc<Partition>, group: S
     }
 }
 
-/// Writes the first of the `letters`. Returns how many are done with; `None` if it has to be tried again.
+/// Writes a prefix of `letters`. Returns how many were handled, or `None` if the caller must retry.
 async fn write_some(
     broker: &Arc<Broker>,
     replica: &Arc<Partition>,
@@ -78,7 +78,8 @@ async fn write_some(
     let (batch, count) = build(letters, originals.as_ref());
     let mut appended = (broker.append_records(to.target, batch).await, count);
     if appended.0 == Err(ResponseError::MessageTooLarge) {
-        // The leader of the queue has another limit, or `compression.type` has made the batch larger.
+        // The queue's leader has a different limit, or `compression.type` has made the batch
+        // larger.
         let (batch, count) = build(&letters[..1], None);
         appended = (broker.append_records(to.target, batch).await, count);
     }
@@ -99,7 +100,7 @@ async fn write_some(
     }
 }
 
-/// Reads the original records, some of them at least. `None` if they can't be read now.
+/// Reads at least some of the original records. Returns `None` if they can't be read now.
 async fn read(
     broker: &Broker,
     replica: &Arc<Partition>,
@@ -124,7 +125,7 @@ async fn read(
     }
     let batches = match read {
         Ok(records) => Bytes::from(records.chunks.concat()),
-        // They were deleted meanwhile.
+        // The records were deleted meanwhile.
         Err(ReadError::OutOfRange { .. }) => return Some(Originals::default()),
         Err(error) => {
             debug!(%error, "can't read the source records of dead letters, retrying");

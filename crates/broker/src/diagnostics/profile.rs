@@ -18,9 +18,9 @@ use perf_event::events::Software;
 use perf_event::{Builder, SampleFlag, Sampler};
 use rustc_demangle::demangle;
 
-/// Samples of a busy thread, in a second.
+/// Samples per second of a busy thread.
 const FREQUENCY: u64 = 499;
-/// For the samples of one thread.
+/// The size of one thread's sample buffer.
 const BUFFER_BYTES: usize = 32 << 10;
 
 /// Profiles all threads, and blocks for `time`. If profiling fails, the text gives the reason.
@@ -35,7 +35,7 @@ fn profile(time: Duration) -> anyhow::Result<String> {
     describe(&watch(time)?)
 }
 
-/// How often each place in the memory of the process was seen.
+/// Returns the number of samples at each instruction address.
 fn watch(time: Duration) -> anyhow::Result<BTreeMap<u64, usize>> {
     let threads = fs::read_dir("/proc/self/task")?;
     let threads = threads.filter_map(|thread| thread.ok()?.file_name().to_str()?.parse().ok());
@@ -43,7 +43,7 @@ fn watch(time: Duration) -> anyhow::Result<BTreeMap<u64, usize>> {
     for thread in threads.take(PROFILED_THREADS_MAX) {
         match sampler(thread) {
             Ok(sampler) => samplers.push(sampler),
-            // It may have ended since.
+            // The thread may have exited meanwhile.
             Err(_) if !samplers.is_empty() => {}
             Err(error) => {
                 return Err(error)
@@ -75,7 +75,7 @@ fn sampler(thread: i32) -> std::io::Result<Sampler> {
     builder.build()?.sampled(BUFFER_BYTES)
 }
 
-/// Where files are in memory, and from which place on.
+/// The address range and path of each memory-mapped file.
 struct Mapped(Vec<(std::ops::Range<u64>, String)>);
 
 impl Mapped {
@@ -90,7 +90,7 @@ impl Mapped {
         Ok(Mapped(mapped.collect()))
     }
 
-    /// The file that a place belongs to, and how far it is behind the file's beginning.
+    /// Returns the file that an address belongs to, and the offset from the file's start.
     fn find(&self, place: u64) -> Option<(&str, u64)> {
         let (_, file) = self.0.iter().find(|(range, _)| range.contains(&place))?;
         let (first, _) = self.0.iter().find(|(_, other)| other == file)?;
@@ -117,7 +117,7 @@ fn describe(places: &BTreeMap<u64, usize>) -> anyhow::Result<String> {
     let mapped = Mapped::read()?;
     let program = fs::read_link("/proc/self/exe")?;
     let program = program.to_string_lossy();
-    // After an upgrade of the file.
+    // The path has this suffix after an upgrade has replaced the binary.
     let program = program.trim_end_matches(" (deleted)");
     let found = places.keys().filter_map(|place| mapped.find(*place));
     let offsets = found.filter_map(|(file, offset)| (file == program).then_some(offset));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_function_is_named() {
+    fn the_profile_names_a_busy_function() {
         let stop = AtomicBool::new(false);
         let outcome = std::thread::scope(|scope| {
             scope.spawn(|| turn_in_circles(&stop));

@@ -11,7 +11,7 @@ use drave_kafka_server::fetch_pace::FetchPace;
 use drave_protocol::header::RequestHeader;
 use kafka_protocol::protocol::StrBytes;
 
-/// The same for every API.
+/// The request context, which all APIs share.
 #[derive(Clone, Debug)]
 pub(crate) struct Context {
     /// API version of request and response.
@@ -25,7 +25,8 @@ pub(crate) struct Context {
     pub rights: Permissions,
     /// `None` without quotas.
     pub quotas: Option<Arc<Client>>,
-    /// The listener that the client came in by: it is told of the others' addresses there.
+    /// The listener that accepted the connection. Responses contain the brokers' addresses for this
+    /// listener.
     pub listener: Arc<ClientListener>,
 }
 

@@ -16,10 +16,11 @@ use super::context::Context;
 use super::guards::{Authorize, Verdict};
 use super::records::record_reads::keep_until_sent;
 
-/// A response, with the permit that is given back when it is sent.
+/// A response, with the permit that is released when it is sent.
 type Handled<T> = Result<(T, Option<BudgetPermit>), CloseConnection>;
 
-/// What handlers return: a response, one with records and their permit, or that the connection is to be closed.
+/// A handler's result: a response, a response with records and their permit, or a closed
+/// connection.
 pub(crate) trait IntoHandled<T> {
     fn into_handled(self) -> Handled<T>;
 }
@@ -42,7 +43,7 @@ impl<T> IntoHandled<T> for Result<T, CloseConnection> {
     }
 }
 
-/// A request on its way to its handler.
+/// A request that has not been dispatched yet.
 pub(crate) struct Call {
     context: Context,
     request: Request,
@@ -58,8 +59,8 @@ impl Call {
         }
     }
 
-    /// Decodes the request and calls `handler` with `part` of the broker and what the client may ask for. A malformed request
-    /// closes its connection.
+    /// Decodes the request, and calls `handler` with `part` of the broker and the authorized part
+    /// of the request. A malformed request closes its connection.
     pub(crate) fn on<Part, Req, Fut>(
         self,
         part: &Arc<Part>,
@@ -99,8 +100,8 @@ impl Call {
         })
     }
 
-    /// The same for a request that changes something. Permissions that were taken away count here too, whatever this broker has heard,
-    /// and the audit has what is changed.
+    /// As `on`, for a mutating request. Authorizes it against the latest metadata, and records its
+    /// changes in the audit log.
     pub(super) fn change<Part, Req, Fut>(
         self,
         operator: Operator,
@@ -196,7 +197,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn records_take_their_part_of_the_budget_until_they_are_sent() {
+    async fn records_hold_their_budget_until_they_are_sent() {
         let mut body = BytesMut::new();
         ShareFetchRequest::default()
             .encode(&mut body, 1)

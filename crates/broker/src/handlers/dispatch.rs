@@ -34,7 +34,7 @@ use super::share::{share_acknowledge, share_fetch, share_groups, share_offsets};
 use super::transactions::{describe_producers, producer_ids, producer_requests, transaction_admin};
 use crate::broker::Broker;
 
-/// How clients log in who only show a certificate, in the audit.
+/// The audit log's mechanism name for clients that authenticate with only a certificate.
 const CERTIFICATE: &str = "certificate";
 
 /// Handles the requests of a broker's clients.
@@ -101,7 +101,7 @@ impl Dispatch for Handlers {
 }
 
 impl Broker {
-    /// What handlers know of a request.
+    /// Builds the context of a request.
     fn context(&self, connection: &Connection, request: &Request) -> Context {
         let rights = if (self.authorizer).allows_everything(|| self.metadata.has_caught_up()) {
             Permissions::everything()
@@ -113,7 +113,8 @@ impl Broker {
     }
 }
 
-/// Has a request of a client with limited rights wait for the ACLs of a broker that has just started.
+/// Delays the request of a client with limited permissions until a starting broker has loaded the
+/// ACLs.
 #[expect(
     clippy::async_yields_async,
     reason = "the connection awaits both futures, and can start other requests in between"

@@ -3,8 +3,8 @@
 use std::collections::{BTreeSet, HashSet};
 use std::hash::Hash;
 
-/// Keeps the first item of each key. A response that answered an item as often as a request
-/// repeats it could be far larger than the request.
+/// Keeps the first item of each key. Otherwise a request with repeated items could cause a far
+/// larger response.
 pub(super) fn distinct_by<T, Key: Eq + Hash>(mut items: Vec<T>, key: impl Fn(&T) -> Key) -> Vec<T> {
     let mut seen = HashSet::new();
     items.retain(|item| seen.insert(key(item)));

@@ -27,7 +27,7 @@ pub(super) fn topic<'a>(
     }
 }
 
-/// Finds a topic that clients may read: also the internal one.
+/// Finds a topic that clients may read, including the internal topic.
 pub(super) fn readable_topic<'a>(
     registry: &'a Registry,
     topic: &TopicRef,
@@ -46,7 +46,8 @@ pub(super) fn readable_topic<'a>(
     found.ok_or_else(|| registry.missing(unknown))
 }
 
-/// Refuses a topic, known or not, to a client that has no right to do this to it.
+/// Rejects a client that is not authorized for this operation on a topic, whether or not the topic
+/// exists.
 pub(super) fn granted<'a>(
     rights: &Permissions,
     operation: Operation,
@@ -81,7 +82,7 @@ pub(super) fn partition<'a>(
     }
 }
 
-/// Finds a partition that clients may read: also one of the internal topic.
+/// Finds a partition that clients may read, including those of the internal topic.
 pub(super) fn readable_partition<'a>(
     registry: &'a Registry,
     topic: &str,
@@ -140,8 +141,8 @@ pub(super) struct Readable {
     pub epoch: i32,
 }
 
-/// Finds what a reader gets of a partition, and refuses a client whose `current_leader_epoch` is another one. A client that
-/// knows no epoch sends -1.
+/// Finds a partition for reading, and rejects a client whose `current_leader_epoch` does not match.
+/// A client without an epoch sends -1.
 pub(super) fn readable(
     partitions: &Partitions,
     slot: &PartitionSlot,

@@ -24,15 +24,15 @@ use super::context::Context;
 /// How often the quota of a muted connection is looked up again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Refuses to create or delete so many partitions while the client has used up its quota. Versions before `knows_error_from` only
-/// have it wait.
+/// Rejects the creation or deletion of partitions while the client's mutation quota is exhausted.
+/// Versions before `knows_error_from` are only throttled.
 pub(super) fn check_mutation(
     context: &Context,
     partitions: usize,
     knows_error_from: i16,
 ) -> Result<(), Refusal> {
     let knows_error = context.version >= knows_error_from;
-    // More are refused anyway.
+    // Larger requests are rejected anyway.
     let is_possible = (1..=PARTITIONS_PER_COMMAND_MAX).contains(&partitions);
     match &context.quotas {
         Some(client)
@@ -136,7 +136,7 @@ struct Running {
     client: Arc<Client>,
     quotas: Arc<ClientQuotas>,
     delay: Delay,
-    /// How long it has kept a thread busy.
+    /// The thread time that the request has used.
     busy: Duration,
 }
 

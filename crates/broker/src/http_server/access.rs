@@ -32,7 +32,7 @@ pub(super) enum Refused {
     Unknown,
     /// No certificate.
     Uncertified,
-    /// ACLs don't allow it.
+    /// The ACLs deny the request.
     Denied,
     /// The broker does not know yet whether the cluster has ACLs.
     Starting,
@@ -102,7 +102,7 @@ enum Proof {
 #[derive(Clone, Default)]
 pub struct Access {
     pub(super) tls: Option<Arc<Tls>>,
-    /// `None` if everybody may.
+    /// `None` if authentication is not required.
     authenticator: Option<Authenticator>,
     by_certificate: bool,
 }
@@ -201,7 +201,7 @@ async fn verify_proof(
     })
 }
 
-/// Checks a password, unless it was right a moment ago.
+/// Verifies a password, unless a recent success is cached.
 async fn log_in(
     broker: &Broker,
     remembered: &Remembered,
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn only_basic_has_a_user_and_a_password() {
+    fn only_valid_basic_headers_yield_credentials() {
         let read = |value| credentials(&headers(value));
         let pair = |user: &str, password: &str| Some((user.to_owned(), password.to_owned()));
         assert_eq!(read("Basic YWxpY2U6YTpi"), pair("alice", "a:b"));
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_password_is_taken_where_others_can_read_it() {
+    async fn a_password_over_an_unencrypted_network_is_rejected() {
         let authenticator: Authenticator = Arc::new(|proof, address| {
             let known = if matches!(proof, Proof::Password(user, _) if user == "alice") {
                 Ok(Caller {

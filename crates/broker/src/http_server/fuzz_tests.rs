@@ -18,7 +18,7 @@ use super::{Access, Client, Health, protocol, routes};
 use crate::corpus::hunt;
 
 const CASES: u64 = 5_000;
-/// More than an input has, so that nobody waits.
+/// Larger than any input, so that writes never block.
 const PIPE_BYTES: usize = 1 << 16;
 
 #[test]
@@ -68,7 +68,7 @@ fn requests_over_http() {
             let (mut near, far) = duplex(PIPE_BYTES);
             near.write_all(bytes).await.unwrap();
             near.shutdown().await.unwrap();
-            // The end of the input is not to take the answer away.
+            // The server must still respond after the client has closed its side.
             let mut http = protocol();
             http.half_close(true);
             let served = http.serve_connection(TokioIo::new(far), &service);

@@ -16,10 +16,10 @@ use uuid::Uuid;
 /// After this time a password is checked again.
 const FOR: Duration = Duration::from_secs(60);
 
-/// What the metadata has of a user, by mechanism; `None` of one whom a file names.
+/// A user's credentials in the metadata, by mechanism; `None` for a user that is defined in a file.
 type Credentials = Option<BTreeMap<String, String>>;
 
-/// What somebody sends to log in.
+/// An authentication attempt.
 #[derive(Clone, Copy)]
 pub(super) struct Said<'a> {
     pub(super) user: &'a str,
@@ -27,9 +27,9 @@ pub(super) struct Said<'a> {
     pub(super) address: IpAddr,
 }
 
-/// See above. Passwords themselves are not kept.
+/// The cache. It stores no passwords.
 pub(super) struct Remembered {
-    /// Random: what is kept says nothing about a password.
+    /// A random key, so that the cached digests reveal nothing about passwords.
     key: Uuid,
     logins: Mutex<HashMap<Vec<u8>, (Credentials, Instant)>>,
 }
@@ -55,7 +55,7 @@ impl Remembered {
         Mechanism::Sha256.sign(self.key.as_bytes(), text.as_bytes())
     }
 
-    /// Whether this was right not long ago, and the user has had no other password since.
+    /// Whether this attempt succeeded recently, and the user's credentials are unchanged.
     pub(super) fn has(&self, said: Said<'_>, credentials: &Credentials, now: Instant) -> bool {
         let signed = self.sign(said);
         let logins = self.logins.lock().unpoisoned();
@@ -63,7 +63,7 @@ impl Remembered {
         known.is_some_and(|(then, since)| then == credentials && now < *since + FOR)
     }
 
-    /// Notes that it is right, with the credentials from before it was checked.
+    /// Caches a success, with the credentials that were read before the verification.
     pub(super) fn note(&self, said: Said<'_>, credentials: Credentials, now: Instant) {
         let signed = self.sign(said);
         let mut logins = self.logins.lock().unpoisoned();
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_is_remembered_until_its_password_changes_and_no_longer_than_a_minute() {
+    fn a_login_is_cached_for_a_minute_or_until_its_password_changes() {
         let remembered = Remembered::default();
         let said = Said {
             user: "alice",
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_are_remembered() {
+    fn the_cache_size_is_bounded() {
         let remembered = Remembered::default();
         let now = Instant::now();
         let note = |number: usize, now| {

@@ -9,9 +9,9 @@ pub struct Process {
     pub cpu_seconds: Option<f64>,
     /// Resident set size.
     pub resident_bytes: Option<u64>,
-    /// Seconds since 1970.
+    /// The start time, in seconds since 1970.
     pub started_at: Option<f64>,
-    /// Files and sockets.
+    /// The number of open files and sockets.
     pub open_files: Option<u64>,
     /// Soft limit of the process.
     pub open_files_max: Option<u64>,
@@ -21,7 +21,7 @@ impl Process {
     /// Reads the current values of this process.
     pub fn this() -> Process {
         let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        // The second field is the name in parentheses, which may have spaces: skips it.
+        // Skip the second field: the name in parentheses, which may contain spaces.
         let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
         let fields: Vec<&str> = fields.split_whitespace().collect();
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();

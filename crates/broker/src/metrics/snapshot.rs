@@ -27,7 +27,7 @@ pub(crate) struct Snapshot {
     pub requests: Vec<ApiRequestMetrics>,
     /// Partitions with a replica on this broker, ordered by topic and index.
     pub partitions: Vec<PartitionMetrics>,
-    /// Counters of replicas that are closed, by topic; of deleted topics without a name.
+    /// Counters of closed replicas, by topic. Deleted topics have an empty name.
     pub closed: BTreeMap<String, Totals>,
     /// Replicas that are dead or out of sync, on any broker. See [`UnhealthyPartitions`] for the
     /// partitions that count.
@@ -43,11 +43,11 @@ pub(crate) struct Snapshot {
     pub metadata_age_ms: Option<u64>,
     /// Client connections.
     pub connections: usize,
-    /// Times that ACLs denied something.
+    /// The number of ACL denials.
     pub denials: u64,
     /// Requests that the console has refused for their Origin, and for their Host.
     pub forged: (u64, u64),
-    /// Records of the audit that are written, and lost.
+    /// Audit records written and lost.
     pub audit: (u64, u64),
     /// Non-loopback client listeners without authentication.
     pub open_listeners: usize,
@@ -75,11 +75,11 @@ pub(crate) struct Snapshot {
     /// Work of the rounds that clean compacted logs.
     pub cleaned: Cleaned,
     pub cleaner_postponements: u64,
-    /// Of the file system with the data directory.
+    /// Space on the file system of the data directory.
     pub disk: DiskSpace,
-    /// Bytes kept free there.
+    /// Bytes reserved on that file system.
     pub disk_reserve: u64,
-    /// Bytes of requests that are being read or not yet answered.
+    /// Bytes of requests that are being read or handled.
     pub request_bytes_in_use: usize,
     /// The limit of `request_bytes_in_use`.
     pub request_bytes_max: usize,
@@ -89,7 +89,7 @@ pub(crate) struct Snapshot {
     pub clocks: BTreeMap<u32, i64>,
     /// Bytes queued for each of the other brokers.
     pub peers: Vec<(u32, usize)>,
-    /// Connections with each of them that are not secured.
+    /// Unsecured connections to each of the other brokers.
     pub plaintext_peers: Vec<(u32, usize)>,
     /// Days until the certificate in each file expires.
     pub certificates: BTreeMap<String, f64>,
@@ -100,16 +100,16 @@ pub(crate) struct Snapshot {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct UnhealthyPartitions {
     pub without_leader: usize,
-    /// No majority of the replicas is alive, so none can be elected.
+    /// Partitions without a live majority, which cannot elect a leader.
     pub offline: usize,
-    /// At least one replica is dead or out of sync.
+    /// Partitions with a dead or out-of-sync replica.
     pub under_replicated: usize,
-    /// Fewer replicas in sync than acks=all needs.
+    /// Partitions with fewer in-sync replicas than acks=all needs.
     pub under_min_isr: usize,
 }
 
 impl UnhealthyPartitions {
-    /// `needed` replicas in sync are enough for acks=all.
+    /// `needed` is the number of in-sync replicas that acks=all requires.
     fn count(&mut self, partition: &PartitionInfo, needed: usize) {
         let alive = partition.replicas.len() - partition.offline.len();
         self.without_leader += usize::from(partition.leader.is_none());
@@ -148,7 +148,7 @@ pub(crate) struct PartitionMetrics {
     pub log_start: i64,
     /// Set if the cluster has a bucket.
     pub local_log_start: Option<i64>,
-    /// The same, on the leader only.
+    /// Set if the cluster has a bucket and this broker is the leader.
     pub remote: Option<Sizes>,
     /// Offset up to which the log is compacted, if it ever was.
     pub compacted: Option<i64>,
@@ -156,11 +156,11 @@ pub(crate) struct PartitionMetrics {
     pub cleaning: Option<CleaningStatus>,
     /// Raft entries in the log that are not applied yet.
     pub pending_entries: u64,
-    /// From producers to this broker.
+    /// Bytes that this broker has received from producers.
     pub received_bytes: u64,
-    /// From producers to this broker.
+    /// Records that this broker has received from producers.
     pub received_records: u64,
-    /// From this broker to consumers.
+    /// Bytes that this broker has sent to consumers.
     pub sent_bytes: u64,
 }
 
@@ -256,7 +256,7 @@ impl Snapshot {
     }
 }
 
-/// Without those in topics that are deleted.
+/// Resolves topic names, and drops the lag in deleted topics.
 fn named(image: &Image, lags: Vec<Lag>) -> Vec<GroupLag> {
     let named = lags.into_iter().filter_map(|lag| {
         Some(GroupLag {

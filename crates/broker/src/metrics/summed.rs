@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::snapshot::{GroupLag, PartitionMetrics, Snapshot};
 
-/// In the place of a name.
+/// The label value of an aggregate.
 const ALL: &str = "all";
 
 /// The aggregation level of `/metrics`, selected by the query parameter `by`.
@@ -22,7 +22,7 @@ pub enum Detail {
 }
 
 impl Detail {
-    /// Reads the address behind the `?`; `None` if it asks for something else.
+    /// Parses the query string; `None` if it is invalid.
     pub(crate) fn asked(query: &str) -> Option<Detail> {
         let mut asked = query.split('&').filter_map(|part| part.strip_prefix("by="));
         match asked.next() {
@@ -42,7 +42,7 @@ impl Detail {
 }
 
 impl Snapshot {
-    /// Adds up what is not told apart.
+    /// Aggregates the series to the given level.
     pub(crate) fn summed(mut self, by: Detail) -> Snapshot {
         if by == Detail::Partition {
             return self;
@@ -64,11 +64,11 @@ impl Snapshot {
             sum.received_bytes += it.received_bytes;
             sum.received_records += it.received_records;
             sum.sent_bytes += it.sent_bytes;
-            // The dirtiest of them speaks for all.
+            // The aggregate reports the dirtiest partition.
             let cleaning = sum.cleaning.take().into_iter().chain(it.cleaning);
             sum.cleaning = cleaning.max_by_key(|state| state.dirty_millionths);
         }
-        // Counters never fall, also when a replica goes.
+        // Counters must not decrease when a replica is closed.
         for (topic, closed) in &self.closed {
             if by == Detail::Topic && topic.is_empty() {
                 continue;
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_told_apart_is_added_up() {
+    fn series_are_summed_to_the_aggregation_level() {
         let partition = |topic: &str, partition, bytes| PartitionMetrics {
             topic: topic.to_owned(),
             partition: Some(partition),
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_says_how_much_is_told_apart() {
+    fn the_query_string_selects_the_aggregation_level() {
         assert_eq!(Detail::asked(""), Some(Detail::Partition));
         assert_eq!(Detail::asked("x=1&by=topic"), Some(Detail::Topic));
         assert_eq!(Detail::asked("by=broker"), Some(Detail::Broker));

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn every_value_stands_on_a_line_of_its_own() {
+    fn every_sample_has_its_own_line() {
         let text = snapshot().into_text(TextFormat::OpenMetrics);
         for line in [
             "# HELP drave_requests Client requests completed.",
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn names_keep_to_the_conventions() {
+    fn metric_names_follow_prometheus_conventions() {
         let snapshot = snapshot();
         for series in SERIES.iter() {
             let legal = |c: char| c.is_ascii_lowercase() || c == '_';

@@ -8,15 +8,15 @@ use super::series::SERIES;
 /// A text format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TextFormat {
-    /// Version 0.0.4, which everything reads.
+    /// Version 0.0.4, which all scrapers support.
     Classic,
-    /// Only for clients that ask for it.
+    /// Served only to clients that request it.
     OpenMetrics,
 }
 
 impl TextFormat {
-    /// The format that an `Accept` header asks for: the first of those with the greatest weight, as Prometheus' own
-    /// libraries choose it.
+    /// The format that an `Accept` header selects: the first with the highest weight, as in
+    /// Prometheus' own libraries.
     pub(crate) fn accepted(accept: &str) -> TextFormat {
         let mut best = (0.0, TextFormat::Classic);
         for range in accept.split(',') {
@@ -64,7 +64,7 @@ fn classic(written: &str) -> String {
     text
 }
 
-/// A line that describes a series, under the name of its samples.
+/// Rewrites a metadata line to use the name of the series' samples.
 fn description(line: &str) -> Option<String> {
     let (keyword, rest) = line.split_at_checked("# HELP ".len())?;
     if !["# HELP ", "# TYPE "].contains(&keyword) {
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_asks_for_openmetrics_gets_it() {
+    fn openmetrics_is_served_only_on_request() {
         let prometheus_2 = "application/openmetrics-text;version=1.0.0,application/openmetrics-text;version=0.0.1;q=0.75,text/plain;version=0.0.4;q=0.5,*/*;q=0.1";
         let prometheus_3 = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.5,text/plain;version=0.0.4;q=0.3,*/*;q=0.2";
         for accept in [prometheus_2, prometheus_3, "application/openmetrics-text"] {

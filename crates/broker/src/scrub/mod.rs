@@ -29,7 +29,7 @@ use progress::{Progress, pause_after};
 
 /// The file with the progress, in the store's directory.
 pub const PROGRESS_FILE: &str = "scrub-progress";
-/// After a start the scrubber leaves the disk to replicas that catch up for this long.
+/// The longest delay after startup, which leaves the disk to replicas that are catching up.
 const START_DELAY_MAX: Duration = Duration::from_secs(600);
 /// A restart repeats at most this much of a pass.
 const SAVE_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -94,7 +94,7 @@ struct Scrubber {
     path: PathBuf,
     interval: Duration,
     progress: Progress,
-    /// What was last written to the file, and when.
+    /// The last saved progress, and when it was saved.
     saved: Option<(Progress, Instant)>,
     repairs_checked_at: Instant,
     /// The current pass has found a table with a wrong checksum.

@@ -27,7 +27,7 @@ pub(super) struct Progress {
     pub unrepaired: BTreeSet<(u64, u64)>,
     /// The current or the last pass has found a corrupt or unreadable table.
     pub has_corrupt_table: bool,
-    /// The current pass has found one.
+    /// The current pass has found a corrupt or unreadable table.
     #[serde(default)]
     pub has_skipped_table: bool,
 }

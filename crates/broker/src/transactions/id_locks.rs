@@ -6,34 +6,34 @@ use std::sync::{Arc, Mutex};
 use drave_storage::Unpoisoned;
 use tokio::sync::OwnedMutexGuard;
 
-/// Locks by id. One exists for as long as somebody has it or waits for it.
+/// Locks by transactional id. A lock exists while a task holds it or waits for it.
 #[derive(Default)]
 pub(super) struct IdLocks(Mutex<HashMap<String, Entry>>);
 
 #[derive(Default)]
 struct Entry {
     lock: Arc<tokio::sync::Mutex<()>>,
-    /// [`IdLock`]s that have it or wait for it.
+    /// The number of [`IdLock`]s that hold or wait for the lock.
     users: usize,
 }
 
-/// The lock of an id, until it is dropped.
+/// Holds the lock of an id until it is dropped.
 pub(super) struct IdLock {
     locks: Arc<IdLocks>,
     pub(super) id: String,
-    /// `None` while it waits.
+    /// `None` while waiting for the lock.
     guard: Option<OwnedMutexGuard<()>>,
 }
 
 impl IdLocks {
-    /// Waits for the lock of an id, behind those that wait already.
+    /// Waits for the lock of an id, in FIFO order.
     pub(super) async fn lock(self: &Arc<Self>, id: &str) -> IdLock {
         let (mut waiting, lock) = self.enter(id);
         waiting.guard = Some(lock.lock_owned().await);
         waiting
     }
 
-    /// Takes the lock of an id; `None` if somebody has it.
+    /// Takes the lock of an id; `None` if it is held.
     pub(super) fn try_lock(self: &Arc<Self>, id: &str) -> Option<IdLock> {
         let (mut entered, lock) = self.enter(id);
         entered.guard = Some(lock.try_lock_owned().ok()?);
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_has_the_lock_and_nothing_is_left_when_all_are_gone() {
+    async fn a_lock_is_exclusive_and_is_removed_after_its_last_user() {
         let locks = Arc::new(IdLocks::default());
         let first = locks.lock("a").await;
         assert!(locks.try_lock("a").is_none());

@@ -19,14 +19,14 @@ use tracing::{debug, warn};
 
 use super::{Transactions, routing};
 
-/// Pause before markers are written again, which doubles from the first to the last.
+/// The bounds of the exponential backoff between marker writes.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// After this time [`super::upkeep`] begins anew.
+/// After this time, [`super::upkeep`] restarts the writes.
 const WRITE_WAIT: Duration = Duration::from_secs(30);
 
-/// Writes markers until every participant has one. False if this takes too long, or this broker is not the
-/// coordinator any more.
+/// Writes markers until every participant has one. Returns `false` on a timeout, or if this broker
+/// is no longer the coordinator.
 pub(super) async fn write(
     transactions: &Arc<Transactions>,
     coordinator: &Coordinator,
@@ -81,7 +81,8 @@ pub(super) async fn write(
 }
 
 impl Transactions {
-    /// Writes a marker once, to all participants side by side. Returns those that may lack it.
+    /// Makes one attempt to write a marker to all participants concurrently. Returns the
+    /// participants that may lack it.
     async fn write_markers(
         &self,
         coordinator: &Coordinator,

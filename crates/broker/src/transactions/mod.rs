@@ -49,7 +49,7 @@ use tokio::task::JoinHandle;
 use self::id_locks::IdLocks;
 use self::routing::Routing;
 
-/// A transactional producer as its requests name it.
+/// The identity of a transactional producer in its requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionalProducer {
     pub transactional_id: String,
@@ -73,7 +73,7 @@ pub(crate) struct TopicPartition {
     pub partition: i32,
 }
 
-/// Transactions, as a broker coordinates them and takes part in them.
+/// A broker's transaction coordinator and its role as a transaction participant.
 pub struct Transactions {
     raft: Arc<RaftNode>,
     clock: Arc<Clock>,
@@ -89,7 +89,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Registers the service that other brokers call, and spawns the upkeep.
+    /// Registers the inter-broker service, and spawns the maintenance task.
     pub(crate) fn start(
         config: &Config,
         raft: Arc<RaftNode>,
@@ -114,11 +114,13 @@ impl Transactions {
         (transactions, upkeep)
     }
 
-    /// Asks the coordinator whether the partitions belong to the producer's open transaction; with `adds` it adds them
-    /// first, and opens the transaction if there is none (KIP-890). Returns the transaction's revision.
+    /// Verifies with the coordinator that the partitions belong to the producer's open transaction.
+    /// With `adds`, first adds them, and opens a transaction if necessary (KIP-890). Returns the
+    /// transaction's revision.
     ///
-    /// PRODUCER_FENCED and INVALID_PRODUCER_ID_MAPPING if there is another producer by now, TRANSACTION_ABORTABLE if
-    /// they don't belong to it; CONCURRENT_TRANSACTIONS and errors of coordinators are worth a retry.
+    /// Fails with PRODUCER_FENCED or INVALID_PRODUCER_ID_MAPPING if the producer was replaced, and
+    /// with TRANSACTION_ABORTABLE if the partitions are not in the transaction.
+    /// CONCURRENT_TRANSACTIONS and coordinator errors are retriable.
     pub(crate) async fn verify(
         &self,
         producer: &TransactionalProducer,
@@ -132,8 +134,8 @@ impl Transactions {
         self.ask_coordinator(producer, participants, adds).await
     }
 
-    /// Asks the coordinator to add the offsets of a group to the producer's transaction, which is opened if there is
-    /// none. The errors are those of [`Transactions::verify`].
+    /// Adds a group's offsets to the producer's transaction, and opens a transaction if necessary.
+    /// Returns the same errors as [`Transactions::verify`].
     pub(crate) async fn add_group(
         &self,
         producer: &TransactionalProducer,
@@ -143,7 +145,8 @@ impl Transactions {
         self.ask_coordinator(producer, participants, true).await
     }
 
-    /// Asks the coordinator whether the offsets of a group belong to the producer's open transaction.
+    /// Verifies with the coordinator that a group's offsets belong to the producer's open
+    /// transaction.
     pub(crate) async fn verify_group(
         &self,
         producer: &TransactionalProducer,
@@ -158,7 +161,8 @@ impl Transactions {
         (self.metadata.image().feature_level >= NAMED_MARKERS).then_some(revision)
     }
 
-    /// The coordinator of a transactional id, if it is led here and the cluster has transactions.
+    /// The coordinator of a transactional id, if this broker leads it and the cluster supports
+    /// transactions.
     fn coordinator(&self, id: &str) -> Result<Arc<Coordinator>, ResponseError> {
         match self.groups.has_transactions() {
             Some(true) => {}

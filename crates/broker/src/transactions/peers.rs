@@ -16,12 +16,12 @@ use tokio::time::{Instant, sleep};
 
 use super::{TransactionalProducer, Transactions, routing};
 
-/// The coordinator is asked again for this long while it has no leader, or another one.
+/// How long a verification is retried while the coordinator has no leader, or its leader changes.
 const COORDINATOR_WAIT: Duration = Duration::from_secs(4);
-/// Time-out of one question; more than a request waits for its turn.
+/// The timeout of one verification RPC. It exceeds the wait for the transactional id's lock.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const ASK_PAUSE: Duration = Duration::from_millis(20);
-/// Time-out of one attempt to write markers.
+/// The timeout of one attempt to write markers.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sent between brokers: never reorder the variants.
@@ -31,14 +31,14 @@ enum Request {
     Ask(Question),
     /// As [`Request::WriteNamedMarkers`], below feature level 11.
     WriteMarkers(Markers),
-    /// A question, with the sender's [`routing::group_ids`] of its partitions.
+    /// A verification request, with the sender's [`routing::group_ids`] of its partitions.
     AskWithIds(Question, Vec<Option<u64>>),
     /// Markers, with the revision of the prepared transaction.
     WriteNamedMarkers(Markers, u64),
 }
 
-/// Has the leaders of partitions and of group coordinators write a marker. Sent between brokers:
-/// never reorder the fields.
+/// A request to the leaders of partitions and group coordinators to write a marker. Sent between
+/// brokers: never reorder the fields.
 #[derive(Debug, Serialize, Deserialize)]
 struct Markers {
     producer_id: i64,
@@ -48,8 +48,8 @@ struct Markers {
     participants: Participants,
 }
 
-/// Asks the coordinator whether participants are in the producer's open transaction, and with
-/// `adds` to add them. Sent between brokers: never reorder the fields.
+/// A request to verify that participants are in the producer's open transaction, and with `adds` to
+/// add them. Sent between brokers: never reorder the fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Question {
     producer: TransactionalProducer,
@@ -132,7 +132,8 @@ async fn handle(transactions: &Arc<Transactions>, request: Request) -> Response 
 }
 
 impl Transactions {
-    /// Asks the coordinator of a transactional id, which may be another broker, or soon another one than now.
+    /// Sends a verification to the coordinator of a transactional id, which may be remote or about
+    /// to change.
     pub(super) async fn ask_coordinator(
         &self,
         producer: &TransactionalProducer,
@@ -181,7 +182,8 @@ impl Transactions {
         }
     }
 
-    /// Has a broker write a marker to participants that it leads. Returns those that may lack it.
+    /// Writes a marker through the broker that leads the participants. Returns the participants
+    /// that may lack it.
     pub(super) async fn write_markers_at(
         &self,
         broker: u32,

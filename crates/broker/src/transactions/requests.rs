@@ -18,9 +18,10 @@ use tracing::debug;
 use super::id_locks::IdLock;
 use super::{TransactionalProducer, Transactions, markers};
 
-/// A request waits this long for its turn.
+/// How long a request waits for the transactional id's lock.
 const TURN_WAIT: Duration = Duration::from_secs(2);
-/// The end of a transaction is answered after this time, even if markers are missing: its outcome is certain.
+/// EndTxn responds after this time even if markers are missing, because the outcome is already
+/// decided.
 const MARKERS_WAIT: Duration = Duration::from_millis(50);
 
 /// Exclusive access to a transactional id, until it is dropped.
@@ -28,7 +29,7 @@ pub(super) struct Turn {
     transactions: Arc<Transactions>,
     coordinator: Arc<Coordinator>,
     lock: IdLock,
-    /// The records of a turn are read and stored in one term.
+    /// The coordinator epoch. All reads and writes under the lock happen in this one term.
     epoch: i32,
 }
 
@@ -105,7 +106,7 @@ impl Transactions {
         Ok(next_producer)
     }
 
-    /// Waits until nobody else changes the id, and its last transaction has ended.
+    /// Waits for exclusive access to the id, and until its previous transaction has ended.
     async fn turn(self: &Arc<Self>, id: &str) -> Result<Turn, ResponseError> {
         let coordinator = self.coordinator(id)?;
         let wait = async {
@@ -160,8 +161,8 @@ impl Turn {
         stored.await
     }
 
-    /// Takes the step that `decide` returns for the stored record, a new producer id if it needs one, and the time.
-    /// Returns the record with the answer.
+    /// Applies the transition that `decide` computes from the stored record, a new producer id if
+    /// needed, and the time. Returns the record and the result.
     async fn change(
         &self,
         decide: impl Fn(Option<&TransactionRecord>, Option<i64>, i64) -> Result<Step, ResponseError>,
@@ -186,8 +187,8 @@ impl Turn {
             if is_confirmed {
                 return answer;
             }
-            // What was read is outdated if another broker has become the coordinator. Storing a record proves that
-            // none has; an answer without one needs another proof.
+            // The record is stale if another broker has become the coordinator. A write would
+            // detect that, so a response without a write must confirm leadership.
             self.coordinator.confirm_leadership().await?;
             is_confirmed = true;
         }
@@ -211,7 +212,7 @@ impl Turn {
             {
                 return;
             }
-            // Fails if nobody waits for it.
+            // Fails if the receiver was dropped.
             written.send(()).ok();
             let now = self.transactions.clock.now_ms();
             let completed = transactions::complete(&prepared, now);

@@ -32,7 +32,7 @@ struct Broker {
     transactions: Arc<Transactions>,
 }
 
-/// Polls until there is something.
+/// Polls until `find` returns a value.
 async fn eventually<T>(what: &str, find: impl AsyncFn() -> Option<T>) -> T {
     let deadline = Instant::now() + LONG;
     loop {
@@ -177,7 +177,7 @@ fn partition(partition: i32) -> Vec<TopicPartition> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_partition_of_a_transaction_has_the_marker_when_the_client_has_the_answer() {
+async fn every_partition_has_the_marker_when_end_txn_returns() {
     let broker = Broker::start().await;
     let transactions = &broker.transactions;
     let mut producer = broker.init(60_000).await;
@@ -210,7 +210,7 @@ async fn every_partition_of_a_transaction_has_the_marker_when_the_client_has_the
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_coordinator_ends_what_the_last_one_has_prepared() {
+async fn a_new_coordinator_completes_a_prepared_transaction() {
     let broker = Broker::start().await;
     let producer = broker.init(60_000).await;
     let transactions = &broker.transactions;
@@ -234,7 +234,7 @@ async fn a_new_coordinator_ends_what_the_last_one_has_prepared() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_that_nobody_ends_is_aborted() {
+async fn an_abandoned_transaction_is_aborted() {
     let broker = Broker::start().await;
     let producer = broker.init(100).await;
     let transactions = &broker.transactions;
@@ -249,7 +249,7 @@ async fn a_transaction_that_nobody_ends_is_aborted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_for_one_id_wait_for_each_other() {
+async fn requests_for_one_transactional_id_are_serialized() {
     let broker = Broker::start().await;
     let producer = broker.init(60_000).await;
     let transactions = &broker.transactions;
@@ -257,7 +257,7 @@ async fn requests_for_one_id_wait_for_each_other() {
         .verify(&producer, partition(0), true)
         .await
         .unwrap();
-    // Each aborts the transaction of the one before it, and gets an epoch of its own.
+    // Each request aborts the previous one's transaction, and gets its own epoch.
     let request = InitProducer {
         timeout_ms: 60_000,
         expected: None,

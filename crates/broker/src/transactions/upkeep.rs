@@ -19,9 +19,9 @@ use tracing::{debug, info};
 use super::Transactions;
 use super::requests::Turn;
 
-/// Interval of the search among transactions that are open or end.
+/// The interval between scans of the open and ending transactions.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval of the search among all transactional ids.
+/// The interval between scans of all transactional ids.
 const EXPIRE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Runs until the task is aborted.
@@ -43,7 +43,7 @@ pub(super) async fn run(transactions: Arc<Transactions>) {
 }
 
 impl Transactions {
-    /// Transactional ids that need something done, with their coordinators.
+    /// The transactional ids that need maintenance, with their coordinators.
     fn due(&self, looks_at_all: bool) -> Vec<(Arc<Coordinator>, String)> {
         let now = self.clock.now_ms();
         let is_expired = |record: &TransactionRecord| {
@@ -51,7 +51,7 @@ impl Transactions {
         };
         let mut due = Vec::new();
         for coordinator in self.groups.coordinators() {
-            // Another broker does it if this one does not lead.
+            // If this broker is not the leader, the leader does the maintenance.
             let found = coordinator.read_transactions(|stored| {
                 let unfinished = stored.unfinished();
                 let ended = unfinished.filter(|(_, it)| it.is_prepared() || is_expired(it));
@@ -68,7 +68,7 @@ impl Transactions {
         due
     }
 
-    /// Does what is due for a transactional id, unless a request has its turn.
+    /// Runs the due maintenance for a transactional id, unless a request holds its lock.
     async fn tend(self: &Arc<Self>, coordinator: &Arc<Coordinator>, id: &str) {
         let Some(lock) = self.locks.try_lock(id) else {
             return;

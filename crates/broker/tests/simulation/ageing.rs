@@ -36,7 +36,7 @@ use super::trace::now_ms;
 
 const TOPIC_RESOURCE: i8 = 2;
 const TIMEOUT_MS: i32 = 3_000;
-/// Batches that are written without a pause: more than lie between two checkpoints.
+/// The most batches written without a pause. They span more than one checkpoint interval.
 const BURST_BATCHES_MAX: u64 = 12;
 const VALUE_BYTES_MAX: u64 = 200;
 /// Keys that are overwritten. Every third record has a key of its own.
@@ -61,7 +61,7 @@ const FUTURE_MS: i64 = 30 * 60 * 1_000;
 /// Name and value.
 type Config = (&'static str, &'static str);
 
-/// What was written to one of the topics, and what its client has deleted.
+/// The records written to a topic, and the deletions that its client has requested.
 #[derive(Default)]
 pub(crate) struct AgeingLog {
     /// Keys by offset.

@@ -1,5 +1,6 @@
-//! A client's side of the protocol: requests to whoever leads a partition or coordinates an id, again until their answer
-//! is final. Now and then a client loses its patience, and asks again while the broker still works.
+//! The client side of the protocol. Sends requests to a partition leader or a coordinator, and
+//! retries until the response is final. Occasionally a client times out early, and retries while
+//! the broker is still handling the request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,12 +20,12 @@ use turmoil::net::TcpStream;
 
 use super::cluster::{CLIENT_PORT, Cluster, Place, read_frame, write_frame};
 
-/// One of so many requests is given up at once.
+/// One in this many requests is abandoned immediately.
 const IMPATIENT: u64 = 40;
 const METADATA_VERSION: i16 = 9;
 const FIND_COORDINATOR_VERSION: i16 = 4;
 
-/// Who gets a request.
+/// The destination of a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum To {
     Any,
@@ -33,11 +34,11 @@ pub(crate) enum To {
     TransactionCoordinator(String),
 }
 
-/// A final answer.
+/// A final response.
 pub(crate) struct Answer<T> {
     pub(crate) response: T,
     pub(crate) error: Option<ResponseError>,
-    /// Whether it was asked more than once, so that an earlier request may have been handled too.
+    /// Whether the request was retried, so that an earlier attempt may have been handled too.
     pub(crate) is_repeated: bool,
 }
 
@@ -65,7 +66,7 @@ impl Client {
         }
     }
 
-    /// Sends a request until its answer is final. `code` returns the error code of an answer.
+    /// Retries a request until its response is final. `code` extracts a response's error code.
     pub(crate) async fn ask<R: Request>(
         &mut self,
         to: To,
@@ -93,7 +94,8 @@ impl Client {
         }
     }
 
-    /// Sends a request once to whom it is for. `None` if nobody is known, or there is no answer.
+    /// Sends a request once to its destination. Returns `None` if the destination is unknown or
+    /// does not respond.
     pub(crate) async fn try_once<R: Request>(
         &mut self,
         to: &To,
@@ -108,12 +110,13 @@ impl Client {
         response
     }
 
-    /// Has the next request look for its receiver again.
+    /// Makes the next request look up its destination again.
     pub(crate) fn forget(&mut self, to: &To) {
         self.known.remove(to);
     }
 
-    /// Sends a request once. `None` if there is no answer: it may have been handled, or may still be.
+    /// Sends a request once. Returns `None` without a response: the broker may have handled it, or
+    /// may still do so.
     pub(crate) async fn call<R: Request>(
         &mut self,
         node: usize,
@@ -160,7 +163,7 @@ impl Client {
         Ok(response)
     }
 
-    /// Node that a request goes to, as any broker says. `None` if there is none now.
+    /// Looks up a destination's node through any broker. Returns `None` if there is none now.
     pub(crate) async fn find(&mut self, to: &To) -> Option<usize> {
         if let Some(known) = self.known.get(to) {
             return Some(*known);

@@ -29,7 +29,7 @@ pub(crate) const CLIENT_PORT: u16 = 9092;
 const FRAME_BYTES: u32 = 16 << 20;
 const HEALTH_POLL: Duration = Duration::from_millis(500);
 
-/// How long a member of a share group has a record to itself.
+/// The acquisition lock duration of share groups.
 pub(crate) const SHARE_LOCK_MS: u64 = 1_000;
 
 /// Topic and partition.
@@ -40,7 +40,7 @@ pub(crate) const LEDGER: &str = "ledger";
 pub(crate) const LEDGER_PARTITIONS: u64 = 2;
 pub(crate) const STATE: &str = "state";
 pub(crate) const PLACES: [Place; 3] = [(LEDGER, 0), (LEDGER, 1), (STATE, 0)];
-/// Where the records of the ledger are copied to.
+/// The partition that the ledger's records are copied to.
 pub(crate) const COPIES: Place = ("copies", 0);
 /// A topic that loses records to DeleteRecords and compaction, and one that has retention too.
 pub(crate) const TRIMMED: Place = ("trimmed", 0);
@@ -69,11 +69,11 @@ type RemoteStorage = Box<dyn Fn(usize, &mut Config) -> Connector + Send + Sync>;
 /// State that outlives the processes of the brokers.
 pub(crate) struct Cluster {
     pub(crate) nodes: Arc<Nodes>,
-    /// Whether all topics are there.
+    /// Whether all topics exist.
     pub(crate) is_formed: AtomicBool,
     /// Whether faults have begun.
     pub(crate) has_faults: AtomicBool,
-    /// Whether all faults have ended. Clients cause none of their own then.
+    /// Whether all faults have ended. Clients then inject none either.
     pub(crate) is_mended: AtomicBool,
     /// Whether clients begin new work.
     pub(crate) writing: AtomicBool,
@@ -83,7 +83,7 @@ pub(crate) struct Cluster {
     catching_up: Mutex<Option<CatchingUp>>,
     /// Clients that have not finished their work.
     pub(crate) busy: AtomicUsize,
-    /// Whether what is left in the end is to be read.
+    /// Whether the final read can start.
     pub(crate) is_settled: AtomicBool,
     pub(crate) remote_storage: OnceLock<RemoteStorage>,
     /// If set, inter-broker connections use these links.
@@ -145,7 +145,7 @@ impl Cluster {
         self.writing.load(Ordering::Relaxed)
     }
 
-    /// Chooses whether a client causes a fault of its own, as one of so many do.
+    /// Decides whether a client injects a fault, with a probability of 1 in `one_of`.
     pub(crate) fn fails(&self, one_of: u64) -> bool {
         !self.is_mended.load(Ordering::Relaxed) && self.random(0..one_of) == 0
     }
@@ -194,13 +194,13 @@ impl Cluster {
             coordinator_groups: 2,
             group_initial_rebalance_delay_ms: 200,
             group_share_record_lock_duration_ms: SHARE_LOCK_MS as u32,
-            // No record is given up.
+            // No record reaches the delivery limit.
             group_share_delivery_count_limit: u16::MAX,
-            // A run is over soon.
+            // A run is short.
             log_cleaner_backoff_ms: 250,
             log_retention_check_interval_ms: 500,
             replica_park_after_ms: self.park_after_ms,
-            // The default follows the machine, and a seed must give the same run everywhere.
+            // The default depends on the machine, and a seed must give the same run everywhere.
             memory_max_bytes: Some(1 << 30),
             ..Config::default()
         }
@@ -269,7 +269,7 @@ async fn purge_obsolete(cluster: Arc<Cluster>, broker: Arc<SimulatedBroker>) {
     }
 }
 
-/// Answers the requests of one client, until it has gone or sends something malformed.
+/// Serves one client until it disconnects or sends a malformed request.
 async fn serve(
     broker: &SimulatedBroker,
     mut connection: TcpStream,

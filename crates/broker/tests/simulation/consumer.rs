@@ -1,4 +1,4 @@
-//! Consumers with `read_committed`: one that follows the log while everything else happens, and one that reads what is left.
+//! `read_committed` consumers: one tails the log during the run, and one reads the final log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,10 +23,10 @@ use super::transactions::group_of;
 const FETCH_VERSION: i16 = 12;
 const OFFSET_FETCH_VERSION: i16 = 7;
 const POLL: Duration = Duration::from_millis(20);
-/// Less than a log has, so that it is read in parts.
+/// Smaller than a log, so that reading it takes several fetches.
 const FETCHED: i32 = 20_000;
 
-/// What a fetch has returned.
+/// The result of a fetch.
 pub(crate) struct Fetched {
     pub(crate) records: Vec<ReadRecord>,
     pub(crate) next_offset: i64,
@@ -98,7 +98,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, place: Place) {
     }
 }
 
-/// Waits until nothing changes any more, and reads everything that is left.
+/// Waits until the cluster has settled, and reads all remaining records.
 pub(crate) async fn read_the_rest(cluster: Arc<Cluster>, transactional_ids: &[&str]) {
     while !cluster.is_settled.load(Ordering::Relaxed) {
         sleep(POLL).await;

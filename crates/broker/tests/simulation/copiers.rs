@@ -1,5 +1,5 @@
-//! Members of a consumer group that copy what they read to another topic, in transactions that also commit how far they
-//! have read: each committed record of the ledger is copied once, whatever happens.
+//! Consumer group members that copy records to another topic, and commit their offsets in the same
+//! transaction. Each committed record of the ledger must be copied exactly once.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ use super::trace::now_ms;
 use super::transactor::{Ended, Offsets, Transactor, is_of_fenced};
 
 pub(crate) const COPIERS: &str = "copiers";
-/// The cluster aborts a transaction after a time in this range.
+/// The range of transaction timeouts.
 const OPEN_MS: (u64, u64) = (1_500, 5_000);
 
-/// What a transaction copies, and where its member goes on.
+/// The records that a transaction copies, and the member's next offsets.
 #[derive(Default)]
 struct Copied {
     records: Vec<Outgoing>,
@@ -50,7 +50,7 @@ async fn copy(
     id: &'static str,
 ) -> Result<(), ResponseError> {
     let cluster = member.client.cluster.clone();
-    // This aborts what the member has left open, for which its reads of offsets would wait.
+    // This aborts the member's open transaction, which would block its offset fetches.
     let mut transactor = Transactor::start(client, id, OPEN_MS).await?;
     let mut offsets = member.join().await?;
     while cluster.is_writing() && !cluster.fails(LEAVING) {
@@ -88,7 +88,7 @@ async fn read(member: &mut Member, offsets: &[(i32, i64)]) -> Result<Copied, Res
     Ok(copied)
 }
 
-/// Writes and commits. Returns false if the member left the transaction alone, or has aborted it.
+/// Writes and commits. Returns `false` if the member has abandoned or aborted the transaction.
 async fn transact(
     member: &mut Member,
     transactor: &mut Transactor<'_>,
@@ -127,7 +127,7 @@ async fn transact(
     };
     info!(target: "simulation", ?commits, ?accepted, is_committed, ?ended, "copied");
     let is_acknowledged = matches!(ended, Some(Ended { error: None, .. })) && is_committed;
-    // What nobody has asked to commit never is.
+    // A transaction without a commit request is never committed.
     let is_certain = !is_committed || is_left_alone || ended.is_some_and(|it| it.error.is_none());
     for commit in commits {
         member.hold(member.record(|group| group.end_commit(commit, is_acknowledged, is_certain)));

@@ -1,10 +1,10 @@
-//! What the members of a consumer group were told, and what must hold of it:
+//! The responses that a consumer group's members received, and their invariants:
 //!
 //! - In a generation, a partition has one owner.
-//! - A commit that begins after a later generation has its assignments is refused.
-//! - The committed offset of a partition is that of the last commit: it never goes back by itself. A commit whose answer
-//!   was lost may still arrive, as long as no later generation has begun.
-//! - Whoever reads an offset gets one that is as new as the last commit before.
+//! - A commit is rejected if it begins after a later generation has its assignments.
+//! - A partition's committed offset is that of the last commit, and never regresses otherwise. A
+//!   commit whose response was lost may still take effect until a later generation begins.
+//! - An offset fetch returns an offset at least as new as the last preceding commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct GroupHistory {
     /// Members by generation and partition.
     owners: BTreeMap<(i32, i32), String>,
-    /// The last generation of which a member has its assignment.
+    /// The latest generation in which a member has received its assignment.
     generation: i32,
     partitions: BTreeMap<i32, Committed>,
 }
@@ -41,14 +41,14 @@ impl Default for Committed {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Commit {
     generation: i32,
-    /// The last generation when it began.
+    /// The latest generation when the commit began.
     last_generation: i32,
     partition: i32,
     offset: i64,
 }
 
 impl GroupHistory {
-    /// A member has its assignment.
+    /// Records a member's assignment.
     pub(crate) fn assigned(
         &mut self,
         generation: i32,
@@ -68,7 +68,7 @@ impl GroupHistory {
         Ok(())
     }
 
-    /// The owner of a partition has read its committed offset, at the begin of its work.
+    /// Records the committed offset that a partition's new owner has fetched.
     pub(crate) fn read(
         &mut self,
         generation: i32,
@@ -89,7 +89,7 @@ impl GroupHistory {
         Ok(())
     }
 
-    /// What is known of a partition's offset before somebody reads it.
+    /// The known state of a partition's offset before an offset fetch.
     pub(crate) fn before(&mut self, partition: i32) -> Committed {
         self.partitions.entry(partition).or_default().clone()
     }
@@ -107,7 +107,8 @@ impl GroupHistory {
         }
     }
 
-    /// A member knows how its commit has ended. `is_certain`: no request for it can arrive any more.
+    /// Records the outcome of a commit. `is_certain` means that no request for it is still in
+    /// flight.
     pub(crate) fn end_commit(
         &mut self,
         commit: Commit,
@@ -132,7 +133,7 @@ impl GroupHistory {
         }
     }
 
-    /// Checks the committed offset of a partition in the end.
+    /// Checks the final committed offset of a partition.
     pub(crate) fn check_left(&self, partition: i32, offset: i64) -> Result<(), String> {
         let known = self.partitions.get(&partition);
         known.map_or(Ok(()), |known| known.check(partition, offset))
@@ -140,7 +141,8 @@ impl GroupHistory {
 }
 
 impl Committed {
-    /// Checks an offset that was read since, while owners may have committed greater ones.
+    /// Checks an offset that was fetched after this snapshot. Owners may have committed greater
+    /// ones meanwhile.
     pub(crate) fn check_since(&self, partition: i32, offset: i64) -> Result<(), String> {
         if offset > self.last {
             Ok(())

@@ -1,4 +1,4 @@
-//! What clients have written, and what they were told about it.
+//! The records that clients have written, and the responses that they received.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,9 @@ use drave_client::Batch;
 
 use super::cluster::Place;
 
-/// Every record has one, in a header. A retry keeps it.
+/// A unique id in a record's header. A retry keeps it.
 pub(crate) type RecordId = u64;
-/// Every transaction has one.
+/// The unique number of a transaction.
 pub(crate) type TransactionNumber = u64;
 
 pub(crate) const ID_HEADER: &str = "id";
@@ -22,16 +22,16 @@ pub(crate) struct Written {
     pub(crate) is_tombstone: bool,
     pub(crate) transaction: Option<TransactionNumber>,
     pub(crate) is_acknowledged: bool,
-    /// As the acknowledgement says.
+    /// The acknowledged offset.
     pub(crate) offset: Option<i64>,
 }
 
 /// How a transaction has ended, as far as its client knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// Nobody has asked to commit it.
+    /// No commit was requested.
     Aborted,
-    /// The answer to its client was lost, or said nothing of it.
+    /// The response was lost or inconclusive.
     Unknown,
     Committed,
 }
@@ -101,7 +101,7 @@ pub(crate) fn records_of(batch: &Batch) -> Vec<ReadRecord> {
     read.collect()
 }
 
-/// Records of a whole log that are in no aborted transaction, as the markers say.
+/// The records of a whole log, except those of aborted transactions according to the markers.
 pub(crate) fn visible(log: &[Batch]) -> Vec<ReadRecord> {
     let mut open: BTreeMap<i64, Vec<ReadRecord>> = BTreeMap::new();
     let mut visible = Vec::new();

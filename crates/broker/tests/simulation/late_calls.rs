@@ -260,7 +260,7 @@ fn late_and_repeated_rpcs_change_nothing() {
 
 #[test]
 #[cfg(feature = "planted-bugs")]
-fn each_reverted_fix_is_found() {
+fn the_scenario_finds_each_planted_bug() {
     // Each planted bug, with a part of the violation that it causes.
     for (bug, violation) in [
         ("late-markers", "the counter"),

@@ -1,9 +1,9 @@
-//! Deterministic simulation of whole brokers: their partitions, coordinators and metadata, with clients that produce,
-//! commit transactions and read, while a seed chooses the faults. Network, disks, faults and the way to run a seed are
-//! those of raft/tests/simulation.
+//! Deterministic simulation of whole brokers: their partitions, coordinators and metadata. Clients
+//! produce, commit transactions and consume, while a seed chooses the faults. The network, disks,
+//! faults and seed runner come from raft/tests/simulation.
 //!
 //! ```text
-//! SIM_SEEDS=1000 cargo test --release -p drave-broker --features simulation --test simulation seeds
+//! SIM_SEEDS=1000 cargo test -r -p drave-broker --features simulation --test simulation seeds
 //! SIM_SEED=17 SIM_LOG=simulation=info cargo test … one_seed -- --exact --nocapture
 //! ```
 //!
@@ -12,7 +12,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
-// What a node spawns belongs to its process.
+// Tasks that a node spawns belong to its simulated process.
 extern crate drave_simulation as tokio;
 
 mod ageing;
@@ -54,11 +54,11 @@ use self::seeds::{assert_all_pass, assert_deterministic, run_here};
 
 /// For the command that replays a seed.
 const PACKAGE: &str = "drave-broker";
-/// Seeds of an ordinary run; `SIM_SEEDS` asks for more, `SIM_FIRST` for others.
+/// The default number of seeds. `SIM_SEEDS` overrides it, and `SIM_FIRST` sets the first seed.
 const SEEDS: u64 = 5;
 
 #[test]
-fn seeds_keep_every_promise_to_clients() {
+fn seeds_uphold_all_client_guarantees() {
     assert_all_pass(SEEDS);
 }
 
@@ -67,7 +67,7 @@ fn the_same_seed_twice_gives_the_same_trace() {
     assert_deterministic(1..=1);
 }
 
-/// How every other test runs its seeds.
+/// Runs one seed. All other tests run their seeds through this test.
 #[test]
 fn one_seed() {
     run_here(|seed, _| {

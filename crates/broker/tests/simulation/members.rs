@@ -1,5 +1,5 @@
-//! Members of consumer groups with the classic protocol: they join, get partitions of the ledger from the leader among
-//! them, and commit offsets. They leave, vanish, or fall silent, and then go on as if they were still members.
+//! Consumer group members with the classic protocol. They join, get ledger partitions from the
+//! group leader, and commit offsets. They also leave, crash, or pause and then continue as zombies.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,15 +27,15 @@ use super::trace::now_ms;
 
 /// Group whose members commit offsets without transactions.
 pub(crate) const READERS: &str = "readers";
-/// The shortest that a broker allows.
+/// The shortest session timeout that a broker allows.
 const SESSION_MS: i32 = 6_000;
 /// A member that does not join again within this time is removed.
 const REBALANCE_MS: i32 = 1_000;
-/// A member that falls silent comes back within this time.
+/// The longest pause of a member.
 const SILENT_MS: u64 = 4_000;
-/// A member does so before one of so many commits.
+/// A member pauses before one in this many commits.
 const SILENT: u64 = 15;
-/// A member ends its work after one of so many rounds.
+/// A member stops after one in this many rounds.
 pub(crate) const LEAVING: u64 = 10;
 const PROTOCOL: &str = "shares";
 
@@ -114,7 +114,7 @@ impl Member {
         To::GroupCoordinator(self.group.to_owned())
     }
 
-    /// Tells the oracle about the group.
+    /// Updates the oracle's history of the group.
     pub(crate) fn record<T>(&self, what: impl FnOnce(&mut GroupHistory) -> T) -> T {
         let mut oracle = self.client.cluster.oracle();
         what(oracle.groups.entry(self.group).or_default())
@@ -127,7 +127,7 @@ impl Member {
         }
     }
 
-    /// What a member does between two generations. Returns false if it was refused for no good reason.
+    /// Runs between two generations. Returns `false` if the member got an unexpected error.
     pub(crate) async fn rest(&mut self, ended: Result<(), ResponseError>) -> bool {
         let cluster = self.client.cluster.clone();
         let (group, id, generation) = (self.group, self.id.as_str(), self.generation);
@@ -136,7 +136,7 @@ impl Member {
             Ok(()) => {
                 match cluster.random(0..3) {
                     0 => self.leave().await,
-                    // As after a crash: nobody tells the coordinator.
+                    // Simulate a crash: the coordinator is not notified.
                     1 => self.id = StrBytes::default(),
                     _ => {}
                 }
@@ -155,7 +155,7 @@ impl Member {
         true
     }
 
-    /// Falls silent now and then, perhaps until another generation has begun.
+    /// Pauses occasionally, possibly until another generation has begun.
     pub(crate) async fn hesitate(&mut self) {
         let cluster = &self.client.cluster;
         if cluster.fails(SILENT) {
@@ -170,7 +170,7 @@ impl Member {
         self.hold(before.check_since(partition, offset));
     }
 
-    /// Joins. Returns the partitions that the member has got, with the offsets where it goes on.
+    /// Joins the group. Returns the assigned partitions with their starting offsets.
     pub(crate) async fn join(&mut self) -> Result<Vec<(i32, i64)>, ResponseError> {
         let joined = loop {
             match self.ask_to_join().await {
@@ -214,12 +214,12 @@ impl Member {
         Ok(joined)
     }
 
-    /// Returns the partitions of this member. The leader deals them out.
+    /// Returns this member's partitions. The group leader computes the assignment.
     pub(crate) async fn sync(
         &mut self,
         joined: &JoinGroupResponse,
     ) -> Result<Vec<i32>, ResponseError> {
-        // Whoever does not lead has no list of members.
+        // Only the group leader gets the member list.
         let count = joined.members.len();
         let assignments = joined.members.iter().enumerate().map(|(at, member)| {
             let of_member = (0..LEDGER_PARTITIONS as u8).skip(at).step_by(count);

@@ -1,5 +1,5 @@
-//! An operator who moves partitions to one, two or three brokers while faults last, and often thinks better of it before a move
-//! has ended. Afterwards all go back to all brokers.
+//! An operator that reassigns partitions to 1 to 3 brokers during faults, and often changes a
+//! reassignment before it completes. Finally, all partitions are reassigned to all brokers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,9 +20,9 @@ use super::client::{Client, To, topic_name};
 use super::cluster::{Cluster, Place, all_places};
 
 const TIMEOUT_MS: i32 = 3_000;
-/// One of so many requests cancels a move.
+/// One in this many requests cancels a reassignment.
 const CANCELLED: u64 = 4;
-/// A request that this client has given up may still be carried out for so long.
+/// An abandoned request can still take effect for this long.
 const LATE_MS: u64 = 2 * TIMEOUT_MS as u64;
 
 pub(crate) async fn run(cluster: Arc<Cluster>) {
@@ -71,7 +71,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>) {
     }
 }
 
-/// Without brokers it cancels.
+/// Builds a reassignment request. Without brokers, it cancels the reassignment.
 pub(crate) fn request(
     (topic, index): Place,
     to: Option<Vec<BrokerId>>,

@@ -1,13 +1,14 @@
-//! The oracle: knows what clients have sent and were told, and checks what they and the replicas read:
+//! The oracle: records the clients' requests and responses, and checks what clients and replicas
+//! read:
 //!
-//! - An acknowledged record is there once, at its offset; one that was given up at most once.
-//! - A transaction is in all its partitions, and its group has its offset, or nothing of it is anywhere. That it is
-//!   committed or aborted is what its client was told.
-//! - A consumer with `read_committed` gets every committed record once and in order, and no other: also while the
-//!   transactions around it are open.
-//! - Members of a group copy every record that they have read once, and in order.
-//! - A member of a share group gets every committed record, until one has accepted it and never after that.
-//! - Of a compacted log the newest record of each key is left, and no older one comes back.
+//! - An acknowledged record appears once, at its offset. An abandoned record appears at most once.
+//! - A transaction is atomic across its partitions and its group's offset. Its outcome matches the
+//!   response that its client received.
+//! - A `read_committed` consumer gets every committed record once and in order, and no other
+//!   record, even while surrounding transactions are open.
+//! - Group members copy every record that they have read, once and in order.
+//! - A share group delivers every committed record until a member accepts it, and never afterwards.
+//! - A compacted log keeps the latest record of each key, and no older record reappears.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,22 +24,22 @@ use super::sharers::{SHARED, ShareHistory};
 #[derive(Default)]
 pub(crate) struct Oracle {
     pub(crate) history: History,
-    /// What members of consumer groups were told.
+    /// The history of each consumer group.
     pub(crate) groups: BTreeMap<&'static str, GroupHistory>,
-    /// What members of the share group have accepted.
+    /// The records that the share group has accepted.
     pub(crate) shared: ShareHistory,
-    /// What was written to the topics whose records are deleted.
+    /// The records written to the topics with deletions.
     pub(crate) ageing: BTreeMap<Place, AgeingLog>,
-    /// What consumers have got while clients wrote, and their next offsets.
+    /// The records that consumers read during the writes, and their next offsets.
     consumed: BTreeMap<Place, (Vec<ReadRecord>, i64)>,
-    /// What consumers get in the end.
+    /// The records of the final read.
     pub(crate) left: BTreeMap<Place, Vec<ReadRecord>>,
-    /// Offsets that the groups have in the end.
+    /// The final offsets of the groups.
     pub(crate) offsets: BTreeMap<String, i64>,
-    /// Where the group that copies records has got to, by partition.
+    /// The offsets of the copying group, by partition.
     copied: BTreeMap<i32, i64>,
     pub(crate) is_all_read: bool,
-    /// By client: when the newest of the things that it has completed began.
+    /// The start time of each client's latest completed operation.
     progress_ms: BTreeMap<usize, u64>,
     violation: Option<String>,
 }
@@ -54,12 +55,12 @@ impl Oracle {
         self.violation.as_deref()
     }
 
-    /// A client has completed something that it began at `begun_ms`.
+    /// Records that a client has completed an operation that began at `begun_ms`.
     pub(crate) fn progressed(&mut self, driver: usize, begun_ms: u64) {
         self.progress_ms.insert(driver, begun_ms);
     }
 
-    /// The clients among the first `count` that have completed nothing that they began after `ms`.
+    /// The clients among the first `count` that have completed no operation begun after `ms`.
     pub(crate) fn without_progress(&self, count: usize, ms: u64) -> Vec<usize> {
         let has_progressed =
             |driver: &usize| self.progress_ms.get(driver).is_some_and(|at| *at > ms);
@@ -68,7 +69,7 @@ impl Oracle {
             .collect()
     }
 
-    /// A producer was told that its records are stored, from this offset on.
+    /// Records the acknowledgement of records, starting at `offset`.
     pub(crate) fn acknowledged(&mut self, ids: &[RecordId], offset: Option<i64>) {
         info!(target: "simulation", ?ids, offset, "acknowledged");
         for (at, id) in ids.iter().enumerate() {
@@ -80,7 +81,7 @@ impl Oracle {
         }
     }
 
-    /// A consumer has got these records, and goes on at `next_offset`.
+    /// Records that a consumer has read these records, and continues at `next_offset`.
     pub(crate) fn consumed(
         &mut self,
         place: Place,
@@ -99,7 +100,7 @@ impl Oracle {
         *next = next_offset;
     }
 
-    /// The committed offset of a partition of the ledger in the end.
+    /// Checks the final committed offset of a ledger partition.
     pub(crate) fn left_by_group(&mut self, group: &'static str, partition: i32, offset: i64) {
         let known = self.groups.entry(group).or_default();
         if let Err(what) = known.check_left(partition, offset) {
@@ -110,7 +111,8 @@ impl Oracle {
         }
     }
 
-    /// Checks what is left. `logs` is what the markers in the logs that are not compacted say.
+    /// Checks the final state. `logs` has the committed records of the uncompacted logs, according
+    /// to their markers.
     pub(crate) fn final_check(&mut self, logs: &BTreeMap<Place, Vec<ReadRecord>>) {
         let checked = self.check(logs);
         if let Err(violation) = checked {
@@ -160,7 +162,8 @@ impl Oracle {
         }
     }
 
-    /// Checks a log that is not compacted: what consumers get of it, and that it has all plain records.
+    /// Checks an uncompacted log: consumers read the right records, and no non-transactional record
+    /// is missing.
     fn check_log(&self, place: Place, log: &[ReadRecord]) -> Result<(), String> {
         let left = &self.left[&place];
         if left != log {
@@ -227,14 +230,14 @@ impl Oracle {
         Ok(())
     }
 
-    /// Returns the committed transactions in their order. Fails if one is in some of its partitions only, or has not ended
-    /// as its client was told.
+    /// Returns the committed transactions in order. Fails if a transaction is not atomic, or its
+    /// outcome differs from its client's response.
     fn committed(&self) -> Result<Vec<TransactionNumber>, String> {
         let of_ledger = self.left.iter().filter(|((topic, _), _)| *topic == LEDGER);
         let visible: BTreeSet<RecordId> = of_ledger
             .flat_map(|(_, left)| left.iter().map(|read| read.id))
             .collect();
-        // How many of its records are there, of how many.
+        // The number of records found and written, by transaction.
         let mut counts: BTreeMap<TransactionNumber, (usize, usize)> = BTreeMap::new();
         for (id, written) in &self.history.writes {
             if let (Some(number), LEDGER) = (written.transaction, written.place.0) {
@@ -281,7 +284,7 @@ impl Oracle {
             last.insert(&read.key, read);
         }
         let mut newest: BTreeMap<_, (i64, &Written)> = BTreeMap::new();
-        // Keys with a tombstone that may be anywhere, as its producer was not told its offset.
+        // Keys with a tombstone at an unknown offset, because its producer received none.
         let mut perhaps_deleted = BTreeSet::new();
         for written in self
             .history

@@ -1,5 +1,5 @@
-//! Idempotent producers. Each batch is sent until it is acknowledged; now and then a producer gives up, and another one
-//! takes its place.
+//! Idempotent producers. Each batch is retried until it is acknowledged. Occasionally a producer
+//! abandons a batch, and a new producer replaces it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,12 +26,12 @@ const PRODUCE_VERSION: i16 = 11;
 const KEYS: u64 = 8;
 const VALUE_LENGTH: u64 = 600;
 const RECORDS: u64 = 5;
-/// One of so many batches is given up.
+/// One in this many batches is abandoned.
 const GIVEN_UP: u64 = 60;
-/// The latest that a client gives up.
+/// The longest time before a client abandons a batch.
 const GIVE_UP_MS: u64 = 100;
 
-/// For a batch that is part of a transaction.
+/// The transaction parameters of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Within {
     pub(crate) transactional_id: &'static str,
@@ -55,7 +55,7 @@ pub(crate) struct Producer {
 }
 
 impl Producer {
-    /// Gets a producer id; that of a transactional id with its next epoch.
+    /// Gets a producer id. With a transactional id, gets that id's producer id with the next epoch.
     pub(crate) async fn init(
         client: &mut Client,
         transactional_id: Option<(&str, Duration)>,
@@ -115,7 +115,8 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends a batch until it is acknowledged. Returns its offset, unless the cluster has forgotten that.
+    /// Retries a batch until it is acknowledged. Returns its offset, unless the cluster no longer
+    /// knows it.
     pub(crate) async fn send(
         &mut self,
         client: &mut Client,

@@ -5,8 +5,8 @@ use drave_broker::simulated_broker::ReplicaState;
 use super::cluster::{Cluster, Place, STATE};
 use super::history::records_of;
 
-/// Returns the state of a partition once its replicas are equal, and have no open transaction and no
-/// open round of cleaning. Otherwise says how they differ.
+/// Returns a partition's state once its replicas are equal, and have no open transaction or pending
+/// compaction round. Otherwise returns how they differ.
 pub(crate) fn settled(cluster: &Cluster, place: Place) -> Result<ReplicaState, String> {
     let mut replicas = cluster.replicas(place)?;
     let first = &replicas[0];

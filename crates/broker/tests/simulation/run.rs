@@ -1,4 +1,4 @@
-//! One run: a cluster and its clients, faults, the time to recover from them, and what is left.
+//! One run: a cluster and its clients, faults, the recovery from them, and the final checks.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,29 +30,30 @@ use super::{
 };
 
 const FORMED_MS_MAX: u64 = 30_000;
-/// Faults happen for so long.
+/// The duration of the fault phase.
 const FAULTS_MS: u64 = 12_000;
-/// Every client completes something new this long after the last fault has ended: more than a transaction stays open.
+/// Every client must make progress within this time after the last fault. It exceeds the
+/// transaction timeout.
 const PROGRESS_MS_MAX: u64 = 25_000;
-/// Every client has finished this long after it was told to.
+/// Every client must finish within this time after the writes are stopped.
 const FINISH_MS_MAX: u64 = 25_000;
-/// After this time, no transaction is open and all replicas are equal. One that could not clean its log waits for ten
-/// seconds.
+/// After this time, no transaction may be open and all replicas must be equal. A replica whose
+/// compaction failed waits 10 s before it retries.
 pub(crate) const SETTLED_MS_MAX: u64 = 60_000;
 const SETTLED_POLL_MS: u64 = 100;
 const READ_MS_MAX: u64 = 20_000;
-/// A broker that is asked to stop gets so long to do that.
+/// The time allowed for a graceful shutdown.
 const STOP_MS: u64 = 200;
 /// Replicas purge deleted records within this time.
 const PURGE_MS: u64 = 600;
 const PRODUCERS: usize = 2;
-/// Each has a client; two share an id.
+/// One entry per client; two clients share an id.
 const TRANSACTIONAL_IDS: [&str; 3] = ["shared", "shared", "alone"];
 const MEMBERS: usize = 2;
 const SHARERS: usize = 2;
 /// Transactional ids of the members that copy records.
 const COPIERS: [&str; 2] = ["copier one", "copier two"];
-/// Clients that complete one thing after the other.
+/// The number of clients whose progress is checked.
 const DRIVERS: usize =
     PRODUCERS + TRANSACTIONAL_IDS.len() + MEMBERS + COPIERS.len() + SHARERS + AGEING.len();
 /// Names and values.
@@ -111,7 +112,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// Runs a seed in this thread, which must be one that has not asked for randomness before.
+/// Runs a seed on this thread, which must not have used randomness before.
 pub(crate) fn run(seed: u64) -> Outcome {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut run = Run::new(seed, &mut rng);
@@ -176,7 +177,7 @@ async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
     for place in PLACES.into_iter().filter(|(topic, _)| *topic == LEDGER) {
         spawn(Box::pin(consumer::run(cluster.clone(), place)));
     }
-    // Partitions that stay where they are see more of the other faults.
+    // Partitions that are not reassigned are more exposed to the other faults.
     if cluster.random(0..2) == 0 {
         spawn(Box::pin(mover::run(cluster.clone())));
     }
@@ -203,7 +204,7 @@ pub(crate) async fn create_topics(cluster: &Arc<Cluster>) {
             .with_topics(vec![topic])
             .with_timeout_ms(3_000);
         let mut client = Client::new(cluster);
-        // A broker that knows too few others refuses it at first.
+        // A broker rejects the request until it knows enough other brokers.
         loop {
             let answer = client.ask(To::Any, 5, &request, |it| it.topics[0].error_code);
             match answer.await.error {
@@ -384,7 +385,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Runs until something is so.
+    /// Runs until a condition holds.
     fn until(&mut self, ms: u64, otherwise: &str, is_so: impl Fn() -> bool) -> Result<(), String> {
         let from = trace::now_ms();
         while !is_so() {

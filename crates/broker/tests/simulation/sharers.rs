@@ -1,5 +1,5 @@
-//! Members of a share group: they get records that nobody else of the group has, accept or release them, vanish, or are so
-//! slow that their locks end.
+//! Share consumers. They acquire records exclusively, and then accept or release them, crash, or
+//! stall until their locks expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use super::cluster::{Cluster, LEDGER, Place, SHARE_LOCK_MS};
 use super::history::ReadRecord;
 use super::trace::now_ms;
 
-/// The partition that is shared.
+/// The partition that the share group reads.
 pub(crate) const SHARED: Place = (LEDGER, 0);
 const GROUP: &str = "sharers";
 /// Kafka's config resource type of groups.
@@ -36,23 +36,24 @@ const GROUP_RESOURCE: i8 = 32;
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const RECORDS_MAX: i32 = 20;
-/// A member forgets what it has got after one of so many fetches, and releases it after others.
+/// A member abandons its records after one in this many fetches. `RELEASING` does the same for
+/// releases.
 const FORGETTING: u64 = 12;
 const RELEASING: u64 = 6;
-/// Whoever gets nothing this often, with a pause in which locks end, has got everything.
+/// The group is drained after this many empty fetches, with pauses in which locks expire.
 const EMPTY_MAX: usize = 3;
 
-/// What the members of the group have accepted, by offset.
+/// The records that the group's members have accepted, by offset.
 #[derive(Default)]
 pub(crate) struct ShareHistory {
-    /// When the member was told that the record is accepted.
+    /// When each acceptance was confirmed.
     accepted: BTreeMap<i64, u64>,
-    /// Acceptances whose answer was lost, or said nothing of it.
+    /// Acceptances whose response was lost or inconclusive.
     uncertain: BTreeSet<i64>,
 }
 
 impl ShareHistory {
-    /// A fetch that began at `begun_ms` has got a record.
+    /// Checks a record that was acquired by a fetch that began at `begun_ms`.
     fn got(&self, offset: i64, begun_ms: u64) -> Result<(), String> {
         match self.accepted.get(&offset) {
             Some(accepted_ms) if *accepted_ms < begun_ms => Err(format!(
@@ -89,7 +90,7 @@ struct ShareConsumer {
     client: Client,
     member: StrBytes,
     topic: Uuid,
-    /// Of the next request in the session.
+    /// The session epoch of the next request.
     epoch: i32,
 }
 
@@ -97,7 +98,7 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Has the group begin with the first record, and leave out what was aborted.
+/// Configures the group to start at the earliest offset and to skip aborted records.
 pub(crate) async fn configure(cluster: &Arc<Cluster>) {
     let configs = [
         ("share.auto.offset.reset", "earliest"),
@@ -114,7 +115,7 @@ pub(crate) async fn configure(cluster: &Arc<Cluster>) {
         .with_configs(configs.into());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let mut client = Client::new(cluster);
-    // Refused below the level that has share groups.
+    // The request is rejected below the feature level of share groups.
     while (client
         .ask(To::Any, 1, &request, |it| it.responses[0].error_code)
         .await)
@@ -125,7 +126,7 @@ pub(crate) async fn configure(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Shares records while clients write. `driver` is the number of this client.
+/// Consumes records while clients write. `driver` is the number of this client.
 pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize) {
     let mut sharer = ShareConsumer::new(&cluster, &driver.to_string()).await;
     while cluster.is_writing() {
@@ -134,7 +135,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize) {
         let Some(acquired) = sharer.fetch().await.filter(|acquired| !acquired.is_empty()) else {
             continue;
         };
-        // Now and then longer than its locks.
+        // The pause sometimes exceeds the lock duration.
         sleep(cluster.random_ms(0, SHARE_LOCK_MS * 5 / 4)).await;
         let kind = match cluster.random(0..RELEASING) {
             0 => RELEASE,
@@ -146,7 +147,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize) {
     }
 }
 
-/// Accepts everything that is left.
+/// Accepts all remaining records.
 pub(crate) async fn accept_the_rest(cluster: &Arc<Cluster>) {
     let mut sharer = ShareConsumer::new(cluster, "last").await;
     let mut empty = 0;
@@ -180,7 +181,8 @@ impl ShareConsumer {
         }
     }
 
-    /// Gets records: first and last offsets. `None` if there was no answer, or an error.
+    /// Acquires records, and returns their first and last offsets. Returns `None` on an error or
+    /// without a response.
     async fn fetch(&mut self) -> Option<Vec<(i64, i64)>> {
         let partition = FetchPartition::default().with_partition_index(SHARED.1);
         let topic = FetchTopic::default()
@@ -225,7 +227,7 @@ impl ShareConsumer {
         Some(acquired)
     }
 
-    /// Accepts or releases records. Returns whether that is certain.
+    /// Accepts or releases records. Returns whether the broker has confirmed it.
     async fn acknowledge(&mut self, acquired: &[(i64, i64)], kind: i8) -> bool {
         let batches = acquired.iter().map(|(first, last)| {
             AcknowledgementBatch::default()

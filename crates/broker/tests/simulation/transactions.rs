@@ -1,5 +1,5 @@
-//! Transactions over several partitions and the offsets of a group. Two clients may share a transactional id: each fences
-//! the other when it begins anew.
+//! Transactions over several partitions and the offsets of a group. Two clients may share a
+//! transactional id, and each fences the other when it restarts.
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ use super::history::{Fate, TransactionNumber};
 use super::trace::now_ms;
 use super::transactor::{Offsets, Transactor, is_of_fenced};
 
-/// The cluster aborts a transaction after a time in this range.
+/// The range of transaction timeouts.
 const OPEN_MS: (u64, u64) = (1_500, 8_000);
-/// A client that was fenced begins anew within this time.
+/// A fenced client restarts within this time.
 const BACK_MS: u64 = 2_500;
 
 /// Group whose offsets the transactions of an id commit.
@@ -55,11 +55,11 @@ pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize, id: &'static str) 
     }
 }
 
-/// Runs a transaction. The error is `None` if the client leaves it alone.
+/// Runs a transaction. The error is `None` if the client abandons it.
 async fn run_one(transactor: &mut Transactor<'_>, id: &str) -> Result<(), Option<ResponseError>> {
     let cluster = transactor.client.cluster.clone();
     let number = cluster.oracle().history.begin();
-    // The first partition has a record of every transaction, which says in which order they were committed.
+    // Every transaction writes to the first partition, which therefore gives the commit order.
     let mut places = vec![PLACES[0]];
     places.extend(PLACES[1..].iter().filter(|_| cluster.random(0..3) > 0));
     transactor.add_partitions(&places).await?;

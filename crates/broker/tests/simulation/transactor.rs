@@ -1,4 +1,4 @@
-//! The producer of a transactional id, and its side of the protocol, in both of its versions.
+//! A transactional producer, for both versions of the transaction protocol.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -15,8 +15,8 @@ use super::client::{Client, To, topic_name};
 use super::cluster::{LEDGER, Place};
 use super::producer::{Producer, Within};
 
-/// Versions of the requests about transactions. With the later ones, brokers add partitions and groups to a transaction,
-/// and each transaction has an epoch of its own.
+/// The version of the transaction protocol. In the newer one, brokers add partitions and groups to
+/// a transaction, and each transaction has its own epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Protocol {
     One,
@@ -43,11 +43,11 @@ pub(crate) struct Offsets<'a> {
     pub(crate) offsets: Vec<(i32, i64)>,
 }
 
-/// Answer to the end of a transaction.
+/// The response to EndTxn.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ended {
     pub(crate) error: Option<ResponseError>,
-    /// Whether an earlier request may have ended it.
+    /// Whether an earlier request may have ended the transaction.
     pub(crate) is_repeated: bool,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct Transactor<'a> {
     pub(crate) producer: Producer,
 }
 
-/// Whether a client gets this error when another one has taken its place, or its transaction was open for too long.
+/// Whether this error means that the producer was replaced, or its transaction has timed out.
 pub(crate) fn is_of_fenced(error: ResponseError) -> bool {
     matches!(
         error,
@@ -75,7 +75,7 @@ fn check(error: Option<ResponseError>) -> Result<(), ResponseError> {
 }
 
 impl Transactor<'_> {
-    /// Takes the place of whoever has the id. The cluster aborts a transaction after a time of `open_ms`.
+    /// Fences the id's current producer. The transaction timeout is chosen from `open_ms`.
     pub(crate) async fn start<'a>(
         client: &'a mut Client,
         id: &'static str,
@@ -96,7 +96,7 @@ impl Transactor<'_> {
         })
     }
 
-    /// For the batches of a transaction.
+    /// The parameters for a transaction's batches.
     pub(crate) fn within(&self) -> Within {
         Within {
             transactional_id: self.id,
@@ -112,7 +112,7 @@ impl Transactor<'_> {
         To::TransactionCoordinator(self.id.to_owned())
     }
 
-    /// Adds partitions to the transaction, unless that is up to the brokers.
+    /// Adds partitions to the transaction, unless the brokers do so.
     pub(crate) async fn add_partitions(&mut self, places: &[Place]) -> Result<(), ResponseError> {
         if self.protocol == Protocol::Two {
             return Ok(());

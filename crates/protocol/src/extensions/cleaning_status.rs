@@ -13,11 +13,11 @@ const FORMAT: u8 = 1;
 /// State of a compacted log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleaningStatus {
-    /// Offset up to which it is compacted, 0 if it never was.
+    /// The offset up to which the log is compacted; 0 if it never was.
     pub compacted_offset: i64,
-    /// Share of its bytes that could be cleaned and were not, in millionths.
+    /// The dirty ratio: the share of bytes that are eligible for compaction, in millionths.
     pub dirty_millionths: u32,
-    /// Milliseconds since its last round of cleaning began, -1 if there was none.
+    /// Milliseconds since the last compaction round began; -1 if there was none.
     pub cleaned_ms_ago: i64,
 }
 
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_bytes_are_fixed() {
+    fn the_encoding_is_stable() {
         let status = CleaningStatus {
             compacted_offset: 258,
             dirty_millionths: 3,

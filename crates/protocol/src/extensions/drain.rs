@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_bytes_are_fixed() {
+    fn the_encoding_is_stable() {
         assert_eq!(encode(258)[..], [1, 0, 0, 1, 2]);
         assert_eq!(decode(&encode(258)), Some(258));
         assert_eq!(decode(&[2, 0, 0, 1, 2]), None);

@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_bytes_are_fixed() {
+    fn the_encoding_is_stable() {
         assert_eq!(encode(258)[..], [1, 0, 0, 1, 2]);
         assert_eq!(decode(&[1, 0, 0, 1, 2]), Some(258));
         for unknown in [&[][..], &[1, 0], &[2, 0, 0, 1, 2]] {

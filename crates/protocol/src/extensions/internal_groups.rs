@@ -18,15 +18,15 @@ const HEAD_BYTES: usize = 19;
 pub struct InternalGroups {
     /// Number of coordinator groups.
     pub groups: u32,
-    /// Those without a leader.
+    /// Number of coordinator groups without a leader.
     pub without_leader: u32,
-    /// Those with replicas that are not in sync.
+    /// Number of coordinator groups with out-of-sync replicas.
     pub under_replicated: u32,
-    /// Replicas of a topic that is created without saying how many.
+    /// The default replication factor of new topics.
     pub default_replicas: u32,
-    /// Brokers that get no new replicas, because they were drained or an operator says so.
+    /// Brokers that get no new replicas, because they were drained or cordoned.
     pub cordoned: Vec<u32>,
-    /// What the loss of one broker would stop, and what mends that; one sentence for each.
+    /// The single points of failure, each as one sentence with its remedy.
     pub weak_points: Vec<String>,
 }
 
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_bytes_are_fixed() {
+    fn the_encoding_is_stable() {
         let state = InternalGroups {
             groups: 8,
             without_leader: 1,

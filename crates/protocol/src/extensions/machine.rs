@@ -9,10 +9,10 @@ use bytes::{Buf, BufMut, Bytes};
 pub const TAG: i32 = super::MACHINE;
 const FORMAT: u8 = 1;
 
-/// See above.
+/// A broker's wall clock and file descriptor limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
-    /// The time there, in milliseconds since 1970.
+    /// The broker's time, in milliseconds since 1970.
     pub now_ms: i64,
     /// Files and connections that the broker may have open.
     pub open_files_max: u64,
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_bytes_are_fixed() {
+    fn the_encoding_is_stable() {
         let machine = Machine {
             now_ms: 258,
             open_files_max: 7,

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_bytes_are_fixed() {
+    fn the_encoding_is_stable() {
         let state = MetadataState {
             caught_up: true,
             age_ms: Some(258),

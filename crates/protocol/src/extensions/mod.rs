@@ -19,8 +19,8 @@ pub mod starting_broker;
 
 /// [`starting_broker`], in the Metadata request.
 pub const STARTING_BROKER: i32 = 7_287;
-/// Requests the settings that name a directory which other users can read, and has them in the
-/// format of [`refusals`]. In the DescribeCluster request and response.
+/// Lists the settings whose directories other users can read, in the format of [`refusals`]. In the
+/// DescribeCluster request and response.
 pub const EXPOSED_DIRECTORIES: i32 = 7_282;
 /// [`replica_progress`], in the DescribeCluster response.
 pub const REPLICA_PROGRESS: i32 = 7_283;

@@ -19,7 +19,7 @@ pub struct PlacementState {
     pub privileged_bytes: u64,
     /// Whether an operator has reassigned all its partitions to other brokers.
     pub is_emptied: bool,
-    /// What the balancer cannot do for lack of capacity. Only the controller reports any.
+    /// The balancer's capacity shortages. Only the controller reports any.
     pub shortages: Vec<String>,
 }
 
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_encoding_is_fixed() {
+    fn the_encoding_is_stable() {
         let state = PlacementState {
             disk_load_max: 0.5,
             privileged_bytes: 258,

@@ -11,14 +11,14 @@ use bytes::{Buf, BufMut, Bytes};
 pub const TAG: i32 = super::READERS;
 const FORMAT: u8 = 1;
 
-/// A client that has fetched since the partition's leader leads.
+/// A client that has fetched from the partition's current leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reader {
-    /// As in its requests.
+    /// The client id in its requests.
     pub client_id: String,
     /// Its IP address.
     pub host: String,
-    /// Milliseconds since its last Fetch request was answered.
+    /// Milliseconds since its last Fetch response.
     pub fetched_ms_ago: i64,
 }
 
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_bytes_are_fixed() {
+    fn the_encoding_is_stable() {
         let reader = Reader {
             client_id: "c".into(),
             host: "::1".into(),

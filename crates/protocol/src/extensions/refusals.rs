@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn its_bytes_are_fixed() {
+    fn the_encoding_is_stable() {
         let refusals = ["full".to_owned(), "2 down".to_owned()];
         assert_eq!(encode(&refusals)[..], *b"\x01full\n2 down");
         assert_eq!(decode(b"\x01full\n2 down"), refusals);

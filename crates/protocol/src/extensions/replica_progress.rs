@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_bytes_are_fixed() {
+    fn the_encoding_is_stable() {
         let progress = ReplicaProgress {
             placed: 258,
             catching_up: 3,

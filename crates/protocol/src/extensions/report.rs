@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut, Bytes};
 pub const TAG: i32 = super::REPORT;
 const FORMAT: u8 = 1;
 
-/// Texts by name.
+/// File contents by file name.
 pub type Files = BTreeMap<String, String>;
 
 /// Content of the tagged field in the request.
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_bytes_are_fixed() {
+    fn the_encoding_is_stable() {
         let files = Files::from([("a".to_owned(), "log".to_owned())]);
         let bytes = b"\x01\0\0\0\x01a\0\0\0\x03log";
         assert_eq!(encode(&files)[..], *bytes);

@@ -25,16 +25,17 @@ use tracing::warn;
 
 use crate::handlers::control_calls::{decode, encode};
 
-/// Kafka's name for the protocol of transactions. In version 2 a producer gets another epoch with each transaction.
+/// Kafka's feature for the transaction protocol. In version 2, each transaction bumps the producer
+/// epoch.
 pub(crate) const TRANSACTION_VERSION: &str = "transaction.version";
 const TRANSACTION_VERSION_MAX: i16 = 2;
-/// Kafka's name for the protocols of groups. From version 1 on there is the consumer protocol.
+/// Kafka's feature for the group protocols. Version 1 adds the consumer protocol.
 pub(crate) const GROUP_VERSION: &str = "group.version";
 const GROUP_VERSION_MAX: i16 = 1;
-/// Kafka's name for the protocol of share groups. From version 2 on they have dead-letter queues.
+/// Kafka's feature for share groups. Version 2 adds dead-letter queues.
 pub(crate) const SHARE_VERSION: &str = "share.version";
 const SHARE_VERSION_MAX: i16 = 2;
-/// Kafka's name for the protocol of streams groups.
+/// Kafka's feature for streams groups.
 pub(crate) const STREAMS_VERSION: &str = "streams.version";
 const STREAMS_VERSION_MAX: i16 = 1;
 /// Kafka's features that follow [`FEATURE`].
@@ -47,15 +48,15 @@ pub(crate) const PROTOCOLS: [&str; 4] = [
 /// The key under which the dynamic broker configs store the disabled features. It is not a broker
 /// id, so the config APIs cannot reach it.
 pub(crate) const DISABLED_FEATURES: &str = "features";
-/// First version whose clients can read a feature that begins at 0.
+/// First version whose clients accept a feature with minimum level 0.
 const FEATURES_FROM_ZERO: i16 = 4;
-/// Kafka's error code for a client that has reached another broker or cluster than it meant.
+/// Kafka's error code for a client that has reached a different broker or cluster than it expected.
 const REBOOTSTRAP_REQUIRED: i16 = 129;
 /// First version with client software name and version.
 const SOFTWARE: i16 = 3;
 
-/// ApiVersions in any version. One that is not served gets UNSUPPORTED_VERSION in the layout of
-/// version 0, which every client can read.
+/// Handles ApiVersions. An unsupported version gets UNSUPPORTED_VERSION in the layout of version 0,
+/// which every client can read.
 pub(crate) fn api_versions(
     request: Request,
     client: SocketAddr,
@@ -112,8 +113,8 @@ fn answer(mut request: Request, client: SocketAddr, broker: u32, image: &Image) 
     encode::<ApiVersionsRequest>(&request.header, &response)
 }
 
-/// Whether the client means this broker. One that does not has an address which leads elsewhere, and is sent back to
-/// its bootstrap servers.
+/// Whether this is the broker that the client expects. If not, the client has a stale address and
+/// must rebootstrap.
 fn is_meant(body: &ApiVersionsRequest, client: SocketAddr, broker: u32, image: &Image) -> bool {
     let Some((cluster_id, node_id)) = meant_broker(body) else {
         return true;
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn every_served_version_lists_the_table() {
+    fn every_supported_version_lists_all_apis() {
         for version in 0..=4 {
             let mut reply = ask(version, body("kcat", version));
             let response = ApiVersionsResponse::decode(&mut reply, version).unwrap();
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn protocols_are_features_of_their_levels() {
+    fn protocol_features_follow_the_feature_level() {
         let mut image = Image {
             cluster_id: uuid::Uuid::from_u128(7),
             ..Image::default()
@@ -283,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_version_is_answered_in_the_layout_of_version_0() {
+    fn an_unknown_version_gets_a_version_0_response() {
         for version in [6, 99, -1, i16::MAX] {
             let reply = ask(version, Bytes::from_static(b"anything"));
             assert_eq!(reply[..], [0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]);
@@ -291,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_meant_another_broker_is_sent_back_to_its_bootstrap_servers() {
+    fn a_client_that_expects_another_broker_must_rebootstrap() {
         let image = Image {
             cluster_id: uuid::Uuid::from_u128(7),
             ..Image::default()
@@ -315,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_without_a_proper_name_is_refused() {
+    fn an_invalid_client_software_name_is_rejected() {
         for name in ["", "-x", "x y"] {
             let mut reply = ask(3, body(name, 3));
             assert_eq!(

@@ -54,7 +54,8 @@ pub(crate) async fn describe_cluster(
             ))));
     }
     let include_fenced = context.version >= 2 && request.include_fenced_brokers;
-    // `drave cluster` asks for fenced brokers, and reads below that this one has just started.
+    // `drave cluster` requests fenced brokers, and learns from the fields below that this broker
+    // has just started.
     if !include_fenced {
         wait_caught_up(&broker).await?;
     }
@@ -198,11 +199,11 @@ pub(crate) async fn describe_log_dirs(
         let mut partition = DescribeLogDirsPartition::default()
             .with_partition_index(index)
             .with_partition_size(size);
-        // `drave topic describe` reads it.
+        // For `drave topic describe`.
         if let Some(status) = broker.partitions.cleaning_status(&topic, index) {
             (partition.unknown_tagged_fields).insert(cleaning_status::TAG, status.encode());
         }
-        // `drave group describe` reads it.
+        // For `drave group describe`.
         let readers = requested
             .as_ref()
             .and_then(|_| broker.partitions.readers(&topic, index));
@@ -231,7 +232,7 @@ pub(crate) async fn describe_log_dirs(
     DescribeLogDirsResponse::default().with_results(vec![directory])
 }
 
-/// A broker has one data directory: its replicas are there, and can't be moved to another.
+/// A broker has one data directory, so replicas can't be moved to another one.
 pub(crate) async fn alter_replica_log_dirs(
     broker: Arc<Broker>,
     _context: Context,

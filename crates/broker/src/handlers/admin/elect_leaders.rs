@@ -19,10 +19,11 @@ use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 
-/// Kafka's number of an unclean election, which has no meaning here: a leader has every committed record.
+/// Kafka's election type UNCLEAN. It has no meaning here, because a leader has every committed
+/// record.
 const UNCLEAN: i8 = 1;
 
-/// A request for all partitions gets the results of those that had another leader.
+/// A request for all partitions gets results only for partitions that had a non-preferred leader.
 pub(crate) async fn elect_leaders(
     broker: Arc<Broker>,
     _context: Context,

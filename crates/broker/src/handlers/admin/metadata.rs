@@ -39,12 +39,13 @@ use crate::handlers::guards::may_create;
 use crate::handlers::lookup::{missing_topic, not_hosted};
 use crate::handlers::throttling::check_mutation;
 
-/// First version of Metadata that tells a leader without the client's listener from none.
+/// First version of Metadata that distinguishes a leader without the client's listener from no
+/// leader.
 const MISSING_LISTENERS: i16 = 6;
 /// How long a Metadata request waits for leaders of the topics that it creates.
 const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a Metadata request waits for a broker that has just started, until its connection is closed and the client asks
-/// another one.
+/// How long a Metadata request waits for a starting broker. Then the connection is closed, so that
+/// the client tries another broker.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {
@@ -67,13 +68,13 @@ fn leader_fields(
     }
 }
 
-/// Whether the client can be told where a broker is: it has such a listener as the client came in by.
+/// Whether a broker has an endpoint for the client's listener.
 fn is_told(view: &ClusterView<'_>, context: &Context, broker: u32) -> bool {
     let known = view.image.broker_here(broker);
     known.is_some_and(|known| known.endpoint(&context.listener).is_some())
 }
 
-/// Replicas that the client can't reach, which are offline to it.
+/// The replicas that the client can't reach, which are reported as offline.
 fn offline(view: &ClusterView<'_>, context: &Context, partition: &PartitionInfo) -> Vec<BrokerId> {
     let replicas = partition.replicas.iter().copied();
     let is_offline =
@@ -81,7 +82,8 @@ fn offline(view: &ClusterView<'_>, context: &Context, partition: &PartitionInfo)
     replicas.filter(is_offline).map(BrokerId).collect()
 }
 
-/// The controller, or for clients that can't be told where it is this broker: every one takes changes of the metadata.
+/// The controller, or this broker if the controller has no endpoint for the client. Every broker
+/// accepts metadata changes.
 pub(crate) fn controller(view: &ClusterView<'_>, context: &Context, here: u32) -> BrokerId {
     BrokerId(match view.controller() {
         known @ 0.. if !is_told(view, context, known as u32) => here as i32,
@@ -89,7 +91,7 @@ pub(crate) fn controller(view: &ClusterView<'_>, context: &Context, here: u32) -
     })
 }
 
-/// Refuses clients of a listener that the cluster does not know of.
+/// Rejects clients of a listener that is missing from the cluster metadata.
 pub(crate) fn check_listener(broker: &Broker, context: &Context) -> Result<(), CloseConnection> {
     let image = broker.metadata.image();
     let here = image.brokers.get(&broker.config.node_id);
@@ -108,7 +110,8 @@ enum RequestedTopic {
     Id(Uuid),
 }
 
-/// Has a client wait until a broker that has just started knows the cluster. If that takes long, its connection is closed.
+/// Waits until a starting broker has caught up with the metadata. Closes the connection on a
+/// timeout.
 pub(crate) async fn wait_caught_up(broker: &Broker) -> Result<(), CloseConnection> {
     if broker.metadata.wait_caught_up(CATCH_UP_TIMEOUT).await {
         Ok(())
@@ -157,13 +160,13 @@ pub(crate) async fn metadata(
             })
             .collect();
         if !missing.is_empty() && !context.rights.are_all() {
-            // The right to create them may have been taken away, and this broker be the last to hear. Without a controller there
-            // will be no topic.
+            // The Create permission may have been revoked, and this broker's image may be stale.
+            // Without a controller, the creation fails anyway.
             broker.metadata.catch_up(AUTO_CREATE_TIMEOUT).await.ok();
             missing.retain(|name| may_create(&context.rights, name));
         }
         if !missing.is_empty() {
-            // Clients only wait: they don't know the error here.
+            // Metadata has no quota error, so clients are only throttled.
             let partitions = missing.len() * broker.config.num_partitions as usize;
             check_mutation(&context, partitions, i16::MAX).ok();
             refused = create(&broker, &operator, &context, &missing).await;
@@ -179,7 +182,8 @@ pub(crate) async fn metadata(
         described.with_is_internal(is_internal(&broker, topic))
     };
     let topics = if all {
-        // The guard would drop the others: a tenant's request costs what the tenant has.
+        // Authorization would drop the other topics. Filtering first makes the cost proportional to
+        // the tenant's topics.
         let is_seen =
             |name: &str| (context.rights).have(Operation::Describe, Resource::Topic(name));
         (view.image.all_topics())
@@ -224,7 +228,7 @@ pub(crate) async fn metadata(
     Ok(response)
 }
 
-/// Creates topics that a client only names. Returns error codes of those that there are not.
+/// Auto-creates topics. Returns the error codes of the topics that were not created.
 async fn create(
     broker: &Broker,
     operator: &Operator,
@@ -245,15 +249,15 @@ async fn create(
         .map(|name| (&**name, config.num_partitions as usize));
     let created = operator.create_used(context, "Metadata", topics.collect(), create);
     if created.await.is_err() {
-        // They can't be recorded: clients try again.
+        // The audit log is unavailable. Clients retry this error.
         let again = ResponseError::LeaderNotAvailable.code();
         return names.iter().map(|name| (name.clone(), again)).collect();
     }
     refused
 }
 
-/// Response for drave's own client while this broker's image is older than the broker's start. It lists no brokers: others
-/// would forget all that they know, and librdkafka never finds one again.
+/// The response for drave's own client until this broker has caught up after its start. It lists no
+/// brokers, so other clients would discard their metadata, and librdkafka would never recover.
 fn not_caught_up(version: i16, asked: Vec<RequestedTopic>) -> MetadataResponse {
     let topics = asked.into_iter().map(|asked| {
         let topic = MetadataResponseTopic::default()
@@ -291,12 +295,12 @@ fn describe_broker(
     Some(described)
 }
 
-/// Whether the brokers alone write to a topic: clients that subscribe to a pattern leave it out.
+/// Whether only brokers write to a topic. Pattern subscriptions exclude such topics.
 fn is_internal(broker: &Broker, topic: &Topic) -> bool {
     topic.is_internal() || is_protected(&broker.config, &topic.name)
 }
 
-/// A client that names a topic waits for the leaders of its partitions.
+/// Prioritizes the elections of a requested topic, because the client is waiting for its leaders.
 fn prioritize_elections(broker: &Broker, topic: &Topic, described: &MetadataResponseTopic) {
     for (placement, partition) in topic.partitions.iter().zip(&described.partitions) {
         if partition.leader_id.0 < 0

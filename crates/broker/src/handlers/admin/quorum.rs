@@ -26,7 +26,7 @@ use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 
-/// Kafka's usual name of the listener of metadata voters.
+/// Kafka's usual name for the listener of metadata voters.
 const LISTENER: &str = "CONTROLLER";
 
 /// Ignores the listeners in the request: the broker registered its peer address.
@@ -112,7 +112,7 @@ fn message(outcome: Result<(), Refusal>) -> Option<StrBytes> {
     Some(StrBytes::from_string(refusal.message))
 }
 
-/// Describes the metadata group as this broker knows it, with log end offsets as its leader does.
+/// Describes this broker's view of the metadata group, with the log end offsets from its leader.
 pub(crate) async fn describe_quorum(
     broker: Arc<Broker>,
     context: Context,
@@ -122,7 +122,7 @@ pub(crate) async fn describe_quorum(
     let quorum = broker.metadata.quorum();
     let end = |last: Option<u64>| last.map_or(0, |index| index as i64 + 1);
     let state = |replica: &ReplicaId| {
-        // Versions below 2 have no directory id, nor nodes.
+        // Versions below 2 have neither directory ids nor nodes.
         let directory = Some(replica.directory).filter(|_| context.version >= 2);
         let end = ends.get(replica).map_or(-1, |last| end(*last));
         ReplicaState::default()

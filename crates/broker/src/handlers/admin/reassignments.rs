@@ -35,10 +35,10 @@ pub const BALANCER_CLIENT_ID: &str = "drave-balancer";
 /// First version with `allow_replication_factor_change`; before, the factor may always change.
 const FACTOR_IS_GUARDED: i16 = 1;
 
-/// Partitions of a topic in a request, with the refusals that are known before the controller is asked.
+/// The requested partitions of a topic, with the errors found before the controller is called.
 type Asked = (TopicName, Vec<(i32, Option<Refusal>)>);
 
-/// Answers when the moves have begun. Each partition is accepted or refused on its own.
+/// Responds when the reassignments have started. Each partition is accepted or rejected separately.
 pub(crate) async fn alter(
     broker: Arc<Broker>,
     context: Context,
@@ -53,7 +53,7 @@ pub(crate) async fn alter(
     let topics = distinct_by(request.topics, |topic| topic.name.clone());
     let image = broker.metadata.image();
     let mut moves = Vec::new();
-    // In the order of the request; those without a refusal are in `moves`.
+    // In request order. The partitions without an error are in `moves`.
     let mut asked: Vec<Asked> = Vec::new();
     for topic in topics {
         let known = image.topic(&topic.name);
@@ -132,7 +132,7 @@ async fn record_emptied(broker: &Broker, sources: BTreeSet<u32>) {
     }
 }
 
-/// Begins to move all replicas of a broker to others, for `drave cluster drain`.
+/// Starts reassigning all replicas of a broker to other brokers, for `drave cluster drain`.
 async fn drain(
     broker: &Broker,
     drained: u32,
@@ -164,7 +164,7 @@ fn requested(place: Place, wanted: ReassignablePartition, changes_factor: bool) 
     }
 }
 
-/// Begins the moves through the controller. Returns one outcome for each, in order.
+/// Starts the reassignments through the controller. Returns one outcome for each, in order.
 async fn begin(
     broker: &Broker,
     moves: Vec<RequestedMove>,
@@ -180,7 +180,7 @@ async fn begin(
     }
 }
 
-/// Lists the moves that have not ended, of all partitions or of those in the request.
+/// Lists the ongoing reassignments of all partitions, or of the requested ones.
 pub(crate) async fn list(
     broker: Arc<Broker>,
     _context: Context,
@@ -196,7 +196,8 @@ pub(crate) async fn list(
     let image = broker.metadata.image();
     let topics: Vec<OngoingTopicReassignment> = match request.topics {
         None => {
-            // Coordinators too when another topic has their name: whoever drains a broker waits for them.
+            // Include the coordinator groups even if another topic has their name, because a drain
+            // waits for them.
             let topics = image.topics.values().chain(&image.offsets_topic);
             topics
                 .filter_map(|topic| ongoing(topic, |_| true))
@@ -214,7 +215,7 @@ pub(crate) async fn list(
     response.with_topics(topics)
 }
 
-/// The moves of a topic's partitions; `None` if there are none.
+/// The ongoing reassignments of a topic; `None` if there are none.
 fn ongoing(topic: &Topic, is_asked: impl Fn(i32) -> bool) -> Option<OngoingTopicReassignment> {
     let partitions = (0..).zip(&topic.partitions);
     let partitions = partitions.filter(|(index, _)| is_asked(*index));

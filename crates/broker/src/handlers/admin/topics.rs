@@ -393,7 +393,8 @@ async fn delete_by_name_or_id(
     }
 }
 
-/// Asks again on the topic that was found, which may have been unknown here when the request came.
+/// Authorizes the deletion again for the resolved topic, which may have been unknown when the
+/// request arrived.
 fn check_deletion(rights: &Permissions, topic: &str) -> Result<(), Refusal> {
     if rights.have(Operation::Delete, Resource::Cluster)
         || rights.may(Operation::Delete, Resource::Topic(topic))

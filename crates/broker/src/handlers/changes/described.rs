@@ -22,12 +22,12 @@ use crate::handlers::configs::{mirrors, remote};
 use crate::handlers::security::acls::{matching, read_acl, read_filter};
 use crate::handlers::security::client_quotas::read_entity;
 
-/// Entries of a list that are told.
+/// The maximum number of list entries in an audit event.
 const LISTED_MAX: usize = 100;
 
 const ON_CLUSTER: (Operation, ResourceType) = (Operation::Alter, ResourceType::Cluster);
 
-/// A list, without the end of a long one.
+/// Builds a JSON list, and truncates a long one.
 fn list<T: Into<Value>>(all: impl Iterator<Item = T>) -> Value {
     let mut all = all.map(Into::into);
     let mut told: Vec<Value> = all.by_ref().take(LISTED_MAX).collect();
@@ -38,7 +38,7 @@ fn list<T: Into<Value>>(all: impl Iterator<Item = T>) -> Value {
     told.into()
 }
 
-/// The same for values with names.
+/// Builds a JSON object from named values, and truncates a long one.
 fn named<T: Into<Value>>(all: impl Iterator<Item = (String, T)>) -> Value {
     let mut all = all.map(|(name, value)| (text(&name), value.into()));
     let mut told: Map<String, Value> = all.by_ref().take(LISTED_MAX).collect();
@@ -53,7 +53,7 @@ fn named<T: Into<Value>>(all: impl Iterator<Item = (String, T)>) -> Value {
     }
 }
 
-/// A change of something that is called `name`.
+/// Describes a change to the resource `name`.
 fn change(kind: &'static str, name: impl ToString, needs: (Operation, ResourceType)) -> Described {
     Described {
         kind,
@@ -74,7 +74,8 @@ impl Described {
     }
 }
 
-/// Requests, whether the controller makes their changes, and what these are.
+/// Implements `Changing` for each request, given whether the controller applies its changes and how
+/// to describe them.
 macro_rules! changing {
     ($($request:ident $by_controller:literal => |$asked:ident, $image:pat_param| $changes:expr,)+) => {
         $(impl Changing for $request {
@@ -98,7 +99,7 @@ changing! {
                 ("partitions", topic.num_partitions.max(assigned)),
                 ("replication_factor", i32::from(topic.replication_factor)),
             ];
-            // What is not given has its default.
+            // Omitted counts use the broker's defaults.
             let counts = counts.into_iter().filter(|(_, count)| *count > 0);
             let counts = counts.map(|(name, count)| (name.to_owned(), count.into()));
             let after = named(counts.chain(configs));
@@ -288,13 +289,13 @@ changing! {
     },
 }
 
-/// Empty if there is no such token.
+/// The id of the token with this secret; empty if there is none.
 fn token_id<'a>(image: &'a Image, secret: &[u8]) -> &'a str {
     let token = image.tokens.by_secret(secret);
     token.map_or("", |token| &token.id)
 }
 
-/// The value of a config, if it is one that the broker would take.
+/// The value of a config, or a placeholder if the broker would not accept it.
 fn value(kind: i8, name: &str, value: Option<&str>) -> Value {
     let Some(value) = value else {
         return Value::Null;
@@ -304,7 +305,7 @@ fn value(kind: i8, name: &str, value: Option<&str>) -> Value {
         BROKER => check_broker_config(name, value).is_ok(),
         GROUP => group_configs::check(name, value).is_ok(),
         BROKER_LOGGER => log_levels::all().contains_key(name),
-        // Names of users, and numbers.
+        // Role configs contain only user names and numbers.
         ROLE => true,
         _ => false,
     };
@@ -315,7 +316,7 @@ fn value(kind: i8, name: &str, value: Option<&str>) -> Value {
     }
 }
 
-/// The resource of configs, with those of `names` that it has.
+/// Describes a config resource, with the current values of its altered configs.
 fn configured(
     kind: i8,
     resource: &str,
@@ -333,7 +334,7 @@ fn configured(
     let now = match kind {
         TOPIC => image.topic(resource).map(|it| topic(it)),
         GROUP => image.group_configs.get(resource).cloned(),
-        // Users and quotas are among them, under names that no broker has.
+        // Broker configs also store users and quotas, under names that are not broker ids.
         BROKER if resource.parse::<u32>().is_ok() || resource.is_empty() => {
             image.broker_configs.get(resource).cloned()
         }
@@ -355,7 +356,7 @@ fn replaced(resource: &AlterConfigsResource, image: &Image) -> Described {
             value(kind, &it.name, it.value.as_deref()),
         )
     });
-    // Those that the request lacks go back to their defaults.
+    // Configs that the request omits are reset to their defaults.
     configured(kind, &resource.resource_name, image, |_| true).to(named(after))
 }
 
@@ -374,7 +375,7 @@ fn altered(resource: &incremental::AlterConfigsResource, image: &Image) -> Descr
         let after = match it.config_operation {
             SET => given,
             DELETE => Value::Null,
-            // Words that are added to a list, or taken out.
+            // Items that are appended to or subtracted from a list.
             _ => json!({ "changed_by": given }),
         };
         (it.name.to_string(), after)
@@ -400,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_a_secret_is_left_out() {
+    fn possible_secrets_are_omitted() {
         let altered = [
             config("ssl.keystore.password", SECRET),
             config("log.retention.ms", "5"),
@@ -433,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn long_lists_are_cut() {
+    fn long_lists_are_truncated() {
         let told = list(0..1_000);
         assert_eq!(told.as_array().unwrap().len(), LISTED_MAX + 1);
         assert_eq!(told[LISTED_MAX], "and 900 more");

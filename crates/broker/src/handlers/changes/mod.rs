@@ -31,31 +31,32 @@ use super::guards::{Authorize, Refusable};
 use super::outcome::nullable_text;
 use crate::broker::Broker;
 
-/// Time for this broker to hear of everything that the controller knows.
+/// The timeout for this broker's image to catch up with the controller.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A request that changes something.
+/// A mutating request.
 pub(crate) trait Changing: Authorize + Refusable {
-    /// Whether the controller makes the changes. Others are made by leaders of partitions and by coordinators.
+    /// Whether the controller applies the changes, and not a partition leader or a coordinator.
     const IS_BY_CONTROLLER: bool;
 
-    /// What it changes, one by one; nothing if it only asks whether it could. No part of it may be a secret.
+    /// Lists the request's changes, which must contain no secrets. Empty for a validate-only
+    /// request.
     fn changes(&self, image: &Image) -> Vec<Described>;
 }
 
-/// Something that is changed.
+/// A change to one resource.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Described {
-    /// What kind of thing that is.
+    /// The resource type.
     pub kind: &'static str,
     pub name: String,
-    /// The right that it takes, on the topic or group itself or on the cluster.
+    /// The required permission, on the topic, the group or the cluster.
     pub needs: (Operation, ResourceType),
     pub before: Value,
     pub after: Value,
 }
 
-/// A client that changes something, and the broker that it asks.
+/// The connection of a client that makes a change, and the broker that handles it.
 pub(crate) struct Operator {
     broker: Arc<Broker>,
     connection: Arc<Connection>,
@@ -69,8 +70,9 @@ impl Operator {
         }
     }
 
-    /// Has this broker know what the controller knows, if the client has rights that somebody may have taken away: a broker that
-    /// was cut off must not go by old ones. `Some` is why nothing may be changed now.
+    /// Catches up with the controller if the client's permissions or credentials can be revoked, so
+    /// that an isolated broker never uses stale ones. Returns `Some` error if no change is allowed
+    /// now.
     pub(super) async fn catch_up(
         &self,
         context: &Context,
@@ -93,7 +95,8 @@ impl Operator {
         Ok(None)
     }
 
-    /// What a request changes, with who does it. Where nothing may be changed without a record, there is one when this returns.
+    /// Returns the request's changes with their author. In strict audit mode, they are written to
+    /// the audit log first.
     pub(super) async fn announce<Req: Changing>(
         &self,
         context: &Context,
@@ -143,8 +146,8 @@ impl Operator {
         Ok(changes)
     }
 
-    /// Has topics made that a client only uses, and records those that are: clients ask for the others again and again. `create` returns
-    /// an error code for each, or 0.
+    /// Auto-creates topics and audits only the successes, because clients retry failures
+    /// indefinitely. `create` returns an error code for each topic, or 0.
     pub(super) async fn create_used(
         &self,
         context: &Context,
@@ -192,7 +195,7 @@ impl Operator {
             ResourceType::Cluster => of_cluster,
             on => (on, change.name.as_str()),
         };
-        // Whoever may create or delete all topics needs no right on one.
+        // A principal with Create or Delete on the cluster needs no permission on the topic.
         let is_for_all = matches!(operation, Operation::Create | Operation::Delete);
         let asked = [of_cluster, own].into_iter();
         let mut answers = asked
@@ -212,7 +215,7 @@ impl Operator {
         })
     }
 
-    /// Records what became of changes. `codes` are those of the response, in its order.
+    /// Records the outcome of each change. `codes` are the response's error codes, in order.
     pub(super) fn record(&self, changes: Vec<Change>, codes: &[i16]) {
         let name = |code: &i16| match code {
             0 => "NONE".into(),
@@ -239,7 +242,7 @@ impl Operator {
     }
 }
 
-/// The response that refuses a request.
+/// Builds the error response for a whole request.
 pub(super) fn refuse<Req: Refusable>(request: &Req, refusal: Refusal) -> Req::Response {
     request.refused(refusal.code, nullable_text(refusal.message))
 }

@@ -15,7 +15,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::super::guards::Refusable;
 
-/// Implements [`Refusable`] by a function of request, code and message.
+/// Implements [`Refusable`] with a function of the request, the error code and the message.
 macro_rules! refused {
     ($($request:ident => |$asked:pat_param, $code:ident, $message:pat_param| $response:expr,)+) => {
         $(impl Refusable for $request {

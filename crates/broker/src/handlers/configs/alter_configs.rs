@@ -44,14 +44,14 @@ pub(crate) const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// Time for this broker's image to get a topic that it lacks.
+/// The timeout for a missing topic to appear in this broker's image.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn invalid_request(message: impl Into<String>) -> Refusal {
     Refusal::new(ResponseError::InvalidRequest, message)
 }
 
-/// The refusal for a type of resources that has no configs.
+/// The error for a resource type that has no configs.
 pub(crate) fn without_configs(kind: i8) -> Refusal {
     invalid_request(match kind {
         CLIENT_METRICS => "Client metrics are not supported.".to_owned(),
@@ -63,7 +63,7 @@ fn invalid_config(message: impl Into<String>) -> Refusal {
     Refusal::new(ResponseError::InvalidConfig, message)
 }
 
-/// Replaces all configs of a resource: those that the request lacks go back to their defaults.
+/// Replaces all configs of a resource. Omitted configs are reset to their defaults.
 pub(crate) async fn alter_configs(
     broker: Arc<Broker>,
     _context: Context,
@@ -123,7 +123,7 @@ pub(crate) async fn incremental_alter_configs(
     IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-/// A resource in a request, and what is to be done to its configs.
+/// A resource in a request, and the operations on its configs.
 struct Asked<'a> {
     /// [`TOPIC`], [`BROKER`], [`BROKER_LOGGER`], [`GROUP`], [`ROLE`], [`MIRROR`] or [`REMOTE`].
     kind: i8,
@@ -154,7 +154,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// Alters one resource after the other, and returns each with its error code and message.
+/// Alters the resources in order, and returns each with its error code and message.
 async fn alter_each<'a>(
     broker: &Broker,
     resources: Vec<Asked<'a>>,
@@ -170,7 +170,7 @@ async fn alter_each<'a>(
             let deadline = Instant::now() + CATCH_UP_TIMEOUT;
             loop {
                 match alter(broker, &asked, replace_all, validate_only).await {
-                    // This broker's image now has the other change.
+                    // This broker's image now includes the conflicting change.
                     Err(refusal) if refusal == Refusal::conflict() && Instant::now() < deadline => {
                     }
                     outcome => break outcome,
@@ -219,7 +219,7 @@ async fn alter(
         return alter_levels(&asked.operations, validate_only);
     }
     if asked.kind == TOPIC && broker.metadata.image().topic(name).is_none() {
-        // It may have been created a moment ago, or this broker has just started.
+        // The topic may be very new, or this broker may have just started.
         let caught_up = broker.metadata.catch_up(CATCH_UP_TIMEOUT).await;
         caught_up.map_err(|error| error.refusal())?;
     }
@@ -342,7 +342,7 @@ pub(crate) fn check_this_broker(broker: &Broker, name: &str) -> Result<(), Refus
     }
 }
 
-/// Alters the levels of this broker's log, until it ends.
+/// Alters this broker's log levels until the process exits.
 fn alter_levels(operations: &[Operation<'_>], validate_only: bool) -> Result<(), Refusal> {
     let known = log_levels::all();
     let change = |operation: &Operation<'_>| {
@@ -409,7 +409,7 @@ fn group_change(operation: &Operation<'_>, bounds: &Bounds) -> Result<Option<Str
     Ok(value)
 }
 
-/// As [`change`], for a config that is no list, and before its value is checked.
+/// As [`change`], for a non-list config. Does not validate the value.
 fn plain_change(operation: &Operation<'_>) -> Result<Option<String>, Refusal> {
     let name = operation.name;
     match (operation.number, operation.value) {
@@ -434,7 +434,7 @@ fn change(
         topic_configs::by_broker_name(name)
     };
     let value = match (operation.number, operation.value) {
-        // Also of a config that does not exist: it is gone.
+        // Deleting an unknown config succeeds too.
         (DELETE, _) => return Ok(None),
         // As in Kafka, spaces around a value are dropped.
         (SET, Some(value)) => value.trim().to_owned(),
@@ -459,7 +459,7 @@ fn change(
     Ok(Some(value))
 }
 
-/// Adds words to a list, or removes them.
+/// Appends items to a list, or subtracts them.
 fn merge_list(current: &str, words: &str, add: bool) -> String {
     let split = |list: &str| -> Vec<String> {
         list.split(',')
@@ -544,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_grow_and_shrink() {
+    fn append_and_subtract_change_a_list() {
         assert_eq!(merge_list("a,b", "c,a", true), "a,b,c");
         assert_eq!(merge_list("a, b", "b", false), "a");
         assert_eq!(merge_list("", "x", true), "x");

@@ -13,14 +13,15 @@ use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 
-/// Lists the resources of the types that are asked for; version 0, and a request without types, ask for all that they know.
+/// Lists the resources of the requested types. A request without types selects all types that its
+/// version supports.
 pub(crate) async fn list_config_resources(
     broker: Arc<Broker>,
     context: Context,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
     let types = match (context.version, request.resource_types.is_empty()) {
-        // It is only about subscriptions to metrics of clients.
+        // Version 0 lists only client metrics subscriptions.
         (0, _) => vec![CLIENT_METRICS],
         (_, true) => vec![TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP],
         (_, false) => distinct_by(request.resource_types, |it| *it),
@@ -32,7 +33,7 @@ pub(crate) async fn list_config_resources(
             TOPIC => image.all_topics().map(|topic| topic.name.clone()).collect(),
             BROKER | BROKER_LOGGER => image.brokers.keys().map(u32::to_string).collect(),
             GROUP => image.group_configs.keys().cloned().collect(),
-            // Only to who asks for them: Kafka's tools don't know them.
+            // Roles are listed only on request, because Kafka's tools don't support them.
             ROLE => image.roles.configs().keys().cloned().collect(),
             // There are no subscriptions.
             CLIENT_METRICS => Vec::new(),

@@ -35,8 +35,8 @@ use crate::handlers::lookup::{missing_topic, not_hosted};
 use crate::handlers::outcome::nullable_text;
 use crate::handlers::security::role_configs;
 
-/// Kafka describes these configs only where they are set. Tools take a throttle that is described
-/// for one that is in force.
+/// Kafka describes these configs only if they are set. Tools assume that a described throttle is in
+/// effect.
 const OMITTED_BY_DEFAULT: [&str; 5] = [
     "follower.replication.throttled.rate",
     "leader.replication.throttled.rate",
@@ -92,12 +92,12 @@ struct StaticConfig {
     /// `None`: not set, null in the response.
     value: Option<String>,
     is_default: bool,
-    /// What holds if it is not set, where that is known.
+    /// The default value, if it is known.
     default: Option<String>,
     doc: &'static str,
 }
 
-/// Describes resources as one request wants them.
+/// Describes resources with the options of one request.
 struct Describer<'a> {
     broker: &'a Broker,
     image: &'a Image,
@@ -375,7 +375,8 @@ impl Describer<'_> {
             .with_documentation(self.documentation.then(documentation))
     }
 
-    /// A config of [`TOPIC_CONFIGS`]. The first of `values` is in force, the others are its synonyms.
+    /// A config of [`TOPIC_CONFIGS`]. The first of `values` is in effect, and the rest are its
+    /// synonyms.
     fn row(
         &self,
         name: &'static str,
@@ -421,7 +422,7 @@ pub(crate) fn parsed(kind: Kind, value: &str) -> String {
     parsed.unwrap_or_else(|| value.to_owned())
 }
 
-/// The level of a module in the log.
+/// Describes the log level of a module.
 fn level((module, level): (String, LevelFilter)) -> DescribeConfigsResourceResult {
     DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_string(module))

@@ -10,7 +10,8 @@ use kafka_protocol::protocol::StrBytes;
 use super::group_admin::not_described;
 use crate::handlers::outcome::nullable_text;
 
-/// Checks that the cluster has groups of this type. A member that joins has to wait until this broker knows the metadata.
+/// Checks that the cluster supports this group type. A joining member must wait until this broker
+/// has loaded the metadata.
 pub(crate) fn check_level(groups: &Groups, of: GroupType, joins: bool) -> Result<(), Refused> {
     match groups.has(of, joins) {
         Some(true) => Ok(()),
@@ -26,7 +27,8 @@ pub(crate) fn check_level(groups: &Groups, of: GroupType, joins: bool) -> Result
     }
 }
 
-/// Has the coordinator handle a heartbeat. Also returns how often the member is to send one, in ms; 0 if it has left.
+/// Passes a heartbeat to the coordinator. Also returns the heartbeat interval in ms, or 0 if the
+/// member has left.
 pub(crate) async fn accept(
     groups: &Groups,
     group: &str,
@@ -43,7 +45,7 @@ pub(crate) async fn accept(
     Ok((accepted, interval_ms))
 }
 
-/// What the response to a refused heartbeat says.
+/// The error message for a rejected heartbeat.
 pub(crate) fn message(refused: Refused) -> Option<StrBytes> {
     if refused.message.is_empty() {
         None

@@ -39,7 +39,7 @@ const OWN_MEMBER_IDS: i16 = 1;
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
-/// Responds when the coordinator has stored what the heartbeat changes.
+/// Responds when the coordinator has stored the heartbeat's changes.
 pub(crate) async fn heartbeat(
     groups: Arc<Groups>,
     context: Context,
@@ -63,7 +63,7 @@ pub(crate) async fn heartbeat(
     }
 }
 
-/// Checks what does not depend on the group, in Kafka's order.
+/// Runs the checks that do not depend on the group, in Kafka's order.
 fn check(
     groups: &Groups,
     context: &Context,

@@ -32,17 +32,17 @@ use crate::handlers::outcome::nullable_text;
 const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
 const SHARE_KEY: i8 = 2;
-/// First version with that.
+/// First version with the share key type.
 const SHARE_KEYS: i16 = 6;
 /// Sent with CLUSTER_AUTHORIZATION_FAILED below the feature level that has transactions. It is the one
 /// error of FindCoordinator that is fatal for the transactional producers of both Java and librdkafka,
 /// which report it with its message. They retry after most other errors, for a minute.
 const NO_TRANSACTIONS: &str =
     "transactions need feature level 3 of the cluster: run `drave cluster upgrade finalize`";
-/// First version of DeleteGroups that says why.
+/// First version of DeleteGroups with error messages.
 const ERROR_MESSAGES: i16 = 3;
 
-/// Versions from 4 on ask for several keys.
+/// From version 4 on, a request has several keys.
 pub(crate) async fn find_coordinator(
     groups: Arc<Groups>,
     context: Context,
@@ -108,7 +108,7 @@ fn address(found: Option<CoordinatorAddress>) -> (BrokerId, StrBytes, i32) {
     }
 }
 
-/// Says whether a group does not exist, or is not of the type that was asked for.
+/// The error message for a group that does not exist, or does not have the requested type.
 pub(crate) fn not_described(groups: &Groups, id: &str, asked: GroupType) -> Option<StrBytes> {
     let described = groups.coordinator(id).and_then(|it| it.describe(id));
     nullable_text(match described {

@@ -33,22 +33,22 @@ use crate::handlers::duplicates::distinct_by;
 
 /// Requested partitions by topic.
 type Partitions = Vec<(TopicRef, Vec<i32>)>;
-/// What is asked about a group.
+/// The request for one group.
 #[derive(Clone)]
 struct Wanted {
     /// `None` for all partitions that have a committed offset.
     partitions: Option<Partitions>,
     /// Whether topics are named by their ids.
     by_id: bool,
-    /// The offset of a partition is not told while an open transaction may change it.
+    /// Whether to withhold an offset that an open transaction may change.
     stable: bool,
 }
-/// Committed offset of a partition, or why there is no answer.
+/// The committed offset of a partition, or an error.
 type Lookup = Result<Option<CommittedOffset>, ResponseError>;
 /// Requested partitions by topic, with their committed offsets.
 type Found = Vec<(TopicRef, Vec<(i32, Lookup)>)>;
 
-/// Versions from 8 on ask for several groups.
+/// From version 8 on, a request has several groups.
 pub(crate) async fn offset_fetch(
     groups: Arc<Groups>,
     context: Context,
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_to_a_topic_is_not_returned_for_one_recreated_under_its_name() {
+    fn a_recreated_topic_does_not_inherit_committed_offsets() {
         let state = committed(1);
         let found = look_up(&image("orders", 1), &state, false);
         assert_eq!(found, [(42, 0), (-1, 0)]);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_committed_is_returned_when_no_topic_is_named() {
+    fn all_committed_offsets_are_returned_when_no_topic_is_named() {
         let found = find(&image("orders", 1), Some(&committed(1)), &all(false));
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].0, orders());

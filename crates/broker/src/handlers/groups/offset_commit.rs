@@ -34,8 +34,8 @@ const MEMBER_EPOCHS: i16 = 9;
 pub(crate) const TXN_TOPIC_IDS: i16 = 6;
 /// First version whose clients know TRANSACTION_ABORTABLE.
 const KNOWS_ABORTABLE: i16 = 4;
-/// First version that adds the group to the transaction, as KIP-890 has it. Older clients have sent
-/// AddOffsetsToTxn before.
+/// First version that adds the group to the transaction (KIP-890). Older clients send
+/// AddOffsetsToTxn first.
 const ADDS_GROUP: i16 = 5;
 
 pub(crate) async fn offset_commit(
@@ -106,14 +106,15 @@ pub(crate) async fn txn_offset_commit(
     commit_in_transaction(&broker.groups, request, by_id, confirmed).await
 }
 
-/// Translates an error of the transaction's coordinator for the client, which takes it for one of the group's.
+/// Translates a transaction coordinator's error, which the client attributes to the group
+/// coordinator.
 fn unconfirmed(error: ResponseError, version: i16) -> ResponseError {
     match error {
-        // The client would look for another coordinator of the group.
+        // The client would look up the group coordinator again.
         ResponseError::NotCoordinator
         | ResponseError::CoordinatorNotAvailable
         | ResponseError::RequestTimedOut => ResponseError::CoordinatorLoadInProgress,
-        // Older clients give up.
+        // Older clients do not retry this error.
         ResponseError::ConcurrentTransactions if version < ADDS_GROUP => {
             ResponseError::CoordinatorLoadInProgress
         }
@@ -125,7 +126,7 @@ fn unconfirmed(error: ResponseError, version: i16) -> ResponseError {
     }
 }
 
-/// Stores the offsets once `confirmed` says that the group takes part in the transaction.
+/// Stores the offsets after `confirmed` has verified that the group is in the transaction.
 pub(crate) async fn commit_in_transaction(
     groups: &Groups,
     request: TxnOffsetCommitRequest,
@@ -140,9 +141,9 @@ pub(crate) async fn commit_in_transaction(
     let offsets = Offsets::new(groups, topics.collect());
     let member = identity(&request.member_id, request.group_instance_id.as_ref());
     let committed = match groups.coordinator(&request.group_id) {
-        // As at Kafka, the group is not added to the transaction for topics that don't exist.
+        // As in Kafka, the group is not added to the transaction if none of the topics exists.
         _ if by_id && !offsets.has_topics() => Ok(()),
-        // Only plain commits may do without a group.
+        // Only non-transactional commits may have an empty group id.
         _ if request.group_id.is_empty() => Err(ResponseError::InvalidGroupId),
         Ok(coordinator) => {
             let pending = CommitPendingOffsets {

@@ -44,14 +44,14 @@ use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 use crate::handlers::outcome::nullable_text;
 
-/// First version whose clients know all codes of a status.
+/// First version whose clients support all status codes.
 const ALL_CODES: i16 = 1;
-/// A heartbeat is answered after this time at the latest, whether the internal topics are there or not.
+/// The longest time that a heartbeat waits for the creation of internal topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Status of a topology's description that was asked for and that there is not.
+/// The status of a requested topology description that is not stored.
 const NOT_STORED: i8 = 1;
 
-/// Responds when the coordinator has stored what the heartbeat changes.
+/// Responds when the coordinator has stored the heartbeat's changes.
 pub(crate) async fn heartbeat(
     broker: Arc<Broker>,
     operator: Operator,
@@ -85,7 +85,7 @@ async fn accept(
     assigned_groups::accept(groups, &group, heartbeat).await
 }
 
-/// Checks what does not depend on the group, in Kafka's order.
+/// Runs the checks that do not depend on the group, in Kafka's order.
 fn check(groups: &Groups, request: &StreamsGroupHeartbeatRequest) -> Result<(), Refused> {
     check_level(groups, GroupType::Streams, request.member_epoch == 0)?;
     let is_blank = |text: &StrBytes| text.trim().is_empty();

@@ -196,10 +196,11 @@ fn heartbeat(member_id: &StrBytes, generation: i32) -> HeartbeatRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_has_just_started_does_not_say_that_there_are_no_transactions() {
+async fn a_starting_broker_does_not_report_transactions_as_unsupported() {
     let cluster = Cluster::start(1).await;
     cluster.image.send_modify(|image| {
-        // As a former process has left it, from before the cluster was raised.
+        // Simulate the registration of an earlier process, from before the feature level was
+        // raised.
         let registered = Arc::make_mut(image).brokers.get_mut(&1).unwrap();
         let incarnation = &mut Arc::make_mut(registered).incarnation;
         *incarnation = incarnation.wrapping_add(1);
@@ -248,7 +249,7 @@ async fn a_consumer_continues_at_its_committed_offset_after_a_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_can_live_and_die_in_every_version_of_the_apis() {
+async fn the_group_lifecycle_works_in_every_api_version() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     for version in 0..=9 {
@@ -306,7 +307,7 @@ async fn a_group_can_live_and_die_in_every_version_of_the_apis() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_can_be_encoded_in_every_version() {
+async fn errors_can_be_encoded_in_every_version() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let unknown = ResponseError::UnknownMemberId.code();
@@ -374,7 +375,7 @@ async fn refusals_can_be_encoded_in_every_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_that_is_too_large_to_replicate_is_refused_and_blocks_no_other() {
+async fn an_oversized_commit_is_rejected_and_does_not_block_other_commits() {
     let cluster = Cluster::start(3).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let mut large = commit(&StrBytes::default(), -1, 1);
@@ -388,7 +389,7 @@ async fn a_commit_that_is_too_large_to_replicate_is_refused_and_blocks_no_other(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn existing_groups_go_on_when_a_coordinator_is_full() {
+async fn existing_groups_stay_available_when_a_coordinator_is_full() {
     let config = GroupsConfig {
         coordinator_bytes_max: 5_000,
         ..GroupsConfig::default()
@@ -426,7 +427,7 @@ async fn existing_groups_go_on_when_a_coordinator_is_full() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sessions_expire_in_time_while_upkeep_waits_for_the_disk() {
+async fn sessions_expire_on_time_while_maintenance_waits_for_the_disk() {
     let disk = Arc::new(MemoryDisk::new(Sync::Manual));
     let stalled = Arc::new(AtomicBool::new(false));
     let syncing = tokio::spawn({
@@ -448,7 +449,7 @@ async fn sessions_expire_in_time_while_upkeep_waits_for_the_disk() {
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let (member, generation) = join_alone(&groups, 3).await;
     call(&groups, 9, commit(&member, generation, 1)).await;
-    // From now on the session ends after 2 s without a heartbeat.
+    // From now on, the session expires after 2 s without a heartbeat.
     let hasty = join(&member).with_session_timeout_ms(2_000);
     let joined = call(&groups, 3, hasty).await;
     let sync = SyncGroupRequest::default()
@@ -468,7 +469,7 @@ async fn sessions_expire_in_time_while_upkeep_waits_for_the_disk() {
         described.is_some_and(|described| described.state == "Stable")
     };
     while is_stable() {
-        // Less than the 5 s for which upkeep waits for the disk.
+        // Less than the 5 s for which maintenance waits for the disk.
         let limit = Duration::from_millis(4_500);
         assert!(since.elapsed() < limit, "the member stays");
         sleep(Duration::from_millis(20)).await;
@@ -476,9 +477,9 @@ async fn sessions_expire_in_time_while_upkeep_waits_for_the_disk() {
     syncing.abort();
 }
 
-/// A program of the level before can't read them.
+/// A binary of the previous feature level can't read separately stored groups.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn groups_are_stored_by_themselves_from_their_feature_level_on() {
+async fn groups_are_stored_separately_from_feature_level_2_on() {
     let disk = Arc::new(MemoryDisk::new(Sync::Always));
     let cluster = Cluster::start_with(1, GroupsConfig::default(), || disk.clone()).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
@@ -496,7 +497,7 @@ async fn groups_are_stored_by_themselves_from_their_feature_level_on() {
         let states = coordinators.map(|id| disk.log(id).unwrap().state());
         states.flat_map(|state| state.checkpoints.to_vec()).max()
     };
-    // Enough for a checkpoint, twice.
+    // At each level, commit until a checkpoint is written.
     for level in [1, 2] {
         let mut image = Image::clone(&cluster.image.borrow());
         image.feature_level = FeatureLevel(level);
@@ -531,7 +532,7 @@ async fn offsets_are_looked_up_in_an_image_that_is_as_new_as_their_commits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_of_a_member_to_a_group_that_only_has_offsets_is_from_an_unknown_member() {
+async fn a_member_commit_to_an_offsets_only_group_gets_unknown_member_id() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let code_of = |response: OffsetCommitResponse| response.topics[0].partitions[0].error_code;
@@ -567,7 +568,7 @@ async fn a_static_member_is_removed_by_its_instance_id_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commits_of_a_deleted_topic_are_dropped_and_never_those_of_its_successor() {
+async fn commits_of_a_deleted_topic_are_dropped_but_not_those_of_a_recreated_one() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let nobody = StrBytes::default();

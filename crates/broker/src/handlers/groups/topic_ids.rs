@@ -23,7 +23,7 @@ pub(crate) fn topic_ref(by_id: bool, name: TopicName) -> TopicRef {
     }
 }
 
-/// Writes it into the response.
+/// Converts a topic to the name field of a response.
 pub(crate) fn name(topic: &TopicRef) -> TopicName {
     TopicName(match topic {
         TopicRef::Name(name) => name.clone(),

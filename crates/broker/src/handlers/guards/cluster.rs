@@ -22,7 +22,8 @@ use kafka_protocol::protocol::StrBytes;
 use super::super::context::Context;
 use super::{Authorize, CLUSTER_DENIED, Refusable, Verdict, message};
 
-/// Requests that need a right on the cluster, each with the response that refuses it by a code and a message.
+/// Authorizes requests that need a permission on the cluster. Each entry builds its error response
+/// from a code and a message.
 macro_rules! on_cluster {
     ($($operation:ident: { $($request:ident => $refused:expr,)+ })+) => {
         $($(impl Authorize for $request {
@@ -187,7 +188,7 @@ fn refused_credentials(
     AlterUserScramCredentialsResponse::default().with_results(results.collect())
 }
 
-/// Requests that need no right.
+/// Authorizes requests that need no permission.
 macro_rules! open {
     ($($request:ident,)+) => {
         $(impl Authorize for $request {
@@ -201,7 +202,7 @@ macro_rules! open {
 open! {
     SaslHandshakeRequest,
     SaslAuthenticateRequest,
-    // Their handlers ask, since a token is its owner's and its renewers' too.
+    // The handlers authorize these requests, because a token's owner and renewers also have access.
     CreateDelegationTokenRequest,
     RenewDelegationTokenRequest,
     ExpireDelegationTokenRequest,
@@ -209,12 +210,12 @@ open! {
 }
 
 impl Authorize for DescribeClusterRequest {
-    /// Everybody may know the brokers.
+    /// Every client may list the brokers.
     fn guard(&mut self, context: &Context) -> Verdict<DescribeClusterResponse> {
         let rights = context.rights.clone();
         Verdict::partly(move |response: &mut DescribeClusterResponse| {
             if !rights.have(Operation::Describe, Resource::Cluster) {
-                // What `drave cluster` shows, names of topics too.
+                // These fields are for `drave cluster`, and can contain topic names.
                 response.unknown_tagged_fields.clear();
             }
             response.cluster_authorized_operations =
@@ -223,7 +224,7 @@ impl Authorize for DescribeClusterRequest {
     }
 }
 
-/// The operations on the cluster that somebody may do; none to whom the cluster is not to be described.
+/// The principal's authorized operations on the cluster; none without the Describe permission.
 pub(super) fn cluster_operations(rights: &drave_auth::authorizer::Permissions, all: i32) -> i32 {
     match all {
         i32::MIN => all,

@@ -20,7 +20,7 @@ use super::{Authorize, CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, Verdict, mess
 use crate::handlers::configs::alter_configs::{BROKER, GROUP, TOPIC};
 use crate::handlers::configs::{mirrors, remote};
 
-/// The resource whose rights are asked, and the error if they are missing.
+/// The resource to authorize, and the error code for a denial.
 fn resource(of: i8, name: &str) -> (Resource<'_>, i16) {
     match of {
         TOPIC => (Resource::Topic(name), TOPIC_DENIED),
@@ -48,7 +48,7 @@ fn may_alter(context: &Context, of: i8, name: &str) -> bool {
 
 impl Authorize for ListConfigResourcesRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ListConfigResourcesResponse> {
-        // Without types it is about all but roles.
+        // A request without types covers all types except roles.
         let types = &self.resource_types;
         let roles = types.contains(&ROLE).then_some(ROLE);
         let others = types.is_empty() || types.iter().any(|it| *it != ROLE);

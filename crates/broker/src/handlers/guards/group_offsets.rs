@@ -43,7 +43,8 @@ use super::{
 use crate::handlers::groups::offset_commit::TXN_TOPIC_IDS;
 use crate::handlers::groups::topic_ids::{TOPIC_IDS, topic_ref};
 
-/// Whether an operation is allowed on a topic, which newer versions name by id. An id that no topic has is left to the handler.
+/// Whether an operation is allowed on a topic, which newer versions identify by id. The handler
+/// deals with unknown ids.
 fn on_named(rights: &Permissions, operation: Operation, by_id: bool, name: &TopicName) -> bool {
     match topic_ref(by_id, name.clone()) {
         TopicRef::Name(name) => rights.may(operation, Resource::Topic(&name)),
@@ -181,7 +182,7 @@ fn not_fetched(
     })
 }
 
-/// Versions from 8 on ask for several groups.
+/// From version 8 on, a request has several groups.
 fn fetch_of_groups(
     request: &mut OffsetFetchRequest,
     context: &Context,

@@ -109,7 +109,7 @@ impl Authorize for LeaveGroupRequest {
     }
 }
 
-/// The error of a member that reads topics, if it may not.
+/// The error for a member that is not authorized for its group or its topics.
 fn member_fault<'a>(
     rights: &Permissions,
     group: &str,
@@ -180,7 +180,7 @@ impl Authorize for StreamsGroupHeartbeatRequest {
     }
 }
 
-/// The operations on a group that somebody may do, if they are asked for.
+/// The principal's authorized operations on a group, if they were requested.
 fn group_operations(rights: &Permissions, all: i32, group: &str) -> i32 {
     if all == i32::MIN {
         all
@@ -211,7 +211,8 @@ impl Authorize for DescribeGroupsRequest {
     }
 }
 
-/// Descriptions of groups whose members have topics: a group with one that the client may not see is denied as a whole.
+/// Authorizes group descriptions. A group is denied as a whole if the client may not describe one
+/// of its members' topics.
 macro_rules! descriptions {
     ($($request:ident => $response:ident, $group:path, $topics:expr;)+) => {
         $(impl Authorize for $request {

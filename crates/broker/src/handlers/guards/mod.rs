@@ -25,7 +25,7 @@ mod transactions;
 
 pub(super) use self::topics::may_create;
 
-/// Error codes of what is denied.
+/// Authorization error codes.
 const TOPIC_DENIED: i16 = ResponseError::TopicAuthorizationFailed.code();
 const GROUP_DENIED: i16 = ResponseError::GroupAuthorizationFailed.code();
 const CLUSTER_DENIED: i16 = ResponseError::ClusterAuthorizationFailed.code();
@@ -34,13 +34,13 @@ const TRANSACTION_DENIED: i16 = ResponseError::TransactionalIdAuthorizationFaile
 /// Completes a response.
 type Completion<Response> = Box<dyn FnOnce(&mut Response) + Send>;
 
-/// What the client's rights make of a request.
+/// The result of authorizing a request.
 pub(crate) enum Verdict<Response> {
-    /// The handler gets what is left of the request.
+    /// The handler gets the authorized part of the request.
     Allowed,
-    /// So it does, and its response lacks something, or says too much.
+    /// As `Allowed`, but the response must be amended or filtered afterwards.
     Partly(Completion<Response>),
-    /// The client gets this.
+    /// The client gets this error response.
     Denied(Response),
 }
 
@@ -49,7 +49,7 @@ impl<Response> Verdict<Response> {
         Verdict::Partly(Box::new(complete))
     }
 
-    /// Unless `is_allowed`, the client gets the response.
+    /// Denies the request with the given response, unless `is_allowed`.
     fn of(is_allowed: bool, denied: impl FnOnce() -> Response) -> Verdict<Response> {
         if is_allowed {
             Verdict::Allowed
@@ -65,13 +65,13 @@ pub(crate) trait Authorize: ControlRequest {
     fn guard(&mut self, context: &Context) -> Verdict<Self::Response>;
 }
 
-/// A request that can be refused as a whole, whatever the reason is.
+/// A request that can be rejected as a whole, for any reason.
 pub(crate) trait Refusable: ControlRequest {
-    /// The response with this error wherever it has one.
+    /// Builds a response with this error in every error field.
     fn refused(&self, code: i16, message: Option<StrBytes>) -> Self::Response;
 }
 
-/// Takes out of a list what is not allowed, and returns that.
+/// Removes the unauthorized items from a list, and returns them.
 fn take_denied<T>(list: &mut Vec<T>, mut is_allowed: impl FnMut(&T) -> bool) -> Vec<T> {
     list.extract_if(.., |item| !is_allowed(item)).collect()
 }
@@ -88,7 +88,7 @@ fn on_transaction(rights: &Permissions, operation: Operation, id: &Transactional
     rights.may(operation, Resource::TransactionalId(id))
 }
 
-/// Explains an error code.
+/// The message for an error code.
 fn message(code: i16) -> Option<StrBytes> {
     nullable_text(match code {
         TOPIC_DENIED => "Topic authorization failed.",

@@ -21,7 +21,7 @@ use super::super::context::Context;
 use super::cluster::cluster_operations;
 use super::{Authorize, TOPIC_DENIED, Verdict, message, on_topic, take_denied};
 
-/// The operations on a topic that somebody may do, if they are asked for.
+/// The principal's authorized operations on a topic, if they were requested.
 fn topic_operations(rights: &Permissions, all: i32, name: Option<&TopicName>) -> i32 {
     match name {
         Some(name) if all != i32::MIN => rights.among(all, Resource::Topic(name)),
@@ -34,7 +34,7 @@ pub(in crate::handlers) fn may_create(rights: &Permissions, name: &str) -> bool 
         || rights.may(Operation::Create, Resource::Topic(name))
 }
 
-/// Name of a topic that a request names by either; `None` for an id that no topic has.
+/// The name of a topic that is identified by name or by id; `None` for an unknown id.
 fn name_of(rights: &Permissions, name: Option<&TopicName>, id: Uuid) -> Option<String> {
     match name {
         Some(name) if id.is_nil() || !name.is_empty() => Some(name.to_string()),
@@ -43,13 +43,13 @@ fn name_of(rights: &Permissions, name: Option<&TopicName>, id: Uuid) -> Option<S
 }
 
 impl Authorize for MetadataRequest {
-    /// A request for all topics gets those that the client may see.
+    /// A request for all topics returns only the topics that the client may describe.
     fn guard(&mut self, context: &Context) -> Verdict<MetadataResponse> {
         let rights = context.rights.clone();
         let creates = self.allow_auto_topic_creation && rights.create_topics();
         let is_allowed = |topic: &MetadataRequestTopic| {
             let Some(name) = name_of(&rights, topic.name.as_ref(), topic.topic_id) else {
-                return true; // Nobody has the id.
+                return true; // No topic has this id.
             };
             rights.may(Operation::Describe, Resource::Topic(&name))
                 && (!creates || rights.is_topic(&name) || may_create(&rights, &name))
@@ -74,7 +74,7 @@ impl Authorize for MetadataRequest {
             if is_for_all {
                 (response.topics).retain(|topic| topic.name.as_ref().is_some_and(is_seen));
             }
-            // The handler may know a topic by its id that was unknown above.
+            // The handler may have resolved a topic id that was unknown above.
             for topic in &mut response.topics {
                 if !topic.name.as_ref().is_none_or(is_seen) {
                     *topic = MetadataResponseTopic::default()
@@ -106,7 +106,7 @@ impl Authorize for DescribeTopicPartitionsRequest {
         let rights = context.rights.clone();
         let mut denied = Vec::new();
         if self.topics.is_empty() {
-            // Which are left out may not be told by the cursor either.
+            // Filter the request, so that the cursor cannot reveal hidden topics either.
             let names = rights.topics(Operation::Describe).into_iter();
             let names = names.map(|name| {
                 TopicRequest::default().with_name(TopicName(StrBytes::from_string(name)))
@@ -182,7 +182,7 @@ impl Authorize for CreatePartitionsRequest {
 }
 
 impl Authorize for DeleteTopicsRequest {
-    /// Who may see a topic is told whether it exists.
+    /// A client that may describe a topic learns whether it exists.
     fn guard(&mut self, context: &Context) -> Verdict<DeleteTopicsResponse> {
         let rights = &context.rights;
         if rights.have(Operation::Delete, Resource::Cluster) {

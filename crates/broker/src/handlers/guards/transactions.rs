@@ -21,7 +21,7 @@ use super::{
     on_topic, on_transaction, take_denied,
 };
 
-/// From this version on, AddPartitionsToTxn is what brokers ask each other.
+/// From this version on, AddPartitionsToTxn is an inter-broker request.
 const FOR_BROKERS: i16 = 4;
 
 impl Authorize for InitProducerIdRequest {
@@ -44,7 +44,7 @@ impl Authorize for InitProducerIdRequest {
                 denied(TRANSACTION_DENIED)
             };
         }
-        // Who may write may do so idempotently.
+        // Write on any topic implies idempotent writes.
         if rights.have_any_topic(Operation::Write)
             || rights.may(Operation::IdempotentWrite, Resource::Cluster)
         {
@@ -74,7 +74,7 @@ fn not_added(
 }
 
 impl Authorize for AddPartitionsToTxnRequest {
-    /// All topics are added or none.
+    /// Either all topics are added, or none.
     fn guard(&mut self, context: &Context) -> Verdict<AddPartitionsToTxnResponse> {
         let rights = &context.rights;
         if context.version >= FOR_BROKERS {

@@ -63,7 +63,7 @@ async fn delete(
 ) -> Result<i64, ResponseError> {
     let slot = lookup::partition(registry, topic, asked.partition_index)?;
     let (replica, _) = slot.leader()?;
-    // Of a log that is only compacted, no key may lose its newest value.
+    // A compact-only log must keep the latest value of every key.
     if (registry.by_name(topic)).is_some_and(|topic| !topic.settings.deletes) {
         return Err(ResponseError::PolicyViolation);
     }

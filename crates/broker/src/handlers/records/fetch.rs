@@ -190,7 +190,7 @@ impl<'a> Fetch<'a> {
             };
             let until = deadline.min(now + check_interval);
             pass.watch(reading, &mut idle);
-            // Records are read again after the wait: kept, they would use up the budget meanwhile.
+            // Records are read again after the wait, because keeping them would hold the budget.
             let failed = Some(pass).filter(|pass| pass.has_remote_error && pass.bytes == 0);
             let wait = reading.wait(self.reader.isolation, (self.bytes_min - available) as i64);
             let woken = tokio::select! {

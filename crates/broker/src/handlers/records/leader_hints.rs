@@ -29,7 +29,7 @@ impl<'a> LeaderHints<'a> {
         }
     }
 
-    /// Leader of the partition, if it is known and `error` tells the client to look for it.
+    /// The partition's leader, if it is known and `error` makes the client look for a new leader.
     pub(crate) fn of(&mut self, slot: &PartitionSlot, error: i16) -> Option<CurrentLeader> {
         let sent_away = error == ResponseError::NotLeaderOrFollower.code()
             || error == ResponseError::FencedLeaderEpoch.code();

@@ -184,7 +184,8 @@ async fn find(
     Ok(readable.unwrap_or(NOT_FOUND))
 }
 
-/// Whether `version` of ListOffsets has this timestamp; the negative ones came one by one.
+/// Whether `version` of ListOffsets supports this timestamp. Different versions added the negative
+/// ones.
 fn is_supported(version: i16, timestamp: i64) -> bool {
     match timestamp {
         MAX_TIMESTAMP => version >= 7,

@@ -99,7 +99,7 @@ pub(crate) fn produce(
         let message = "acks must be 0, 1 or all";
         Some((ResponseError::InvalidRequiredAcks, message))
     };
-    // With an invalid number, producers wait for the answer that says so.
+    // With an invalid `acks` value, producers wait for the error response.
     let acks = known_acks.unwrap_or(Acks::All);
     let received = find_partitions(partitions, context, acks, request, fault);
     let (mut undecided, mut unconfirmed, mut recompressed_bytes) = (false, false, 0);
@@ -160,7 +160,8 @@ pub(crate) fn produce(
     }))
 }
 
-/// The producer of the transactional batches in a request, if it has any, and the client may use its id.
+/// The producer of a request's transactional batches, if there are any and the client is authorized
+/// for the transactional id.
 fn producer_of(
     request: &ProduceRequest,
     rights: &Permissions,
@@ -192,8 +193,8 @@ fn valid<T>(topics: &[TopicBatches<T>]) -> impl Iterator<Item = &T> {
     batches.filter_map(|asked| asked.batch.as_ref().ok())
 }
 
-/// Adds partitions to the transaction although their batches were refused here. As in Kafka, the producer can then commit the
-/// rest of the transaction, or an empty one.
+/// Adds partitions to the transaction although this broker rejected their batches. As in Kafka, the
+/// producer can then commit the rest of the transaction, or an empty one.
 async fn add_refused(
     coordinator: &impl TransactionCoordinator,
     producer: &TransactionalProducer,
@@ -212,7 +213,7 @@ async fn add_refused(
             error @ (ResponseError::ProducerFenced | ResponseError::InvalidProducerIdMapping),
         )) = timeout_at(deadline, added).await
         {
-            // A fenced producer must not take its sequence number for the cause.
+            // A fenced producer must get the fencing error, not a sequence error.
             let out_of_order = ResponseError::OutOfOrderSequenceNumber.code();
             for asked in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
                 if asked
@@ -227,7 +228,8 @@ async fn add_refused(
     }
 }
 
-/// Lets the coordinator confirm the batches that begin their producer's transaction, and refuses them if it does not.
+/// Verifies the first batches of a transaction with the coordinator, and rejects them if
+/// verification fails.
 async fn confirm(
     coordinator: &impl TransactionCoordinator,
     producer: &TransactionalProducer,

@@ -16,7 +16,7 @@ pub(crate) type Produced = Result<Option<ProduceResponse>, CloseConnection>;
 /// Completes when the batches of a Produce request are appended or refused.
 pub(crate) type Producing = Pin<Box<dyn Future<Output = Produced> + Send>>;
 
-/// How far a Produce request has come when its handler returns.
+/// The state of a Produce request when its handler returns.
 pub(crate) enum Appending {
     /// Its batches are queued on their partitions.
     Queued(Producing),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reply_begins_with_its_correlation_id_and_no_tagged_fields() {
+    async fn a_response_begins_with_its_correlation_id_and_no_tagged_fields() {
         let reply = outcome(Ok(Some(response())))
             .await
             .unwrap()
@@ -173,14 +173,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_reply_and_a_close_are_passed_on() {
+    async fn a_handler_can_send_no_response_or_close_the_connection() {
         assert!(outcome(Ok(None)).await.unwrap().is_none());
         let close = CloseConnection::because("why");
         assert_eq!(outcome(Err(close.clone())).await.unwrap_err(), close);
     }
 
     #[tokio::test]
-    async fn a_truncated_body_closes_before_the_handler_is_asked() {
+    async fn a_truncated_body_closes_the_connection_before_the_handler_runs() {
         let never = |_| -> std::future::Ready<FetchResponse> { panic!("the handler was asked") };
         let ended = fetch(
             request(ApiKey::Fetch, 4, Bytes::from_static(&[0; 9])),

@@ -79,8 +79,8 @@ async fn read_local(
     }
 }
 
-/// Takes budget for `records`. Returns no records if the budget is used up, unless they are the
-/// `first` of their response: those wait.
+/// Acquires budget for `records`. If the budget is exhausted, waits when they are the `first` of
+/// their response, and otherwise returns no records.
 async fn take_budget(
     partitions: &Partitions,
     records: Records,
@@ -135,7 +135,7 @@ fn code_of(replica: &Partition, error: &ReadError) -> ResponseError {
     match error {
         ReadError::OutOfRange { .. } => ResponseError::OffsetOutOfRange,
         ReadError::Stopping => ResponseError::NotLeaderOrFollower,
-        // Logged where it is repaired.
+        // The repair logs the corruption.
         ReadError::Storage(StorageError::Corrupt { .. }) => ResponseError::KafkaStorageError,
         error => {
             let (topic, partition) = (&replica.topic, replica.index);

@@ -35,9 +35,9 @@ use crate::handlers::configs::alter_configs::invalid_request;
 use crate::handlers::context::Context;
 use crate::handlers::outcome::{done_or_refusal, nullable_text};
 
-/// Time for this broker's image to get ACLs that others have changed.
+/// The timeout for this broker's image to catch up with ACL changes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Kafka's numbers in filters.
+/// Kafka's codes in ACL filters.
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
@@ -55,7 +55,7 @@ async fn check_authorizer(broker: &Broker) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Has this broker know all ACLs that were there when the request came.
+/// Waits until this broker has all ACLs that existed when the request arrived.
 async fn catch_up(broker: &Broker) -> Result<(), Refusal> {
     check_authorizer(broker).await?;
     let caught_up = broker.metadata.catch_up(CATCH_UP_TIMEOUT).await;
@@ -151,7 +151,7 @@ async fn create(broker: &Broker, add: Vec<Acl>) -> Result<(), Refusal> {
     )
 }
 
-/// Deletes what each filter matches, and says what that was.
+/// Deletes the ACLs that match each filter, and returns them.
 pub(crate) async fn delete_acls(
     broker: Arc<Broker>,
     _context: Context,
@@ -202,7 +202,7 @@ fn deleted(acl: Acl) -> DeleteAclsMatchingAcl {
         .with_permission_type(acl.permission.number())
 }
 
-/// Reads an ACL, which names one thing in each field.
+/// Parses an ACL. Unlike in a filter, each field must have a specific value.
 pub(crate) fn read_acl(creation: &AclCreation) -> Result<Acl, Refusal> {
     let invalid = |what: &str, value: i8| invalid_request(format!("Invalid {what}: {value}."));
     let resource_type = ResourceType::by_number(creation.resource_type)

@@ -79,7 +79,8 @@ pub(crate) async fn sasl_handshake(
     response.with_error_code(error.code())
 }
 
-/// Answers a message of SASL without headers by the next one. Whoever fails has nothing that could say so: the connection is closed.
+/// Handles a SASL message without a Kafka header. The response cannot carry an error, so a failure
+/// closes the connection.
 pub(crate) async fn bare_message(
     session: Arc<Session>,
     context: Context,
@@ -200,7 +201,7 @@ pub(crate) async fn sasl_authenticate(
     }
 }
 
-/// Logs why a login is refused, and waits before its client is told.
+/// Logs the reason for an authentication failure, and delays the response.
 async fn delay_refusal(session: &Session, context: &Context, mechanism: &str, reason: String) {
     let (broker, claimed) = (&session.broker, session.connection.claimed());
     (broker.audit).login(claimed, context.client.ip(), mechanism, Some(&reason));
@@ -216,11 +217,11 @@ fn refusal_message(mechanism: &str) -> String {
     format!("Authentication failed due to invalid credentials with SASL mechanism {mechanism}")
 }
 
-/// A client's step and the answer to it.
+/// The result of an authentication step, with the message for the client.
 type Stepped = Result<(Step, String), Refused>;
 
-/// Waits until a broker that has just started knows the users. The admin's password is in its own file: somebody has to be able to
-/// look at a cluster without a controller.
+/// Waits until a starting broker has loaded the users. The admin does not wait: its password is in
+/// a local file, so that an operator can inspect a cluster without a controller.
 async fn know_users(broker: &Broker, user: &str) -> Result<(), CloseConnection> {
     if user == ADMIN {
         return Ok(());
@@ -253,7 +254,7 @@ async fn name(
     Ok(Ok((Step::Named(Box::new(exchange)), answer)))
 }
 
-/// Whom a delegation token stands for, and for how long; `None` if it has ended.
+/// The owner of a delegation token and its remaining lifetime; `None` if it has expired.
 fn owner(broker: &Broker, id: &str) -> Option<(Proof, Duration)> {
     let image = broker.metadata.image();
     let token = image.tokens.get(id)?;
@@ -267,7 +268,7 @@ fn owner(broker: &Broker, id: &str) -> Option<(Proof, Duration)> {
     Some((proof, Duration::from_millis(left_ms)))
 }
 
-/// PLAIN (RFC 4616): whom to act as, name and password, with NUL between them.
+/// PLAIN (RFC 4616): the authorization id, user name and password, separated by NUL.
 async fn plain(broker: &Broker, message: &[u8]) -> Result<Stepped, CloseConnection> {
     let parts: Vec<&[u8]> = message.split(|byte| *byte == 0).collect();
     let [acts_as, user, password] = parts[..] else {
@@ -291,12 +292,12 @@ async fn plain(broker: &Broker, message: &[u8]) -> Result<Stepped, CloseConnecti
     }
 }
 
-/// Whether a user has this password, which takes as long for one who does not exist. `None` if the broker does not know its users
-/// yet, or stops.
+/// Verifies a password, which takes equally long for an unknown user. Returns `None` if the broker
+/// has not loaded its users yet, or is stopping.
 pub(crate) async fn is_password(broker: &Broker, user: &str, password: Vec<u8>) -> Option<bool> {
     know_users(broker, user).await.ok()?;
     let image = broker.metadata.image();
-    // Both, whichever the user has: the time is not to tell who exists.
+    // Compute both mechanisms, so that the timing does not reveal whether the user exists.
     let credentials = [scram::Mechanism::Sha512, scram::Mechanism::Sha256].map(|mechanism| {
         let credential = broker.accounts.credential(&image, user, mechanism);
         (mechanism, credential)
@@ -308,7 +309,8 @@ pub(crate) async fn is_password(broker: &Broker, user: &str, password: Vec<u8>) 
     compute(broker, check).await
 }
 
-/// Has passwords hashed, a few at a time, and not by the threads that producers need. `None` if the broker stops.
+/// Hashes passwords with limited concurrency, off the threads that serve producers. Returns `None`
+/// if the broker is stopping.
 async fn compute<T: Send + 'static>(
     broker: &Broker,
     hash: impl FnOnce() -> T + Send + 'static,

@@ -74,7 +74,8 @@ pub(crate) fn read_entity(parts: &[EntityData]) -> Result<Entity, Refusal> {
     Ok(entity)
 }
 
-/// Owner of what a command changes for an entity. Refuses a new one if there are too many.
+/// The config resource that stores an entity's settings. Rejects a new entity if the limit is
+/// reached.
 pub(crate) fn resource(image: &Image, entity: &Entity) -> Result<ConfigResource, Refusal> {
     if image.clients.has_room_for(entity) {
         return Ok(ConfigResource::Broker(clients::key(entity)));
@@ -162,7 +163,7 @@ pub(crate) async fn describe_client_quotas(
     response.with_entries(Some(entries.collect()))
 }
 
-/// What an entity must have of a type.
+/// A filter's condition on one entity type.
 #[derive(Debug, PartialEq)]
 enum Match {
     /// This name, or the default.
@@ -174,7 +175,7 @@ enum Match {
 #[derive(Debug)]
 struct Filter {
     by_type: BTreeMap<String, Match>,
-    /// Entities have no other types.
+    /// Whether to exclude entities that have additional types.
     strict: bool,
 }
 
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_finds_what_has_its_types() {
+    fn a_filter_matches_entities_by_type_and_name() {
         let alice = clients::user("alice");
         let mut with_client = alice.clone();
         with_client.insert(CLIENT_ID.to_owned(), None);

@@ -36,17 +36,17 @@ use crate::handlers::context::Context;
 use crate::handlers::groups::group_members::text;
 use crate::handlers::outcome::done_or_refusal;
 
-/// Kafka's type of principals that can log in.
+/// Kafka's principal type for users.
 const USER: &str = "User";
-/// From this version on, responses say who has had a token made.
+/// First version whose responses include the token's requester.
 const KNOWS_REQUESTER: i16 = 3;
-/// In place of a time, if there is an error.
+/// The timestamp in an error response.
 const NO_TIME: i64 = -1;
 
 type Outcome<T> = Result<T, ResponseError>;
 
 impl Session {
-    /// Who asks for tokens, if that is allowed at all.
+    /// The requesting principal, if it may use the delegation token APIs.
     async fn requester(&self) -> Outcome<Arc<str>> {
         let login = &self.connection.login;
         let is_by_token = matches!(login.basis(), Some(Basis::Token(_)));
@@ -181,7 +181,7 @@ fn ms(setting: u64) -> i64 {
     i64::try_from(setting).unwrap_or(i64::MAX)
 }
 
-/// What Kafka has in place of a token's end beside an error.
+/// The expiry timestamp that Kafka returns with an error.
 fn end_beside(error: ResponseError) -> i64 {
     match error {
         ResponseError::DelegationTokenRequestNotAllowed => NO_TIME,
@@ -189,7 +189,7 @@ fn end_beside(error: ResponseError) -> i64 {
     }
 }
 
-/// When a token ends that is renewed now.
+/// The expiry time of a token that is renewed now.
 fn renewed(broker: &Broker, now_ms: i64) -> i64 {
     now_ms.saturating_add(ms(broker.config.delegation_token_expiry_time_ms))
 }
@@ -200,7 +200,8 @@ fn has_room(image: &Image, requester: &str) -> bool {
     image.tokens.len() < TOKENS_MAX && own < TOKENS_PER_USER_MAX
 }
 
-/// Changes when a token ends, which `end` says from the present time; `None` is at once.
+/// Sets a token's expiry time, which `end` computes from the current time. `None` expires it
+/// immediately.
 async fn set_end(
     session: &Session,
     secret: &[u8],
@@ -244,7 +245,7 @@ pub(crate) async fn renew_token(
     }
 }
 
-/// Has a token end after the time that is asked for; at once if that is negative.
+/// Expires a token after the requested period, or immediately if the period is negative.
 pub(crate) async fn expire_token(
     session: Arc<Session>,
     _context: Context,
@@ -277,7 +278,7 @@ pub(crate) async fn describe_tokens(
         let owners = owners.map(|it| format!("{}:{}", it.principal_type, it.principal_name));
         owners.collect::<Vec<_>>()
     });
-    // As in Kafka, tokens are also asked for by their renewers, and by who had them made.
+    // As in Kafka, the filter also matches a token's renewers and its requester.
     let is_asked = |token: &&Token| {
         let mut owners = owners.iter().flatten();
         request_all || owners.any(|owner| token.is_known_to(owner))

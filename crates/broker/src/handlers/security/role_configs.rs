@@ -20,7 +20,7 @@ use crate::handlers::outcome::nullable_text;
 /// A config and its new value, `None` if it is removed.
 pub(crate) type Change = (String, Option<String>);
 
-/// Refuses changes that are not valid, and what is beyond the limits.
+/// Rejects changes that are invalid or exceed the limits.
 pub(crate) fn check(image: &Image, role: &str, changes: &[Change]) -> Result<(), Refusal> {
     if image.feature_level < ROLES {
         let message =

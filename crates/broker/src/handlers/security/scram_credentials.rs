@@ -139,7 +139,8 @@ async fn store(broker: &Broker, user: &str, change: Change) -> Result<(), Refusa
     done_or_refusal(broker.metadata.submit(command).await)
 }
 
-/// Tells mechanisms and iterations, without users of all that have credentials.
+/// Returns mechanisms and iteration counts. A request without users describes all users with
+/// credentials.
 pub(crate) async fn describe_user_scram_credentials(
     broker: Arc<Broker>,
     _context: Context,
@@ -196,7 +197,7 @@ mod tests {
 
     /// The example of RFC 7677.
     #[test]
-    fn a_credential_has_the_keys_of_the_standard_and_not_the_password() {
+    fn a_credential_has_the_rfc_7677_keys_and_not_the_password() {
         let salted = "xKSVEDI6tPlSysH6mUQZOeeOp01r6B3fcJbodRPcYV0=";
         let upsertion = ScramCredentialUpsertion::default()
             .with_name(StrBytes::from_static_str("user"))

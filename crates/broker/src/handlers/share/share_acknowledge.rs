@@ -34,7 +34,7 @@ const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
-/// First version of ShareAcknowledge whose response says how long records are locked.
+/// First version of ShareAcknowledge whose response has the acquisition lock timeout.
 const LOCK_TIMEOUTS: i16 = 2;
 
 /// Acknowledgements of a request by partition, or why those of a partition are refused.
@@ -130,7 +130,7 @@ fn batch(batch: &AcknowledgementBatch) -> (i64, i64, &[i8]) {
     )
 }
 
-/// Checks what every request of a share group's member has.
+/// Validates the group id and member id that every share request has.
 pub(crate) fn begin(
     partitions: &Partitions,
     group: &Option<GroupId>,
@@ -156,8 +156,8 @@ pub(crate) fn begin(
     Ok(((group.to_string(), member.to_string()), settings))
 }
 
-/// Reads the batches of a partition: first and last offset, and one type for all records or one for each. Only a request
-/// that `renews` locks may have that type.
+/// Parses a partition's acknowledgement batches: first and last offset, and one type for all
+/// records or one per record. The renew type is valid only if the request `renews` locks.
 pub(crate) fn read_batches<'a>(
     batches: impl Iterator<Item = (i64, i64, &'a [i8])>,
     renews: bool,
@@ -168,7 +168,7 @@ pub(crate) fn read_batches<'a>(
         let count = count.filter(|count| *count > 0 && first >= (next - 1).max(0));
         let count = count.ok_or(ResponseError::InvalidRequest)?;
         if first < next {
-            // It is the last one of the batch before.
+            // The first offset repeats the last offset of the previous batch.
             return Err(ResponseError::InvalidRecordState);
         }
         if types.is_empty() || (types.len() > 1 && types.len() as i64 != count) {
@@ -231,7 +231,7 @@ async fn committed(begun: Vec<(TopicPartition, Result<Pending, ResponseError>)>)
     acknowledged
 }
 
-/// Takes the last acknowledgements of a session, and gives its other records back to the group.
+/// Applies a session's final acknowledgements, and releases its other records.
 pub(crate) async fn end_session(
     partitions: &Partitions,
     key: &SessionKey,

@@ -34,7 +34,7 @@ use crate::handlers::records::record_reads::RemoteReads;
 /// Bounds a request's `max_wait_ms`.
 const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// What a request gets of each partition.
+/// The result of a request for each partition.
 type Fetched = BTreeMap<TopicPartition, Result<Delivered, ResponseError>>;
 
 pub(crate) async fn share_fetch(
@@ -92,7 +92,7 @@ async fn answer(
     let change = session_change(&request);
     let sessions = &partitions.share_sessions;
     let known = sessions.fetch(&key, epoch, context.connection, &change)?;
-    // The session has partitions of earlier requests, and rights may have changed since.
+    // The session has partitions of earlier requests, and permissions may have changed since.
     let may_read = |(topic, _): &TopicPartition| context.rights.may_to_id(Operation::Read, topic);
     let (wanted, denied): (Vec<_>, Vec<_>) = known.into_iter().partition(may_read);
     let acknowledged = acknowledge(partitions, &key, &settings, acknowledgements).await;
@@ -130,7 +130,7 @@ async fn answer(
         all.merge(more);
         all
     });
-    // The first response of a session has all partitions, later ones those with news.
+    // A session's first response lists all partitions. Later ones list only those with results.
     let named = match epoch {
         INITIAL => &wanted[..],
         _ => &[],
@@ -173,7 +173,7 @@ fn acknowledgements(topics: &[FetchTopic], renews: bool) -> Acknowledgements {
     read.collect()
 }
 
-/// Hands out records of the partitions, or waits for some.
+/// Acquires records from the partitions, and waits if none are available.
 async fn fetch(
     partitions: &Arc<Partitions>,
     remote: &Arc<Reader>,
@@ -241,7 +241,7 @@ async fn fetch(
     }
 }
 
-/// Takes back what a leader has handed out that may have been replaced before.
+/// Confirms leadership, and releases the records that a possibly stale leader has acquired.
 async fn confirmed(member: &Member, mut fetched: Fetched) -> Fetched {
     let delivered = fetched.iter().filter_map(|(at, outcome)| {
         let delivered = outcome.as_ref().ok()?;

@@ -30,7 +30,7 @@ use crate::handlers::duplicates::distinct_by;
 use crate::handlers::groups::assigned_groups::{self, check_level, message};
 use crate::handlers::groups::group_members::text;
 
-/// Responds when the coordinator has stored what the heartbeat changes.
+/// Responds when the coordinator has stored the heartbeat's changes.
 pub(crate) async fn heartbeat(
     groups: Arc<Groups>,
     context: Context,
@@ -54,7 +54,7 @@ pub(crate) async fn heartbeat(
     }
 }
 
-/// Checks what does not depend on the group.
+/// Runs the checks that do not depend on the group.
 fn check(groups: &Groups, request: &ShareGroupHeartbeatRequest) -> Result<(), Refused> {
     check_level(groups, GroupType::Share, request.member_epoch == 0)?;
     let is_blank = |text: &StrBytes| text.trim().is_empty();
@@ -84,10 +84,10 @@ fn read_heartbeat(context: &Context, request: ShareGroupHeartbeatRequest) -> Hea
         rack: request.rack_id.map(|rack| rack.to_string()),
         client_id: context.client_id.to_string(),
         client_host: format!("/{}", context.client.ip()),
-        // A member that names its topics does not know its assignment.
+        // A member that sends its subscription needs its full assignment again.
         rebalance_timeout_ms: names.as_ref().map(|_| 0),
         topics: names.map(|names| names.iter().map(|name| name.to_string()).collect()),
-        // It never has to give up partitions.
+        // A share group member never has to revoke partitions.
         owned: Some(Partitions::default()),
         kind: MemberKind::Share,
         ..Heartbeat::default()

@@ -64,7 +64,7 @@ async fn confirm_empty(broker: &Broker, group: &str) -> Result<(), ResponseError
     check_group(broker, group)
 }
 
-/// Why offsets can't be altered or deleted where [`change`] leaves them.
+/// The error message for offsets that [`change`] cannot alter or delete.
 const DEAD_LETTERS_WAIT: &str = "Records are pending for the group's dead-letter queue, which is \
      not accepting them. To drop them, delete errors.deadletterqueue.topic.name from the group's \
      configs.";
@@ -256,7 +256,7 @@ fn deletions(
     partitions.map(|at| (at, ShareChange::Delete)).collect()
 }
 
-/// Text for an error of a partition or topic, where clients have none of their own for its code.
+/// The message for a partition or topic error whose code has no useful text in clients.
 fn message(error: ResponseError) -> Option<StrBytes> {
     match error {
         ResponseError::NonEmptyGroup => nullable_text(DEAD_LETTERS_WAIT),
@@ -322,7 +322,8 @@ fn id_of(image: &Image, name: &str) -> Option<uuid::Uuid> {
     image.topics.get(name).map(|topic| topic.id)
 }
 
-/// Deletes groups without members. A share group is deleted when no partition knows it any more.
+/// Deletes groups without members. A share group is deleted after all partitions have dropped its
+/// state.
 pub(crate) async fn delete_groups(
     broker: Arc<Broker>,
     context: Context,
@@ -340,7 +341,7 @@ pub(crate) async fn delete_groups(
                 (ResponseError::NonEmptyGroup, Some(DEAD_LETTERS_WAIT))
             }
             Ok(errors) if !errors.is_empty() => (ResponseError::CoordinatorNotAvailable, None),
-            // Groups of other types are looked at below.
+            // Groups of other types are handled below.
             Ok(_) | Err(ResponseError::GroupIdNotFound) => {
                 request.groups_names.push(group);
                 continue;

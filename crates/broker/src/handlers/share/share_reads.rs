@@ -33,19 +33,19 @@ use super::share_acknowledge::find;
 use crate::handlers::records::disk_reads::DiskReads;
 use crate::handlers::records::record_reads::{self, RemoteReads};
 
-/// A quorum that has not confirmed its leader after this time is taken for lost.
+/// The timeout for a quorum to confirm the leader. After it, the quorum is considered lost.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
 
-/// A member that fetches.
+/// A member and the limits of its fetch.
 pub(crate) struct Member {
     pub group: String,
     pub id: Arc<str>,
     pub settings: ShareSettings,
-    /// Records that it wants in one response.
+    /// The requested number of records per response.
     pub records_max: i64,
-    /// Whether it wants no more than those, even from the middle of a batch.
+    /// Whether `records_max` is a hard limit, even in the middle of a batch.
     pub is_strict: bool,
-    /// Records of one range in the response.
+    /// The number of records per acquired range in the response.
     pub range_records: i64,
     /// Set once a partition 0 was unavailable, so that one request waits for that only once.
     pub is_start_blocked: AtomicBool,
@@ -62,8 +62,8 @@ pub(crate) struct Delivered {
 }
 
 impl Delivered {
-    /// Waits until a quorum has confirmed that the replica led the partition when it handed out the records: one that others
-    /// have replaced meanwhile does not know what is settled.
+    /// Waits until a quorum confirms that the replica was the leader when the records were
+    /// acquired. A stale leader does not know which records are acknowledged.
     pub(crate) async fn confirm(&self) -> Result<(), ResponseError> {
         let confirmed = self.replica.confirm_leadership(CONFIRMATION_WAIT).await;
         if confirmed.is_ok() && self.replica.serving_epoch() == Some(self.sharing.leader_epoch) {
@@ -73,13 +73,13 @@ impl Delivered {
         }
     }
 
-    /// Takes the records back from the member, which is told an error in their place.
+    /// Releases the records. The member gets an error instead.
     pub(crate) fn take_back(&self, member: &Member) {
         let (shares, acquired) = (&self.replica.shares, &self.acquired);
         shares.take_back(&self.sharing, &member.id, acquired);
     }
 
-    /// What the records take of the budget for those that are not sent yet.
+    /// Takes the records' permit from the budget for unsent records.
     pub(crate) fn take_permit(&mut self) -> Option<BudgetPermit> {
         self.permit.take()
     }
@@ -90,13 +90,13 @@ impl Delivered {
     }
 }
 
-/// How a partition was when it had no records for the group.
+/// The state of a partition when it had no records for the group.
 pub(crate) struct Seen {
     pub view: Arc<PartitionView>,
     pub end_offset: i64,
     pub sharing: Arc<Sharing>,
     pub releases: u64,
-    /// When the next lock ends.
+    /// When the next acquisition lock expires.
     pub next_deadline: Option<Instant>,
 }
 
@@ -257,7 +257,8 @@ async fn is_added(
     Err(ResponseError::NotLeaderOrFollower)
 }
 
-/// Batches with the places of their bytes. Markers and records of the `aborted` transactions are not for consumers.
+/// Returns the batches with their byte ranges. Markers and records of the `aborted` transactions
+/// are not delivered.
 fn batches(
     records: &[u8],
     mut aborted: Vec<AbortedTransaction>,
@@ -284,7 +285,7 @@ fn batches(
     batches.collect()
 }
 
-/// Place of all batches from the first one with acquired records to the last one.
+/// The byte range from the first to the last batch with acquired records.
 fn bytes_of(acquired: &[AcquiredRange], batches: &[(FetchedBatch, Range<usize>)]) -> Range<usize> {
     let has_any = |(batch, _): &&(FetchedBatch, Range<usize>)| {
         let mut acquired = acquired.iter();

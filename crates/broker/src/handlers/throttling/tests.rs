@@ -21,7 +21,7 @@ use super::*;
 
 const VERSION: i16 = 9;
 
-/// Answers Produce requests as if they had no partitions.
+/// Responds to Produce requests as if they had no partitions.
 struct Accepting;
 
 impl Dispatch for Accepting {
@@ -56,7 +56,7 @@ fn start(quotas: Arc<ClientQuotas>) -> Server {
     Server::start(vec![(listener, access)], handlers, options).unwrap()
 }
 
-/// A request whose body has so many bytes.
+/// A request with a body of the given size.
 fn produce(bytes: usize) -> Vec<u8> {
     let mut writer = Writer::new();
     let body = ProduceRequest {
@@ -86,7 +86,7 @@ async fn throttle_time(client: &mut TcpStream) -> i32 {
 }
 
 #[tokio::test]
-async fn an_answer_says_how_long_its_connection_is_not_read() {
+async fn a_response_reports_the_time_for_which_its_connection_is_muted() {
     let quotas = quotas(user("ANONYMOUS"), quota::PRODUCER, 1_000.0);
     let server = start(quotas.clone());
     let connect = || TcpStream::connect(server.address());
@@ -100,7 +100,7 @@ async fn an_answer_says_how_long_its_connection_is_not_read() {
     assert!(throttle_time(&mut other).await > 0, "they share the quota");
     client.write_all(&produce(10)).await.unwrap();
     throttle_time(&mut client).await;
-    // The connection was waiting for a request already, which still counts, or has waited.
+    // The previous request may have been read before the connection was muted, so send another.
     client.write_all(&produce(10)).await.unwrap();
     throttle_time(&mut client).await;
     assert!(begun.elapsed() >= Duration::from_millis(3_900));
@@ -110,7 +110,7 @@ async fn an_answer_says_how_long_its_connection_is_not_read() {
 }
 
 #[tokio::test]
-async fn connections_beyond_the_rate_of_their_address_are_closed_after_a_while() {
+async fn connections_above_the_ip_rate_quota_are_closed_after_a_delay() {
     let server = start(quotas(
         [(IP.to_owned(), None)].into(),
         quota::CONNECTION,

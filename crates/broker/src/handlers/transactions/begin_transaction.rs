@@ -18,13 +18,13 @@ use crate::transactions::{TopicPartition, TransactionalProducer, Transactions};
 
 /// From this version on, clients know TRANSACTION_ABORTABLE.
 const KNOWS_ABORTABLE: i16 = 11;
-/// How often the coordinator is asked while the producer's last transaction is still ending.
+/// The maximum verification attempts while the producer's previous transaction is still ending.
 const QUESTIONS_MAX: u32 = 3;
 
 /// An error, and its message for the client.
 pub(crate) type Fault = (ResponseError, &'static str);
 
-/// Knows the open transactions of producers.
+/// Verifies the open transactions of producers.
 pub(crate) trait TransactionCoordinator: Send + Sync + 'static {
     /// See [`Transactions::verify`].
     fn verify(
@@ -46,12 +46,12 @@ impl TransactionCoordinator for Transactions {
     }
 }
 
-/// Whether clients leave it to the brokers to add partitions to a transaction.
+/// Whether brokers, and not clients, add partitions to a transaction.
 pub(crate) fn adds_partitions(produce_version: i16) -> bool {
     produce_version >= ADDS_PARTITIONS
 }
 
-/// How the coordinator knows these partitions.
+/// The names by which the coordinator identifies these partitions.
 pub(crate) fn names(partitions: &[Arc<Partition>]) -> Vec<TopicPartition> {
     let name = |partition: &Arc<Partition>| TopicPartition {
         topic: partition.topic.clone(),
@@ -60,8 +60,8 @@ pub(crate) fn names(partitions: &[Arc<Partition>]) -> Vec<TopicPartition> {
     partitions.iter().map(name).collect()
 }
 
-/// Returns the producer of the transactional batches in a request, if it has any. A fault concerns the whole
-/// request.
+/// Returns the producer of a request's transactional batches, if there are any. An error applies to
+/// the whole request.
 pub(crate) fn producer_of(
     request: &ProduceRequest,
 ) -> Result<Option<TransactionalProducer>, Fault> {
@@ -74,7 +74,7 @@ pub(crate) fn producer_of(
         return Ok(None);
     };
     let Some(transactional_id) = &request.transactional_id else {
-        // Kafka takes it for an id that the client may not use.
+        // Kafka treats this as an unauthorized transactional id.
         let error = ResponseError::TransactionalIdAuthorizationFailed;
         return Err((error, "a transactional batch without a transactional id"));
     };
@@ -89,8 +89,8 @@ pub(crate) fn producer_of(
     }))
 }
 
-/// Asks the coordinator until the producer's batches may enter the logs of all `partitions`. Returns the fault of
-/// batches that have no confirmation even then.
+/// Verifies the transaction with the coordinator until all `partitions` accept the producer's
+/// batches. Returns the error for batches that remain unverified.
 pub(crate) async fn confirm(
     coordinator: &impl TransactionCoordinator,
     producer: &TransactionalProducer,
@@ -111,7 +111,7 @@ pub(crate) async fn confirm(
         for (partition, log_end) in partitions.iter().zip(log_ends) {
             partition.confirm(id, epoch, Confirmation { log_end, revision });
         }
-        // The producer's last transaction may have ended while the coordinator was asked.
+        // The producer's previous transaction may have ended during the verification.
         partitions.retain(|partition| partition.standing(id, epoch) == Standing::Unconfirmed);
         if partitions.is_empty() {
             break;

@@ -15,7 +15,7 @@ use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 use crate::handlers::lookup;
 
-/// Every replica answers, not only the leader, as in Kafka.
+/// As in Kafka, every replica responds, not only the leader.
 pub(crate) async fn describe_producers(
     partitions: Arc<Partitions>,
     _context: Context,

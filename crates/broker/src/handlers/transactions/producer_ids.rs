@@ -30,7 +30,7 @@ pub(crate) async fn init_producer_id(
         .with_producer_epoch(epoch)
 }
 
-/// Fences the present producer of the transactional id, and aborts its transaction.
+/// Fences the current producer of the transactional id, and aborts its transaction.
 async fn init_transactional(
     broker: &Broker,
     id: &str,
@@ -62,7 +62,7 @@ async fn init_idempotent(
     }
     match broker.metadata.next_producer_id().await {
         Ok(id) => Ok(Producer { id, epoch: 0 }),
-        // Retriable, whatever the reason is that the controller gave no id.
+        // The error is retriable, regardless of why the controller returned no id.
         Err(refusal) => {
             debug!(%refusal, "cannot get a producer id from the controller");
             Err(ResponseError::CoordinatorLoadInProgress)
@@ -70,7 +70,8 @@ async fn init_idempotent(
     }
 }
 
-/// Producer that goes on after an error, from version 3 on; `None` if it starts.
+/// The id and epoch of a producer that recovers from an error (version 3 and later); `None` for a
+/// new producer.
 fn expected(request: &InitProducerIdRequest) -> Result<Option<Producer>, ResponseError> {
     match (request.producer_id.0, request.producer_epoch) {
         (-1, -1) => Ok(None),

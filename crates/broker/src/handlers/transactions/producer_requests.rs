@@ -25,7 +25,8 @@ use crate::transactions::{TransactionalProducer, Transactions};
 
 /// First version of these requests whose clients know PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 2;
-/// First version of EndTxn whose clients take another epoch from the response (transaction version 2).
+/// First version of EndTxn whose clients take a new epoch from the response (transaction version
+/// 2).
 const BUMPS_EPOCH: i16 = 5;
 
 /// Error code for a client that may know only the older error for a fenced producer.
@@ -46,8 +47,8 @@ fn producer(id: &TransactionalId, producer: ProducerId, epoch: i16) -> Transacti
     }
 }
 
-/// Versions from 4 on, which Kafka's brokers use, have several transactions, and may only ask whether the partitions
-/// are in them.
+/// From version 4 on, which Kafka's brokers use, a request has several transactions and can be
+/// verify-only.
 pub(crate) async fn add_partitions(
     broker: Arc<Broker>,
     context: Context,

@@ -61,7 +61,7 @@ fn find(groups: &Groups, id: &str) -> Result<TransactionRecord, ResponseError> {
     record.ok_or(ResponseError::TransactionalIdNotFound)
 }
 
-/// As in Kafka, groups whose offsets the transaction changes show as the coordinators that have them.
+/// As in Kafka, the transaction's groups are listed as the partitions of their coordinators.
 fn describe(
     response: DescribedTransaction,
     record: TransactionRecord,

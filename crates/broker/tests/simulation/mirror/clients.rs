@@ -124,7 +124,7 @@ pub(super) async fn resync(scenario: Arc<Scenario>) -> Result<()> {
             topic: place.0.to_owned(),
             partitions: vec![place.1],
         };
-        // It is refused while the source is down.
+        // The resync is rejected while the source is down.
         while act(client, &action).await.is_err() {
             sleep(POLL).await;
         }

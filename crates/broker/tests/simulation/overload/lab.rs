@@ -44,7 +44,7 @@ pub(super) const EVERY_ORDER: &[&[usize]] = &[
 ];
 /// The rate of a disk or link that the bulk producers saturate.
 pub(super) const SLOW_BYTES_PER_SECOND: u64 = 250_000;
-/// What a broker may queue for such a disk or for its peers: 1 s of writes.
+/// The most bytes that a broker may queue for such a disk or for its peers: 1 s of writes.
 pub(super) const QUEUED_BYTES_MAX: usize = SLOW_BYTES_PER_SECOND as usize;
 /// The default memory budget of flow control. A leader may use it when its disk hangs, because the
 /// followers commit without that disk.
@@ -68,7 +68,7 @@ pub(super) struct Lab {
     leaders: BTreeMap<Place, Vec<(i32, usize)>>,
     /// The longest disk or peer queue of any node since [`Lab::reset_observations`].
     queued_bytes_peak: usize,
-    /// The node whose disk hangs, or still writes what was queued meanwhile.
+    /// The node whose disk hangs, or is still writing the resulting backlog.
     hung: Option<usize>,
     figures: BTreeMap<&'static str, u64>,
 }

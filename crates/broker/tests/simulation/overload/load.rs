@@ -49,7 +49,7 @@ pub(super) const LIGHT: Profile = Profile {
     pause_ms: 200,
 };
 
-/// As much as the brokers accept.
+/// The highest rate that the brokers accept.
 pub(super) const BULK: Profile = Profile {
     connections: 8,
     record_bytes: 14_000,

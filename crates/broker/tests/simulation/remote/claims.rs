@@ -22,7 +22,7 @@ pub(super) struct Commit {
     pub(super) acknowledged_ms: Option<u64>,
 }
 
-/// What consumers read after a restore.
+/// The data that consumers read after a restore.
 #[derive(Default)]
 pub(super) struct Restored {
     /// The log start offset and the committed records.

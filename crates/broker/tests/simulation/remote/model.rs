@@ -1,4 +1,4 @@
-//! What the clients have written, and what a read must therefore return.
+//! The model of the clients' writes, which determines the valid results of a read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -28,7 +28,7 @@ pub(super) const TOGGLED: Place = ("toggled", 0);
 pub(super) const PLACES: [Place; 8] = [
     BUSY, QUIET, LEDGER, COMPACTED, BY_TIME, BY_SIZE, PURGED, TOGGLED,
 ];
-/// Deleted and restored.
+/// A partition that is deleted and restored.
 pub(super) const TEMPORARY: Place = ("temporary", 0);
 
 pub(super) const LOCAL_BYTES: u64 = 2_000;
@@ -47,7 +47,7 @@ pub(super) struct Scenario {
 pub(super) struct Model {
     /// The bucket of the brokers that start from now on.
     pub(super) url: &'static str,
-    /// Whether they give up on the store early, so that a run has time for many timeouts.
+    /// Whether those brokers use short store timeouts, so that a run has time for many of them.
     pub(super) has_short_timeouts: bool,
     /// Whether backup was turned off, and may not have caught up yet.
     pub(super) has_backup_gap: bool,
@@ -58,7 +58,7 @@ pub(super) struct Model {
     pub(super) next_id: RecordId,
     /// The transactions whose commit was requested.
     pub(super) committed: BTreeSet<u64>,
-    /// Those of the current cluster.
+    /// The commits in the current cluster.
     pub(super) commits: BTreeMap<u64, Commit>,
     /// The last catalog whose claim was checked.
     pub(super) checked_claim: Option<CatalogId>,
@@ -74,7 +74,7 @@ pub(super) struct Model {
 pub(super) struct Sent {
     pub(super) key: Bytes,
     pub(super) is_tombstone: bool,
-    /// At least its share of the batch.
+    /// An upper bound on the record's share of the batch.
     pub(super) bytes: u64,
     pub(super) timestamp: u64,
     pub(super) transaction: Option<u64>,

@@ -83,7 +83,7 @@ pub(super) const FAULTS: [Fault; 7] = [
 pub(super) enum Health {
     #[default]
     Healthy,
-    /// One in so many calls has a random fault.
+    /// One in this many calls has a random fault.
     Flaky(u64),
     /// Data objects are uploaded one by one, from this time on.
     Congested(u64),

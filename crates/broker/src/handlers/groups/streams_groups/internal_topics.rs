@@ -14,7 +14,7 @@ use crate::handlers::changes::Operator;
 use crate::handlers::context::Context;
 use crate::handlers::guards::may_create;
 
-/// Returns why one of them can't be created.
+/// Creates the topics. Returns the reason if a topic can't be created.
 pub(super) async fn create(
     broker: &Broker,
     (operator, context): (&Operator, &Context),
@@ -63,7 +63,7 @@ pub(super) async fn create(
     }
     metadata.wait_for_leaders(&names, deadline).await;
     let refusals = outcomes.into_iter().filter_map(Result::err);
-    // Another member may have had them created meanwhile.
+    // Another member's heartbeat may have created the topics meanwhile.
     let exists = ResponseError::TopicAlreadyExists.code();
     let mut refusals = refusals.filter(|refusal| refusal.code != exists);
     refusals.next().map(|refusal| refusal.message)

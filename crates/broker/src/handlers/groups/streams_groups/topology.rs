@@ -39,7 +39,7 @@ pub(super) fn read(topology: SentTopology) -> Result<Topology, Refused> {
     Ok(topology)
 }
 
-/// `None` if a position in a copartition group is beyond its list.
+/// Returns `None` if an index in a copartition group is out of range.
 fn read_subtopology(sent: SentSubtopology) -> Option<Subtopology> {
     let names = |names: Vec<StrBytes>| -> Vec<String> {
         names.into_iter().map(|name| name.to_string()).collect()

@@ -28,7 +28,7 @@ pub(super) struct Node {
     pub(super) groups: Arc<Groups>,
 }
 
-/// Brokers over disks in memory. The test sets their metadata image.
+/// Brokers with in-memory disks. The test sets their metadata image.
 pub(super) struct Cluster {
     pub(super) nodes: BTreeMap<u32, Node>,
     pub(super) image: watch::Sender<Arc<Image>>,

@@ -27,7 +27,7 @@ pub(super) fn member(id: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_is_not_turned_away_by_a_broker_that_has_just_started() {
+async fn a_starting_broker_does_not_permanently_reject_a_member() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let caught_up = Image::clone(&cluster.image.borrow());
@@ -48,7 +48,7 @@ async fn a_member_is_not_turned_away_by_a_broker_that_has_just_started() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_of_both_protocols_are_kept_apart_if_migration_is_disabled() {
+async fn a_group_cannot_mix_protocols_if_migration_is_disabled() {
     let config = GroupsConfig {
         migration_policy: MigrationPolicy::Disabled,
         ..GroupsConfig::default()

@@ -52,7 +52,7 @@ async fn commit_pending(groups: &Groups, request: TxnOffsetCommitRequest) -> i16
     answer.topics[0].partitions[0].error_code
 }
 
-/// Offset and error code for a consumer that wants no offset which may still change.
+/// The offset and error code for a consumer that requires stable offsets.
 async fn stable(groups: &Arc<Groups>) -> (i64, i16) {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(orders())
@@ -91,7 +91,8 @@ async fn offsets_that_arrive_after_the_end_of_their_transaction_are_refused() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let coordinator = groups.coordinator(GROUP).unwrap();
-    // The transaction's coordinator confirms it, and ends it before its answer arrives.
+    // The transaction coordinator verifies the transaction, and ends it before the response
+    // arrives.
     let ended = coordinator.end_offsets(GROUP, marker(1, true), None);
     let confirmed = async { ended.await.map(|()| None) };
     let late = commit_in_transaction(&groups, in_transaction("", -1, 20), false, confirmed).await;
@@ -169,13 +170,13 @@ async fn a_static_member_that_is_replaced_during_the_verification_does_not_commi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_member_of_this_generation_commits_in_a_transaction_if_it_says_who_it_is() {
+async fn a_transactional_commit_with_a_member_id_needs_the_current_generation() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let (member, generation) = join_alone(&groups, 9).await;
     let cases = [
         (&member[..], generation, 0),
-        // Clients before version 3 don't say it.
+        // Clients before version 3 send no member id or generation.
         ("", -1, 0),
         (
             &member[..],

@@ -24,9 +24,9 @@ use crate::handlers::lookup::{self, Readable};
 use crate::handlers::records::disk_reads::DiskReads;
 use crate::handlers::records::record_reads::{self, RemoteReads};
 
-/// From this version on, clients know zstd.
+/// First version whose clients support zstd.
 const KNOWS_ZSTD: i16 = 10;
-/// A quorum that has not confirmed its leader after this time is taken for lost.
+/// The timeout for a quorum to confirm the leader. After it, the quorum is considered lost.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
 
 /// Why this broker does not serve a partition.
@@ -48,7 +48,7 @@ impl From<ResponseError> for NotServed {
 /// The limits on the rest of a response.
 pub(super) struct Limit<'a> {
     pub bytes_max: usize,
-    /// Whether the next batch may exceed them.
+    /// Whether the next batch may exceed the limits.
     pub at_least_one: bool,
     pub disk: DiskReads,
     pub remote: RemoteReads<'a>,
@@ -56,9 +56,9 @@ pub(super) struct Limit<'a> {
 
 pub(super) struct PartitionRead {
     pub from: Readable,
-    /// From before anything else was read.
+    /// The partition's revision before anything else was read.
     pub revision: Revision,
-    /// End offset for this reader, from before the records were read.
+    /// The end offset for this reader, taken before the records were read.
     pub end_offset: i64,
     pub records: Records,
     /// Set if the client's log diverges from the leader's.

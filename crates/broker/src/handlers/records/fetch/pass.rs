@@ -16,7 +16,7 @@ thread_local! {
     pub(crate) static PARTITIONS_READ: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// The place of a partition in its [`FetchContext`], and the result of its read.
+/// The position of a partition in its [`FetchContext`], and the result of its read.
 pub(super) type Answer = (usize, Result<PartitionRead, NotServed>);
 
 /// The result of a pass.
@@ -28,25 +28,25 @@ pub(super) struct Pass {
     pub deferred_bytes: usize,
     /// An error, a redirect or a diverging log, which is returned without waiting.
     pub urgent: bool,
-    /// Such an error is held back for a moment, because some clients retry without a pause.
+    /// A remote storage error is delayed briefly, because some clients retry without a backoff.
     pub has_remote_error: bool,
     /// Whether any read has [`PartitionRead::awaits_lease`].
     pub awaits_lease: bool,
-    /// Place of the last partition with records: the next fetch of the session starts after it.
+    /// The position of the last partition with records. The session's next fetch starts after it.
     pub last: usize,
-    /// Place of the first partition that was left out, if a read from disk was skipped.
+    /// The position of the first omitted partition, if a read from disk was skipped.
     pub skipped: Option<usize>,
     pub has_disk_reads: bool,
 }
 
-/// Iterates over `sorted` from the first item whose place is at least `first`, and wraps around.
+/// Iterates over `sorted` from the first item whose position is at least `first`, and wraps around.
 fn rotated<T>(sorted: &[T], first: usize, place: fn(&T) -> usize) -> impl Iterator<Item = &T> {
     let (before, after) = sorted.split_at(sorted.partition_point(|it| place(it) < first));
     after.iter().chain(before)
 }
 
 impl Pass {
-    /// Prepares a wait: watches the partitions, and moves the answers of the idle ones to `idle`.
+    /// Prepares a wait: watches the partitions, and moves the results of the idle ones to `idle`.
     pub(super) fn watch(&mut self, reading: &mut FetchContext, idle: &mut Vec<Answer>) {
         idle.extend(self.answers.extract_if(.., |(place, answer)| {
             let read = answer.as_ref().ok();
@@ -63,8 +63,8 @@ impl Pass {
         }));
     }
 
-    /// The reads of the next fetch in their order, if the consumer continues after these records.
-    /// The answers must be sorted.
+    /// The reads of the next fetch in order, if the consumer continues after these records. The
+    /// results must be sorted.
     pub(super) fn next_reads(
         &self,
         reading: &FetchContext,
@@ -86,7 +86,7 @@ impl Pass {
     }
 }
 
-/// Reads the partitions at the places in `due`, which is sorted.
+/// Reads the partitions at the positions in `due`, which is sorted.
 pub(super) async fn read_all(
     reader: PartitionReader<'_>,
     reading: &FetchContext,

@@ -97,7 +97,7 @@ pub(super) async fn answer(
     response
 }
 
-/// Whether too few replicas are in sync for acks=all by now.
+/// Whether too few replicas are now in sync for acks=all.
 fn lacks_replicas(partitions: &Partitions, topic: &TopicRef, index: i32) -> bool {
     let registry = partitions.registry();
     let topic = lookup::topic(&registry, topic).ok();

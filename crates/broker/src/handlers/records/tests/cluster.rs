@@ -40,7 +40,7 @@ use crate::handlers::records::{fetch, offset_lookup, produce};
 use crate::handlers::transactions::begin_transaction::TransactionCoordinator;
 use crate::transactions::{TopicPartition, TransactionalProducer};
 
-/// What the handlers know of the tests' client.
+/// The request context of the test client.
 pub(super) fn client(version: i16) -> Context {
     Context {
         version,
@@ -63,13 +63,13 @@ pub(super) struct Cluster {
     pub(super) coordinator: Arc<Coordinator>,
 }
 
-/// Confirms every transaction, unless it has a refusal.
+/// A stub coordinator that verifies every transaction, unless an error is set.
 #[derive(Default)]
 pub(super) struct Coordinator {
     pub(super) refusal: Mutex<Option<ResponseError>>,
-    /// The end of the producer's last transaction, which it writes before it answers.
+    /// The marker of the producer's previous transaction, which the stub writes before it responds.
     pub(super) last_marker: Mutex<Option<(Arc<Partition>, Marker)>>,
-    /// What it was asked: whose transaction, its partitions, and whether to add them.
+    /// The requests received: the producer, its partitions, and whether to add them.
     pub(super) questions: Mutex<Vec<(TransactionalProducer, Vec<i32>, bool)>>,
 }
 
@@ -308,7 +308,7 @@ impl Cluster {
         self.offset_for(topic, version, timestamp, 0).await
     }
 
-    /// Asks for an offset with this isolation level.
+    /// Requests an offset with this isolation level.
     pub(super) async fn offset_for(
         &self,
         topic: &str,
@@ -397,7 +397,7 @@ pub(super) fn batch(sent: Sent) -> Bytes {
         producer_epoch: if sent.producer < 0 { -1 } else { sent.epoch },
         timestamp_type: TimestampType::Creation,
         offset: at,
-        // The encoder starts another batch when sequence numbers don't count up.
+        // The encoder starts a new batch if sequence numbers are not consecutive.
         sequence: sent.sequence + at as i32,
         timestamp: sent.timestamp + at,
         key: None,

@@ -79,7 +79,7 @@ fn records(replica: &Partition) -> BTreeMap<i64, (Bytes, u8)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_each_key_the_newest_record_stays_also_after_a_restart() {
+async fn compaction_keeps_the_latest_record_of_each_key_across_a_restart() {
     let store: SharedStore = Arc::new(MemoryDisk::new(Sync::Always));
     let broker = Cluster::start_on(Arc::clone(&store)).await;
     broker.create(TOPIC, 1, CONFIGS).await;
@@ -135,7 +135,7 @@ async fn start(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_has_lost_its_disk_gets_the_compacted_log_of_the_others() {
+async fn a_replica_that_lost_its_disk_recovers_the_compacted_log() {
     let (mut listeners, mut peers) = (Vec::new(), Vec::new());
     for id in 1..=3 {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -155,7 +155,7 @@ async fn a_replica_that_has_lost_its_disk_gets_the_compacted_log_of_the_others()
     eventually("a leader", || brokers.iter().any(leads)).await;
     let place = brokers.iter().position(leads).expect("a leader");
     let leader = brokers.remove(place);
-    // More than the log between two checkpoints: what is purged ends at one.
+    // More than the log between two checkpoints, because a purge ends at a checkpoint.
     let large = vec![7; 900_000];
     for _ in 0..40 {
         let appended = leader.produce(TOPIC, keyed(&["ann"], &large)).await;

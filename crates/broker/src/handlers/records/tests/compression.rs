@@ -8,7 +8,8 @@ use kafka_protocol::records::{Compression, RecordBatchDecoder};
 use super::cluster::*;
 use crate::handlers::records::fetch;
 
-/// `compression.type`, and what the encoder calls it, by their number in a batch's attributes.
+/// Each `compression.type` with the encoder's equivalent, indexed by its number in a batch's
+/// attributes.
 const TYPES: [(&str, Compression); 5] = [
     ("uncompressed", Compression::None),
     ("gzip", Compression::Gzip),
@@ -34,7 +35,7 @@ async fn batches_are_stored_in_the_compression_of_their_topic() {
         cluster.create(topic, 1, &configs).await;
         let mut next = 0;
         for (_, compression) in TYPES {
-            // The larger ones are compressed on a thread of their own.
+            // The larger batches are compressed on a separate thread.
             for count in [2, 1_000] {
                 let sent = sent(compression, next, count);
                 let answer = cluster.produce(topic, sent.clone()).await;
@@ -91,7 +92,7 @@ async fn the_size_of_a_batch_is_limited_as_sent_and_as_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_compressed_record_is_limited_as_it_is_when_unpacked() {
+async fn the_record_size_limit_applies_to_the_decompressed_size() {
     let cluster = Cluster::start().await;
     let limit = |bytes| [("max.decompressed.message.bytes", bytes)];
     cluster.create("small", 1, &limit("5")).await;
@@ -102,14 +103,14 @@ async fn a_compressed_record_is_limited_as_it_is_when_unpacked() {
     }
     let packed = sent(Compression::Gzip, 0, 100);
     assert_eq!(cluster.produce("large", packed).await.error_code, 0);
-    // As in Kafka, the limit is for what is unpacked.
+    // As in Kafka, the limit applies only to compressed batches.
     let plain = sent(Compression::None, 0, 2);
     assert_eq!(cluster.produce("small", plain).await.error_code, 0);
     cluster.raft.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_unpacked_is_corrupt_where_the_broker_has_to() {
+async fn bad_compressed_data_is_corrupt_if_the_topic_recompresses_or_compacts() {
     let cluster = Cluster::start().await;
     cluster.create("as-sent", 1, &[]).await;
     cluster
@@ -141,7 +142,7 @@ async fn what_cannot_be_unpacked_is_corrupt_where_the_broker_has_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn consumers_that_do_not_know_zstd_are_told_so() {
+async fn consumers_without_zstd_support_get_unsupported_compression_type() {
     let cluster = Cluster::start().await;
     cluster
         .create("orders", 1, &[("compression.type", "zstd")])

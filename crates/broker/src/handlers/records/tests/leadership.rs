@@ -37,9 +37,9 @@ pub(super) async fn start_three() -> Vec<Cluster> {
     brokers
 }
 
-/// Consumers start over when they are told that their offset is out of range.
+/// Consumers reset their offset when they get OFFSET_OUT_OF_RANGE.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_offset_is_out_of_range_for_a_leader_that_no_quorum_confirms() {
+async fn a_leader_without_a_quorum_never_returns_offset_out_of_range() {
     let mut brokers = start_three().await;
     let deadline = Instant::now() + Duration::from_secs(60);
     brokers[0].create_replicated(TOPIC, 1, 3, &[]).await;

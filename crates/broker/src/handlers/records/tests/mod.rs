@@ -29,7 +29,7 @@ use drave_protocol::record_batch::BatchHeader;
 use cluster::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn batches_are_fetched_as_produced_but_for_offset_and_epoch() {
+async fn batches_are_fetched_as_produced_except_for_offset_and_epoch() {
     let cluster = Cluster::start().await;
     cluster.create("orders", 1, &[]).await;
     let now = now_ms();
@@ -187,7 +187,7 @@ async fn with_log_append_time_records_carry_the_brokers_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fetch_waits_for_records_and_no_longer_than_asked() {
+async fn a_fetch_waits_for_records_until_max_wait() {
     let cluster = Arc::new(Cluster::start().await);
     cluster.create("orders", 2, &[]).await;
     let mut request = from("orders", 0, 0);
@@ -196,7 +196,7 @@ async fn a_fetch_waits_for_records_and_no_longer_than_asked() {
     assert_eq!(cluster.fetch(request.clone()).await.record_bytes(), 0);
     assert!(started.elapsed() >= Duration::from_millis(200));
 
-    // More than one batch has: the fetch waits for batches of both partitions.
+    // `min_bytes` exceeds one batch, so the fetch waits for batches of both partitions.
     let records = batch(plain(now_ms(), 5));
     request.max_wait_ms = 30_000;
     request.min_bytes = records.len() as i32 + 1;

@@ -20,7 +20,8 @@ use crate::handlers::records::produce;
 use crate::handlers::records::record_calls::{Appending, Producing};
 use crate::handlers::transactions::describe_producers;
 
-/// The last version with which clients add partitions themselves, and the first one with which brokers do.
+/// The last version in which clients add partitions to a transaction, and the first in which
+/// brokers do.
 const OLD: i16 = 11;
 const NEW: i16 = 12;
 
@@ -99,10 +100,10 @@ fn committed(fetch_offset: i64) -> FetchRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_coordinator_is_asked_once_for_each_transaction_and_partition() {
+async fn verification_runs_once_per_transaction_and_partition() {
     let cluster = Cluster::start().await;
     cluster.create("orders", 2, &[]).await;
-    // Without waiting for an answer, as producers do.
+    // Pipeline the requests, as producers do.
     let mut begun = Vec::new();
     for sequence in [0, 2, 4] {
         let batches = vec![within(9, sequence), within(9, sequence)];
@@ -130,7 +131,7 @@ async fn the_coordinator_is_asked_once_for_each_transaction_and_partition() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_coordinator_does_not_confirm_is_not_appended() {
+async fn an_unverified_batch_is_not_appended() {
     let cluster = Cluster::start().await;
     cluster.create("orders", 1, &[]).await;
     for (version, refusal, told) in [
@@ -150,7 +151,7 @@ async fn what_the_coordinator_does_not_confirm_is_not_appended() {
         );
     }
     *cluster.coordinator.refusal.lock().unpoisoned() = None;
-    // The first batch was refused: the one behind it must not take its place.
+    // The first batch was rejected, and the next batch must not take its place.
     let overtaking = send(&cluster, NEW, vec![within(9, 2)]).await;
     assert_eq!(overtaking, [OutOfOrderSequenceNumber.code()]);
     assert_eq!(cluster.offset("orders", 10, -1).await.1, 0);
@@ -177,7 +178,7 @@ async fn a_transaction_whose_only_batch_is_refused_can_be_committed() {
     }
     let asked = std::mem::take(&mut *cluster.coordinator.questions.lock().unpoisoned());
     assert_eq!((&asked[0].1[..], asked[0].2), (&[0][..], true));
-    // The batch behind it must not take its place.
+    // The next batch must not take the place of the rejected one.
     let overtaking = send(&cluster, NEW, vec![within(9, 2)]).await;
     assert_eq!(overtaking, [OutOfOrderSequenceNumber.code()]);
     assert_eq!(cluster.offset("orders", 10, -1).await.1, 0);
@@ -185,11 +186,12 @@ async fn a_transaction_whose_only_batch_is_refused_can_be_committed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_waits_until_the_one_before_has_ended() {
+async fn a_transaction_waits_until_the_previous_one_has_ended() {
     let cluster = Cluster::start().await;
     cluster.create("orders", 1, &[]).await;
     assert_eq!(send(&cluster, NEW, vec![within(9, 0)]).await, [0]);
-    // The client knows that its transaction is committed; its marker comes while the next one begins in a new epoch.
+    // The client knows that its transaction is committed. The marker arrives while the next
+    // transaction begins in a new epoch.
     let last = Marker {
         producer_epoch: 1,
         ..marker(9, true)
@@ -209,7 +211,7 @@ async fn a_transaction_waits_until_the_one_before_has_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn batches_that_do_not_fit_their_request_are_refused() {
+async fn batches_with_inconsistent_transaction_fields_are_rejected() {
     let cluster = Cluster::start().await;
     cluster.create("orders", 2, &[]).await;
     let unnamed = queue(&cluster, NEW, None, vec![within(9, 0)]).await;
@@ -282,7 +284,7 @@ async fn consumers_get_records_when_their_transaction_has_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fetch_session_tells_that_a_transaction_has_ended() {
+async fn a_fetch_session_reports_the_end_of_a_transaction() {
     let cluster = Cluster::start().await;
     cluster.create("orders", 1, &[]).await;
     assert_eq!(send(&cluster, NEW, vec![within(9, 0)]).await, [0]);
