@@ -25,8 +25,7 @@ impl HostPort {
         self.host.parse().ok()
     }
 
-    /// Returns whether the address stands for all interfaces of a machine: one can listen on it,
-    /// but not connect to it.
+    /// Returns whether this is a wildcard address, which can be bound but not connected to.
     pub fn is_unspecified(&self) -> bool {
         self.ip().is_some_and(|ip| ip.is_unspecified())
     }
@@ -107,8 +106,8 @@ impl From<SocketAddr> for HostPort {
     }
 }
 
-/// The persisted form. The first two variants are the bytes of a [`SocketAddr`],
-/// which is what was written before there were names: never reorder.
+/// The persisted form. The first two variants encode as a [`SocketAddr`] does, which was the format
+/// before host names were supported. Never reorder the variants.
 #[derive(Serialize, Deserialize)]
 enum Encoded {
     V4(Ipv4Addr, u16),
@@ -141,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_addresses_read_back_as_they_are_written() {
+    fn host_names_and_ip_addresses_round_trip() {
         for text in [
             "kafka-1.example.com:9092",
             "10.0.0.1:1",
@@ -161,14 +160,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_place_to_listen_has_no_address() {
+    fn wildcard_addresses_and_port_zero_cannot_be_dialed() {
         let fault = |text: &str| text.parse::<HostPort>().expect(text).fault();
         assert!(fault("0.0.0.0:9092").is_some() && fault("[::]:9092").is_some());
         assert!(fault("localhost:0").is_some() && fault("localhost:1").is_none());
     }
 
     #[test]
-    fn an_address_has_the_bytes_that_it_had_before_there_were_names() {
+    fn an_ip_address_keeps_the_encoding_of_a_socket_address() {
         let config = bincode::config::standard();
         for text in ["127.0.0.1:9093", "[2001:db8::7]:80"] {
             let before: SocketAddr = text.parse().expect(text);

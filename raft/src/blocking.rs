@@ -4,8 +4,8 @@ use std::io;
 
 use drave_storage::{Completion, SharedLog, Write};
 
-/// Runs `work` on a blocking thread; or at once if the store never blocks, as in a simulation,
-/// which has no threads and no order but its own.
+/// Runs `work` on a blocking thread, or inline if the store never blocks. A simulation runs it
+/// inline, because threads would make the order nondeterministic.
 pub async fn run<T: Send + 'static>(
     never_blocks: bool,
     work: impl FnOnce() -> T + Send + 'static,
@@ -17,8 +17,8 @@ pub async fn run<T: Send + 'static>(
     done.map_err(io::Error::other)
 }
 
-/// Submits a write. While the store's queue is full a blocking thread waits for it: the async
-/// threads have heartbeats to send.
+/// Submits a write. If the store's queue is full, the wait runs on a blocking thread, because the
+/// async threads must keep sending heartbeats.
 pub(crate) async fn submit(
     log: &SharedLog,
     write: Write,

@@ -66,7 +66,7 @@ pub fn decode_fixed<'a, T: Deserialize<'a>>(
     read(body(version, bytes)?, FIXED)
 }
 
-/// Version of a record, for those that exist in several.
+/// Returns the version of a record, for formats that have several versions.
 pub fn version_of(bytes: &[u8]) -> Result<u8, FormatError> {
     let version = bytes.first().copied();
     version.ok_or_else(|| FormatError::Malformed("the record is empty".to_owned()))
@@ -85,7 +85,7 @@ pub(crate) fn encode_message<T: Serialize>(message: &T) -> Bytes {
     write(Vec::with_capacity(128), message, standard())
 }
 
-/// Decodes what [`encode_message`] wrote, and nothing more.
+/// Decodes the output of [`encode_message`]. Rejects trailing bytes.
 pub(crate) fn decode_message<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, FormatError> {
     read(bytes, standard())
 }
@@ -125,8 +125,8 @@ where
     }
 }
 
-/// Decodes what the bytes begin with, and tells how many it took. Allocates no more than 1 MiB, or 512 times the size of the
-/// input, for bytes that are not there.
+/// Decodes the first value in the bytes, and returns the number of bytes consumed. A false length
+/// prefix allocates at most 1 MiB, or 512 times the size of the input.
 fn read_first<'a, T, E, I>(
     bytes: &'a [u8],
     config: Configuration<E, I>,
@@ -165,13 +165,13 @@ mod tests {
     }
 
     #[test]
-    fn small_numbers_count_for_more_than_their_bytes_and_still_fit() {
+    fn one_byte_integers_fit_within_the_size_limit() {
         let value: Vec<u128> = vec![1; 66_000];
         assert_eq!(decode::<Vec<u128>>(1, &encode(1, &value)), Ok(value));
     }
 
     #[test]
-    fn a_length_that_is_only_claimed_is_refused() {
+    fn a_length_prefix_beyond_the_input_is_refused() {
         for length in [1u64 << 22, 1 << 40, 1 << 63, u64::MAX] {
             let bytes = [&[0xfd][..], &length.to_le_bytes()].concat();
             for _ in 0..1_000 {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn other_versions_surplus_bytes_and_no_bytes_are_refused() {
+    fn unknown_versions_trailing_bytes_and_empty_input_are_refused() {
         assert_eq!(encode(7, &300u32)[..], [7, 251, 44, 1]);
         assert_eq!(decode::<u32>(7, &[8, 1]), Err(FormatError::Version(8)));
         assert!(decode::<u32>(7, &[7, 1, 0]).is_err());

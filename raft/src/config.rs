@@ -72,23 +72,23 @@ fn new_config(resumes_term: bool) -> Arc<openraft::Config> {
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
         purge_batch_size: 1,
-        // A follower catches up by the log as long as that has the entries.
+        // A follower catches up from the log as long as the log has the entries.
         replication_lag_threshold: u64::MAX,
         install_snapshot_timeout: 10_000,
         api_channel_size: Some(RAFT_CALLS_QUEUED_MAX),
         notification_channel_size: Some(RAFT_CALLS_QUEUED_MAX),
         state_machine_channel_size: Some(RAFT_APPLIES_QUEUED_MAX),
-        // Statistics that nobody reads, and that would take 144 KiB for each group.
+        // These statistics are unused, and would take 144 KiB for each group.
         log_stage_capacity: Some(1),
         ..openraft::Config::default()
     })
 }
 
-/// Passes openraft's answer to whoever waits for it.
+/// Passes openraft's response to the waiting caller.
 pub(crate) struct Responder<T>(oneshot::Sender<T>);
 
 impl<T> Responder<T> {
-    /// Returns a responder, and the receiver of its answer.
+    /// Returns a responder and the receiver of its response.
     pub(crate) fn new() -> (Self, oneshot::Receiver<T>) {
         let (sender, receiver) = oneshot::channel();
         (Responder(sender), receiver)
@@ -97,7 +97,7 @@ impl<T> Responder<T> {
 
 impl<T: OptionalSend + 'static> openraft::raft::responder::Responder<Types, T> for Responder<T> {
     fn on_complete(self, result: T) {
-        // An error means that nobody waits any more: the entry is committed all the same.
+        // An error means that the caller has stopped waiting. The entry is still committed.
         drop(self.0.send(result));
     }
 }

@@ -29,8 +29,8 @@ const REPLICA: ReplicaId = ReplicaId {
     directory: 7,
 };
 
-/// Decodes a frame as the receivers do, in either direction. What is let pass
-/// must be fit to be handed on; the verdict itself does not matter.
+/// Decodes a frame as the receivers do, in either direction. A frame may be accepted or rejected,
+/// but an accepted one must be safe to process.
 fn judge_frame(bytes: &[u8]) {
     let Ok(frame) = Frame::decode(Bytes::copy_from_slice(bytes)) else {
         return;
@@ -78,7 +78,7 @@ fn judge_persisted(bytes: &[u8]) {
     checkpoint::decode(bytes).ok();
 }
 
-/// The bytes of a message in a frame, without the length in front.
+/// Encodes a message as a frame, without the length prefix.
 fn framed(frame_type: FrameType, message: Message) -> Vec<u8> {
     let frame = Frame {
         frame_type,
@@ -212,7 +212,7 @@ fn good_frames() -> Vec<Vec<u8>> {
     frames
 }
 
-/// A checkpoint: version, where its membership stands, the membership, the machine.
+/// A checkpoint: the version, the membership's log id, the membership and the state.
 fn checkpoint() -> Vec<u8> {
     let at = Some(messages::id_record(&entry_id(2, 4)));
     codec::encode_message(&(1u8, at, membership().to_vec(), b"machine".to_vec())).to_vec()
@@ -223,7 +223,7 @@ fn runtime() -> tokio::runtime::Runtime {
     builder.build().expect("a runtime")
 }
 
-/// Reads frames until the bytes end or are none.
+/// Reads frames until the input ends or is invalid.
 async fn read_all(bytes: &[u8]) -> usize {
     let mut reader = FrameReader::new(bytes);
     let mut frames = 0;
@@ -234,7 +234,7 @@ async fn read_all(bytes: &[u8]) -> usize {
 }
 
 #[test]
-fn what_did_harm_once_does_none() {
+fn frames_of_the_regression_corpus_are_rejected() {
     for (name, bytes) in corpus::known("peer_frame") {
         println!("{name}");
         judge_frame(&bytes);
@@ -248,7 +248,7 @@ fn what_did_harm_once_does_none() {
 }
 
 #[test]
-fn what_is_edited_below_is_good_as_it_is() {
+fn the_fuzz_seed_inputs_are_valid() {
     messages::decode_append(&append()).expect("our own append");
     let record = checkpoint::decode(&checkpoint()).map(|_| ());
     record.expect("our own checkpoint");
@@ -261,10 +261,10 @@ fn what_is_edited_below_is_good_as_it_is() {
 }
 
 #[test]
-fn a_frame_that_is_only_announced_ends_the_reading() {
+fn a_length_prefix_without_its_frame_stops_the_reader() {
     let largest = (FRAME_BYTES_MAX as u32).to_be_bytes();
     assert!(check_length(FRAME_BYTES_MAX).is_ok());
-    // 64 MiB are announced and never come: a thousand times, at once.
+    // Each of 1,000 reads announces 64 MiB that never arrive, and must return at once.
     for _ in 0..1_000 {
         assert_eq!(runtime().block_on(read_all(&largest)), 0);
     }
@@ -272,7 +272,7 @@ fn a_frame_that_is_only_announced_ends_the_reading() {
 }
 
 #[test]
-fn a_count_that_is_only_claimed_sets_no_memory_aside() {
+fn a_false_element_count_allocates_no_memory() {
     // 2^62 groups that the sender leads, in nine bytes.
     let claim = [&[0xfd][..], &(1u64 << 62).to_le_bytes()].concat();
     for _ in 0..1_000 {
@@ -300,12 +300,12 @@ fn hello() -> Vec<u8> {
 }
 
 #[test]
-fn frames_of_peers() {
+fn fuzzed_peer_frames_never_panic() {
     corpus::hunt("frames of peers", &good_frames(), 20_000, judge_frame);
 }
 
 #[test]
-fn hellos_of_peers() {
+fn fuzzed_peer_hellos_never_panic() {
     let runtime = runtime();
     let read = |mut bytes: &[u8]| runtime.block_on(Hello::read(&mut bytes)).is_ok();
     assert!(read(&hello()));
@@ -318,7 +318,7 @@ proptest! {
     #![proptest_config(corpus::config(3_000))]
 
     #[test]
-    fn noise_is_judged_without_panic(bytes in corpus::noise(200)) {
+    fn random_bytes_never_panic(bytes in corpus::noise(200)) {
         judge_frame(&bytes);
         judge_headers(&bytes);
         judge_persisted(&bytes);
@@ -329,14 +329,14 @@ proptest! {
     }
 
     #[test]
-    fn edited_messages_are_judged_without_panic(edits in corpus::edits()) {
+    fn mutated_messages_never_panic(edits in corpus::edits()) {
         for good in good_frames() {
             judge_frame(&corpus::edited(&good, &edits));
         }
     }
 
     #[test]
-    fn edited_records_are_judged_without_panic(edits in corpus::edits()) {
+    fn mutated_records_never_panic(edits in corpus::edits()) {
         let vote = messages::encode_vote(&RaftVote::new(3, REPLICA));
         for good in [&vote[..], &membership()[..], &checkpoint()[..]] {
             judge_persisted(&corpus::edited(good, &edits));
@@ -344,7 +344,7 @@ proptest! {
     }
 
     #[test]
-    fn edited_streams_and_hellos_are_read_without_panic(edits in corpus::edits()) {
+    fn mutated_streams_and_hellos_never_panic(edits in corpus::edits()) {
         let stream: Vec<u8> = good_frames()
             .iter()
             .flat_map(|frame| [&(frame.len() as u32).to_be_bytes()[..], frame].concat())

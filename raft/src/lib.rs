@@ -4,7 +4,7 @@
 //! independent of Kafka. Start reading at [`RaftNode`], which owns all tasks, and then at
 //! [`Group`], which is one replica of one log.
 
-// Tasks of simulated nodes can stand still.
+// The simulation can pause the tasks of a node.
 #[cfg(feature = "simulation")]
 extern crate drave_simulation as tokio;
 

@@ -8,14 +8,14 @@ const MIB: usize = 1 << 20;
 
 /// Length of a host's name, as in DNS.
 pub(crate) const HOST_BYTES_MAX: usize = 255;
-/// Incoming connections that may be in their handshake at once; one more ends the oldest.
+/// Concurrent incoming handshakes. One more closes the oldest connection.
 pub const PEER_HANDSHAKES_MAX: usize = 256;
 /// Faults of incoming connections that are remembered, so that each is logged once a minute.
 pub(crate) const HANDSHAKE_FAULTS_LOGGED_MAX: usize = 1024;
 /// Bytes of the optional fields of a hello, read before the sender is known.
 pub(crate) const HELLO_FIELDS_BYTES_MAX: usize = 4 * KIB;
-/// Bytes of a frame, without its length field. Few in a simulation, so that a message that grows
-/// with the state exceeds it.
+/// Bytes of a frame, without its length field. The limit is low in a simulation, so that a message
+/// that grows with the state exceeds it.
 pub(crate) const FRAME_BYTES_MAX: usize = if cfg!(feature = "simulation") {
     32 * KIB
 } else {
@@ -31,13 +31,15 @@ pub(crate) const SHARED_FRAME_BYTES_MAX: usize = 32 * KIB;
 pub(crate) const FRAME_PREALLOCATED_BYTES_MAX: usize = MIB;
 /// Bytes queued for one connection.
 pub(crate) const OUTBOX_BYTES_MAX: usize = 64 * MIB;
-/// Control frames may exceed [`OUTBOX_BYTES_MAX`] by this much, so that bulk frames can't shut them out.
+/// Control frames may exceed [`OUTBOX_BYTES_MAX`] by this much, so that bulk frames can't starve
+/// them.
 pub(crate) const OUTBOX_CONTROL_BYTES_EXTRA: usize = 8 * MIB;
 /// On a slower link, appends time out before they have arrived.
 pub(crate) const LINK_BYTES_PER_SECOND_MIN: usize = 100_000;
-/// A batch of frames is written once it has this many bytes: control frames wait for no more.
+/// A batch of frames is written once it has this many bytes, which bounds the wait of control
+/// frames.
 pub(crate) const WRITE_BATCH_BYTES: usize = MIB;
-/// Frames of one such batch.
+/// Frames in one write batch.
 pub(crate) const WRITE_BATCH_FRAMES_MAX: usize = 1024;
 /// Smaller pieces of a frame are copied into one buffer, which is cheaper than a slice of `writev`.
 pub(crate) const WRITE_COPY_BYTES_MAX: usize = 512;
@@ -55,8 +57,8 @@ const _: () = assert!(WRITE_BATCH_BYTES <= OUTBOX_BYTES_MAX);
 
 // Replication.
 
-/// Bytes of entries in one append request; a larger entry gets a request of its own. Few in a simulation, whose logs
-/// are short: a fault then finds replicas with a part of one.
+/// Bytes of entries in one append request; a larger entry gets a request of its own. The limit is
+/// low in a simulation, whose logs are short, so that faults hit replicas with a partial log.
 pub(crate) const APPEND_BYTES_MAX: usize = if cfg!(feature = "simulation") {
     16 * KIB
 } else {
@@ -96,7 +98,7 @@ pub(crate) const COMMAND_BYTES_MAX: usize = FRAME_BYTES_MAX / 64 * 63;
 pub(crate) const RECORDS_APPEND_BYTES_MIN: u64 = 68;
 /// The most that the space ledger adds to an append request for the overhead of small entries.
 pub(crate) const SMALL_ENTRIES_EXTRA_BYTES: u64 = 256 * KIB as u64;
-/// Smaller append requests may use more of the disk's reserve: they keep the group going.
+/// Smaller append requests may use more of the disk's reserve, so that the group stays available.
 pub(crate) const BULK_APPEND_BYTES_MIN: u64 = 4 * KIB as u64;
 /// Bytes of entries read at once to apply them.
 pub(crate) const APPLY_READ_BYTES_MAX: usize = 4 * MIB;
@@ -114,11 +116,12 @@ const _: () = assert!(APPENDS_IN_RAFT_MAX <= APPENDS_QUEUED_MAX);
 
 // Leadership.
 
-/// Groups of this node that stand for election at once; the others wait for their turn.
+/// Concurrent campaigns of this node's groups. Further groups wait.
 pub(crate) const CAMPAIGNS_MAX: usize = 128;
 /// Leaderships in one announcement; more take several messages.
 pub(crate) const LEADERSHIPS_PER_MESSAGE_MAX: usize = 4096;
-/// Leaderships won that wait for a slow receiver; it is told that it has missed older ones.
+/// Notifications of won elections that are queued for a slow receiver. Beyond this, it gets
+/// `Lagged`.
 pub(crate) const GROUPS_WON_QUEUED_MAX: usize = 1024;
 /// Groups that a node hands back to their preferred leaders in one round.
 pub(crate) const HAND_BACKS_PER_ROUND_MAX: usize = 100;
@@ -138,21 +141,21 @@ pub(crate) const BACKGROUND_WAKES_MAX: usize = 256;
 
 // Checkpoints, purges and repairs.
 
-/// Newest checkpoints of a group that are all retained; of older ones, only some are.
+/// The newest checkpoints of a group that are all retained. Older checkpoints are thinned out.
 pub(crate) const CHECKPOINTS_RECENT_MAX: usize = 16;
-/// Terms of purged entries that a log remembers, to compare itself with those of replicas that were away.
+/// Terms of purged entries that a log retains, for comparisons with replicas that were offline.
 pub(crate) const TERMS_REMEMBERED_MAX: usize = 256;
-/// Groups of which one request asks the past.
+/// Groups in one request for committed history.
 pub(crate) const QUESTIONS_MAX: usize = 256;
-/// Purges that wait for their turn; one more is dropped, and the group's next checkpoint asks again.
+/// Queued purges. A further one is dropped, and the group's next checkpoint requests it again.
 pub(crate) const PURGES_QUEUED_MAX: usize = 1024;
 /// Bytes of entries that a peer is sent to repair its log; a larger entry is sent alone.
 pub(crate) const REPAIR_BYTES_MAX: usize = APPEND_BYTES_MAX;
 /// Entries that a peer is sent to repair its log: they are read under the group's lock.
 pub(crate) const REPAIR_ENTRIES_MAX: u64 = 256;
-/// Such answers that are read from disk at the same time; a request beyond is dropped.
+/// Repair responses that are read from disk concurrently. Further requests are dropped.
 pub(crate) const REPAIR_READS_MAX: usize = 4;
-/// Repairs of one group at the same time. All but one are stuck.
+/// Concurrent repairs of one group. All but one of them are stuck.
 pub(crate) const REPAIRS_PER_GROUP_MAX: usize = 16;
 /// Bytes of entries read at once from the store of a stopped node.
 pub(crate) const OFFLINE_READ_BYTES_MAX: usize = 4 * MIB;

@@ -5,7 +5,7 @@ use drave_storage::planted_bugs::PlantedBug;
 /// A replica that is opened has forgotten its vote and its term.
 pub const FORGET_VOTE: PlantedBug = PlantedBug::named("forget-vote");
 
-/// A replica that comes back to a broker has the id that it had there before.
+/// A replica that returns to a broker reuses its former id.
 pub const REUSE_REPLICA_ID: PlantedBug = PlantedBug::named("reuse-replica-id");
 
 /// Windows admit every write, so votes queue behind all waiting records.

@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use crate::flow::window::Credit;
 use crate::planted_bugs;
 
-/// A replica in Raft's sense, or a node: a broker, on a data directory, since the entry that placed
-/// the replica there.
+/// Identifies a Raft replica or a node: a broker, its data directory, and for a reassigned replica
+/// the metadata entry that placed it.
 ///
 /// The directory id is created when a data directory is formatted, so a broker that returns with an
-/// empty disk is another node. A replica of a new group has the id of its node. One that is placed
-/// on a broker later has the id of its arrival, because Raft must never see an id return without
-/// what it had promised: no membership from before the arrival names it, and no vote or entry that
-/// was promised under an earlier id is expected of it.
+/// empty disk is a different node. A replica of a new group has the id of its node. A replica that
+/// is placed on a broker later (an *arrival*) gets a new id, because Raft must never see an id
+/// return without its votes and entries. No earlier membership names the new id, and it is not
+/// bound by votes or acknowledgements under an earlier id.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -28,8 +28,8 @@ pub struct ReplicaId {
     pub directory: u128,
 }
 
-/// Upper half of a replica's `directory` after an arrival: the index of the entry that placed it,
-/// in 48 bits, then what makes the whole a UUID of version 8, which no directory has.
+/// The upper half of a replica's `directory` after an arrival: the 48-bit index of the entry that
+/// placed it, followed by bits that mark a version 8 UUID. No directory has such an id.
 ///
 /// Persisted in memberships, votes and placements.
 #[derive(Clone, Copy)]
@@ -68,12 +68,12 @@ impl ReplicaId {
         }
     }
 
-    /// Whether the replica was placed on its node after the group had begun.
+    /// Whether the replica was placed on its node after the group was created.
     pub(crate) fn has_arrived(self) -> bool {
         Arrival::of(self.directory).is_some()
     }
 
-    /// Whether the replica is on that node: the broker, on this very data directory.
+    /// Whether the replica is on `node`: the same broker and the same data directory.
     pub fn is_on(self, node: ReplicaId) -> bool {
         self.broker == node.broker && self.directory as u64 == node.directory as u64
     }
@@ -113,7 +113,7 @@ pub struct Levels {
     pub max: u16,
 }
 
-/// Levels of a node that sends none: there was only one.
+/// A node that sends no levels predates them, and supports only the first.
 impl Default for Levels {
     fn default() -> Levels {
         Levels { min: 1, max: 1 }
@@ -149,7 +149,7 @@ impl fmt::Display for RawCommand {
 pub struct Leadership {
     /// Raft's term, which is Kafka's leader epoch.
     pub term: u64,
-    /// Leader of that term, or its node if that has announced it: to be compared by
+    /// The leader of that term, or its node if the leadership was announced. Compare it with
     /// [`ReplicaId::is_on`].
     pub leader: ReplicaId,
 }
@@ -160,10 +160,10 @@ pub enum ProposeError {
     /// This replica does not lead; nothing was appended.
     #[error("not the leader of the group")]
     NotLeader {
-        /// Present leader, if known.
+        /// The current leader, if known.
         leadership: Option<Leadership>,
     },
-    /// No quorum answered in time. The command may still be committed later.
+    /// No quorum responded in time. The command may still be committed later.
     #[error("timed out waiting for a quorum, the outcome is unknown")]
     Unknown,
     /// The group is closed on this node.
@@ -184,7 +184,7 @@ mod tests {
     };
 
     #[test]
-    fn each_arrival_is_another_replica_on_the_same_node() {
+    fn each_placement_on_the_same_node_gets_a_new_replica_id() {
         let (first, second) = (NODE.arrived_at(300), NODE.arrived_at(301));
         assert_eq!(
             first.directory, 0x0000_0000_012c_8000_8d42_aa10_7be9_2f04,
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_is_the_same_again_when_its_broker_is_back_on_the_former_directory() {
+    fn a_replica_regains_its_id_when_its_broker_returns_to_the_former_directory() {
         let other = ReplicaId {
             directory: 0x11b8_0fd2_2d54_4be1_9b7c_03e5_6a1d_c872,
             ..NODE

@@ -22,7 +22,7 @@ const LONG: Duration = Duration::from_secs(30);
 const GROUPS: u64 = 16;
 const WRITES: usize = 20;
 
-/// A command that is its bytes.
+/// A command that consists of raw bytes.
 struct Payload(Bytes);
 
 impl Command for Payload {
@@ -127,7 +127,7 @@ impl Node {
 }
 
 #[test]
-fn a_node_whose_store_stalls_for_five_seconds_is_not_taken_for_dead() {
+fn a_node_whose_store_stalls_for_five_seconds_is_not_declared_down() {
     let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let peers: Vec<_> = (1..)
         .zip(&listeners)
@@ -145,7 +145,7 @@ fn a_node_whose_store_stalls_for_five_seconds_is_not_taken_for_dead() {
         groups.push(stalled.runtime.block_on(stalled.open(group)));
     }
 
-    // Called by the sync thread, which does not go on before this returns.
+    // The sync thread calls this, and is blocked until it returns.
     let stall = Box::new(|_| std::thread::sleep(STALL));
     let vote = Write::Vote(Bytes::from_static(b"vote"));
     let other_log = stalled.store.log(GroupId(GROUPS + 1)).unwrap();

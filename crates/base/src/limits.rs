@@ -286,7 +286,7 @@ pub const APPENDS_IN_FLIGHT_PROMPT: usize = 2;
 pub const APPENDS_IN_FLIGHT_PROMPT_BUSY: usize = 1;
 /// See [`APPENDS_IN_FLIGHT_PROMPT_BUSY`].
 pub const PARTITIONS_BUSY_MIN: usize = 64;
-/// One more entry is sent immediately for each such part of the round trip to a majority, in ms.
+/// One more entry is sent immediately for every this many ms of the round trip to a majority.
 pub const APPEND_ROUND_TRIP_MS_PER_ENTRY: u64 = 5;
 /// With more entries in flight, queued batches wait until they have this many bytes.
 pub const APPEND_ENTRY_BYTES_FULL: usize = scaled!(256 * KIB, 4 * KIB);
@@ -299,7 +299,7 @@ pub const APPEND_COPIED_BYTES_MAX: usize = 4 * KIB;
 pub const PARTITION_QUEUED_BYTES_MAX: usize = 64 * MIB;
 /// Bytes that a Fetch request of a fast consumer reads from disk.
 pub const FETCH_DISK_BYTES_MIN: usize = scaled!(2 * MIB, 16 * KIB);
-/// That limit is this much for each ms since the previous response, if that is more.
+/// The disk read limit per ms since the previous response, if that yields a higher limit.
 pub const FETCH_DISK_BYTES_PER_MS: usize = scaled!(128 * KIB, KIB);
 /// Bytes that are prefetched after one Fetch response.
 pub const PREFETCHED_BYTES_MAX: usize = scaled!(8 * MIB, 64 * KIB);
@@ -323,7 +323,7 @@ pub const SHARE_ID_LENGTH_MAX: usize = KIB;
 pub const SHARE_READ_BYTES_MAX: usize = MIB;
 /// Dead letters that are written as one batch.
 pub const DEAD_LETTERS_AT_ONCE_MAX: usize = 500;
-/// Bytes of such a batch, unless its first record alone is larger.
+/// Bytes of a batch of dead letters, unless its first record alone is larger.
 pub const DEAD_LETTERS_BYTES_MAX: usize = MIB;
 /// Share groups and partitions whose dead letters are written at the same time.
 pub const DEAD_LETTER_WRITERS_MAX: usize = 16;
@@ -335,7 +335,7 @@ pub const STORE_READS_MAX: usize = 128;
 pub const CLEANERS_MAX: usize = 8;
 /// Replicas that are opened or closed at the same time.
 pub const REPLICAS_CHANGING_MAX: usize = 16;
-/// Batches remembered of each idempotent producer; clients have at most as many in flight.
+/// Batches retained per idempotent producer; clients have at most as many in flight.
 pub const PRODUCER_BATCHES_MAX: usize = 5;
 /// Fetching clients per partition whose last fetch time the leader tracks.
 pub const PARTITION_READERS_MAX: usize = 16;
@@ -347,13 +347,13 @@ pub const OPEN_TRANSACTIONS_MAX: usize = 16_384;
 pub(crate) const PATTERN_LENGTH_MAX: usize = 4 * KIB;
 /// Memory of a compiled pattern.
 pub(crate) const PATTERN_BYTES_MAX: usize = MIB;
-/// Transactions that a partition's leader remembers to be confirmed until its log shows them.
+/// Confirmed transactions that a partition's leader tracks until they appear in its log.
 pub const CONFIRMED_TRANSACTIONS_MAX: usize = 1_024;
 /// Newest aborted transactions of a partition that are in memory.
 pub const ABORTED_IN_MEMORY_MAX: usize = scaled!(512, 2);
 /// Lowest bound on the idempotent producers of a partition, however many there are in total.
 pub const PARTITION_PRODUCERS_MIN: u32 = 16;
-/// Leader epochs remembered of a partition. All replicas must agree: part of the format.
+/// Leader epochs retained per partition. All replicas must agree: part of the format.
 pub const LEADER_EPOCHS_MAX: usize = 4_096;
 /// Newest entries of a partition whose positions are in memory.
 pub const INDEX_POSITIONS_MAX: usize = scaled!(64, 4);

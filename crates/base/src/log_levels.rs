@@ -32,14 +32,14 @@ const CRATES: [&str; 12] = [
 ];
 const OPENRAFT: &str = "openraft";
 
-/// Puts another filter in force.
+/// Replaces the active filter.
 type Reload = Box<dyn Fn(EnvFilter) + Send>;
 
 static LEVELS: Mutex<Option<(Levels, Reload)>> = Mutex::new(None);
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Levels {
-    /// What the setting says about spans: the whole filter, whose levels are not known then.
+    /// The whole filter, if it has span directives. Its levels are then not parsed.
     spans: String,
     by_module: BTreeMap<String, LevelFilter>,
 }
@@ -62,7 +62,7 @@ impl Levels {
         levels
     }
 
-    /// The later of two words about the same module counts.
+    /// If two directives name the same module, the later one wins.
     fn filter(&self) -> String {
         let words = self
             .by_module
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_are_those_of_the_filter_and_make_the_same_one() {
+    fn module_levels_round_trip_through_a_filter() {
         let levels = Levels::parse("info, openraft=error,drave::node=debug,drave_raft");
         assert_eq!(
             levels.filter(),
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_about_spans_stays_as_it_is_and_levels_come_after_it() {
+    fn a_span_filter_is_kept_and_module_levels_are_appended() {
         let mut levels = Levels::parse("[request{api=1}]=debug,warn");
         levels.by_module.insert(ROOT.to_owned(), LevelFilter::INFO);
         assert_eq!(levels.filter(), "[request{api=1}]=debug,warn,info");

@@ -8,7 +8,7 @@ use drave_storage::Unpoisoned;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// By kind: time of the last message, and number of events withheld since.
+/// For each kind, the time of the last message and the number of messages suppressed since.
 static LOGGED: Mutex<BTreeMap<&str, (Instant, u64)>> = Mutex::new(BTreeMap::new());
 
 /// Returns the number of messages of this kind suppressed since the last logged one; `None` if this
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_has_one_message_a_second_with_the_number_of_those_withheld() {
+    fn each_kind_logs_once_per_second_and_counts_suppressed_messages() {
         assert_eq!(pass("one"), Some(0));
         assert_eq!(pass("one"), None);
         assert_eq!(pass("another"), Some(0));

@@ -34,7 +34,7 @@ pub fn text() -> String {
     plain(&String::from_utf8_lossy(tail.make_contiguous()))
 }
 
-/// Leaves out what has a terminal change colours: ESC, `[`, and all up to a letter.
+/// Removes ANSI colour sequences: ESC, `[`, and everything up to a letter.
 fn plain(text: &str) -> String {
     let mut parts = text.split("\x1b[");
     let first = parts.next().unwrap_or_default();
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn colours_are_left_out() {
+    fn colour_sequences_are_removed() {
         let line = "\x1b[2m12:00\x1b[0m \x1b[32m INFO\x1b[0m broker\x1b[2m=\x1b[0m1\n";
         assert_eq!(plain(line), "12:00  INFO broker=1\n");
         assert_eq!(plain("as it is"), "as it is");

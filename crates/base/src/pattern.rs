@@ -26,7 +26,7 @@ impl Pattern {
                 .build();
             compiled.map_err(|_| InvalidPattern)
         };
-        // By itself first: anchors around "a)(b" would make it valid.
+        // Compile without anchors first: wrapping "a)(b" would make it valid.
         compile(text)?;
         compile(&format!(r"\A(?:{text})\z")).map(|whole| Pattern(Some(whole)))
     }

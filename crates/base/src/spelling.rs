@@ -15,7 +15,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mistyped_name_leads_to_the_right_one_and_another_name_nowhere() {
+    fn only_a_close_misspelling_gets_a_suggestion() {
         let near = |typed| nearest(typed, ["orders", "orders-eu", "payments"].into_iter());
         for typed in ["order", "odrers", "ORDERS", "orders "] {
             assert_eq!(near(typed), Some("orders"), "{typed}");

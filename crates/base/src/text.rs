@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// Bytes that tell an encoding.
+/// Number of leading bytes that identify an encoding.
 const HEAD_BYTES: usize = 3;
 const READ_BYTES: usize = 64 << 10;
 
@@ -51,21 +51,21 @@ pub fn to_utf8(bytes: &[u8]) -> Vec<u8> {
 /// How the encoding is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marks {
-    /// By byte-order marks only.
+    /// Uses only the byte order mark.
     Only,
-    /// Also by the first letter, which is ASCII.
+    /// Also infers UTF-16 from the first character, which must be ASCII.
     AndGuess,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Encoding {
-    /// UTF-8, or no text at all.
+    /// UTF-8, or binary data.
     Bytes,
     LittleEndian,
     BigEndian,
 }
 
-/// Tells the encoding from the first bytes, and how many of them are a mark.
+/// Returns the encoding that the first bytes indicate, and the length of the byte order mark.
 fn encoding_of(head: &[u8], marks: Marks) -> (Encoding, usize) {
     match head {
         [0xef, 0xbb, 0xbf, ..] => (Encoding::Bytes, 3),
@@ -77,11 +77,11 @@ fn encoding_of(head: &[u8], marks: Marks) -> (Encoding, usize) {
     }
 }
 
-/// Turns text into UTF-8, piece by piece.
+/// Converts text to UTF-8 incrementally.
 struct Decoder {
     marks: Marks,
     encoding: Option<Encoding>,
-    /// Bytes that need others behind them.
+    /// Trailing bytes that cannot be decoded without more input.
     rest: Vec<u8>,
 }
 
@@ -105,7 +105,7 @@ impl Decoder {
         }
     }
 
-    /// Appends what was left for lack of more.
+    /// Appends the remaining bytes at the end of the input.
     fn finish(&mut self, text: &mut Vec<u8>) {
         self.decode(true, text);
     }
@@ -124,7 +124,7 @@ impl Decoder {
         };
         let (pairs, _) = rest.as_chunks::<2>();
         let mut units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-        // The first half of a letter waits for the second.
+        // Keep a high surrogate until its low surrogate arrives.
         if !is_last
             && units
                 .last()
@@ -135,7 +135,7 @@ impl Decoder {
         for letter in char::decode_utf16(units.iter().copied()) {
             match letter {
                 Ok(letter) => text.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes()),
-                // No text: whoever reads it says so.
+                // Emit invalid UTF-8, so that the caller reports the error.
                 Err(_) => text.push(0xff),
             }
         }
@@ -153,7 +153,7 @@ pub struct TextReader<R> {
     decoder: Decoder,
     raw: Box<[u8]>,
     text: Vec<u8>,
-    /// How much of `text` was read.
+    /// Bytes of `text` that have been read.
     read: usize,
     is_over: bool,
 }
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_the_same_in_every_encoding_that_tells_itself() {
+    fn every_detectable_encoding_decodes_to_the_same_text() {
         let (little, big) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
         let marked = [
             [b"\xef\xbb\xbf", TEXT.as_bytes()].concat(),
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_letter_is_no_text() {
+    fn an_incomplete_character_decodes_to_invalid_utf8() {
         for bytes in [
             &b"\xff\xfea\0\x3d\xd8"[..],
             b"\xff\xfea\0b",
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_gets_all_of_it() {
+    async fn the_reader_decodes_a_long_stream_completely() {
         let long = TEXT.repeat(20_000);
         let bytes: Vec<u8> = long.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let mut read = String::new();

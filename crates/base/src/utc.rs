@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use chrono::DateTime;
 
-/// What this machine's clock says, in milliseconds since 1970.
+/// The local wall clock, in milliseconds since the Unix epoch.
 #[expect(
     clippy::disallowed_methods,
     reason = "the doctor checks this machine's clock"

@@ -75,7 +75,7 @@ pub struct ReplicaState {
     pub is_disk_full: bool,
 }
 
-/// What a replica serves from the requested offset to `end`.
+/// The result of scanning a replica from the requested offset to `end`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scan {
     /// The offset at which the scan stopped, exclusive.

@@ -24,7 +24,7 @@ pub fn set_commit(hash: Option<&'static str>, date: Option<&'static str>) {
     }
 }
 
-/// `None` if the build did not know it.
+/// Returns the commit, or `None` if it was unknown at build time.
 pub fn commit() -> Option<Commit> {
     COMMIT.get().copied()
 }

@@ -13,15 +13,15 @@ use super::shares::Shares;
 #[derive(Debug, Clone)]
 pub struct Budget {
     pub requests: Pool,
-    /// Of clients that have still to log in, so that they can't keep others waiting.
+    /// A separate pool for unauthenticated clients, so that they can't delay other clients.
     pub logins: Pool,
     pub(crate) unsent_responses: UnsentBytes,
-    /// What each client may take of `requests`, where clients prove who they are.
+    /// Per-principal limits on `requests`, if a listener authenticates clients.
     pub shares: Option<Arc<Shares>>,
 }
 
 impl Budget {
-    /// For so many bytes of requests, and of responses that are not sent yet.
+    /// Creates a budget of `bytes` for requests and `response_bytes` for unsent responses.
     pub(crate) fn new(bytes: usize, response_bytes: usize) -> Self {
         Self {
             requests: Pool::new(bytes),
@@ -31,7 +31,7 @@ impl Budget {
         }
     }
 
-    /// The same with a bound for each client.
+    /// Adds a limit for each principal.
     pub(crate) fn shared_out(self) -> Self {
         Self {
             shares: Some(Arc::new(Shares::of(self.requests.bytes_max))),
@@ -39,16 +39,16 @@ impl Budget {
         }
     }
 
-    /// Bytes of requests that are being read or not yet answered.
+    /// Bytes of requests that are being read or handled.
     pub fn in_use(&self) -> usize {
         self.requests.in_use() + self.logins.in_use()
     }
 }
 
-/// What a request has taken: of the memory for all requests, and of its client's part.
+/// A request's charges to the global pool and to its principal's share.
 #[derive(Debug)]
 pub(crate) struct Charges {
     pub(crate) of_all: Charge,
-    /// Given back with the other.
+    /// Released together with `of_all`.
     pub(crate) _own: Option<Charge>,
 }

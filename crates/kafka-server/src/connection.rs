@@ -40,9 +40,9 @@ use super::mute::Mute;
 use super::response_queue::{ResponseQueue, UnsentBytes};
 use super::{CloseConnection, CompletedRequest, Dispatch, Dispatched, Options, Outcome, Request};
 
-/// Time for a client to log in.
+/// Time limit for a client to authenticate.
 const LOGIN_MAX: Duration = Duration::from_secs(20);
-/// Time for the last bytes to a client.
+/// Time limit for sending the last bytes when a connection closes.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 /// Number of connections so far.
@@ -65,7 +65,7 @@ pub struct Connection {
     pub fetch_pace: Arc<FetchPace>,
     /// The listener that accepted the connection.
     pub listener: Arc<ClientListener>,
-    /// Who the client says it is, before it has proven that.
+    /// The principal that the client claims before it is authenticated.
     claimed: OnceLock<String>,
     /// Requests that were read and have no response queued yet.
     unanswered: AtomicUsize,
@@ -112,7 +112,7 @@ impl Connection {
 /// A request that was read and has not started.
 struct Received {
     request: Request,
-    /// With the four-byte length.
+    /// The size, including the four-byte length.
     bytes: usize,
     read_at: Instant,
     charge: Charges,
@@ -125,12 +125,13 @@ struct InFlight {
     api_key: i16,
     request_bytes: usize,
     read_at: Instant,
-    /// Given back to the budget when the request is complete.
+    /// Returned to the budget when the request is complete.
     _charge: Charges,
 }
 
-/// Serves one client until it disconnects, sends something malformed, or `stop` turns true. The
-/// requests that were read until then are still completed and answered. `visitor` is held until the client has logged in.
+/// Serves one client until it disconnects, sends a malformed request, or `stop` turns true.
+/// Requests that were already read still get their responses. `visitor` is held until the client
+/// has authenticated.
 pub(crate) async fn serve<R, W>(
     (reader, writer): (R, W),
     (connection, visitor): (Arc<Connection>, Option<ConnectionPermit>),
@@ -185,14 +186,14 @@ pub(crate) async fn serve<R, W>(
             debug!(peer = %connection.peer, %error, "client connection failed")
         }
     }
-    // TLS tells the client, who may read nothing any more.
+    // TLS sends a close notification, which can block if the client has stopped reading.
     let closing = tokio::time::timeout(CLOSE_MAX, worker.writer.shutdown());
     if let Ok(Err(error)) = closing.await {
         debug!(peer = %connection.peer, %error, "cannot shut down a client connection cleanly");
     }
 }
 
-/// Completes if the client has not logged in for too long. Until it has, it is a `visitor`.
+/// Completes if the client does not authenticate in time. Releases `visitor` once it has.
 async fn login_overdue(connection: &Connection, visitor: Option<ConnectionPermit>) {
     let proven = tokio::time::timeout(LOGIN_MAX, connection.login.proven());
     if proven.await.is_ok() {
@@ -267,7 +268,7 @@ async fn read<R: AsyncRead + Unpin>(
     }
 }
 
-/// Why a connection ends before its client disconnects.
+/// Why the server closes a connection before its client disconnects.
 enum End {
     Refused(CloseConnection),
     Write(io::Error),
@@ -285,7 +286,7 @@ struct Worker<W> {
     /// In request order, which is the order of the responses.
     in_flight: VecDeque<InFlight>,
     responses: ResponseQueue,
-    /// TLS may keep the end of what was written until it is told that nothing follows.
+    /// TLS may buffer the last written bytes until it is flushed.
     unflushed: bool,
 }
 
@@ -408,12 +409,12 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
             let written = write(&mut self.writer, &self.responses).await?;
             self.responses.advance(written);
         }
-        // Closing flushes, in a bounded time.
+        // Closing the connection flushes it, with a timeout.
         Ok(())
     }
 }
 
-/// Only the newest request can still be preparing, and only the oldest may be answered.
+/// Only the newest request can still be preparing, and only the oldest may send its response.
 fn poll_in_flight(in_flight: &mut VecDeque<InFlight>, context: &mut Context<'_>) -> Poll<Event> {
     if let Some(newest) = in_flight.back_mut()
         && let Dispatched::Preparing(preparing) = &mut newest.dispatched

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_count_wherever_they_are_in_a_reply() {
+    fn error_codes_are_counted_at_every_level_of_a_response() {
         let errors = ErrorCounts::default();
         let topic = |code| MetadataResponseTopic::default().with_error_code(code);
         let answer = MetadataResponse::default().with_topics(vec![topic(3), topic(0), topic(3)]);

@@ -43,7 +43,7 @@ impl FetchPace {
         partitions.position(|partition| hash_of(partition) == skipped)
     }
 
-    /// Notes a response, and the first partition that the limit has left out of it.
+    /// Records a response, and the first partition that it skipped because of the limit.
     pub fn responded(&self, now: Instant, skipped: Option<impl Hash>) {
         *self.0.lock().unpoisoned() = Last {
             at: Some(now),

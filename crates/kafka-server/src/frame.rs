@@ -29,7 +29,7 @@ use super::pool::Pool;
 
 /// Size of the length field before each frame.
 pub(crate) const LENGTH_BYTES: usize = 4;
-/// What a request begins with.
+/// Size of the API key, the first field of a request.
 const API_KEY_BYTES: usize = 2;
 
 /// One request, without the four-byte length.
@@ -54,7 +54,7 @@ pub(crate) enum OtherProtocol {
 }
 
 impl OtherProtocol {
-    /// Recognises a protocol by its first four bytes, which were no valid length.
+    /// Recognises a protocol by its first four bytes, which are not a valid length.
     fn of(start: [u8; LENGTH_BYTES]) -> Option<OtherProtocol> {
         match &start {
             // A handshake record of any version since SSL 3.
@@ -69,7 +69,7 @@ impl OtherProtocol {
 /// Why reading a frame failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
-    /// Between frames: the normal end of a connection.
+    /// The client disconnected between frames, which is the normal case.
     #[error("closed by the client")]
     Closed,
     /// No frame began within the idle time.
@@ -112,9 +112,9 @@ pub(crate) struct FrameReader<R> {
     budget: Budget,
     bytes_max: usize,
     pace: Pace,
-    /// Says who the client is, as soon as it has proven that.
+    /// Returns the client's principal once it has authenticated.
     owner: Option<Owner>,
-    /// The client's part of the budget.
+    /// The principal's share of the budget.
     share: Option<Arc<Pool>>,
 }
 
@@ -135,7 +135,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Has the client take no more than its part of the budget. `owner` is asked after the client has logged in.
+    /// Limits the client to its share of the budget. `owner` is called after authentication.
     pub(crate) fn owned_by(
         self,
         owner: impl Fn() -> Option<Arc<str>> + Send + Sync + 'static,
@@ -147,7 +147,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Reads the next frame. After [`FrameError::Idle`] it may be called again; every other error
-    /// ends the connection. While `is_unknown` says so, the client has still to log in, which takes no large request.
+    /// closes the connection. While `is_unknown` holds, the client is unauthenticated and may send
+    /// only small requests.
     pub(crate) async fn next(
         &mut self,
         idle: Duration,
@@ -186,7 +187,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             },
         })?;
         if bytes > LOGIN_REQUEST_BYTES_MAX {
-            // Requests that anybody may send are small for everybody.
+            // APIs that need no authentication keep the small limit for authenticated clients too.
             while self.scratch.len() < API_KEY_BYTES {
                 let read = timeout_at(deadline, self.fill_scratch()).await;
                 if read.map_err(|_| FrameError::Slow)?? == 0 {
@@ -215,7 +216,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         };
         let mut charged = bytes.min(self.scratch.len().max(FRAME_CHARGE_BYTES_MIN));
         let share = self.share.as_ref().filter(|_| !is_unknown);
-        // Its own part comes first and as a whole: who waits for that has nothing that others wait for.
+        // Charge the principal's share first and in full, so that a request that waits for it holds
+        // no bytes that other requests wait for.
         let own = match share {
             Some(share) => Some(share.charge(bytes.min(share.bytes_max)).await),
             None => None,
@@ -224,9 +226,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             _own: own,
             of_all: pool.charge(charged).await,
         };
-        // The client's deadlines start when the budget has room for the request.
+        // The client's deadlines start when the budget admits the request.
         let mut progress = Progress::begin(self.pace, bytes);
-        // The system gives no memory to pages that are not written yet.
+        // The kernel allocates no memory for pages until they are written.
         let mut frame = BytesMut::with_capacity(bytes.min(FRAME_STEP_BYTES));
         frame.put((&mut self.scratch).take(charged));
         while frame.len() < bytes {

@@ -43,7 +43,7 @@ fn good() -> Vec<u8> {
 }
 
 #[test]
-fn the_input_that_is_edited_below_is_valid() {
+fn the_fuzz_seed_input_is_valid() {
     let (frames, end) = read_all(&good(), FRAME_BYTES_MAX);
     assert!(frames == 5 && matches!(end, FrameError::Closed), "{end:?}");
 }
@@ -67,8 +67,8 @@ fn tls_and_http_clients_are_recognised() {
     }
 }
 
-/// The budget has room for one of these lengths, and memory for a few: neither may be used for
-/// bytes that don't arrive.
+/// The budget could hold one frame of this length, and memory a few. Neither may be used for bytes
+/// that don't arrive.
 #[test]
 fn nothing_is_allocated_or_charged_by_length_alone() {
     let bytes_max = i32::MAX as usize;
@@ -96,7 +96,7 @@ proptest! {
     }
 
     #[test]
-    fn edited_streams_never_panic(edits in edits()) {
+    fn mutated_streams_never_panic(edits in edits()) {
         read_all(&edited(&good(), &edits), FRAME_BYTES_MAX);
     }
 }

@@ -53,15 +53,15 @@ pub struct Access {
 }
 
 impl Access {
-    /// Whether clients have to prove who they are.
+    /// Whether the listener authenticates clients.
     fn knows_clients(&self) -> bool {
         let has_certificates = |tls: &Arc<Tls>| tls.needs_certificates();
         self.login != Rule::Nobody || self.tls.as_ref().is_some_and(has_certificates)
     }
 }
 
-/// A running server. Dropping it cuts all connections; [`Server::stop`] lets their requests
-/// complete first.
+/// A running server. Dropping it closes all connections immediately; [`Server::stop`] lets their
+/// requests complete first.
 #[derive(Debug)]
 pub struct Server {
     addresses: Vec<SocketAddr>,
@@ -189,7 +189,7 @@ async fn accept(
             continue;
         };
         let access = &listeners[last].1;
-        // A client that has still to prove something.
+        // The client still has to complete a TLS handshake or authenticate.
         let is_visitor = access.tls.is_some() || access.login != Rule::Nobody;
         let visitor = is_visitor.then(|| visitors.try_acquire(peer.ip()));
         if visitor.as_ref().is_some_and(Option::is_none) {
@@ -263,8 +263,8 @@ async fn accept(
     }
 }
 
-/// Accepts a connection on any of the listeners, in turn: none has to wait for those that are flooded. `last` is the one that it
-/// came by.
+/// Accepts a connection from the listeners in round-robin order, so that a flooded listener cannot
+/// starve the others. `last` is the index of the listener that accepted last.
 async fn accept_any(
     listeners: &[(TcpListener, Access)],
     last: &mut usize,
@@ -284,14 +284,14 @@ async fn accept_any(
 
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    // Finds connections whose client's machine is gone, so that they don't count any more.
+    // Keepalive detects dead client hosts, whose connections would count against the limits.
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(KEEPALIVE_IDLE_S))
         .with_interval(Duration::from_secs(KEEPALIVE_PROBES_S));
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
-/// A panic in a handler ends that connection only.
+/// A panic in a handler closes only its connection.
 fn log_failure(ended: Result<(), JoinError>) {
     if let Err(error) = ended {
         error!(%error, "connection task failed");

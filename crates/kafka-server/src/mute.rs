@@ -22,7 +22,7 @@ impl Mute {
         }
     }
 
-    /// Mutes the connection for this time, if it is not for longer already.
+    /// Mutes the connection for `time`, unless it is already muted for longer.
     pub fn extend(&self, time: Duration) {
         let until = (self.since.elapsed() + time).as_millis() as u64;
         self.until_ms.fetch_max(until, Ordering::Relaxed);
@@ -34,7 +34,7 @@ impl Mute {
         self.lifted.notify_waiters();
     }
 
-    /// Waits for the time that is left, at most for `limit`. Returns `false` if that was too short.
+    /// Waits until the connection is unmuted, at most for `limit`. Returns `false` on a timeout.
     pub async fn wait(&self, limit: Duration) -> bool {
         let lifted = self.lifted.notified();
         let rest = self.rest();
@@ -43,7 +43,7 @@ impl Mute {
             || rest <= limit
     }
 
-    /// The time that is left.
+    /// The remaining mute time.
     pub fn rest(&self) -> Duration {
         let until = self.until_ms.load(Ordering::Relaxed);
         if until == 0 {

@@ -16,7 +16,7 @@ pub struct Pace {
     pub window: Duration,
     /// Bytes that have to arrive in each window, unless fewer are left.
     pub bytes_min: usize,
-    /// For the whole request, plus the time that its size adds ([`FRAME_BYTES_PER_MS_MIN`]).
+    /// Time limit for the whole request, extended by its size ([`FRAME_BYTES_PER_MS_MIN`]).
     pub total: Duration,
 }
 
@@ -58,7 +58,7 @@ impl Progress {
         self.window_end.min(self.total_end)
     }
 
-    /// `bytes` of the request have arrived in total.
+    /// Records that `bytes` of the request have arrived in total.
     pub(crate) fn arrived(&mut self, bytes: usize) {
         if bytes >= self.due {
             self.due = bytes + self.pace.bytes_min;

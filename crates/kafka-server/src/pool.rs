@@ -10,7 +10,7 @@ use std::time::Duration;
 use drave_base::limits::BUDGET_WAIT_MS_MAX;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Bytes that some requests may take together.
+/// A byte budget that several requests share.
 #[derive(Debug, Clone)]
 pub struct Pool {
     pub bytes_max: usize,
@@ -22,7 +22,7 @@ pub struct Pool {
     overdraft_after: Duration,
 }
 
-/// What one request has taken from its pool; given back when it is dropped.
+/// The bytes that one request holds. Dropping the charge returns them to the pool.
 #[derive(Debug)]
 pub(crate) struct Charge {
     bytes: OwnedSemaphorePermit,
@@ -58,7 +58,7 @@ impl Pool {
         if charge.overdraft.is_some() {
             return;
         }
-        // One that is larger than the pool waits for nobody else's bytes.
+        // A request that is larger than the pool can never fit, so it overdraws without the delay.
         let fits = charge.bytes.num_permits() + bytes <= self.bytes_max;
         let overdraft = async {
             if fits {
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_that_used_up_the_budget_together_complete_one_by_one() {
+    async fn requests_that_exhaust_the_budget_together_complete_one_by_one() {
         let budget = impatient(100);
         let mut tasks = tokio::task::JoinSet::new();
         let mut charges = Vec::new();

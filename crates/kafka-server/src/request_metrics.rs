@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_counts_for_its_api_only_and_an_unknown_one_for_none() {
+    fn a_request_is_counted_under_its_api_and_unknown_apis_are_ignored() {
         let requests = RequestMetrics::default();
         for api_key in [ApiKey::Fetch as i16, ApiKey::Fetch as i16, i16::MAX, -1] {
             requests.count(&CompletedRequest {

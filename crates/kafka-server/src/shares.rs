@@ -11,16 +11,16 @@ use drave_storage::Unpoisoned;
 
 use super::pool::Pool;
 
-/// The parts of all clients that are connected.
+/// The shares of all connected principals.
 #[derive(Debug)]
 pub struct Shares {
-    /// Of each.
+    /// Size of each share.
     bytes: usize,
     known: Mutex<HashMap<Arc<str>, Weak<Pool>>>,
 }
 
 impl Shares {
-    /// Parts of a pool with so many bytes.
+    /// Creates the shares for a pool of `bytes`.
     pub fn of(bytes: usize) -> Shares {
         Shares {
             bytes: bytes / 2,
@@ -28,7 +28,7 @@ impl Shares {
         }
     }
 
-    /// The part of a client, which lives as long as one of its connections.
+    /// Returns a principal's share, which lives as long as any of its connections.
     pub(crate) fn share(&self, principal: Arc<str>) -> Arc<Pool> {
         let mut known = self.known.lock().unpoisoned();
         if let Some(share) = known.get(&principal).and_then(Weak::upgrade) {
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn each_client_has_half_however_often_it_connects() {
+    async fn all_connections_of_a_principal_share_half_of_the_pool() {
         let shares = Shares::of(100);
         let (first, second) = (shares.share("a".into()), shares.share("a".into()));
         let taken = first.charge(50).await;
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_are_gone_are_forgotten() {
+    fn shares_of_disconnected_principals_are_removed() {
         let shares = Shares::of(100);
         let stays = shares.share("stays".into());
         for at in 0..10_000 {

@@ -200,7 +200,7 @@ async fn size_and_duration_of_a_request_are_reported_when_it_is_complete() {
 }
 
 #[tokio::test]
-async fn produce_requests_overlap_and_are_answered_in_order() {
+async fn produce_requests_overlap_and_their_responses_are_in_order() {
     let (server, echo) = start(options()).await;
     let mut client = TcpStream::connect(server.address()).await.unwrap();
     let mut burst = Vec::new();
@@ -264,7 +264,7 @@ async fn a_client_that_reads_nothing_is_disconnected_when_others_wait() {
 }
 
 #[tokio::test]
-async fn a_request_without_reply_is_not_answered() {
+async fn a_request_that_needs_no_response_gets_none() {
     let (server, _) = start(options()).await;
     let mut client = TcpStream::connect(server.address()).await.unwrap();
     client
@@ -329,7 +329,7 @@ async fn bad_frames_close_their_own_connection_only() {
 }
 
 #[tokio::test]
-async fn a_closing_or_panicking_handler_ends_its_own_connection_only() {
+async fn a_closing_or_panicking_handler_closes_only_its_own_connection() {
     let (server, _) = start(options()).await;
     let mut bystander = TcpStream::connect(server.address()).await.unwrap();
     for end in ["close", "panic"] {
@@ -390,7 +390,7 @@ async fn sockets_are_not_read_while_the_byte_budget_is_in_use() {
 }
 
 #[tokio::test]
-async fn a_client_that_reads_no_replies_holds_up_its_own_requests_only() {
+async fn a_client_that_reads_no_responses_blocks_only_its_own_requests() {
     let mut options = options();
     options.in_flight_bytes_max = 256 << 20;
     let (server, echo) = start(options).await;
@@ -505,7 +505,7 @@ async fn a_client_that_sends_too_slowly_is_closed_and_a_steady_one_is_not() {
 }
 
 #[tokio::test]
-async fn an_idle_connection_is_closed_but_not_one_that_awaits_its_reply() {
+async fn an_idle_connection_is_closed_unless_it_awaits_a_response() {
     let mut options = options();
     options.idle = Duration::from_millis(100);
     let (server, echo) = start(options).await;
@@ -523,7 +523,7 @@ async fn an_idle_connection_is_closed_but_not_one_that_awaits_its_reply() {
 }
 
 #[tokio::test]
-async fn stopping_answers_what_was_read_and_accepts_no_more() {
+async fn stopping_completes_received_requests_and_refuses_new_connections() {
     let (server, echo) = start(options()).await;
     let address = server.address();
     let mut client = TcpStream::connect(address).await.unwrap();
@@ -547,7 +547,7 @@ async fn connections_use_tcp_keepalive() {
         let sockets = std::fs::read_to_string("/proc/self/net/tcp").unwrap();
         sockets.lines().any(|line| {
             let fields: Vec<&str> = line.split_whitespace().collect();
-            // The sixth field is the timer that runs: 02 is the one of SO_KEEPALIVE.
+            // The sixth field is the active timer: 02 is the SO_KEEPALIVE timer.
             ends_in(fields[1], here) && ends_in(fields[2], there) && fields[5].starts_with("02:")
         })
     })

@@ -10,7 +10,7 @@ pub use tokio::*;
 
 pub use self::tasks::{Process, spawn};
 
-/// Tasks.
+/// tokio's `task` module, with spawning that tracks the simulated process.
 pub mod task {
     pub use tokio::task::*;
 

@@ -11,18 +11,18 @@ use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinHandle};
 
 thread_local! {
-    /// Process of the task that runs now. What it spawns belongs to the same one.
+    /// The process of the running task. Tasks that it spawns belong to the same process.
     static CURRENT: RefCell<Option<Process>> = const { RefCell::new(None) };
 }
 
-/// Tasks that can stand still together.
+/// A set of tasks that can be paused together.
 #[derive(Clone, Debug, Default)]
 pub struct Process(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
     is_stopped: bool,
-    /// Tasks that have something to do.
+    /// Wakers of the tasks that were woken during the pause.
     woken: Vec<Waker>,
 }
 
@@ -35,12 +35,12 @@ impl Process {
         }
     }
 
-    /// Runs no task from now on.
+    /// Pauses all tasks of the process.
     pub fn stop(&self) {
         self.state().is_stopped = true;
     }
 
-    /// Goes on.
+    /// Resumes the paused tasks.
     pub fn resume(&self) {
         let mut state = self.state();
         state.is_stopped = false;
@@ -60,7 +60,7 @@ struct Task<F> {
 }
 
 impl<F: Future> Task<F> {
-    /// A task of the present process, if there is one.
+    /// Creates a task of the current process, if there is one.
     fn new(future: F) -> Task<F> {
         Task {
             process: CURRENT.with_borrow(Clone::clone),
@@ -87,7 +87,7 @@ impl<F: Future> Future for Task<F> {
     }
 }
 
-/// Spawns a task of the present process.
+/// Spawns a task of the current process.
 pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
@@ -96,7 +96,7 @@ where
     tokio::spawn(Task::new(future))
 }
 
-/// Tokio's set of tasks; these belong to the process that spawns them.
+/// tokio's `JoinSet`, whose tasks belong to the process that spawns them.
 #[derive(Debug)]
 pub struct JoinSet<T>(tokio::task::JoinSet<T>);
 
@@ -157,7 +157,7 @@ mod tests {
 
     use super::*;
 
-    /// Counts its turns in a task of a task.
+    /// Increments `turns` from a nested task.
     async fn count(turns: Arc<AtomicU32>) {
         let counting = spawn(async move {
             loop {
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_tasks_of_a_process_stand_still_and_no_others() {
+    async fn pausing_a_process_pauses_all_its_tasks_and_no_others() {
         let turns = [Arc::<AtomicU32>::default(), Arc::default()];
         let process = Process::default();
         spawn(process.run(count(turns[0].clone())));
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_arrives_meanwhile_is_received_later() {
+    async fn messages_sent_during_a_pause_are_received_after_it() {
         let process = Process::default();
         let (sender, receiver) = oneshot::channel();
         let waiting = spawn(process.run(receiver));

@@ -34,7 +34,7 @@ impl FieldsWriter {
         }
     }
 
-    /// The same, with integers of fixed width.
+    /// Begins a record of this version, with fixed-width integers.
     pub fn fixed(version: u8) -> FieldsWriter {
         FieldsWriter {
             integers: Integers::Fixed,
@@ -54,7 +54,7 @@ impl FieldsWriter {
         self
     }
 
-    /// The whole record.
+    /// Returns the encoded record.
     pub fn finish(self) -> Bytes {
         self.bytes.into()
     }
@@ -84,7 +84,7 @@ impl<'a> FieldsReader<'a> {
         })
     }
 
-    /// The same, with integers of fixed width.
+    /// Begins to read a record of one of these versions, with fixed-width integers.
     pub fn fixed(
         versions: std::ops::RangeInclusive<u8>,
         bytes: &'a [u8],
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn each_version_has_the_fields_of_the_one_before() {
+    fn each_version_extends_the_fields_of_the_previous_one() {
         let write = |version| {
             let fields = FieldsWriter::new(version).field(1, &300u32);
             fields.field(2, &"x").field(3, &7u64).finish()
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_have_a_fixed_width_if_asked() {
+    fn the_fixed_encoding_uses_fixed_width_integers() {
         let bytes = FieldsWriter::fixed(2).field(1, &300u32).field(2, &7u16);
         let bytes = bytes.finish();
         assert_eq!(bytes, codec::encode_fixed(2, &(300u32, 7u16)));

@@ -42,7 +42,7 @@ impl Voters {
     }
 }
 
-/// The way from a leader to one of its followers.
+/// The path from a leader to one of its followers.
 pub(crate) struct Route {
     pub(crate) flow: Arc<Flow>,
     pub(crate) peer: Arc<PeerFlow>,

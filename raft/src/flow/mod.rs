@@ -39,10 +39,10 @@ use crate::limits::{APPEND_BYTES_MAX, FLOW_BUDGET_BYTES_DEFAULT, LOG_READS_MAX};
 use crate::types::ReplicaId;
 use crate::{blocking, planted_bugs};
 
-/// How long proposals may queue for the local disk …
+/// Target queueing time of proposals for the local disk.
 const QUEUEING: Duration = Duration::from_millis(100);
-/// … and how long while followers wait for credit. A saturated disk then serves replication first,
-/// so that no replica falls behind. A disk with spare capacity is not affected.
+/// Target queueing time while followers wait for credit. A saturated disk then serves replication
+/// first, so that no replica falls behind. A disk with spare capacity is not affected.
 const QUEUEING_WITH_BACKLOG: Duration = Duration::from_millis(70);
 /// Producers count as active for this long after a proposal.
 const PRODUCERS_ACTIVE: Duration = Duration::from_secs(1);
@@ -156,14 +156,14 @@ impl Flow {
         report.encode()
     }
 
-    /// Takes the payload of a heartbeat.
+    /// Handles the payload of a received heartbeat.
     pub(crate) fn on_report(&self, broker: u32, incarnation: u64, payload: &[u8]) {
         if let Some(report) = Report::decode(payload) {
             (self.peer(broker)).receive(incarnation, report, self.started.elapsed());
         }
     }
 
-    /// Notes which process of a broker is alive, if any. Called by the liveness task.
+    /// Records which process of a broker is alive, if any. Called by the liveness task.
     pub(crate) fn on_peer(&self, broker: u32, incarnation: Option<u64>) {
         self.peer(broker).set_process(incarnation);
         self.tick(Duration::ZERO);
@@ -214,7 +214,7 @@ impl Flow {
         }
     }
 
-    /// Follows the brokers whose disks are stalled or hung.
+    /// Watches the set of brokers whose disks are stalled or hung.
     pub(crate) fn watch_stalled(&self) -> watch::Receiver<BTreeSet<u32>> {
         self.stalled.subscribe()
     }

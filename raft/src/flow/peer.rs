@@ -121,7 +121,7 @@ impl PeerFlow {
         self.windows.iter().any(|window| window.has_waiters())
     }
 
-    /// Notes which process of the broker is alive, if any.
+    /// Records which process of the broker is alive, if any.
     pub(super) fn set_process(&self, incarnation: Option<u64>) {
         let mut state = self.lock();
         state.is_alive = incarnation.is_some();

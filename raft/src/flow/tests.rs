@@ -102,7 +102,7 @@ fn run(detector: &mut StallDetector, syncs_ms: [u64; 3], for_ms: u64) -> bool {
 }
 
 #[test]
-fn a_hung_or_slow_disk_is_stalled_until_it_has_been_sound_for_a_while() {
+fn a_hung_or_slow_disk_stays_stalled_until_it_has_been_healthy_for_a_while() {
     for sync_ms in [700, 3_000, 60_000] {
         let detector = &mut StallDetector::default();
         assert!(run(detector, [sync_ms, 20, 20], 6_500), "{sync_ms}");
@@ -137,7 +137,7 @@ fn credits(flow: &Flow, class: Class) -> usize {
 }
 
 #[test]
-fn a_peer_gets_what_it_grants_and_nothing_while_it_is_down_or_hung() {
+fn a_peer_is_sent_its_granted_bytes_and_nothing_while_down_or_hung() {
     let mut report = Report {
         window_bytes: MIB / 2,
         ..Report::default()
@@ -153,7 +153,7 @@ fn a_peer_gets_what_it_grants_and_nothing_while_it_is_down_or_hung() {
 }
 
 #[test]
-fn a_report_has_these_bytes_and_may_grow() {
+fn the_report_encoding_is_fixed_and_ignores_trailing_bytes() {
     let us = Duration::from_micros;
     let report = Report {
         sent: us(1),
@@ -273,7 +273,7 @@ fn a_peer_without_reports_is_faster_only_than_a_hung_disk() {
 }
 
 #[tokio::test]
-async fn the_producers_of_a_peer_count() {
+async fn a_report_shows_that_the_peer_has_active_producers() {
     let peer = Flow::new(2);
     assert!(!node_with(&peer.report_to(1)).has_producers());
     drop(peer.admit_proposal(100).await);

@@ -11,17 +11,17 @@ use drave_storage::{GroupId, Unpoisoned};
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::time::{Instant, sleep_until};
 
-/// A bucket saves up the tokens of this time.
+/// A bucket accumulates tokens for at most this long.
 const BURST: Duration = Duration::from_millis(100);
-/// A throttled append holds at most one in this many of a second's bytes.
+/// A throttled append holds at most the rate divided by this number.
 const APPENDS_PER_SECOND: u64 = 4;
 
 /// Rates for the replicas that catch up, in bytes per second.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Throttle {
-    /// For all throttled replicas together.
+    /// The rate for all throttled replicas together.
     pub in_total: Option<u64>,
-    /// For the throttled replicas on one broker.
+    /// The rate for the throttled replicas on each broker.
     pub by_broker: BTreeMap<u32, u64>,
     /// The throttled replicas: groups and brokers.
     pub replicas: BTreeSet<(GroupId, u32)>,

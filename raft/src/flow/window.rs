@@ -42,11 +42,11 @@ pub(crate) struct Shape {
 /// How a window admits writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Up to the limit at which writes have this latency.
+    /// Admits writes up to the limit at which they have this latency.
     Target(Duration),
-    /// Up to the memory bound.
+    /// Admits writes up to the memory bound.
     Open,
-    /// Not at all.
+    /// Admits no writes.
     Closed,
 }
 
@@ -171,7 +171,7 @@ impl Window {
     pub(crate) fn try_acquire(self: &Arc<Self>, bytes: Option<usize>) -> Option<Credit> {
         let mut state = self.lock();
         let bytes = bytes.unwrap_or_else(|| state.expected_bytes());
-        // While writes wait, there is no room.
+        // The window is always full while writes are waiting.
         state.has_room().then(|| self.issue(&mut state, bytes))
     }
 

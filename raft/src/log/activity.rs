@@ -14,17 +14,17 @@ use drave_storage::{GroupId, Unpoisoned};
 /// A group stays active for at least one period after its last change, and less than two.
 const PERIOD: Duration = Duration::from_secs(3);
 
-/// The groups that a check looks at.
+/// The groups that a check visits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selection {
     /// Every group.
     All,
-    /// These, as far as they exist.
+    /// The listed groups, if they exist.
     Only(HashSet<GroupId>),
 }
 
 impl Selection {
-    /// Whether the group is looked at.
+    /// Whether the group is selected.
     pub fn contains(&self, group: GroupId) -> bool {
         match self {
             Selection::All => true,
@@ -32,7 +32,7 @@ impl Selection {
         }
     }
 
-    /// Has these looked at, too.
+    /// Adds groups to the selection.
     pub fn add(&mut self, more: impl IntoIterator<Item = GroupId>) {
         if let Selection::Only(groups) = self {
             groups.extend(more);
@@ -57,7 +57,7 @@ impl Activity {
         Selection::Only(groups)
     }
 
-    /// Ends one period after the other, for as long as the node runs.
+    /// Advances the period for as long as the node runs.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             tokio::time::sleep(PERIOD).await;
@@ -72,11 +72,11 @@ impl Activity {
     }
 }
 
-/// What one log tells of its changes. It takes the lock once in a period.
+/// Reports the changes of one log. It takes the lock once per period.
 pub(crate) struct Pulse {
     group: GroupId,
     activity: Arc<Activity>,
-    /// The last period in which it has told.
+    /// The last period in which a change was reported.
     told_in: AtomicU64,
 }
 

@@ -14,26 +14,26 @@ use drave_storage::{GroupId, SharedLog, Unpoisoned, Write};
 /// Key of the commit index: a big-endian u64, in the key space that the log shares with its state
 /// machine.
 const KEY: &[u8] = b"raft/committed";
-/// Time between two rounds, and the longest that a commit waits for its note.
+/// Time between two rounds, and the longest delay before a commit index is written.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Key-value pair that notes that a log is committed up to `index`.
+/// The key-value pair that records that a log is committed up to `index`.
 pub(crate) fn pair(index: u64) -> (Bytes, Option<Bytes>) {
     let value = Bytes::copy_from_slice(&index.to_be_bytes());
     (Bytes::from_static(KEY), Some(value))
 }
 
-/// Reads how far a log was committed when that was noted last. Blocks.
+/// Reads the last persisted commit index of a log. Blocks.
 pub(crate) fn read(log: &SharedLog) -> Result<Option<u64>, String> {
     let noted = log.get(KEY).map_err(|error| error.to_string())?;
     Ok(noted.and_then(|noted| Some(u64::from_be_bytes(noted[..].try_into().ok()?))))
 }
 
-/// Note of one log.
+/// The pending commit index write of one log.
 pub(crate) struct CommitNote {
     group: GroupId,
     log: SharedLog,
-    /// Index of the last committed entry, if it is not noted yet.
+    /// Index of the last committed entry, if it is not written yet.
     due: Mutex<Option<u64>>,
 }
 
@@ -43,7 +43,7 @@ impl CommitNote {
         Arc::new(CommitNote { group, log, due })
     }
 
-    /// Writes the note, unless the store's queue is full. Returns whether it is written.
+    /// Writes the commit index, unless the store's queue is full. Returns whether it was written.
     fn try_write(&self) -> bool {
         let mut due = self.due.lock().unpoisoned();
         let Some(index) = *due else {
@@ -56,14 +56,14 @@ impl CommitNote {
     }
 }
 
-/// Logs of this node of which more is committed than is noted.
+/// The logs of this node whose commit index is ahead of the persisted one.
 #[derive(Default)]
 pub(crate) struct CommitNotes {
     due: Mutex<Vec<Arc<CommitNote>>>,
 }
 
 impl CommitNotes {
-    /// Has the next round note that a log is committed up to `index`.
+    /// Schedules the write of a log's commit index for the next round.
     pub(crate) fn add(&self, note: &Arc<CommitNote>, index: u64) {
         let before = note.due.lock().unpoisoned().replace(index);
         if before.is_none() {
@@ -71,7 +71,8 @@ impl CommitNotes {
         }
     }
 
-    /// Writes what is due of a group that is closed: after this, nothing is written to its log from here.
+    /// Writes the pending commit index of a closed group. This module then no longer writes to its
+    /// log.
     pub(crate) fn finish(&self, group: GroupId) {
         let mut due = self.due.lock().unpoisoned();
         for note in due.extract_if(.., |note| note.group == group) {
@@ -79,7 +80,8 @@ impl CommitNotes {
         }
     }
 
-    /// Writes what is due for as long as the node runs. Logs that take no write now stay for the next round.
+    /// Writes pending commit indexes for as long as the node runs. A write that the store cannot
+    /// accept is retried in the next round.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             tokio::time::sleep(INTERVAL).await;

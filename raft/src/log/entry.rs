@@ -17,9 +17,9 @@ use crate::flow::window::Credit;
 use crate::machine::state_machine::{Applied, COMMAND_TAG_MIN};
 use crate::types::{RawCommand, ReplicaId};
 
-/// Leader as a vote names it: term and replica.
+/// The leader id in a vote: term and replica.
 pub(crate) type LeaderId = leader_id_std::LeaderId<u64, ReplicaId>;
-/// Leader as a log id names it: the term only.
+/// The leader id in a log id: only the term.
 pub(crate) type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 
 /// Tag of a new leader's first entry. Persisted: never reuse.
@@ -46,12 +46,12 @@ pub(crate) struct LogEntry {
 }
 
 impl LogEntry {
-    /// An entry of Raft itself without content.
+    /// Creates a blank Raft entry.
     pub(crate) fn blank(id: EntryId) -> LogEntry {
         LogEntry::new(id, EntryPayload::Blank)
     }
 
-    /// The command; `None` for an entry of Raft itself.
+    /// The command; `None` for an internal Raft entry.
     pub(crate) fn command(&self) -> Option<RawCommand> {
         (self.stored.tag >= COMMAND_TAG_MIN).then(|| RawCommand {
             tag: self.stored.tag,

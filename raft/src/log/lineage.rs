@@ -16,19 +16,19 @@ use crate::limits::TERMS_REMEMBERED_MAX;
 const KEY: &[u8] = b"raft/terms";
 const VERSION: u8 = 1;
 
-/// Terms of a log.
+/// The terms of a log's entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TermHistory {
     /// First index whose term is known.
     first: u64,
     /// Index after the last entry.
     end: u64,
-    /// Terms, each with the first index that is known of it; both ascend.
+    /// Each term with its first known index. Both are ascending.
     terms: Vec<(u64, u64)>,
 }
 
 impl TermHistory {
-    /// TermHistory of a log whose `purged` terms are known.
+    /// Builds the history of a log from its state and the terms of its `purged` entries.
     fn of(state: &GroupState, purged: TermHistory) -> TermHistory {
         let mut lineage = purged;
         for start in &state.term_starts {
@@ -38,13 +38,13 @@ impl TermHistory {
         lineage
     }
 
-    /// Reads the lineage of a log. Blocks.
+    /// Reads the term history of a log. Blocks.
     pub(crate) fn read(log: &SharedLog, state: &GroupState) -> Result<TermHistory, String> {
         let stored = log.get(KEY).map_err(|error| error.to_string())?;
         let stored = stored.and_then(|bytes| codec::decode::<TermHistory>(VERSION, &bytes).ok());
         let purged = match (state.purged, stored) {
             (None, _) => TermHistory::default(),
-            // An earlier version purges without a word here.
+            // Older versions purge without updating the stored terms.
             (Some((index, term)), stored) => stored
                 .filter(|stored| stored.end == index + 1 && stored.term_at(index) == Some(term))
                 .unwrap_or_else(|| TermHistory::from_purged(index, term)),
@@ -52,7 +52,7 @@ impl TermHistory {
         Ok(TermHistory::of(state, purged))
     }
 
-    /// TermHistory of which only the last purged entry is known.
+    /// A history in which only the last purged entry is known.
     pub(crate) fn from_purged(index: u64, term: u64) -> TermHistory {
         TermHistory {
             first: index,
@@ -82,13 +82,13 @@ impl TermHistory {
         self.terms.retain(|(_, index)| *index < end);
     }
 
-    /// Notes that the log is purged up to an entry, which it may not have had. Returns the key-value pair
-    /// that stores the terms up to there.
+    /// Records a purge up to an entry, which the log may not contain. Returns the key-value pair
+    /// that stores the terms up to that entry.
     pub(crate) fn purge(&mut self, index: u64, term: u64) -> (Bytes, Option<Bytes>) {
         if self.term_at(index) != Some(term) {
             *self = TermHistory::from_purged(index, term);
         }
-        // The terms of retained entries stay, however many they are.
+        // The terms of retained entries are always kept, regardless of the limit.
         let purged_terms = self.terms.partition_point(|(_, first)| *first <= index);
         let surplus = purged_terms.saturating_sub(TERMS_REMEMBERED_MAX);
         if surplus > 0 {
@@ -110,7 +110,7 @@ impl TermHistory {
         Some(self.terms[after.checked_sub(1)?].0)
     }
 
-    /// First index that is known of the term of an entry.
+    /// The first known index of the term that an entry belongs to.
     pub(crate) fn term_start(&self, index: u64) -> Option<u64> {
         let term = self.term_at(index)?;
         let mut terms = self.terms.iter();
@@ -128,13 +128,13 @@ impl TermHistory {
         Some((last, self.term_at(last)?))
     }
 
-    /// The terms, each with the first index that is known of it.
+    /// Each term with its first known index.
     pub fn terms(&self) -> &[(u64, u64)] {
         &self.terms
     }
 
-    /// Index after the last entry that both logs have, or the first one known of both if they differ there
-    /// already; `None` if none is known of both.
+    /// Returns the index after the last entry that both logs share, or the first index known in
+    /// both if they already differ there. Returns `None` if their known ranges do not overlap.
     pub fn fork(&self, other: &TermHistory) -> Option<u64> {
         let (mut from, end) = (self.first.max(other.first), self.end.min(other.end));
         if end == 0 {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_part_where_their_terms_do() {
+    fn logs_diverge_at_the_first_index_with_different_terms() {
         let old = log(0, &[1, 1, 1, 2, 2]);
         for (other, fork) in [
             (log(0, &[1, 1, 1, 2, 2]), Some(5)),
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_terms_the_latest_are_remembered() {
+    fn only_the_newest_purged_terms_are_kept_beyond_the_limit() {
         let terms: Vec<u64> = (0..2 * TERMS_REMEMBERED_MAX as u64).collect();
         let mut log = log(0, &terms);
         let last = log.last().expect("an entry");

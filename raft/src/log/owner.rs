@@ -15,18 +15,18 @@ use crate::types::ReplicaId;
 const KEY: &[u8] = b"raft/replica";
 const VERSION: u8 = 1;
 
-/// What a node has of a group's log before it opens a replica.
+/// The owner of a group's log on this node, determined before a replica is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoredLog {
-    /// Nothing.
+    /// There is no log.
     Empty,
-    /// That of the replica.
+    /// The log belongs to this replica.
     Own,
-    /// That of another replica, which was on this node before or after it.
+    /// The log belongs to an earlier or later replica on this node.
     OfAnother,
 }
 
-/// Blocks.
+/// Determines the owner of the log. Blocks.
 pub(crate) fn find(log: &SharedLog, replica: ReplicaId) -> Result<StoredLog, String> {
     Ok(match log.state().last {
         None => StoredLog::Empty,
@@ -35,7 +35,7 @@ pub(crate) fn find(log: &SharedLog, replica: ReplicaId) -> Result<StoredLog, Str
     })
 }
 
-/// A log without a note is that of the replica which the group has had on this node from the start.
+/// A log without an owner record belongs to the group's original replica on this node.
 fn is_of(log: &SharedLog, replica: ReplicaId) -> Result<bool, String> {
     let noted = log.get(KEY).map_err(|error| error.to_string())?;
     let noted = noted.map(|bytes| codec::decode::<ReplicaId>(VERSION, &bytes));
@@ -45,12 +45,12 @@ fn is_of(log: &SharedLog, replica: ReplicaId) -> Result<bool, String> {
     })
 }
 
-/// Notes that the log is that of this replica from now on. Blocks.
+/// Records this replica as the owner of the log. Blocks.
 pub(crate) fn note(log: &SharedLog, replica: ReplicaId) -> Result<(), String> {
     if !is_of(log, replica)? {
         let noted = codec::encode(VERSION, &replica);
         let pair = (Bytes::from_static(KEY), Some(noted));
-        // Before every entry that the replica gets, also on the disk.
+        // The store writes this record before any entry that the replica receives.
         log.submit(Write::Keys(vec![pair]), None);
     }
     Ok(())

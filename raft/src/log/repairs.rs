@@ -33,17 +33,18 @@ use crate::retries::Retries;
 use crate::transport::{Message, ReplySender, Transport};
 
 const TASK: &str = "the repair of a corrupt entry";
-/// How long the file of a damaged entry is searched for, to name it in the log.
+/// Time limit for finding the file of a corrupt entry, which the log message names.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long one peer may take to answer.
+/// Time limit for one peer's response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause after the first round in which no peer had the entry; it doubles …
+/// Backoff after the first round in which no peer had the entry. It doubles with each round.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// … up to this.
+/// Maximum backoff between rounds.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How often an entry that no peer has is reported.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a group that can't be opened without an entry waits for it; its owner tries again.
+/// How long an opening group waits for the repair of an entry that it needs. Its owner then
+/// retries.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,11 +54,11 @@ enum Phase {
     Closed,
 }
 
-/// Phase of an open group, shared by its log and by whoever opens and closes it.
+/// The phase of a group, shared by its log and the code that opens and closes it.
 #[derive(Clone, Debug)]
 pub(crate) struct Lifecycle {
     phase: Arc<watch::Sender<Phase>>,
-    /// Readers of Raft that wait for an entry which no peer has.
+    /// Raft's readers that wait for an entry which no peer has.
     blocked_readers: Arc<AtomicUsize>,
 }
 
@@ -87,7 +88,7 @@ impl Lifecycle {
         *self.phase.borrow() == Phase::Closed
     }
 
-    /// Notes that the group is open. From now on, its readers wait for a repair as long as it takes.
+    /// Marks the group as open. Its readers then wait for a repair without a timeout.
     pub(crate) fn opened(&self) {
         self.phase.send_replace(Phase::Open);
     }
@@ -121,11 +122,11 @@ impl Lifecycle {
     }
 }
 
-/// Progress of a repair. Whoever waits for it reads the log again when this changes or ends.
+/// Progress of a repair. A waiting reader retries when the progress changes or the repair ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     Running,
-    /// No peer has the entry at this index. Meanwhile, the sound entries are served.
+    /// No peer has the entry at this index. Intact entries are still served.
     Stuck(u64),
 }
 
@@ -134,7 +135,7 @@ struct Repair {
     index: u64,
     file: String,
     reason: String,
-    /// Ends with the task.
+    /// The channel closes when the task exits.
     progress: watch::Receiver<Progress>,
     task: AbortHandle,
 }
@@ -183,7 +184,7 @@ impl Repairs {
         lifecycle
     }
 
-    /// Ends the repairs of a group that is closed, and every wait for its entries.
+    /// Cancels the repairs of a closed group, and every wait for its entries.
     pub(crate) fn close(&self, group: GroupId) {
         let mut state = self.lock();
         if let Some(lifecycle) = state.open.remove(&group) {
@@ -200,7 +201,7 @@ impl Repairs {
         self.lock().open.contains_key(&group)
     }
 
-    /// Ends every repair.
+    /// Cancels all repairs.
     pub(crate) async fn shutdown(&self) {
         let mut tasks = {
             let mut state = self.lock();
@@ -211,7 +212,7 @@ impl Repairs {
         tasks.shutdown().await;
     }
 
-    /// Returns the damage that keeps the group from being read from disk now, if there is any.
+    /// Returns the corruption that currently blocks the group's disk reads, if any.
     pub(crate) fn refusal(&self, group: GroupId) -> Option<StorageError> {
         let state = self.lock();
         let mut repairs = state.repairs.get(&group)?.iter();
@@ -254,7 +255,7 @@ impl Repairs {
         let mut state = self.lock();
         while state.tasks.try_join_next().is_some() {}
         if !state.open.contains_key(group) {
-            // Closed meanwhile: nobody would end the repair.
+            // The group was closed meanwhile, so nothing would cancel the repair.
             return None;
         }
         let repairs = state.repairs.get(group).map_or(&[][..], Vec::as_slice);
@@ -313,8 +314,8 @@ impl Repairs {
         (self.store.ledger()).is_none_or(|ledger| ledger.take(Priority::Cleaning, bytes as u64))
     }
 
-    /// Repairs a damaged entry, and returns when it should be read again. Fails when the group is closed or
-    /// takes too long to open.
+    /// Repairs a corrupt entry, and returns when it should be read again. Fails if the group is
+    /// closed or takes too long to open.
     pub(crate) async fn wait_repaired(
         self: &Arc<Self>,
         damage: &StorageError,
@@ -334,7 +335,8 @@ impl Repairs {
         }
     }
 
-    /// Answers a peer that needs entries for a repair. A dropped reply means that there is no answer.
+    /// Serves a peer's request for entries to repair its log. Drops the reply if it has none to
+    /// send.
     pub(crate) async fn answer(self: Arc<Self>, message: Message, reply: ReplySender) {
         let request = match messages::decode_entries_request(&message) {
             Ok(request) => request,
@@ -350,7 +352,7 @@ impl Repairs {
         });
         match read.await {
             Ok(Ok(entries)) => reply.send(messages::encode_entries(message.group, &entries)),
-            // It is damaged here too. The third replica may have it.
+            // The entry is corrupt here too. Another replica may have it.
             Ok(Err(damage)) => self.start(&damage),
             Err(error) => debug!(%error, "repair request dropped, the node is stopping"),
         }
@@ -368,7 +370,7 @@ impl Repairs {
     }
 }
 
-/// Repairs the entries of one group from a damaged one on.
+/// Repairs the entries of one group, starting at a corrupt entry.
 struct Task {
     repairs: Arc<Repairs>,
     group: GroupId,
@@ -432,7 +434,7 @@ impl Task {
     async fn report_damage(&self) {
         let (group, index) = (self.group, self.first);
         let file = (self.repairs).blocking(group, move |log| Ok(log.file_of(index)));
-        // The repair does not wait long for the name of the file, since others wait for the entry.
+        // Readers are waiting for the entry, so the search for the file name has a short timeout.
         let file = tokio::time::timeout(LOCATE_TIMEOUT, file).await;
         let file = file.ok().and_then(|located| located.ok()?.ok()?);
         error!(
@@ -445,13 +447,13 @@ impl Task {
         );
     }
 
-    /// Sets the progress; wakes those who wait only if it has changed.
+    /// Sets the progress, and wakes the waiters only if it has changed.
     fn set_progress(&self, now: Progress) {
         self.progress
             .send_if_modified(|before| std::mem::replace(before, now) != now);
     }
 
-    /// Returns `index` if the entry there is damaged.
+    /// Returns `index` if the entry at that index is corrupt.
     async fn damaged_at(&self, index: u64) -> Option<u64> {
         let read = (self.repairs).blocking(self.group, move |log| log.read(index, index + 1, 1));
         match read.await {
@@ -511,7 +513,7 @@ impl Task {
         messages::decode_entries(&answer, from)
     }
 
-    /// Writes entries again in place, durably.
+    /// Rewrites entries in place, durably.
     async fn write(&self, entries: Vec<Entry>) -> io::Result<()> {
         let (done, synced) = oneshot::channel();
         let done = Box::new(move |result| drop(done.send(result)));

@@ -30,7 +30,7 @@ use crate::planted_bugs;
 use crate::replication::messages::{self, RaftVote};
 use crate::types::{Leadership, ReplicaId};
 
-/// State of a log that is known without asking the store.
+/// The state of a log that is cached in memory.
 #[derive(Debug, Default)]
 struct Head {
     /// Index after the last entry that is known to be committed.
@@ -50,12 +50,12 @@ struct Head {
     /// Bytes that were appended since the log was opened.
     appended_bytes: u64,
     lineage: TermHistory,
-    /// Until the group is open: the memberships behind its newest checkpoint, unless one of them is damaged.
+    /// Until the group is open, the memberships after its newest checkpoint, unless one is corrupt.
     memberships: Option<Vec<Entry>>,
 }
 
 impl Head {
-    /// Entries with their ids and memberships, which is all that openraft wants to know of them while it opens a group.
+    /// Returns entries with only their ids and memberships. openraft needs no more to open a group.
     fn outline(&self, from: u64, to: u64) -> Option<Vec<LogEntry>> {
         let memberships = self.memberships.as_ref()?;
         let outline = |index| {
@@ -69,9 +69,9 @@ impl Head {
         (from..to).map(outline).collect()
     }
 
-    /// Returns whether a truncation to `end` loses committed entries for good. One that precedes a
-    /// snapshot does not: openraft then truncates all that it has not applied, and the snapshot
-    /// replaces it.
+    /// Returns whether a truncation to `end` permanently loses committed entries. A truncation
+    /// before a snapshot does not: openraft then truncates all unapplied entries, and the snapshot
+    /// replaces them.
     fn loses_committed(&self, end: u64) -> bool {
         end < self.committed_end && end != self.applied_end
     }
@@ -124,7 +124,7 @@ pub(crate) struct LogStorage {
 struct Unsynced(Arc<()>);
 
 impl LogStorage {
-    /// Takes over the log as the store has opened it. Blocks on the store.
+    /// Wraps a log that the store has opened. Blocks on the store.
     pub(crate) fn new(
         group: GroupId,
         log: SharedLog,
@@ -140,7 +140,7 @@ impl LogStorage {
         let vote = vote.filter(|_| !planted_bugs::FORGET_VOTE.is_planted());
         let note = CommitNote::new(group, log.clone());
         let noted = commit_notes::read(&log)?;
-        // A checkpoint has only what was committed.
+        // A checkpoint covers only committed entries.
         let checkpointed = state.checkpoints.last().copied();
         // A power cut may have lost the last entries here; the other replicas have them.
         let end = state.next_index();
@@ -171,7 +171,7 @@ impl LogStorage {
         })
     }
 
-    /// Notes that openraft has opened the group. It gets whole entries from now on.
+    /// Records that openraft has opened the group. Reads return complete entries from now on.
     pub(crate) fn opened(&self) {
         self.head().memberships = None;
     }
@@ -205,7 +205,7 @@ impl LogStorage {
         self.flow.read(&self.log, read).await
     }
 
-    /// Leadership that the stored vote tells of.
+    /// The leadership in the stored vote.
     pub(crate) fn stored_leadership(&self) -> Option<Leadership> {
         let vote = self.head().vote.filter(|vote| vote.committed)?;
         Some(Leadership {
@@ -220,7 +220,7 @@ impl LogStorage {
         head.is_voting.then(Instant::now).or(head.voted_at)
     }
 
-    /// The ids of the entries, if the vote says that `replica` leads.
+    /// The ids of the entries, if the vote names `replica` as the leader.
     pub(crate) fn leader_outline(&self, replica: ReplicaId) -> Option<LeaderOutline> {
         let head = self.head();
         let is_own = |vote: &RaftVote| vote.committed && vote.leader_id.voted_for == replica;
@@ -300,7 +300,7 @@ impl LogStorage {
     }
 }
 
-/// Reads the memberships behind a checkpoint. Blocks.
+/// Reads the memberships after a checkpoint. Blocks.
 fn memberships_after(log: &SharedLog, checkpoint: Option<u64>) -> Result<Vec<Entry>, StorageError> {
     let from = checkpoint.map_or(0, |index| index + 1);
     let indexes = log.tagged(from, TAG_MEMBERSHIP)?.into_iter();
@@ -510,8 +510,8 @@ impl RaftLogStorage<Types> for LogStorage {
         Ok(())
     }
 
-    /// Refuses to give up committed entries: a leader that lacks them was elected by a replica that
-    /// had forgotten them, and this log may be the last that has them.
+    /// Refuses to truncate committed entries. A leader that lacks them was elected by a replica
+    /// that had lost them, and this log may hold the last copy.
     async fn truncate_after(&mut self, last: Option<EntryId>) -> io::Result<()> {
         let keep = last.as_ref().map(EntryId::index);
         {
@@ -546,7 +546,7 @@ impl RaftLogStorage<Types> for LogStorage {
             }
             head.lineage.purge(index, term)
         };
-        // First: without the purge the terms count for nothing.
+        // Write the terms first: they are ignored unless the purge follows.
         blocking::submit(&self.log, Write::Keys(vec![terms]), None).await?;
         let write = Write::Purge { index, term };
         blocking::submit(&self.log, write, None).await
@@ -579,7 +579,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_opened_by_the_ids_of_its_entries_and_its_memberships() {
+    fn opening_a_group_needs_only_entry_ids_and_memberships() {
         let mut lineage = TermHistory::default();
         lineage.append([(0, 1), (1, 1), (2, 3), (3, 3)]);
         let voter = ReplicaId {

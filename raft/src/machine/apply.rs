@@ -41,7 +41,7 @@ pub(crate) struct Progress {
     applied_next: AtomicU64,
     /// Term of the last applied entry.
     applied_term: AtomicU64,
-    /// Notified when an entry of Raft itself was applied, as a new leader's first one is.
+    /// Notified when an internal Raft entry is applied, such as a new leader's first entry.
     raft_entry: Notify,
     pub(crate) checkpoints: Checkpoints,
     /// Shared by the appends in openraft, and exclusive to the installation of a snapshot.
@@ -61,7 +61,7 @@ impl Progress {
         self.applied_term.load(Ordering::Acquire)
     }
 
-    /// Waits until an entry of Raft itself is applied: a new leader's first one.
+    /// Waits until an internal Raft entry is applied, such as a new leader's first entry.
     pub(crate) async fn raft_entry_applied(&self) {
         self.raft_entry.notified().await;
     }
@@ -111,15 +111,15 @@ impl CheckpointPolicy {
 
 /// Restart checkpoints between two retained ones, if few groups are open.
 const RESTART_CHECKPOINTS: u64 = 16;
-/// Bytes of entries that a node with many groups applies again after it was killed, as long as that is …
+/// Bytes of entries that a node with many groups reapplies after a crash, divided among the groups.
 const RESTART_BYTES_OF_ALL: u64 = 512 << 20;
-/// … so much for each group.
+/// The minimum share of each group in that total.
 const RESTART_BYTES_MIN: u64 = 64 << 10;
 /// Bytes of entries between two restart checkpoints, for each byte that such a checkpoint has.
 const RESTART_BYTES_RATIO: u64 = 16;
 
-/// A stopping group stores a checkpoint if it has applied this much since the last one: more than the entry with which
-/// each leader begins.
+/// A stopping group stores a checkpoint if it has applied this many bytes since the last one. A new
+/// leader's first entry alone is not enough.
 const LAST_CHECKPOINT_BYTES_MIN: u64 = 2 * ENTRY_BYTES_MIN;
 
 /// An entry counts as at least this many bytes towards a checkpoint.
@@ -183,9 +183,8 @@ impl Driver {
         })
     }
 
-    /// Reports an entry that only a newer version understands. Skipping it would let this replica
-    /// differ from the others in silence, so the error ends the group's Raft, and with it the
-    /// process.
+    /// Reports an entry that only a newer version can decode. Skipping it would make this replica
+    /// diverge silently, so the error stops the group's Raft instance and the process exits.
     fn unknown_command(&self, index: u64, reason: &FormatError) -> io::Error {
         error!(
             group = %self.group, index, %reason,
@@ -199,7 +198,8 @@ impl Driver {
         self.progress.clone()
     }
 
-    /// Checkpoint of what is applied, if anything is; without `state` if that is stored in parts.
+    /// Builds a checkpoint of the applied entries, if any. `state` is `None` if it is stored in
+    /// parts.
     fn checkpoint(&self, state: Option<&[u8]>) -> Option<Checkpoint> {
         let applied = self.applied.as_ref()?;
         Some(Checkpoint {
@@ -244,8 +244,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Stores a checkpoint before the process stops, unless the next start has little to apply
-    /// again.
+    /// Stores a checkpoint before the process stops, unless the next start has little to reapply.
     pub(crate) async fn store_last_checkpoint(&mut self) -> io::Result<()> {
         if self.bytes_since_checkpoint >= LAST_CHECKPOINT_BYTES_MIN {
             self.store_checkpoint(false).await?;
@@ -378,12 +377,13 @@ impl RaftStateMachine<Types> for OwnedMutexGuard<Driver> {
             if let Some(responder) = responder {
                 replies.push((responder, reply));
             }
-            // The Raft core may run in the same task, and must keep answering its peers.
+            // The Raft core may run in the same task, and must keep responding to its peers.
             crate::runtime::budget::consume().await;
         }
         let mut keys = self.machine.take_keys();
         if !keys.is_empty() {
-            // So that nothing of an entry is ever in the store that is not known to be committed.
+            // Persist the commit index too, so that the store has keys only of entries known to be
+            // committed.
             keys.extend(
                 self.applied
                     .map(|applied| commit_notes::pair(applied.index())),
@@ -397,7 +397,7 @@ impl RaftStateMachine<Types> for OwnedMutexGuard<Driver> {
         if raft_entry {
             self.progress.raft_entry.notify_one();
         }
-        // Last, so that a proposer that gets its reply finds its command applied.
+        // Reply last, so that a proposer that gets its reply finds its command applied.
         for (responder, reply) in replies {
             responder.send(reply);
         }
@@ -499,7 +499,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn with_many_groups_each_has_little_to_apply_again() {
+    fn restart_checkpoints_are_more_frequent_with_many_groups() {
         let open_groups = Arc::new(());
         let policy = CheckpointPolicy {
             bytes: 16 << 20,

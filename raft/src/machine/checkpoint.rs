@@ -30,7 +30,7 @@ const IN_PARTS: u8 = 2;
 
 /// Prefix of the keys of parts. Persisted.
 const PART: &[u8] = b"raft/part/";
-/// Follows every key of a part.
+/// Sorts after the keys of all parts.
 const PARTS_END: &[u8] = b"raft/part0";
 
 #[derive(Serialize, Deserialize)]

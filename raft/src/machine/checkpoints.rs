@@ -11,15 +11,15 @@ use drave_storage::Unpoisoned;
 
 use crate::limits::CHECKPOINTS_RECENT_MAX;
 
-/// Of the older ones, one in this many is retained.
+/// One in this many older checkpoints is retained.
 const LADDER_STRIDE: usize = 8;
 
 #[derive(Clone, Copy, Debug)]
 struct Held {
     index: u64,
-    /// The store has written it.
+    /// Whether the store has written the checkpoint.
     stored: bool,
-    /// It may become the boundary. Otherwise it is a restart checkpoint.
+    /// Whether the checkpoint may become the boundary. Otherwise it is a restart checkpoint.
     retained: bool,
 }
 
@@ -99,8 +99,8 @@ impl Checkpoints {
         self.inner.lock().unpoisoned()
     }
 
-    /// Takes over the checkpoints in the store. The log up to `purged` is gone or about to go, and
-    /// with it the checkpoints before.
+    /// Loads the checkpoints in the store. The log up to `purged`, and the checkpoints before it,
+    /// are purged or about to be.
     pub(crate) fn open(&self, indexes: &[u64], purged: Option<u64>) {
         let mut inner = self.lock();
         let held = indexes.iter().filter(|index| Some(**index) >= purged);
@@ -118,8 +118,8 @@ impl Checkpoints {
             .then(|| inner.push(index, false))
     }
 
-    /// As [`Checkpoints::add_for_restart`], for a retained one. With `purge_behind`, only so many
-    /// older ones are kept, and the oldest of them becomes the boundary.
+    /// As [`Checkpoints::add_for_restart`], for a retained checkpoint. With `purge_behind`, only
+    /// that many older checkpoints are kept, and the oldest of them becomes the boundary.
     pub(crate) fn add(&self, index: u64, purge_behind: Option<u32>) -> Option<Vec<u64>> {
         let mut inner = self.lock();
         if !inner.drop_restart_checkpoint(index) {
@@ -164,7 +164,7 @@ impl Checkpoints {
         self.lock().newest_before(index)
     }
 
-    /// Notes that the store has written the checkpoint.
+    /// Records that the store has written the checkpoint.
     pub(crate) fn mark_stored(&self, index: u64) {
         let mut inner = self.lock();
         if let Some(held) = inner.get_mut(index) {
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_stay_and_one_in_eight_of_the_others() {
+    fn recent_checkpoints_and_every_eighth_older_one_are_kept() {
         let checkpoints = Checkpoints::default();
         for index in 1..=100 {
             let keep = checkpoints.add(index * 10, None).expect("a new one");
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn the_boundary_is_the_newest_one_before_an_entry_that_is_stored() {
+    fn the_boundary_is_the_newest_stored_checkpoint_before_an_entry() {
         let checkpoints = Checkpoints::default();
         checkpoints.open(&[10, 20, 30], Some(9));
         assert_eq!(checkpoints.boundary(), Some(10));
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn one_for_a_restart_goes_when_the_next_one_comes_and_is_no_boundary() {
+    fn a_restart_checkpoint_is_replaced_by_the_next_and_is_never_the_boundary() {
         let checkpoints = Checkpoints::default();
         assert_eq!(checkpoints.add(10, None), Some(vec![]));
         assert_eq!(checkpoints.add_for_restart(12), Some(vec![10]));
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn purging_behind_keeps_one_and_purges_to_it() {
+    fn purge_behind_keeps_one_older_checkpoint_as_the_boundary() {
         let checkpoints = Checkpoints::default();
         assert_eq!(checkpoints.add(1, Some(1)), Some(vec![]));
         assert_eq!(checkpoints.boundary(), None);

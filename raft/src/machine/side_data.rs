@@ -15,13 +15,14 @@ use crate::types::ReplicaId;
 /// A pending step of [`SideData`].
 pub type SideDataStep<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Has the side data of all groups of a node whose log is purged by its owner.
+/// Provides the side data of all groups on a node whose logs are purged by their owners.
 pub trait SideData: Send + Sync + 'static {
-    /// Copies the side data of a group from its leader, unless this replica has what precedes the entry at `index`.
-    /// Returns `false` if it is not complete yet: the leader then sends its checkpoint again.
+    /// Copies a group's side data from its leader, unless this replica has the data before the
+    /// entry at `index`. Returns `false` if the copy is incomplete; the leader then resends its
+    /// checkpoint.
     fn copy(&self, group: GroupId, leader: ReplicaId, index: u64) -> SideDataStep<bool>;
 
-    /// Called when the checkpoint for which it was copied is installed.
+    /// Called once the checkpoint that needed the copy is installed.
     fn adopt(&self, group: GroupId) -> SideDataStep<()>;
 }
 

@@ -7,17 +7,17 @@ use bytes::Bytes;
 use crate::codec::FormatError;
 use crate::types::RawCommand;
 
-/// Smallest tag of a command. Smaller ones are entries of Raft itself.
+/// Smallest tag of a command. Smaller tags mark internal Raft entries.
 pub const COMMAND_TAG_MIN: u8 = 16;
 
-/// A command of a state machine, and its format in the log. Persisted: every later version reads
-/// what this one writes.
+/// A command of a state machine, and its format in the log. The format is persisted, so every later
+/// version must be able to read it.
 pub trait Command: Sized + Send {
     /// Encodes the command as its tag, at least [`COMMAND_TAG_MIN`], and its payload.
     fn encode(self) -> (u8, Bytes);
 
-    /// Decodes what [`Command::encode`] wrote. An error stops every replica that runs this version,
-    /// before it applies the entry.
+    /// Decodes the output of [`Command::encode`]. An error stops every replica that runs this
+    /// version, before it applies the entry.
     fn decode(tag: u8, payload: &Bytes) -> Result<Self, FormatError>;
 }
 
@@ -28,7 +28,7 @@ pub struct Applied {
     pub index: u64,
     /// Term in which it was proposed.
     pub term: u64,
-    /// Clock of the proposer in ms since 1970, the only time that a state machine knows.
+    /// The proposer's clock in ms since 1970. A state machine has no other source of time.
     pub stamp: i64,
 }
 
@@ -37,22 +37,22 @@ pub type Parts = Vec<(Bytes, Option<Bytes>)>;
 
 /// A deterministic state machine, held in memory.
 ///
-/// Every replica applies the same entries in the same order, and has to reach the same state: it
-/// may not use a clock, a random source or I/O, and refuses a command in its reply. The group
-/// stores a checkpoint of the state now and then. A restart restores the newest one, and applies
-/// the entries after it again.
+/// Every replica applies the same entries in the same order, and must reach the same state. A state
+/// machine therefore may not use a clock, randomness or I/O, and rejects a command through its
+/// reply. The group stores checkpoints of the state periodically. A restart restores the newest
+/// one, and reapplies the later entries.
 pub trait StateMachine: Send + Sync + 'static {
     /// Commands that can be proposed.
     type Command: Command;
-    /// Answer to a command.
+    /// The result of applying a command.
     type Reply: Send + Sync + 'static;
 
     /// Applies a command. The reply goes to the proposer if it is on this node, and is dropped
     /// otherwise. Called from async code: must not block.
     fn apply(&mut self, entry: Applied, command: Self::Command) -> Self::Reply;
 
-    /// Skips an entry of Raft itself (a blank one or a membership change), which takes an index and
-    /// nothing else.
+    /// Skips an internal Raft entry (a blank entry or a membership change), which only consumes an
+    /// index.
     fn pass(&mut self, entry: Applied);
 
     /// Called after each batch of applied entries, to wake waiting readers once and not per entry.
@@ -65,7 +65,7 @@ pub trait StateMachine: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Encodes the whole state after the last applied entry, behind a version.
+    /// Encodes the whole state after the last applied entry, prefixed with a version.
     fn checkpoint(&self) -> Bytes;
 
     /// Returns the parts of the state that have changed since the last call, so that a checkpoint
@@ -97,9 +97,9 @@ pub trait StateMachine: Send + Sync + 'static {
 /// Reply of any machine: openraft is compiled once for all of them.
 pub(crate) type AnyReply = Box<dyn Any + Send + Sync>;
 
-/// A state machine without its types.
+/// A type-erased state machine.
 pub(crate) trait AnyMachine: Send + Sync {
-    /// Applies an entry; without a command it is one of Raft itself.
+    /// Applies an entry. An entry without a command is an internal Raft entry.
     fn apply(
         &mut self,
         entry: Applied,

@@ -21,8 +21,8 @@ use crate::transport::Message;
 use crate::transport::handshake::Identity;
 use crate::types::ReplicaId;
 
-/// Sends all leaderships to brokers that may have missed some, and resumes with those that have
-/// come up, for as long as the node runs.
+/// Sends all leaderships to brokers that may have missed some, and resumes the groups when a broker
+/// comes up. Runs for as long as the node does.
 pub(crate) async fn run_resyncs(node: Arc<NodeInner>) {
     // Thousands of confirmations must not delay the leaderships for the next broker.
     let (mut confirmations, turns) = (JoinSet::new(), WakeTurns::default());
@@ -77,7 +77,7 @@ impl NodeInner {
                 header: codec::encode_message(&leaderships),
                 ..Message::default()
             };
-            // Either the queue empties, or its connection ends, and then everything is sent again.
+            // Either the queue drains, or the connection closes and all leaderships are sent again.
             while !self.transport.notify(broker, message.clone()) && self.transport.is_alive(broker)
             {
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -85,7 +85,8 @@ impl NodeInner {
         }
     }
 
-    /// Learns the leaderships of a process, sent by itself or by a peer that reaches it.
+    /// Records the leaderships of a process, received from that process or from a peer that reaches
+    /// it.
     pub(crate) fn learn_leaderships(&self, from: ReplicaId, leaderships: &messages::Leaderships) {
         let leader = Identity {
             replica: leaderships.leader,
@@ -105,7 +106,7 @@ impl NodeInner {
             }
         }
         if from == leaderships.leader {
-            // Brokers that the process can't reach hear of it from here.
+            // Forward the leaderships to the brokers that the process can't reach.
             let apart = self.transport.disconnected_pairs().into_iter();
             for (broker, _) in apart.filter(|(_, other)| *other == leader) {
                 self.resyncs.request(broker);
@@ -113,8 +114,8 @@ impl NodeInner {
         }
     }
 
-    /// After a peer has come up, has groups without a leader check for one, and asks a quorum for
-    /// the groups that this node led without one.
+    /// After a peer has come up, makes leaderless groups check for a leader, and reconfirms the
+    /// leaderships that had lost their quorum.
     fn resume(&self, asked: &mut JoinSet<()>, turns: &WakeTurns) {
         for group in self.groups_running_first() {
             if group.step(Event::PeerUp).contains(&Action::AskQuorum) {

@@ -26,14 +26,14 @@ const SKEW_MS_MAX: u64 = 5_000;
 #[derive(Debug)]
 pub struct Clock {
     started: Instant,
-    /// When this node started, by the time that was agreed on last, in µs since 1970.
+    /// The start time of this node in the last agreed cluster time, in µs since 1970.
     started_at_us: AtomicI64,
     /// How far the clock of each live node is ahead of the agreed time.
     ahead_ms: Mutex<BTreeMap<u32, i64>>,
 }
 
 impl Clock {
-    /// Starts with the system's time, until peers are heard.
+    /// Uses the system time until heartbeats arrive from peers.
     pub(crate) fn new() -> Clock {
         Clock {
             started: Instant::now(),
@@ -54,17 +54,17 @@ impl Clock {
         ahead_ms.unpoisoned().clone()
     }
 
-    /// When this node started, by a clock that now says `now_us`.
+    /// The start time of this node according to a clock that now reads `now_us`.
     pub(crate) fn start_by(&self, now_us: i64) -> i64 {
         now_us.saturating_sub(self.since_start_us())
     }
 
-    /// Agrees on a time. `starts` has, for each live node, when this node (`own`) started by that
-    /// node's clock.
+    /// Sets the agreed time. `starts` holds the start time of this node (`own`) according to each
+    /// live node's clock.
     pub(crate) fn agree(&self, own: u32, starts: &BTreeMap<u32, i64>) {
         let mut sorted: Vec<i64> = starts.values().copied().collect();
         sorted.sort_unstable();
-        // The earlier one of an even number, so that nothing is deleted too soon.
+        // With an even number of clocks, use the lower median, so that nothing is deleted too soon.
         let Some(agreed) = sorted.get(sorted.len().saturating_sub(1) / 2) else {
             return;
         };
@@ -117,7 +117,7 @@ mod tests {
     const DAY: i64 = 86_400_000;
 
     #[tokio::test]
-    async fn no_time_is_taken_that_a_majority_calls_future() {
+    async fn the_agreed_time_is_never_ahead_of_a_majority_of_clocks() {
         let clock = Clock::new();
         let right = clock.start_by(wall_clock_us());
         let agreed = |ahead: &[i64]| {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_others_say_too_late_turns_no_right_clock_back() {
+    async fn delayed_peer_readings_do_not_set_a_correct_clock_back() {
         let clock = Clock::new();
         let before_ms = wall_clock_us() / 1_000;
         let own = clock.start_by(wall_clock_us());

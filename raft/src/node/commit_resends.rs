@@ -59,7 +59,7 @@ pub(crate) async fn resend_commits(node: &Arc<NodeInner>) {
     }
 }
 
-/// Sends the commit notice of a parked leader, and has the leader woken if the follower refuses it.
+/// Sends the commit notice of a parked leader, and wakes the leader if the follower refuses it.
 async fn notify(node: &NodeInner, group: GroupId, follower: ReplicaId) {
     let Some(leader) = node.group(group) else {
         return;

@@ -16,11 +16,12 @@ use crate::types::ReplicaId;
 /// Whether a broker has disk space for producers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskState {
-    /// It accepts producers.
+    /// The broker accepts producers.
     Available,
-    /// It accepts producers, but refused them recently. It keeps its leaderships and gets no more.
+    /// The broker accepts producers, but refused them recently. It keeps its leaderships and gets
+    /// no more.
     Recovering,
-    /// It refuses producers.
+    /// The broker refuses producers.
     Full,
 }
 

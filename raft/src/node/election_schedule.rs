@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::limits::CAMPAIGNS_MAX;
 
-/// A campaign without an outcome makes room for another one after this time.
+/// A campaign without an outcome releases its slot after this time.
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// A group of this node that stands for election.
@@ -57,7 +57,7 @@ impl Urgency {
 struct Schedule {
     /// The scheduled checks by urgency and time; at most one for each group.
     queues: [BTreeSet<(Instant, GroupId)>; 2],
-    /// The same by group.
+    /// The scheduled checks by group.
     due_at: HashMap<GroupId, (Instant, Urgency)>,
     campaigns: HashMap<GroupId, Campaign>,
 }
@@ -145,7 +145,7 @@ impl Elections {
         }
     }
 
-    /// Postpones an earlier check until `at`: another replica stands with this one's vote.
+    /// Postpones an earlier check until `at`, because this replica has voted for another candidate.
     pub(crate) fn postpone(&self, group: GroupId, at: Instant) {
         let mut schedule = self.schedule();
         if let Some(&(_, urgency)) = schedule.due_at.get(&group).filter(|(due, _)| *due < at) {
@@ -153,7 +153,7 @@ impl Elections {
         }
     }
 
-    /// Notes that the group stands for election, which is lost after `refusals_left` refusals.
+    /// Records that the group has started a campaign, which is lost after `refusals_left` refusals.
     pub(crate) fn campaign_started(&self, group: GroupId, refusals_left: usize) {
         let campaign = Campaign {
             until: Instant::now() + CAMPAIGN_TIMEOUT,
@@ -176,7 +176,7 @@ impl Elections {
         campaigns.filter(|campaign| campaign.until > now).count() >= CAMPAIGNS_MAX / 2
     }
 
-    /// Counts a voter that refuses, or can't be asked.
+    /// Counts a voter that refuses its vote or is unreachable.
     pub(crate) fn vote_refused(&self, group: GroupId) {
         let mut schedule = self.schedule();
         let Some(campaign) = schedule.campaigns.get_mut(&group) else {
@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn checks_come_in_the_order_of_their_time_and_once_a_group() {
+    async fn checks_run_in_time_order_and_once_per_group() {
         let elections = Elections::default();
         let now = Instant::now();
         elections.check_at(
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_so_many_groups_stand_at_once_and_the_next_follows_an_outcome() {
+    async fn concurrent_campaigns_are_limited_and_an_outcome_frees_a_slot() {
         let elections = Elections::default();
         let now = Instant::now();
         let last = CAMPAIGNS_MAX as u64;
@@ -274,14 +274,14 @@ mod tests {
         assert_eq!(elections.next().await, GroupId(last));
         elections.campaign_started(GroupId(last), 2);
 
-        // A campaign without an outcome does not hold up the others for ever.
+        // A campaign without an outcome does not block the others forever.
         elections.check_soon(GroupId(1_000));
         assert_eq!(elections.next().await, GroupId(1_000));
         assert!(now.elapsed() >= CAMPAIGN_TIMEOUT);
     }
 
     #[tokio::test]
-    async fn a_replica_that_votes_for_another_one_stands_later() {
+    async fn a_replica_that_votes_for_another_candidate_postpones_its_campaign() {
         let elections = Elections::default();
         let now = Instant::now();
         elections.check_at(GroupId(1), now, Urgency::Active);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn parked_replicas_campaign_last_and_leave_half_of_the_places() {
+    fn parked_replicas_campaign_last_and_use_at_most_half_of_the_slots() {
         let (elections, now) = (Elections::default(), Instant::now());
         let (half, later) = (CAMPAIGNS_MAX as u64 / 2, now + Duration::from_millis(1));
         for group in 0..=half + 1 {

@@ -23,9 +23,9 @@ use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
 use crate::types::ReplicaId;
 
-/// How often a node looks for leaderships to hand back.
+/// How often a node looks for leaderships to return to their preferred leaders.
 const BALANCE_EVERY: Duration = Duration::from_secs(5);
-/// How long the process of the preferred leader has to be alive first.
+/// Minimum uptime of the preferred leader's process before a transfer.
 const BALANCE_CALM: Duration = Duration::from_secs(5);
 /// A preferred leader that lacks more entries than this has to catch up first.
 const BALANCE_LAG_ENTRIES: u64 = 16;
@@ -35,13 +35,13 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const SUCCESSOR_POLL: Duration = Duration::from_millis(50);
 /// How long one voter has to take over, in addition to the measured latencies.
 pub(crate) const ATTEMPT: Duration = Duration::from_millis(500);
-/// A successor that has proved that it keeps up is asked this many times before another one.
+/// Transfer attempts to a successor that has proved that it keeps up, before another one is tried.
 const PROVEN_ATTEMPTS: u32 = 4;
 /// The name of a failing transfer in the broker's health.
 const TASK: &str = "leadership transfer";
 
 /// Transfers the leadership of a group, to `to` if possible. Returns when this replica no longer
-/// leads, or at once if another task hands it over.
+/// leads, or at once if another task is transferring it.
 pub(crate) async fn hand_over(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to: ReplicaId) {
     let actions = group.step(Event::HandOver(to));
     if actions.iter().any(is_attempt) {
@@ -66,7 +66,7 @@ pub(crate) async fn hand_over_all(node: &Arc<NodeInner>) {
                 };
                 tokio::select! {
                     biased;
-                    // The last voters to take over are stopping too.
+                    // The last possible successors are stopping too.
                     () = no_successor(&node, &group) => {}
                     () = Box::pin(handed) => {}
                 }
@@ -123,7 +123,7 @@ async fn transfer(
             let last = last.map(|(index, term)| entry_id(term, index));
             group.raft.abort_transfer(to, last).await;
         }
-        // After a time-out this replica still leads, and another one is asked.
+        // After a timeout this replica still leads, and the transfer is retried.
         group.within_patience(ATTEMPT, leads_no_more(group)).await;
         attempts_left = attempts_left.saturating_sub(1);
         let is_usable =
@@ -187,8 +187,8 @@ async fn no_successor(node: &NodeInner, group: &ReplicaInner) {
     }
 }
 
-/// Hands leaderships back to preferred leaders, and away from this node while its disk is full, for
-/// as long as the node runs.
+/// Transfers leaderships back to preferred leaders, and away from this node while its disk is full.
+/// Runs for as long as the node does.
 pub(crate) async fn run_balance(node: Arc<NodeInner>) {
     loop {
         drop(timeout(BALANCE_EVERY, node.disk_states.full_here.notified()).await);
@@ -257,7 +257,7 @@ fn preferred_leader(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId>
     let preferred = group.leadership.lock().placement().first().copied();
     let preferred = preferred.filter(|it| *it != group.replica)?;
     if group.raft.is_changing_voters() {
-        // Another leader would have to find out that the change is not finished.
+        // A new leader would first have to discover the unfinished membership change.
         return None;
     }
     let is_ready =

@@ -15,7 +15,7 @@ use crate::limits::GROUPS_WON_QUEUED_MAX;
 use crate::transport::handshake::Identity;
 use crate::types::Leadership;
 
-/// A leadership as the process that has it announced it.
+/// A leadership as announced by the leader's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Announced {
     pub(crate) term: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Leaders {
     wake: Notify,
     /// Number of leaderships that this node has won.
     won: AtomicU64,
-    /// Sends the group of each of them.
+    /// Broadcasts each group that this node wins.
     groups_won: broadcast::Sender<GroupId>,
     /// See [`crate::RaftNode::leaderships_lost`].
     pub(crate) lost: Arc<AtomicU64>,
@@ -62,12 +62,12 @@ impl Default for Leaders {
 }
 
 impl Leaders {
-    /// Last known leader of a group, whose process may be gone.
+    /// Last known leader of a group, whose process may have exited.
     pub(crate) fn get(&self, group: GroupId) -> Option<Announced> {
         self.table.read().unpoisoned().get(&group).copied()
     }
 
-    /// Learns leaderships of one process: groups and terms. Older terms are ignored.
+    /// Records the leaderships of one process, as groups and terms. Older terms are ignored.
     pub(crate) fn learn(&self, leader: Identity, groups: &[(u64, u64)]) {
         let mut table = self.table.write().unpoisoned();
         for &(group, term) in groups {
@@ -81,13 +81,13 @@ impl Leaders {
         self.learned.send_replace(());
     }
 
-    /// Learns a leadership of this process, which may serve now, and has it announced.
+    /// Records a leadership of this process that is ready to serve, and queues its announcement.
     pub(crate) fn announce(&self, process: Identity, group: GroupId, term: u64) {
         self.learn(process, &[(group.0, term)]);
         self.unannounced.lock().unpoisoned().push((group.0, term));
         self.wake.notify_one();
         self.won.fetch_add(1, Ordering::Relaxed);
-        // An error means that nobody follows.
+        // An error means that there is no subscriber.
         self.groups_won.send(group).ok();
     }
 
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn who_follows_what_is_won_is_told_each_group_or_that_some_were_missed() {
+    fn a_subscriber_receives_each_won_group_or_a_lag_error() {
         let leaders = Leaders::default();
         let mut won = leaders.groups_won();
         leaders.announce(process(7), GroupId(3), 1);

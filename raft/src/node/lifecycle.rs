@@ -50,7 +50,7 @@ pub struct GroupSpec {
     /// The replica on this node. A new replica may take over its predecessor's log, because entries
     /// are identical on every replica and no membership in them names the new replica.
     pub replica: ReplicaId,
-    /// Founding voters, the preferred leader first. They are written into the group's first entry,
+    /// Initial voters, the preferred leader first. They are written into the group's first entry,
     /// and stand for election in this order until [`crate::Replica::set_placement`] changes it.
     /// Empty on every other replica, which waits until the leader adds it.
     pub voters: Vec<ReplicaId>,
@@ -61,32 +61,33 @@ pub struct GroupSpec {
     /// Each retained checkpoint purges the log up to the one `n` checkpoints before it. `None`:
     /// only [`crate::Replica::purge_before`] purges.
     pub purge_behind_checkpoints: Option<u32>,
-    /// How long a follower may not hear of a commit when no new entry carries it; see
+    /// Maximum delay before a follower learns of a commit that no new entry carries; see
     /// [`COMMIT_NOTICE_WAIT`] and [`crate::Replica::set_serving_followers`].
     pub commit_notice_wait: Duration,
 }
 
-/// What becomes of a replica's data when it is closed.
+/// Determines whether closing a replica deletes its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataAfterClose {
-    /// It stays.
+    /// The data is kept.
     Kept,
-    /// It is deleted. The group goes on elsewhere, and may get another replica here.
+    /// The data is deleted. The group continues on other nodes, and may get another replica here.
     Left,
-    /// It is deleted, as the group is.
+    /// The data is deleted, because the group is deleted.
     Deleted,
 }
 
 /// Which log a replica may be opened with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OpenWith {
-    /// Whichever is here, or a new one.
+    /// Any existing log, or a new one.
     Any,
-    /// Only the one that it has had before.
+    /// Only a log that the replica already owns.
     Own,
 }
 
-/// Opens a replica and starts it. Returns the open one if there is one, and none if it has no log to be opened with.
+/// Opens and starts a replica, or returns it if it is already open. Returns `None` if there is no
+/// log that `with` allows.
 pub(crate) fn open_group(
     inner: &NodeInner,
     spec: GroupSpec,
@@ -151,8 +152,8 @@ async fn open(
                 let vote = RaftVote::new(spec.first_term, spec.replica);
                 stored.submit(Write::Vote(encode_vote(&vote)), None);
             }
-            // All founders write the same first entry, so that any majority of them can elect a
-            // leader.
+            // All initial voters write the same first entry, so that any majority of them can elect
+            // a leader.
             let first = membership_entry(0, 0, founders)?;
             stored.submit(Write::Append(vec![first]), None);
             state = stored.state();

@@ -23,18 +23,20 @@ use crate::planted_bugs;
 use crate::replica::inner::ReplicaInner;
 use crate::types::ReplicaId;
 
-/// How often leaders check; a replica that stays where it is between two checks has stalled.
+/// Interval between checks. A lagging replica that makes no progress between two checks has
+/// stalled.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Groups at rest, in which every replica had all entries, are checked in one of so many rounds.
+/// Idle groups whose replicas had all entries are checked once in this many rounds.
 const AT_REST_ROUNDS: u64 = 5;
-/// How long a blank entry may take.
+/// Timeout for writing a blank entry.
 const BLANK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Restarts stalled replication of the groups led here, for as long as the node runs.
 pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
     let mut before: HashMap<GroupId, u64> = HashMap::new();
     let mut marks: HashMap<GroupId, Marks> = HashMap::new();
-    // Also while this node does not serve them for a moment.
+    // Groups with a lagging follower. They stay in the set while this node briefly does not serve
+    // them.
     let mut incomplete = HashSet::new();
     for round in 0u64.. {
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -55,7 +57,7 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
                 group.overtaken.lock().unpoisoned().clear();
                 continue;
             }
-            // Also for a replica that is dead now.
+            // A follower counts as lagging even if it is down.
             incomplete.insert(group.id);
             let last = last_marks.get(&group.id).copied();
             marks.insert(group.id, unblock_purge(&node, &group, last));
@@ -80,7 +82,7 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
         }
         before = behind;
         stalled.truncate(NUDGES_PER_ROUND_MAX);
-        // All at once: those that have to wait for a quorum must not hold up the others.
+        // Run concurrently, so that groups that wait for a quorum do not delay the others.
         join_all(stalled.into_iter().map(nudge)).await;
     }
 }

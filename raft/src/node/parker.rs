@@ -90,7 +90,7 @@ fn is_quiet(node: &NodeInner, group: &ReplicaInner, metrics: &Metrics, is_stuck:
                 })
         }
         ServerState::Follower | ServerState::Learner => !node.elections.is_campaigning(group.id),
-        // A vote from a slow disk may be on its way.
+        // A vote from a slow disk may still arrive.
         ServerState::Candidate | ServerState::Shutdown => false,
     };
     has_finished
@@ -122,7 +122,7 @@ async fn park(node: Arc<NodeInner>, group: Arc<ReplicaInner>, is_stuck: bool) {
 #[derive(Default)]
 struct Parker {
     running: BTreeMap<GroupId, Running>,
-    /// The leaders that were woken for a follower and are not quiet yet, and since when.
+    /// The leaders that were woken for a follower and are not quiet yet, with their wake times.
     catching_up: BTreeMap<GroupId, Instant>,
 }
 

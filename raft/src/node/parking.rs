@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::limits::{BACKGROUND_WAKES_MAX, INSTANCE_BYTES_MIN};
 
-/// When the replicas of groups with records are parked. Other groups never are.
+/// Determines when the replicas of groups with records are parked. Other groups are never parked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ParkingPolicy {
     /// A replica that was not used for this long is parked.
@@ -71,7 +71,7 @@ impl Parking {
         state.bytes >= state.policy.budget_bytes
     }
 
-    /// Notes that a replica has started an instance.
+    /// Records that a replica has started an instance.
     pub(crate) fn started(&self, group: GroupId) {
         let mut state = self.lock();
         state.bytes += INSTANCE_BYTES_MIN;
@@ -89,13 +89,13 @@ impl Parking {
         state.bytes = bytes + state.started.len() * INSTANCE_BYTES_MIN;
     }
 
-    /// Has the parker wake a replica that no client waits for.
+    /// Requests that the parker wake a replica that no client waits for.
     pub(crate) fn wake_later(&self, group: GroupId) {
         self.lock().wanted.insert(group);
     }
 
-    /// Takes the next group of [`Parking::wake_later`]. Groups take turns by id, so that those that
-    /// are wanted again and again starve no others.
+    /// Takes the next group of [`Parking::wake_later`]. Groups take turns by id, so that repeated
+    /// requests for one group starve no other group.
     pub(crate) fn take_wanted(&self) -> Option<GroupId> {
         let state = &mut *self.lock();
         let later =
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_that_is_wanted_again_waits_for_the_others() {
+    fn a_repeated_wake_request_waits_for_the_other_groups() {
         let parking = Parking::default();
         (1..=3).for_each(|id| parking.wake_later(GroupId(id)));
         let take_and_return = |_| {

@@ -59,7 +59,7 @@ pub struct NodeConfig {
     pub peers: Vec<(u32, HostPort)>,
     /// Bound listener for peers.
     pub listener: TcpListener,
-    /// A peer is down after this long without a sign of life; default 1,000 ms.
+    /// A peer is down after this long without a heartbeat or other traffic; default 1,000 ms.
     pub peer_dead_after: Duration,
     /// Number of known brokers above which unconfigured brokers are rejected. Each takes up to
     /// three file descriptors, in addition to those of [`crate::PEER_HANDSHAKES_MAX`] handshakes.
@@ -220,7 +220,7 @@ impl RaftNode {
         Ok(Group::of(opened))
     }
 
-    /// As [`RaftNode::open_group`], but returns nothing if the log here is not that of the replica.
+    /// As [`RaftNode::open_group`], but returns `None` unless the replica owns the local log.
     pub async fn open_own_group<M: StateMachine>(
         &self,
         spec: GroupSpec,
@@ -233,7 +233,7 @@ impl RaftNode {
         Ok(opened.await?.map(Group::of))
     }
 
-    /// Stops a replica, if it is open, and deletes its data if `data` says so.
+    /// Stops a replica, if it is open, and keeps or deletes its data according to `data`.
     pub async fn close_group(&self, group: GroupId, data: DataAfterClose) {
         lifecycle::close_group(&self.inner, group, data).await;
     }
@@ -344,7 +344,7 @@ impl RaftNode {
         self.inner.transport.plaintext_connections()
     }
 
-    /// Follows the status of all brokers; changes when one comes up, goes down or restarts.
+    /// Watches the status of all brokers, which changes when one comes up, goes down or restarts.
     pub fn watch_peers(&self) -> watch::Receiver<Vec<PeerStatus>> {
         self.inner.transport.watch_peers()
     }
@@ -392,8 +392,8 @@ impl RaftNode {
             ] {
                 let by = by.iter().filter(|(_, theirs)| *theirs == reason);
                 let mut by: Vec<u32> = by.map(|(broker, _)| *broker).collect();
-                // One peer is enough for an id in use or an old program. Which of two clusters is
-                // the other one, most of them have to say.
+                // One peer suffices for a duplicate id or an old binary. For a cluster id mismatch,
+                // most peers must reject this node.
                 let is_certain = match reason {
                     Rejected::IdInUse | Rejected::OldProgram => !by.is_empty(),
                     Rejected::OtherCluster => by.len() * 2 > others,
@@ -569,7 +569,7 @@ impl RaftNode {
             return true;
         };
         if let Some(to) = to.or_else(|| successor(&self.inner, &group)) {
-            // Goes on after `within`: a transfer that was begun has to end in another leader.
+            // The task continues after `within`: a started transfer must end with another leader.
             tokio::spawn(hand_over(self.inner.clone(), group.clone(), to));
             drop(tokio::time::timeout(within, leads_no_more(&group)).await);
         }

@@ -14,7 +14,7 @@ use crate::types::ReplicaId;
 pub(crate) struct Resyncs {
     /// Brokers to send all leaderships to, with their replica if they have just come up.
     due: Mutex<BTreeMap<u32, Option<ReplicaId>>>,
-    /// Brokers that were sent them, and not yet the commit indexes.
+    /// Brokers that were sent all leaderships, but not yet the commit indexes.
     resynced: Mutex<BTreeSet<u32>>,
     /// Groups and brokers for which a resent commit index is not acknowledged yet.
     unacknowledged: Mutex<BTreeSet<(GroupId, u32)>>,
@@ -22,12 +22,12 @@ pub(crate) struct Resyncs {
 }
 
 impl Resyncs {
-    /// A broker may have missed announcements.
+    /// Schedules a resync for a broker that may have missed announcements.
     pub(crate) fn request(&self, broker: u32) {
         self.add(broker, None);
     }
 
-    /// A peer has come up.
+    /// Schedules a resync for a peer that has come up.
     pub(crate) fn peer_up(&self, peer: ReplicaId) {
         self.add(peer.broker, Some(peer));
     }
@@ -50,7 +50,7 @@ impl Resyncs {
         self.unacknowledged.lock().unpoisoned()
     }
 
-    /// Waits for the next broker, which has its replica if it has just come up.
+    /// Waits for the next broker that is due. Also returns its replica if it has just come up.
     pub(crate) async fn next(&self) -> (u32, Option<ReplicaId>) {
         loop {
             let next = self.due.lock().unpoisoned().pop_first();
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_peer_that_came_is_not_forgotten_over_other_news_of_it() {
+    async fn a_resync_request_does_not_overwrite_a_pending_peer_up() {
         let resyncs = Resyncs::default();
         let peer = ReplicaId {
             broker: 2,

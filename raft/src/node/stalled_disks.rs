@@ -15,7 +15,8 @@ use crate::node::hand_over::{hand_over, successor};
 use crate::node::state::NodeInner;
 use crate::replica::leadership::Event;
 
-/// Time between two rounds while a disk is stalled. Its broker has the first round to itself.
+/// Time between two rounds while a disk is stalled. Only the stalled broker acts in the first
+/// round.
 const ROUND: Duration = Duration::from_secs(1);
 
 /// Runs for as long as the node does. `store` names this node's disk in the log.

@@ -1,5 +1,5 @@
-//! State shared by the tasks of a node, and the reaction of its groups to peers that come and go.
-//! [`crate::RaftNode`] is the handle to it.
+//! State shared by the tasks of a node, and the reaction of its groups to peers that fail or
+//! return. [`crate::RaftNode`] is the handle to it.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -51,13 +51,13 @@ pub(crate) struct NodeInner {
     pub(crate) groups: RwLock<HashMap<GroupId, Arc<ReplicaInner>>>,
     /// Counts the open groups; see [`crate::machine::apply::CheckpointPolicy`].
     pub(crate) open_groups_held: Arc<()>,
-    /// Serialise opening and closing of a group; the groups share 64 of them.
+    /// Locks that serialise the opening and closing of a group. All groups share 64 locks.
     pub(crate) opening: Vec<tokio::sync::Mutex<()>>,
     pub(crate) services: RwLock<HashMap<u8, Service>>,
     pub(crate) side_data: SideDataSlot,
     pub(crate) purge_due: mpsc::Sender<PurgeDue>,
     pub(crate) resyncs: Arc<Resyncs>,
-    /// When the present process of each node came up.
+    /// When the current process of each node came up.
     pub(crate) up_since: Mutex<HashMap<ReplicaId, Instant>>,
     pub(crate) parking: Arc<Parking>,
 }
@@ -78,7 +78,7 @@ impl NodeInner {
         groups
     }
 
-    /// Those of `groups` that this node leads and serves.
+    /// The selected groups that this node leads and serves.
     pub(crate) fn led_groups(&self, groups: &Selection) -> Vec<Arc<ReplicaInner>> {
         let open = self.groups.read().unpoisoned();
         let selected = open.iter().filter(|(id, _)| groups.contains(**id));
@@ -94,7 +94,8 @@ impl NodeInner {
         leaders.cloned().collect()
     }
 
-    /// Leader of a group as clients are told, who may reach a leader that this node does not.
+    /// The leader of a group as reported to clients, which may reach a leader that this node
+    /// cannot.
     pub(crate) fn leadership(&self, group: GroupId) -> Option<Leadership> {
         let open = self.group(group);
         let published = open.as_ref().map(|open| open.leadership.lock().published());
@@ -127,7 +128,7 @@ impl NodeInner {
         Some(service(from, request).await)
     }
 
-    /// Returns whether the replica's broker is alive, on this very data directory.
+    /// Returns whether the replica's broker is alive and runs on the replica's data directory.
     pub(crate) fn is_replica_alive(&self, replica: ReplicaId) -> bool {
         self.transport.is_replica_alive(replica)
     }
@@ -163,7 +164,7 @@ impl NodeInner {
         }
     }
 
-    /// Tells every group that a broker is down or has restarted.
+    /// Notifies every group that a broker is down or has restarted.
     fn node_gone(&self, broker: u32, restarted: bool) {
         let (mut orphans, mut without_quorum) = (0u32, 0u32);
         for group in self.groups_running_first() {
@@ -201,7 +202,8 @@ impl Default for WakeTurns {
 }
 
 impl WakeTurns {
-    /// Resolves at once for a running replica, and otherwise with a turn to hold while it is used.
+    /// Resolves at once for a running replica. For a parked one, waits for a permit to hold during
+    /// its use.
     pub(crate) fn of(
         &self,
         group: &ReplicaInner,

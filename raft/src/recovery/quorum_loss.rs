@@ -20,16 +20,16 @@ use crate::types::ReplicaId;
 
 /// Entries searched, from the end of the log, for the last command.
 const LAST_ENTRIES: usize = 16;
-/// The new term is this much higher than any known here, so that a lost replica that comes back all
-/// the same finds a later leader, whatever it has voted for meanwhile.
+/// The new term exceeds every locally known term by this much. A lost replica that does return then
+/// finds a newer leader, regardless of its votes in the meantime.
 const TERMS_AHEAD: u64 = 1 << 16;
 
-/// A group that can't have a leader any more, as one of its replicas knows it.
+/// A group that can no longer elect a leader, as seen by one of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Orphan {
     /// The replica on this node.
     pub replica: ReplicaId,
-    /// Its voters, the lost ones included.
+    /// The group's voters, including the lost ones.
     pub voters: Vec<ReplicaId>,
     /// Index of the last entry on this replica.
     pub last_index: u64,
@@ -37,8 +37,8 @@ pub struct Orphan {
     pub last_ms: i64,
 }
 
-/// Returns the group if a replica on this node votes in it, or learns from voters that are all
-/// lost, and it can't have a leader without the brokers `lost`.
+/// Returns the group if it can't elect a leader without the `lost` brokers, and this node's replica
+/// is a voter, or a learner whose voters are all lost.
 pub fn orphaned(
     store: &SharedStore,
     group: GroupId,

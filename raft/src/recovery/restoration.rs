@@ -35,14 +35,14 @@ pub struct StoredReplica {
     pub last_ms: i64,
 }
 
-/// What has become of a copy that is to follow another one.
+/// How a replica's log was changed to follow the most up-to-date backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Adapted {
-    /// It had nothing that the other one lacks.
+    /// The log is unchanged, because the backup has all of its entries.
     Kept,
-    /// Entries at its end are removed.
+    /// The log was truncated.
     Cut,
-    /// All of it is removed, since its state had applied what the other one lacks.
+    /// The log was deleted, because the replica had applied entries that the backup lacks.
     Emptied,
 }
 
@@ -69,8 +69,8 @@ pub(crate) fn committed_end(log: &SharedLog) -> Result<u64, String> {
     Ok(known.map_or(0, |index| index + 1).min(state.next_index()))
 }
 
-/// Has a replica follow the copy whose last entry is `last`, index and term. `fork` is the index after the last entry
-/// that both have.
+/// Makes a replica follow the backup whose last entry is `last` (index and term). `fork` is the
+/// index after the last entry that both share.
 pub fn follow(
     store: &SharedStore,
     group: GroupId,
@@ -88,7 +88,7 @@ pub fn follow(
     } else {
         log.submit(Write::Drop, None);
         log = store.log(group)?;
-        // Its promises stay.
+        // The replica must keep its vote.
         if let Some(vote) = state.vote {
             log.submit(Write::Vote(vote), None);
         }

@@ -13,8 +13,9 @@ use crate::machine::state_machine::{AnyMachine, Erased, StateMachine};
 use crate::recovery::error::RecoveryError;
 use crate::recovery::quorum_loss::read_after;
 
-/// Applies what is known to be committed of a group's log to `machine`, and at least until it `is_complete`; then has
-/// `change` alter it, and stores the result, durably. `change` must concern only what no later entry alters or reads.
+/// Applies the group's known committed entries to `machine`, and further entries until it
+/// `is_complete`. Then calls `change` and stores the result durably. `change` must modify only
+/// state that no later entry reads or writes.
 pub fn rewrite<M: StateMachine>(
     store: &SharedStore,
     group: GroupId,

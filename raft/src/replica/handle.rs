@@ -21,8 +21,8 @@ use crate::types::{Leadership, ProposeError, ReplicaId};
 pub struct GroupStatus {
     /// Leader that this replica knows of.
     pub leadership: Option<Leadership>,
-    /// This replica leads and has applied an entry of its own term. Only then may it serve reads
-    /// and writes.
+    /// Whether this replica leads and has applied an entry of its own term. Only then may it serve
+    /// reads and writes.
     pub ready: bool,
     /// Index of the last entry in the log, applied or not.
     pub last_index: Option<u64>,
@@ -58,7 +58,7 @@ impl Replica {
         self.inner.replica
     }
 
-    /// Returns the present status without waiting.
+    /// Returns the current status without waiting.
     pub fn status(&self) -> GroupStatus {
         self.inner.raft.instance.metrics(|metrics| {
             let membership = metrics.membership_config.membership();
@@ -85,8 +85,9 @@ impl Replica {
         })
     }
 
-    /// Whether this replica votes, and no other one of its broker does: one on a lost disk counts for the majority until it is
-    /// replaced. Cheap enough for all groups at a time, as the next two are.
+    /// Whether this replica is the only voter on its broker. A voter on a lost disk counts towards
+    /// the quorum size until it is replaced. Like the next two methods, this is cheap enough to
+    /// call for all groups.
     pub fn is_full_voter(&self) -> bool {
         self.inner.is_sole_voter_here.load(Ordering::Relaxed)
     }
@@ -104,8 +105,8 @@ impl Replica {
         self.inner.raft.instance.is_parked()
     }
 
-    /// Notes that a client waits for the group's leader or for its followers to catch up. A parked
-    /// replica then no longer waits for other parked replicas.
+    /// Records that a client waits for the group's leader or for its followers to catch up. A
+    /// parked replica then no longer waits for other parked replicas.
     pub fn prioritize(&self) {
         self.inner.prioritize();
     }
@@ -120,7 +121,7 @@ impl Replica {
     pub fn pending_entries(&self) -> u64 {
         let last_index = self.inner.raft.instance.metrics(|it| it.last_log_index);
         let end = |last: Option<u64>| last.map_or(0, |index| index + 1);
-        // They are read one after the other, so the second can be ahead.
+        // The two indexes are not read atomically, so the applied index can be ahead.
         end(last_index).saturating_sub(end(self.inner.progress.applied()))
     }
 
@@ -129,7 +130,7 @@ impl Replica {
         self.inner.leadership.ready_term()
     }
 
-    /// Follows the leadership of the group.
+    /// Watches the leadership of the group.
     pub fn watch_leadership(&self) -> watch::Receiver<Option<Leadership>> {
         self.inner.leadership.watch()
     }
@@ -146,8 +147,8 @@ impl Replica {
         self.inner.overtaken.lock().unpoisoned().clone()
     }
 
-    /// The log in the store. Entries on disk are to be read with [`Replica::read_blocking`], which
-    /// has damaged ones repaired.
+    /// The log in the store. Read entries on disk with [`Replica::read_blocking`], which triggers
+    /// the repair of corrupt entries.
     pub fn log(&self) -> &SharedLog {
         &self.inner.log
     }
@@ -179,7 +180,8 @@ impl Replica {
         self.read_log(|log| log.bytes_from(index))
     }
 
-    /// Reads the log unless a damaged entry is being repaired. Damage found now starts a repair.
+    /// Reads the log unless a corrupt entry is being repaired. Newly found corruption starts a
+    /// repair.
     fn read_log<T>(
         &self,
         read: impl FnOnce(&SharedLog) -> Result<T, StorageError>,

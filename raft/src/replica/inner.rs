@@ -30,7 +30,7 @@ use crate::runtime::Tasks;
 use crate::transport::Transport;
 use crate::types::{Leadership, ProposeError, ReplicaId};
 
-/// Within this time, a runtime that is dropped ends all of its tasks.
+/// A dropped runtime cancels all of its tasks within this time.
 const RUNTIME_END: Duration = Duration::from_millis(500);
 /// One step of an election or a transfer may take as long as this many durable writes.
 const PATIENCE_WRITES: u32 = 4;
@@ -44,7 +44,7 @@ pub(crate) struct ReplicaInner {
     /// Runs the feeds of appends, and openraft if the log is the data.
     pub(crate) tasks: Tasks,
     pub(crate) leadership: LeadershipCell,
-    /// Whether it votes, and no other replica of its broker does; as of the last step.
+    /// Whether this replica was the only voter on its broker at the last step.
     pub(crate) is_sole_voter_here: AtomicBool,
     /// Index of the last uncommitted entry that was refused for lack of disk space, and since when.
     pub(crate) refused: std::sync::Mutex<Option<(u64, tokio::time::Instant)>>,
@@ -57,7 +57,7 @@ pub(crate) struct ReplicaInner {
     pub(crate) overtaken: std::sync::Mutex<Vec<ReplicaId>>,
     /// Type of the state machine; [`crate::Group`] checks it.
     pub(crate) machine: TypeId,
-    /// Stamps the proposals.
+    /// Provides the timestamps of proposals.
     pub(crate) clock: Arc<Clock>,
     /// The log is the data, and only [`crate::Replica::purge_before`] purges it. Other groups purge
     /// behind their checkpoints.
@@ -75,8 +75,8 @@ pub(crate) struct ReplicaInner {
 }
 
 impl ReplicaInner {
-    /// Passes an event to the leadership record, and carries out the actions that need no waiting.
-    /// Returns all of them: the others are up to the caller.
+    /// Passes an event to the leadership record, and executes the actions that need no waiting.
+    /// Returns all actions; the caller executes the rest.
     pub(crate) fn step(&self, event: Event) -> Vec<Action> {
         let mut record = self.leadership.lock();
         if self.is_closed() {
@@ -109,7 +109,7 @@ impl ReplicaInner {
         }
         let heard = heard.filter(|heard| self.transport.is_process_alive(heard.leader));
         let heard = heard.map(|heard| {
-            // Announced by its node, which other groups know by other ids.
+            // The announcement names the leader's node, whose replica id differs between groups.
             let mut members = raft.voters.iter().chain(placement);
             let leader = members.find(|member| member.is_on(heard.leader.replica));
             Leadership {
@@ -195,7 +195,7 @@ impl ReplicaInner {
             Action::EndElection => self.elections.campaign_ended(self.id),
             Action::Campaign { refusals_max } => {
                 debug!(group = %self.id, "starting an election");
-                // An only voter has won at once, and takes no place among the campaigns.
+                // A sole voter wins immediately, and takes no campaign slot.
                 if let Some(refusals_max) = refusals_max {
                     self.elections.campaign_started(self.id, refusals_max);
                 }
@@ -270,13 +270,14 @@ impl ReplicaInner {
                 return;
             }
             if failure.is_some() || !goes_on {
-                // A runtime that is dropped may end openraft's tasks before this one, which then ends here.
+                // A dropped runtime may cancel openraft's tasks first. This task is then cancelled
+                // here.
                 sleep(RUNTIME_END).await;
                 if self.is_closed() {
                     return;
                 }
-                // The others count on this node for the group: a broker that runs on without this
-                // replica neither serves the group nor lets anybody else do so.
+                // Peers rely on this node for the group. A broker that continued without this
+                // replica would neither serve the group nor let another broker take over.
                 let group = self.id;
                 abort(&format_args!(
                     "the Raft instance of group {group} failed: {failure:?}"
@@ -285,7 +286,7 @@ impl ReplicaInner {
         }
     }
 
-    /// Closes the replica: it serves no more, and its tasks end.
+    /// Closes the replica: it stops serving, and its tasks exit.
     pub(crate) fn close(&self) {
         let _no_step = self.leadership.lock();
         self.closed.send_replace(true);
@@ -296,7 +297,7 @@ impl ReplicaInner {
         *self.closed.borrow()
     }
 
-    /// Whether this replica has what a leader must have.
+    /// Whether this replica has the floor entry, which a leader must have.
     pub(crate) fn reaches_floor(&self) -> bool {
         let last = || self.log.state().last;
         self.floor.is_none() || last().map(|(index, term)| entry_id(term, index)) >= self.floor
@@ -305,7 +306,7 @@ impl ReplicaInner {
     /// Waits until the replica is closed.
     pub(crate) async fn closed(&self) {
         let mut closed = self.closed.subscribe();
-        // An error means that the sender is gone, and the replica with it.
+        // An error means that the sender was dropped with the replica.
         drop(closed.wait_for(|closed| *closed).await);
     }
 
@@ -315,7 +316,7 @@ impl ReplicaInner {
         Box::pin(async {
             let mut lost_quorum = std::pin::pin!(self.leadership.lost_quorum());
             let mut wait = LEASE + self.patience();
-            // openraft would log an error for each call after the end.
+            // openraft would log an error for each call after the replica is closed.
             while !self.is_closed() {
                 let confirmed = tokio::select! {
                     confirmed = self.ask_quorum(wait) => confirmed,
@@ -339,7 +340,7 @@ impl ReplicaInner {
         if self.parked_notices().confirm(term, wait).await {
             return Some(true);
         }
-        // Before the round begins: the heartbeats of a waking leader are not sent.
+        // Wake before the round begins, because the heartbeats of a waking leader are not sent.
         let Some(_instance) = self.raft.instance.wake().await else {
             return Some(false);
         };
@@ -353,7 +354,7 @@ impl ReplicaInner {
         confirmed.await.ok().map(|()| true)
     }
 
-    /// Asks a quorum whether this replica still leads, and reports that to the record.
+    /// Checks with a quorum that this replica still leads, and reports the check to the record.
     pub(crate) async fn reconfirm_quorum(&self) {
         let asked = timeout(LEASE, self.confirm_quorum()).await;
         if !matches!(asked, Ok(Ok(()))) {

@@ -69,7 +69,7 @@ impl Deref for Instance {
 }
 
 impl Instance {
-    /// Notes that the group has writers, as opposed to an election or a catch-up.
+    /// Records that the group has writers, as opposed to an election or a catch-up.
     pub(crate) fn note_command(&self) {
         self.has_commands.store(true, Ordering::Relaxed);
     }
@@ -201,7 +201,7 @@ async fn resume(instance: &Instance, followers: &[(ReplicaId, EntryId)]) {
     }
 }
 
-/// The instance of one replica, or what is left of it while the replica is parked.
+/// The instance of one replica, or its last state while the replica is parked.
 pub(crate) struct InstanceCell {
     slot: watch::Sender<Slot>,
     /// Held while an instance starts or stops. The value is whether the replica is closed.
@@ -247,12 +247,12 @@ impl InstanceCell {
         }
     }
 
-    /// Follows the metrics, across parking.
+    /// Watches the metrics, across parking.
     pub(crate) fn metrics_changes(&self) -> Changes<Metrics> {
         Changes::new(self.slot.subscribe(), |instance| instance.metrics.clone())
     }
 
-    /// Follows the leader, the term and the voters, across parking.
+    /// Watches the leader, the term and the voters, across parking.
     pub(crate) fn server_changes(&self) -> Changes<ServerMetrics> {
         Changes::new(self.slot.subscribe(), |instance| instance.server.clone())
     }
@@ -283,7 +283,7 @@ impl InstanceCell {
         if let Some(instance) = self.running() {
             return Some(instance);
         }
-        // A task, because the caller may be cancelled at any point.
+        // Spawn a task, because the caller may be cancelled at any point.
         let cell = self.clone();
         let woken = tokio::spawn(async move {
             let is_closed = cell.transition.lock().await;
@@ -428,7 +428,7 @@ async fn shut_down(instance: &Instance, network: &Network) {
     network.streams.clear();
 }
 
-/// Follows one kind of metrics of a replica.
+/// Watches one kind of metrics of a replica.
 pub(crate) struct Changes<T: Send + Sync + 'static> {
     slot: watch::Receiver<Slot>,
     /// `None` while the replica is parked.

@@ -65,12 +65,12 @@ impl LeadershipCell {
         self.published.send_replace(known);
     }
 
-    /// The leadership that others are told of: this replica only while it may serve.
+    /// The published leadership. It names this replica only while it may serve.
     pub(crate) fn published(&self) -> Option<Leadership> {
         *self.published.borrow()
     }
 
-    /// Follows the published leadership.
+    /// Watches the published leadership.
     pub(crate) fn watch(&self) -> watch::Receiver<Option<Leadership>> {
         self.published.subscribe()
     }
@@ -94,7 +94,7 @@ impl LeadershipCell {
         ms.map(|ms| self.epoch + Duration::from_millis(ms))
     }
 
-    /// Notes that an append of a leader has arrived.
+    /// Records that an append from a leader has arrived.
     pub(crate) fn append_arrived(&self) {
         let now = self.since_epoch(Instant::now());
         self.appended_ms.store(now, Ordering::Relaxed);

@@ -23,7 +23,7 @@ use crate::types::ReplicaId;
 /// One replica, as openraft runs it.
 pub(crate) struct OpenraftGroup {
     replica: ReplicaId,
-    /// For entries, the membership, and requests of peers.
+    /// Handles entries, membership changes and peer requests.
     pub(crate) instance: Arc<InstanceCell>,
 }
 
@@ -36,12 +36,12 @@ impl OpenraftGroup {
         OpenraftGroup { replica, instance }
     }
 
-    /// The present leader, term and voters.
+    /// The current leader, term and voters.
     pub(crate) fn view(&self) -> RaftView {
         self.instance.server_metrics(|metrics| {
             let leads = metrics.state == ServerState::Leader;
-            // openraft names the replica in the vote: after a restart that may be the one of this
-            // broker, which no longer leads.
+            // openraft reports the replica in the vote. After a restart that may be this broker's
+            // replica, which no longer leads.
             let other = metrics
                 .current_leader
                 .filter(|leader| leader.broker != self.replica.broker);
@@ -65,7 +65,7 @@ impl OpenraftGroup {
         })
     }
 
-    /// Whether the group is between its old voters and new ones.
+    /// Whether a change of voters is in progress.
     pub(crate) fn is_changing_voters(&self) -> bool {
         self.instance.server_metrics(|metrics| {
             let membership = metrics.membership_config.membership();
@@ -84,7 +84,7 @@ impl OpenraftGroup {
         self.instance.server_metrics(|metrics| metrics.vote)
     }
 
-    /// Returns whether this replica is the only voter, as far as its own log tells.
+    /// Returns whether this replica is the only voter, according to its own log.
     pub(crate) fn is_only_voter(&self) -> bool {
         self.view().voters == [self.replica]
     }
@@ -113,7 +113,8 @@ impl OpenraftGroup {
         .await;
     }
 
-    /// Answers a pre-vote as openraft would without its lease. Returns `None` if it has stopped.
+    /// Responds to a pre-vote as openraft would without its lease. Returns `None` if it has
+    /// stopped.
     pub(crate) async fn pre_vote(
         &self,
         request: VoteRequest<Types>,
@@ -132,8 +133,8 @@ impl OpenraftGroup {
         })
     }
 
-    /// Asks a quorum whether this replica still leads. openraft steps down if it hears of another
-    /// leader. Returns `None` if no quorum has responded within `wait`.
+    /// Checks with a quorum that this replica still leads. openraft steps down if it learns of
+    /// another leader. Returns `None` if no quorum has responded within `wait`.
     pub(crate) async fn ask_quorum(&self, wait: Duration) -> Option<bool> {
         let read_index = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(wait);
         let Some(core) = self.instance.wake().await else {
@@ -180,7 +181,7 @@ impl OpenraftGroup {
             .metrics(|metrics| end_of(&metrics.purged)..end_of(&metrics.snapshot))
     }
 
-    /// Asks another replica to take over. From then on, this leader takes no more writes.
+    /// Starts a leadership transfer. From then on, this leader accepts no writes.
     pub(crate) async fn transfer_to(&self, successor: ReplicaId) {
         self.request(async |core| core.trigger().transfer_leader(successor).await)
             .await;
@@ -207,7 +208,7 @@ impl OpenraftGroup {
         }
     }
 
-    /// Stands for election in place of a leader that hands over, which has told all voters.
+    /// Stands for election to succeed a leader that has announced its transfer to all voters.
     pub(crate) async fn take_over(&self) {
         self.request(async |core| core.trigger().elect(false).await)
             .await;
@@ -265,7 +266,7 @@ impl OpenraftGroup {
         })
     }
 
-    /// Number of entries that a replica lacks, as its leader knows.
+    /// Number of entries that a replica lacks, according to its leader.
     pub(crate) fn lag_entries(&self, replica: ReplicaId) -> u64 {
         self.instance.metrics(|metrics| {
             let matched = metrics.replication.as_ref();
@@ -289,9 +290,9 @@ impl OpenraftGroup {
     }
 }
 
-/// Whether the instance has written nothing since it started, and found all entries up to `last`
-/// then, as a follower of `leader`. openraft does not know that those entries are durable. It would
-/// refuse to take over until the leader writes again, which a transferring leader never does.
+/// Whether the instance, a follower of `leader`, started with all entries up to `last` and has
+/// written nothing since. openraft does not know that those entries are durable. It would refuse to
+/// take over until the leader writes again, which a transferring leader never does.
 pub(crate) fn has_only_found(instance: &Instance, leader: RaftVote, last: Option<EntryId>) -> bool {
     let written = instance.watch_log_progress().get();
     let metrics = instance.metrics();

@@ -7,10 +7,10 @@ use crate::replica::instance::{Changes, Metrics};
 use crate::replica::votes::common_end;
 use crate::types::ReplicaId;
 
-/// Index of the entry with which the first leader of a group begins, after the initial membership.
+/// Index of the first leader's first entry, which follows the initial membership.
 const FIRST_LEADER_INDEX: u64 = 1;
 
-/// Follows what the voters of a group have synced.
+/// Watches how far the voters of a group have synced.
 pub struct Synced {
     replica: Replica,
     changes: Changes<Metrics>,
@@ -45,7 +45,7 @@ impl Synced {
 }
 
 impl Replica {
-    /// Follows what the voters have synced, while this replica leads.
+    /// Watches how far the voters have synced, while this replica leads.
     pub fn synced(&self) -> Synced {
         Synced {
             replica: self.clone(),
@@ -74,8 +74,9 @@ impl Replica {
         self.inner.progress.applied_term()
     }
 
-    /// Index of the first entry that fewer than `count` voters can have had when this replica was elected for `term`. `None` if there is
-    /// none: who has not voted may have had everything.
+    /// Index of the first entry that fewer than `count` voters can have had when this replica was
+    /// elected for `term`, if there is one. A voter that did not vote is assumed to have had every
+    /// entry.
     pub fn never_common_from(&self, term: u64, count: usize) -> Option<u64> {
         let voters = self.voters().into_iter();
         (self.inner.network.votes).never_common_from(term, count, voters)

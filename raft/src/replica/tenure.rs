@@ -27,7 +27,7 @@ pub struct LeaderTerm {
 }
 
 impl Replica {
-    /// The present leadership of this replica, if it may serve.
+    /// The current leadership of this replica, if it may serve.
     pub fn tenure(&self) -> Result<LeaderTerm, ProposeError> {
         let term = self.ready_term().ok_or_else(|| self.inner.not_leader())?;
         let group = self.clone();
@@ -42,8 +42,9 @@ impl LeaderTerm {
         (self.group.ready_term() == Some(self.term)).then_some(status)
     }
 
-    /// As [`LeaderTerm::status`], after a quorum has confirmed that nobody was elected before this call: a leader that was deposed
-    /// may not know it yet, nor what its successor has made of the members.
+    /// As [`LeaderTerm::status`], after a quorum has confirmed that no other leader was elected
+    /// before this call. A deposed leader may be unaware of its successor and its membership
+    /// changes.
     pub async fn confirmed_status(&self, timeout: Duration) -> Result<GroupStatus, ProposeError> {
         self.group.read_barrier(timeout).await?;
         self.status().ok_or_else(|| self.group.inner.not_leader())

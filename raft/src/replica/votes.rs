@@ -12,7 +12,7 @@ struct Election {
     term: u64,
     /// Index after the last entry that this replica had.
     end: u64,
-    /// Who has voted for it, and the same of them.
+    /// The replicas that granted their vote, each with the index after its last entry.
     granted: Vec<(ReplicaId, u64)>,
 }
 
@@ -25,7 +25,8 @@ impl Votes {
         self.0.lock().unpoisoned()
     }
 
-    /// Notes the vote of a replica whose log ended at `its_end`, for this one, whose log ended at `end`.
+    /// Records a vote for this replica. `its_end` is the voter's log end, and `end` is this
+    /// replica's.
     pub(crate) fn granted(&self, term: u64, end: u64, voter: ReplicaId, its_end: u64) {
         let mut election = self.lock();
         if election.term < term {
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_is_common_to_as_many_replicas_as_asked_for() {
+    fn the_common_end_is_reached_by_the_requested_number_of_replicas() {
         let ends = || vec![7, 9, 3];
         let common = [1, 2, 3, 4].map(|count| common_end(ends(), count));
         assert_eq!(common, [9, 7, 3, 3]);

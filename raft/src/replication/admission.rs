@@ -77,15 +77,15 @@ fn take_space_for_append(node: &NodeInner, group: &ReplicaInner, append: &Append
     take_space(node, new_bytes, priority)
 }
 
-/// Notes that the entry at `index` is refused, and returns the time since its first refusal.
+/// Records that the entry at `index` is refused, and returns the time since its first refusal.
 fn refused_for(group: &ReplicaInner, index: u64) -> Duration {
     let mut refused = group.refused.lock().unpoisoned();
     refused.take_if(|(known, _)| *known != index);
     refused.get_or_insert((index, Instant::now())).1.elapsed()
 }
 
-/// Takes the disk space for new entries with so many payload bytes. Smaller appends may use more
-/// of the reserve, since the command that frees space may be among them.
+/// Reserves disk space for new entries with `bytes` of payload. Smaller appends may use more of the
+/// reserve, since the command that frees space may be among them.
 fn take_space(node: &NodeInner, bytes: u64, bulk: Priority) -> bool {
     let priority = match bytes {
         ..RECORDS_APPEND_BYTES_MIN => return true,

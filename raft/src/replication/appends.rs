@@ -143,8 +143,8 @@ impl Client {
         }
     }
 
-    /// Answers openraft's probe with the end of the follower's log. A follower that lacks entries
-    /// needs two calls: the first reports the conflict, and the second the entry before it.
+    /// Responds to openraft's probe with the end of the follower's log. A follower that lacks
+    /// entries needs two calls: the first reports the conflict, and the second the entry before it.
     async fn search(&self) -> Reply {
         let outline = self.network.log.leader_outline(self.network.replica);
         let outline = outline.ok_or_else(|| stopped("this replica no longer leads"))?;

@@ -17,9 +17,9 @@ use crate::types::ReplicaId;
 
 /// Kinds of messages. Those below 16 are small, and overtake bulk messages in the transport.
 pub(crate) mod kind {
-    /// Asks for a pre-vote.
+    /// Requests a pre-vote.
     pub(crate) const PRE_VOTE: u8 = 1;
-    /// Asks for a vote.
+    /// Requests a vote.
     pub(crate) const VOTE: u8 = 2;
     /// Transfers leadership to the receiver.
     pub(crate) const TRANSFER: u8 = 3;
@@ -31,13 +31,14 @@ pub(crate) mod kind {
     pub(crate) const APPEND: u8 = 16;
     /// Installs a checkpoint instead of purged entries.
     pub(crate) const SNAPSHOT: u8 = 17;
-    /// Asks for entries that are damaged on the sender's disk.
+    /// Requests entries that are corrupt on the sender's disk.
     pub(crate) const ENTRIES: u8 = 18;
     /// Carries one piece of a large snapshot.
     pub(crate) const SNAPSHOT_PIECE: u8 = 19;
 }
 
-/// Highest term and index that are accepted from a peer or from disk, so that the next ones exist.
+/// Highest term and index that are accepted from a peer or from disk, so that increments cannot
+/// overflow.
 const NUMBER_MAX: u64 = u64::MAX / 2;
 
 /// Deserialises a term or an index.
@@ -86,7 +87,7 @@ pub(crate) fn encode_vote(vote: &RaftVote) -> Bytes {
     codec::encode(VOTE_VERSION, &VoteRecord::from(vote))
 }
 
-/// Reads what [`encode_vote`] wrote.
+/// Decodes the output of [`encode_vote`].
 pub(crate) fn decode_vote(bytes: &[u8]) -> Result<RaftVote, String> {
     let record: VoteRecord = codec::decode(VOTE_VERSION, bytes)?;
     Ok(record.into())
@@ -128,8 +129,8 @@ struct EntryHead {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct AppendHeader {
-    /// `directory` of the replica that it is for: after another arrival, or on another disk, the
-    /// broker has another replica.
+    /// The `directory` of the target replica. After a reassignment or a disk replacement, the
+    /// broker has a different replica.
     to: u128,
     vote: VoteRecord,
     previous: Option<IdRecord>,
@@ -159,9 +160,8 @@ fn split_entries<'a>(
     (heads, payload)
 }
 
-/// Puts entries together from their heads and payloads. Checks that they follow `before` and each
-/// other without a hole, that the payloads match their checksums, and that changes of the
-/// membership can be decoded.
+/// Reassembles entries from their heads and payloads. Checks that they are contiguous from
+/// `before`, that the payloads match their checksums, and that membership changes can be decoded.
 fn join_entries(
     heads: Vec<EntryHead>,
     payload: &[Bytes],
@@ -218,7 +218,7 @@ pub(crate) fn drop_foreign_commit(append: &mut Append) {
     (append.leader_commit).take_if(|commit| commit.committed_leader_id().term > term);
 }
 
-/// Encodes an append; payloads are handed over, not copied.
+/// Encodes an append without copying the payloads.
 pub(crate) fn encode_append(group: u64, to: ReplicaId, append: Append) -> Message {
     let (entries, payload) = split_entries(append.entries.iter().map(LogEntry::stored));
     let header = AppendHeader {
@@ -253,7 +253,7 @@ pub(crate) fn decode_append(message: &Message) -> Result<(u128, Append), String>
 
 const ENTRIES_VERSION: u8 = 1;
 
-/// Asks for the entries of `from..to`, of which fewer may be sent.
+/// Requests the entries of `from..to`. The response may have fewer.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct EntriesHeader {
     version: u8,
@@ -291,7 +291,7 @@ pub(crate) fn decode_entries_request(message: &Message) -> Result<EntriesHeader,
     }
 }
 
-/// Encodes entries for a repair; payloads are handed over, not copied.
+/// Encodes entries for a repair without copying the payloads.
 pub(crate) fn encode_entries(group: u64, entries: &[Entry]) -> Message {
     let (entries, payload) = split_entries(entries.iter());
     let header = EntriesReply {
@@ -306,7 +306,7 @@ pub(crate) fn encode_entries(group: u64, entries: &[Entry]) -> Message {
     }
 }
 
-/// Decodes entries for a repair: sound ones without a hole, the first at `from`.
+/// Decodes entries for a repair. They must be intact and contiguous, starting at `from`.
 pub(crate) fn decode_entries(message: &Message, from: u64) -> Result<Vec<Entry>, String> {
     let reply: EntriesReply = decode_message(&message.header)?;
     if reply.version != ENTRIES_VERSION {
@@ -354,7 +354,7 @@ pub(crate) struct VoteHeader {
     pub(crate) transfer: bool,
 }
 
-/// Answer to a request for a vote or a pre-vote.
+/// Response to a request for a vote or a pre-vote.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct VoteReply {
     pub(crate) vote: VoteRecord,
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_record_keeps_its_bytes() {
+    fn the_encoding_of_a_vote_record_is_fixed() {
         let vote = RaftVote::new_committed(300, replica());
         let bytes = encode_vote(&vote);
         assert_eq!(bytes.as_ref(), [1, 251, 44, 1, 2, 7, 1]);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_leaderships_keeps_its_bytes() {
+    fn the_encoding_of_a_leadership_list_is_fixed() {
         let leads = Leaderships {
             leader: replica(),
             incarnation: 5,
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn an_append_survives_the_wire() {
+    fn an_append_round_trips() {
         let payload = Bytes::from_static(b"records");
         let entry = Entry {
             index: 5,
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_for_a_damaged_replica_survive_the_wire() {
+    fn repair_entries_round_trip() {
         let entry = |index, payload: &'static [u8]| Entry {
             index,
             term: 3,

@@ -46,12 +46,12 @@ use crate::replication::streams::Streams;
 use crate::transport::{Message, Transport, TransportError};
 use crate::types::ReplicaId;
 
-/// How long a candidate listens for a vote. A late vote counts until the next election begins.
+/// How long a candidate waits for a vote. A late vote counts until the next election begins.
 pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A snapshot or a piece of one is sent again after this time, plus the time to install it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Makes the clients of one group.
+/// Creates the clients of one group.
 pub(crate) struct Network {
     pub(crate) group: GroupId,
     pub(crate) replica: ReplicaId,
@@ -111,7 +111,7 @@ impl RaftNetworkFactory<Types> for Arc<Network> {
     }
 }
 
-/// What openraft uses a client for.
+/// The purpose for which openraft uses a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// The entries of one term, a vote request or a leadership transfer.
@@ -120,7 +120,7 @@ pub(super) enum Purpose {
     Snapshot,
 }
 
-/// What a client has learned about its follower.
+/// A client's knowledge of its follower.
 pub(super) struct Follower {
     /// The index after the last matching entry, as found by the search.
     pub(super) end: Option<u64>,

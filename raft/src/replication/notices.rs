@@ -58,7 +58,7 @@ pub(crate) fn coalesced(
 ) -> impl Stream<Item = Append> + Send {
     let mut appends = appends.fuse();
     let mut held: Option<Append> = None;
-    // Arrived while a notice was held back that it does not replace.
+    // An append that arrived while a notice that it does not replace was delayed.
     let mut next: Option<Append> = None;
     // Moving a timer to a later time takes no lock, unlike starting and cancelling one.
     let mut timer = Box::pin(sleep_until(epoch));
@@ -125,7 +125,7 @@ mod tests {
         }
     }
 
-    /// What passes: previous index, entries, commit.
+    /// Summarises an append as its previous index, entry count and commit index.
     fn shape(append: &Append) -> (u64, usize, u64) {
         let index = |id: &Option<crate::log::entry::EntryId>| id.as_ref().map_or(0, |id| id.index);
         (
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_entries_take_the_place_of_a_notice() {
+    async fn the_next_append_replaces_a_notice() {
         let appends = [
             append(4, 1, 3),
             append(5, 0, 4),
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_notice_that_nothing_follows_is_sent_after_the_wait() {
+    async fn a_notice_without_a_later_append_is_sent_after_the_wait() {
         let (sender, receiver) = mpsc::channel(8);
         let appends = futures_util::stream::unfold(receiver, |mut receiver| async move {
             receiver.recv().await.map(|append| (append, receiver))
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_does_not_follow_the_same_entry_replaces_nothing() {
+    async fn an_append_with_another_previous_entry_does_not_replace_a_notice() {
         let appends = [append(5, 0, 5), append(3, 1, 5)];
         let passed: Vec<_> =
             coalesced(futures_util::stream::iter(appends), Instant::now(), || WAIT)
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_wait_every_notice_passes() {
+    async fn without_a_wait_every_notice_is_sent() {
         let appends = [append(5, 0, 4), append(5, 0, 5)];
         let passed = coalesced(futures_util::stream::iter(appends), Instant::now(), || {
             Duration::ZERO

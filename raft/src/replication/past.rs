@@ -27,7 +27,7 @@ use crate::machine::state_machine::COMMAND_TAG_MIN;
 use crate::recovery::restoration;
 use crate::types::ReplicaId;
 
-/// Entries searched, from the last committed one on back, for a command.
+/// Entries searched for a command, backwards from the last committed entry.
 const LAST_ENTRIES: u64 = 16;
 
 /// Committed entries that the leader of their group lacks.
@@ -35,7 +35,7 @@ const LAST_ENTRIES: u64 = 16;
 pub struct Divergence {
     /// The group.
     pub group: GroupId,
-    /// Its leader.
+    /// The group's leader.
     pub leader: ReplicaId,
     /// Index of the first entry that the leader lacks, or of the first one that can be compared.
     pub from: u64,
@@ -46,13 +46,13 @@ pub struct Divergence {
 /// The result of comparing the committed history of groups with that of their leaders.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HistoryComparison {
-    /// What leaders lack.
+    /// The committed entries that leaders lack.
     pub lost: Vec<Divergence>,
-    /// Groups without a live leader, of which nothing is known yet.
+    /// The number of groups that could not be compared because they have no live leader.
     pub leaderless: usize,
 }
 
-/// What distinguishes a command from another one at the same place.
+/// Distinguishes a command from a different command at the same index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fingerprint {
     pub(crate) index: u64,
@@ -76,11 +76,11 @@ impl From<&Entry> for Fingerprint {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct LeaderHistory {
     pub(crate) lineage: TermHistory,
-    /// The entry that was asked for.
+    /// The fingerprint of the requested entry.
     pub(crate) command: Option<Fingerprint>,
 }
 
-/// What is committed in a log.
+/// The committed history of a log.
 pub(crate) struct Committed {
     /// Index after the last entry that is known to be committed.
     pub(crate) end: u64,
@@ -90,7 +90,7 @@ pub(crate) struct Committed {
 }
 
 impl Committed {
-    /// What is committed in a log of the store, whether its group is open or not. Blocks.
+    /// Reads the committed history of a log in the store, whether its group is open or not. Blocks.
     pub(crate) fn read(store: &SharedStore, group: GroupId) -> Result<Committed, String> {
         let log = store.log(group).map_err(|error| error.to_string())?;
         let end = restoration::committed_end(&log)?;
@@ -130,7 +130,7 @@ pub(crate) fn entry_at(log: &SharedLog, index: u64) -> Option<Entry> {
 
 /// The state of the divergence checks for all groups of a node.
 pub(crate) struct NodeHistories {
-    /// Starts of processes that this node knows of, its own included.
+    /// The number of process starts that this node has seen, including its own.
     starts: AtomicU64,
     /// Incarnation of each peer's process.
     peers: Mutex<HashMap<ReplicaId, u64>>,
@@ -148,7 +148,7 @@ impl Default for NodeHistories {
 }
 
 impl NodeHistories {
-    /// A peer is up. Its process may be a new one.
+    /// Records that a peer is up, possibly with a new process.
     pub(crate) fn peer_up(&self, peer: ReplicaId, incarnation: u64) {
         let before = self.peers.lock().unpoisoned().insert(peer, incarnation);
         if before != Some(incarnation) {
@@ -156,7 +156,7 @@ impl NodeHistories {
         }
     }
 
-    /// Follows what leaders lack.
+    /// Watches the detected divergences.
     pub(crate) fn watch_lost(&self) -> watch::Receiver<Vec<Divergence>> {
         self.lost.subscribe()
     }
@@ -166,9 +166,9 @@ impl NodeHistories {
 pub(crate) struct ReplicaHistory {
     log: LogStorage,
     node: Arc<NodeHistories>,
-    /// Value of [`NodeHistories::starts`] when it was compared last.
+    /// The value of [`NodeHistories::starts`] at the last comparison.
     compared: AtomicU64,
-    /// The leader lacks committed entries: nothing is taken from it any more.
+    /// Whether the leader lacks committed entries. No more data is accepted from it then.
     is_lost: AtomicBool,
 }
 
@@ -187,12 +187,12 @@ impl ReplicaHistory {
         self.log.committed().1
     }
 
-    /// Starts of processes that this node knows of now.
+    /// The number of process starts that this node has seen.
     pub(crate) fn starts(&self) -> u64 {
         self.node.starts.load(Ordering::Acquire)
     }
 
-    /// The past was compared after so many starts, and is that of the leader.
+    /// Records that the history matched the leader's after `starts` process starts.
     pub(crate) fn set_compared(&self, starts: u64) {
         self.compared.store(starts, Ordering::Release);
     }
@@ -202,7 +202,7 @@ impl ReplicaHistory {
         self.is_lost.load(Ordering::Acquire)
     }
 
-    /// The leader lacks committed entries. Returns whether that is new.
+    /// Records that the leader lacks committed entries. Returns `false` if that was already known.
     pub(crate) fn set_lost(&self, lost: Divergence) -> bool {
         let is_new = !self.is_lost.swap(true, Ordering::AcqRel);
         if is_new {
@@ -211,12 +211,12 @@ impl ReplicaHistory {
         is_new
     }
 
-    /// Whether entries of the leader may be taken without a comparison.
+    /// Whether the leader's entries may be accepted without another comparison.
     pub(crate) fn is_compared(&self) -> bool {
         self.compared.load(Ordering::Acquire) == self.starts()
     }
 
-    /// What is committed in the log.
+    /// Reads the committed history of the log.
     pub(crate) async fn committed(&self) -> std::io::Result<Committed> {
         let (end, lineage) = self.log.committed();
         let command = self
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_has_all_that_was_committed() {
+    fn divergence_starts_at_the_first_committed_entry_that_the_leader_lacks() {
         let here = Committed {
             end: 4,
             lineage: log(&[1, 1, 2, 2, 2]),

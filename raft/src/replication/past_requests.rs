@@ -23,10 +23,10 @@ use crate::replication::past::{
 use crate::transport::{Message, TransportError};
 use crate::types::ReplicaId;
 
-/// Number of the service that tells the past of groups. Those of this crate's users are higher.
+/// Id of the service that returns committed histories. Users of this crate have higher ids.
 pub(crate) const PAST_SERVICE: u8 = 0;
 const VERSION: u8 = 1;
-/// A leader that does not answer in this time is asked again.
+/// The request is retried if the leader does not respond within this time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,8 +36,8 @@ struct Question {
     command: Option<u64>,
 }
 
-/// Returns whether the leader has everything that was committed here, so that the replica may follow it. Otherwise
-/// what it has sent is to be dropped.
+/// Returns whether the leader has every entry that was committed here, so that the replica may
+/// follow it. Otherwise the caller must drop the leader's request.
 pub(crate) async fn is_shared(group: &ReplicaInner, leader: ReplicaId, vote: &RaftVote) -> bool {
     let past = &group.past;
     if past.is_lost() {
@@ -46,7 +46,8 @@ pub(crate) async fn is_shared(group: &ReplicaInner, leader: ReplicaId, vote: &Ra
     let starts = past.starts();
     let is_former = group.raft.vote().leader_id.term > vote.leader_id.term;
     if past.is_compared() || is_former {
-        // openraft refuses a former leader, which need not have what later ones have committed.
+        // openraft rejects a former leader, which may lack entries that later leaders have
+        // committed.
         return true;
     }
     let Ok(committed) = past.committed().await else {
@@ -84,9 +85,9 @@ fn report(group: &ReplicaInner, leader: ReplicaId, from: u64, end: u64) {
 
 enum Answer {
     LeaderHistory(LeaderHistory),
-    /// It does not know the question.
+    /// The leader's binary does not support the request.
     OlderProgram,
-    /// It is gone, or leads no more.
+    /// The broker is down, or no longer leads.
     None,
 }
 
@@ -128,7 +129,7 @@ fn message(questions: &Vec<Question>) -> Message {
     }
 }
 
-/// Compares groups in the store with those of their leaders that are alive, whether they are open here or not.
+/// Compares the groups in the store, open or not, with the logs of their live leaders.
 pub(crate) async fn compare(node: &NodeInner, groups: &[GroupId]) -> HistoryComparison {
     let mut compared = HistoryComparison::default();
     for groups in groups.chunks(QUESTIONS_MAX) {
@@ -178,7 +179,7 @@ pub(crate) async fn compare(node: &NodeInner, groups: &[GroupId]) -> HistoryComp
     compared
 }
 
-/// Answers the followers of this node's groups: a past for each question, if the group is led here.
+/// Serves followers' requests: returns the history of each requested group that this node leads.
 pub(crate) fn service(node: Weak<NodeInner>) -> Service {
     Arc::new(move |from, questions: Bytes| {
         let node = node.upgrade();
@@ -200,7 +201,7 @@ pub(crate) fn service(node: Weak<NodeInner>) -> Service {
     })
 }
 
-/// The past of a group that this node leads.
+/// The committed history of a group that this node leads.
 async fn past_of(node: &NodeInner, question: &Question) -> Option<LeaderHistory> {
     let group = node.group(GroupId(question.group))?;
     let leads = || group.raft.leading_term().is_some();
@@ -211,7 +212,7 @@ async fn past_of(node: &NodeInner, question: &Question) -> Option<LeaderHistory>
     let index = question.command;
     let read = node.flow.read(&group.log, move |log| entry_at(log, index?));
     let command = read.await.ok()?;
-    // Only a leader is sure to have everything.
+    // Only a leader is guaranteed to have every committed entry.
     leads().then(|| LeaderHistory {
         lineage,
         command: command.as_ref().map(Fingerprint::from),

@@ -81,15 +81,16 @@ impl Receiver {
             return;
         }
         group.leadership.append_arrived();
-        // Also one without entries: ahead of the entries that it follows, it would be a conflict,
-        // and openraft's leader would start its stream again.
+        // Empty appends use the feed too. One that overtook its preceding entries would be a
+        // conflict, and openraft's leader would restart its stream.
         let mut feeds = self.feeds.lock().unpoisoned();
         let item = match feeds.get(&(group.id, from)) {
             None => (append, reply),
             Some(feed) => match feed.try_send((append, reply)) {
                 Ok(()) => return,
                 Err(item) if feed.is_closed() => item,
-                // Dropped: the peer has more in flight than it may, and will send it again.
+                // Drop the append: the peer has exceeded its in-flight limit, and will send it
+                // again.
                 Err(_) => return,
             },
         };
@@ -253,8 +254,8 @@ async fn on_vote(group: Arc<ReplicaInner>, message: Message, reply: ReplySender)
     let last = header.last.map(messages::id_from);
     let lacks_entries = last < group.floor;
     if lacks_entries || message.kind == kind::PRE_VOTE && is_denied(&group, &header.vote).await {
-        // Answered with the vote held here: the candidate would take any later one, even its own,
-        // for an election that it has missed, and raise its term without being elected.
+        // Respond with the local vote. The candidate would treat any later vote, even its own, as a
+        // missed election, and raise its term without being elected.
         let vote = messages::VoteReply {
             vote: (&group.raft.vote()).into(),
             granted: false,
@@ -269,7 +270,7 @@ async fn on_vote(group: Arc<ReplicaInner>, message: Message, reply: ReplySender)
     let request = VoteRequest::<Types> {
         vote: header.vote.into(),
         last_log_id: last,
-        // Overrides openraft's lease. The candidate has passed a pre-vote, or was asked to lead.
+        // Overrides openraft's lease. The candidate has passed a pre-vote, or is a transfer target.
         leadership_transfer: true,
     };
     let answer = async {
@@ -399,8 +400,8 @@ impl Inbound for Receiver {
                 });
                 return;
             }
-            // Also while the group is being opened: two replicas may need each other's entries for
-            // that.
+            // Also serve an opening group, because two replicas may need each other's entries to
+            // open.
             kind::ENTRIES if node.repairs.is_open(GroupId(message.group)) => {
                 tokio::spawn(node.repairs.clone().answer(message, reply));
                 return;
@@ -408,7 +409,7 @@ impl Inbound for Receiver {
             kind::ENTRIES => return,
             _ => {}
         }
-        // Not open here, or not yet: the dropped reply makes the peer try again later.
+        // The group is not open here. The dropped reply makes the peer retry later.
         let Some(group) = node.group(GroupId(message.group)) else {
             return;
         };

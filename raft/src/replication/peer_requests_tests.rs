@@ -27,7 +27,7 @@ pub(super) const SOON: Duration = Duration::from_secs(20);
 /// A response that does not wait for the disk usually arrives within this time.
 pub(super) const PROMPT: Duration = Duration::from_millis(200);
 
-/// A command that is its bytes.
+/// A command that consists of raw bytes.
 pub(super) struct Payload(pub(super) Bytes);
 
 impl Command for Payload {
@@ -60,7 +60,7 @@ impl StateMachine for Nothing {
     }
 }
 
-/// Answers nothing: the follower asks nothing that matters here.
+/// Ignores all requests, because the follower's requests are irrelevant to these tests.
 struct Deaf;
 
 impl Inbound for Deaf {
@@ -160,7 +160,7 @@ async fn start(store: SharedStore) -> (Arc<Transport>, Arc<RaftNode>) {
 /// A commit notice that overtook the entries it follows would be a conflict:
 /// openraft's leader then gives up its stream and waits before the next one.
 #[tokio::test(flavor = "multi_thread")]
-async fn appends_without_entries_keep_their_place() {
+async fn appends_without_entries_stay_in_order() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = Engine::open(dir.path(), EngineOptions::default()).expect("opens");
     let (leader, follower) = start(store).await;

@@ -140,7 +140,8 @@ impl Transfers {
                 }
             });
         }
-        // A piece that no transfer takes is dropped with its reply, which tells the leader.
+        // A piece that no transfer accepts is dropped with its reply, which fails the leader's
+        // request.
         if let Some(transfer) = transfers.get(&source) {
             drop(transfer.try_send((piece, concat_payload(&message.payload), reply)));
         }

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 
 use tokio::task::coop;
 
-/// The same as tokio's.
+/// The same number as in tokio's budget.
 const OPERATIONS: u32 = 128;
 
 thread_local! {

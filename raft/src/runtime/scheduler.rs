@@ -30,9 +30,9 @@ use tokio::time::Instant;
 
 use super::budget;
 
-/// A driver yields to tokio's other tasks after this time …
+/// A driver yields to tokio's other tasks after this time.
 const SLICE: Duration = Duration::from_millis(1);
-/// … or this many jobs.
+/// A driver also yields after this many jobs.
 const SLICE_JOBS_MAX: usize = 256;
 /// The queue has stalled if no job has started for this many slices.
 const STALL_SLICES: u32 = 2;
@@ -243,7 +243,8 @@ impl Scheduler {
             driver.recruited.notified().await;
             let mut drives = true;
             while drives {
-                // First, too: connections that are ready add their jobs to the same burst.
+                // Yield before the first slice too, so that ready connections add their jobs to the
+                // same burst.
                 yield_now().await;
                 let mut slice = || drives = self.drive(driver);
                 match self.store.get().and_then(Weak::upgrade) {

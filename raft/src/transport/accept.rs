@@ -29,13 +29,14 @@ type Logged = Mutex<HashMap<(IpAddr, String), Instant>>;
 
 /// Connections in their handshake, the oldest first.
 ///
-/// One too many ends the oldest: a peer needs only a round trip to get through, so connections that
-/// just hold their place can't keep it out.
+/// At the limit, a new connection evicts the oldest. A peer completes its handshake in one round
+/// trip, so idle connections can't lock it out.
 #[derive(Default)]
 struct Handshakes(VecDeque<watch::Sender<bool>>);
 
 impl Handshakes {
-    /// Adds a connection. Waits until the one that it replaces is closed, so that a crowd uses up no descriptors.
+    /// Adds a connection. Waits until the evicted one is closed, so that a flood cannot exhaust the
+    /// file descriptors.
     async fn add(&mut self, handshakes_max: usize) -> Evicted {
         self.0.retain(|handshake| !handshake.is_closed());
         while self.0.len() >= handshakes_max.max(1)
@@ -144,8 +145,8 @@ async fn admit(
     connection::run_incoming(shared, &peer, channel, hello, evicted).await;
 }
 
-/// Returns whether a fault is to be logged. Once too many are remembered no new one is, so that a
-/// host that makes up names can't fill the log.
+/// Returns whether to log a fault. New faults are suppressed once too many are tracked, so that a
+/// host that invents identities can't flood the log.
 fn should_log(logged: &Logged, address: SocketAddr, fault: String) -> bool {
     let mut logged = lock(logged);
     let now = Instant::now();
@@ -161,7 +162,7 @@ fn should_log(logged: &Logged, address: SocketAddr, fault: String) -> bool {
     room
 }
 
-/// Tells the application whom it did not let in, unless the connection only broke.
+/// Reports a refused connection to the application. A broken connection is not reported.
 fn tell_refusal(shared: &Shared, address: SocketAddr, error: &HandshakeError) {
     let is_refused = matches!(
         error,

@@ -2,23 +2,24 @@
 
 use crate::address::HostPort;
 
-/// Dials to the likeliest address before others are tried.
+/// Dials to the preferred address before the others are tried.
 const DIALS_FIRST: u32 = 2;
 
 /// Known addresses of a peer, by their source.
 #[derive(Debug, Default)]
 pub(crate) struct Addresses {
-    /// From the peer itself, in its last handshake.
+    /// The address from the peer's last handshake.
     pub(crate) proven: Option<HostPort>,
-    /// From the cluster's metadata.
+    /// The address from the cluster's metadata.
     pub(crate) registered: Option<HostPort>,
-    /// From the configuration.
+    /// The address from the configuration.
     pub(crate) configured: Option<HostPort>,
 }
 
 impl Addresses {
-    /// Address to dial after so many failures in a row, and whether it is the likeliest one: only
-    /// there does a refused connection mean that the peer is gone.
+    /// Returns the address to dial after this many consecutive failures, and whether it is the
+    /// preferred one. A refused connection means that the peer has exited only at the preferred
+    /// address.
     pub(crate) fn next(&self, failures: u32) -> Option<(HostPort, bool)> {
         let mut known: Vec<&HostPort> = Vec::new();
         for address in [&self.proven, &self.registered, &self.configured] {
@@ -40,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_from_the_handshake_comes_first_and_the_others_after_failures() {
+    fn the_handshake_address_is_dialed_first_and_others_after_failures() {
         let at = |host: &str| {
             let host = host.to_owned();
             Some(HostPort { host, port: 1 })

@@ -26,11 +26,11 @@ use crate::limits::OUTBOX_BYTES_MAX;
 use crate::runtime::scheduler::Kind;
 use crate::types::ReplicaId;
 
-/// Resolves when a connection in its handshake has to make room for another one.
+/// Resolves when a connection in its handshake is evicted by a newer one.
 pub(crate) struct Evicted(pub(super) watch::Receiver<bool>);
 
 impl Evicted {
-    /// Waits until the connection has to end. Whoever evicts it waits until this is dropped.
+    /// Waits for the eviction. The acceptor then waits until this value is dropped.
     pub(super) async fn wait(&mut self) {
         drop(self.0.wait_for(|is_evicted| *is_evicted).await);
     }
@@ -76,7 +76,7 @@ fn refuse(outbox: &Outbox, id: u64) {
         message: Message::default(),
     };
     if outbox.push(frame, true) == Err(TransportError::Full) {
-        // The peer can't be told any more, and must not wait for this connection.
+        // The peer cannot be notified, so close the connection to end its wait.
         outbox.close();
     }
 }
@@ -214,7 +214,8 @@ async fn run_incoming_split(
 ) {
     let (identity, cluster_id) = (hello.identity, hello.cluster_id);
     let mut reader = FrameReader::new(read);
-    // A hello may have waited in the backlog for long. This frame follows our answer, and has not.
+    // A hello may be stale after a long wait in the backlog. This frame follows our response, so it
+    // is fresh.
     let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, reader.next(&|| ()));
     let first = tokio::select! {
         first = first => first,
@@ -273,7 +274,7 @@ async fn run_incoming_split(
             shared
                 .inbound
                 .on_request(identity.replica, frame.message, ReplySender { to });
-            // No more requests while the replies to earlier ones fill half of the outbox.
+            // Stop reading requests while the replies to earlier ones fill half of the outbox.
             outbox.wait_for_room(OUTBOX_BYTES_MAX / 2).await;
         }
         Ok(())
@@ -288,7 +289,7 @@ async fn run_incoming_split(
     shared.recheck.notify_one();
 }
 
-/// Answers the one request of a guest, and waits until it has disconnected.
+/// Serves a guest's single request, and waits until the guest has disconnected.
 async fn answer_guest(
     shared: &Shared,
     from: ReplicaId,

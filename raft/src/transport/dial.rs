@@ -25,12 +25,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const LASTING_CONNECTION: Duration = Duration::from_millis(500);
 /// The same failure is logged again only after this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// This long after several liveness time-outs, peers know that an earlier process of this node is
-/// dead. Whatever still runs on the same directory then runs on a copy.
+/// This long after several liveness timeouts, peers know that this node's previous process is dead.
+/// Any other process with the same directory id must then be running on a copy.
 const PREDECESSOR_GONE: Duration = Duration::from_secs(5);
 
-/// Starts a dialer for every peer, also for those that are learned later. They are tasks of the
-/// transport, which waits for their end.
+/// Starts a dialer for every peer, including peers discovered later. The transport owns these
+/// tasks, and waits for them to exit.
 pub(crate) async fn run(shared: Arc<Shared>, tasks: Weak<Mutex<JoinSet<()>>>) {
     while let Some(tasks) = tasks.upgrade() {
         for peer in shared.peers.load().values() {
@@ -38,19 +38,20 @@ pub(crate) async fn run(shared: Arc<Shared>, tasks: Weak<Mutex<JoinSet<()>>>) {
                 lock(&tasks).spawn(keep_dialing(shared.clone(), peer.clone()));
             }
         }
-        // Dialers of forgotten peers.
+        // Reap the dialers of forgotten peers.
         while lock(&tasks).try_join_next().is_some() {}
         drop(tasks);
         shared.new_peer.notified().await;
     }
 }
 
-/// The dialer task of one peer. Ends when the peer is forgotten.
+/// The dialer task of one peer. Exits when the peer is forgotten.
 async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
     let mut pause = PAUSE_MIN;
     let mut failures = 0;
     let mut logged: Option<(String, Instant)> = None;
-    // The peer may take a process that has just ended for alive, and refuse this one for a while.
+    // The peer may still consider this node's previous process alive, and refuse this one for a
+    // while.
     let mut in_use: Option<(HandshakeRefusal, Instant)> = None;
     while !peer.is_forgotten() {
         let Some((address, is_likely)) = peer.address(failures) else {
@@ -99,8 +100,9 @@ async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
     }
 }
 
-/// Notes what a refusal says about this node: the cluster may reject it, or know a newer incarnation of
-/// its data directory. `in_use` is since when the peer has known another process in its place.
+/// Records the meaning of a refusal: the cluster may reject this node, or know a newer incarnation
+/// of its data directory. `in_use` tracks since when the peer has reported another process with its
+/// id.
 fn note_refusal(
     shared: &Shared,
     peer: &Peer,
@@ -112,7 +114,7 @@ fn note_refusal(
         HandshakeError::RefusedHere(refusal) => (*refusal, false),
         _ => return,
     };
-    // Another broker at an address that the peer has left says nothing about this node.
+    // A different broker at the peer's former address is no evidence about this node.
     if refusal == HandshakeRefusal::WrongBroker {
         return;
     }

@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_frame_are_those_of_version_2() {
+    fn the_frame_encoding_matches_version_2() {
         let golden = [
             &[0, 0, 0, 35, 1, 0x21, 0, 0, 0, 0, 0, 4][..],
             &[1, 2, 3, 4, 5, 6, 7, 8],
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_survives_the_wire() {
+    fn a_frame_round_trips() {
         let bytes = Bytes::from(encode(&sample()));
         let back = Frame::decode(bytes.slice(LENGTH_BYTES..)).expect("decodes");
         assert_eq!(back.message.payload, vec![Bytes::from_static(b"payload")]);

@@ -36,38 +36,38 @@ const FLAG_CLUSTER: u16 = 1;
 
 /// Tags of the fields. Part of the wire format: never reuse one.
 mod field {
-    /// Where the sender's peer listener is reached, as text.
+    /// The address of the sender's peer listener, as text.
     pub(super) const ADDRESS: u8 = 1;
     /// The incarnations of the sender's directory before this one, oldest first, u64 each.
     pub(super) const PREDECESSORS: u8 = 2;
     /// Lowest and highest feature level that the sender supports, u16 each. Absent: only the first.
     pub(super) const LEVELS: u8 = 3;
 }
-/// How long an answer to a guest may take; see [`crate::guest`].
+/// Timeout for the response to a guest; see [`crate::guest`].
 pub(crate) const GUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the connection to open and for both hellos.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One process of a replica: what is alive or dead.
+/// Identifies one process of a replica. Liveness is tracked per process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Identity {
     pub(crate) replica: ReplicaId,
     pub(crate) incarnation: u64,
 }
 
-/// What each side says of itself.
+/// The message with which each side identifies itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub(crate) version: u16,
     pub(crate) cluster_id: Option<u128>,
     pub(crate) identity: Identity,
-    /// Broker that the sender wants to reach; in an answer, 0 or the code of a refusal.
+    /// The broker that the sender wants to reach. In a response, 0 or a refusal code.
     pub(crate) subject: u32,
     /// Address of the sender's peer listener.
     pub(crate) address: Option<HostPort>,
     /// Earlier incarnations of its data directory, oldest first.
     pub(crate) predecessors: Vec<u64>,
-    /// Feature levels that its program supports.
+    /// Feature levels that the sender's binary supports.
     pub(crate) levels: Levels,
 }
 
@@ -165,7 +165,7 @@ impl Hello {
         out
     }
 
-    /// Reads a hello. Of another protocol version it reads only the prefix; the rest is zero.
+    /// Reads a hello. For another protocol version, reads only the prefix and leaves the rest zero.
     pub(crate) async fn read(
         stream: &mut (impl AsyncRead + Unpin),
     ) -> Result<Hello, HandshakeError> {
@@ -242,7 +242,8 @@ impl Hello {
         all.ok_or(HandshakeError::Malformed)
     }
 
-    /// Whether the peer has proved what it says. If it knows no cluster yet, it will join the one that is known `here`.
+    /// Whether the peer is authenticated for the identity that it claims. A peer without a cluster
+    /// id will join the cluster `here`.
     fn is_permitted(&self, channel: &Channel, here: Option<u128>) -> bool {
         channel.permits(self.identity.replica.broker, self.cluster_id.or(here))
     }
@@ -266,7 +267,7 @@ fn next_field<'a>(fields: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
     Some((head[0], value))
 }
 
-/// The dialer's part: sends `local` to the broker `local.subject`, and reads the answer.
+/// The dialer's side: sends `local` to the broker `local.subject`, and reads the response.
 pub(crate) async fn initiate(
     channel: &mut Channel,
     local: &Hello,
@@ -315,7 +316,7 @@ pub(crate) async fn initiate(
     Ok(answer)
 }
 
-/// The acceptor's part: reads the dialer's hello and answers it. `find_refusal` judges a dialer of
+/// The acceptor's side: reads the dialer's hello and responds. `find_refusal` checks a dialer of
 /// the same version and cluster.
 pub(crate) async fn respond<F>(
     channel: &mut Channel,
@@ -368,7 +369,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bytes_of_a_card_are_those_of_version_2() {
+    fn the_hello_encoding_matches_version_2() {
         let replica = ReplicaId {
             broker: 2,
             directory: 3,
@@ -413,7 +414,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn fields_are_read_and_unknown_or_malformed_ones_are_told_apart() {
+    async fn hello_parsing_distinguishes_unknown_fields_from_malformed_ones() {
         let replica = ReplicaId {
             broker: 2,
             directory: 3,

@@ -15,7 +15,7 @@ use crate::address::HostPort;
 use crate::types::ReplicaId;
 
 impl Shared {
-    /// Returns whether a peer's data directory is at least as new as when it was last met.
+    /// Returns whether a peer's data directory is at least as new as when it was last seen.
     pub(super) fn recognises(&self, hello: &Hello) -> Result<bool, HandshakeError> {
         let (peer, now) = (hello.identity.replica, hello.incarnations()?);
         let directory = self.config.directory.as_ref();
@@ -23,7 +23,7 @@ impl Shared {
             .is_none_or(|directory| directory.check_peer(peer.broker, peer.directory, &now)))
     }
 
-    /// As [`Shared::recognises`]. Its present incarnation is on disk when this returns.
+    /// As [`Shared::recognises`]. The peer's current incarnation is on disk when this returns.
     pub(super) async fn meet(&self, hello: &Hello) -> Result<bool, HandshakeError> {
         let (peer, now) = (hello.identity.replica, hello.incarnations()?);
         let Some(directory) = self.config.directory.clone() else {
@@ -37,7 +37,7 @@ impl Shared {
         Ok(met.map_err(io::Error::other)?)
     }
 
-    /// Stores the incarnations and addresses that the cluster knows of its nodes.
+    /// Stores the incarnations and addresses that the nodes have registered.
     pub(super) async fn note_registrations(&self, nodes: Vec<(ReplicaId, u64, HostPort)>) {
         let Some(directory) = self.config.directory.clone() else {
             return;
@@ -68,8 +68,8 @@ impl Shared {
         }
     }
 
-    /// Loads the last addresses of the cluster's brokers, also of those that are not configured.
-    /// Before there is a cluster, only the configuration counts.
+    /// Loads the last addresses of the cluster's brokers, including unconfigured ones. Until the
+    /// cluster is formed, only the configuration is used.
     pub(super) fn recall(&self) {
         let Some(directory) = &self.config.directory else {
             return;
@@ -88,8 +88,8 @@ impl Shared {
         }
     }
 
-    /// Whether the broker at an address belongs to the cluster that this node's directory was copied from. Nobody is to
-    /// dial it.
+    /// Whether the broker at an address belongs to the cluster that this node's directory was
+    /// copied from. Such a broker must not be dialed.
     pub(super) fn is_left_behind(&self, address: &HostPort) -> bool {
         let directory = self.config.directory.as_ref();
         directory.is_some_and(|directory| directory.is_left_behind(&address.to_string()))

@@ -54,8 +54,9 @@ impl Outgoing {
         Ok(receiver)
     }
 
-    /// Queues a request when there is room. It has `timeout` and the time that a slow link needs for it and all before it: a
-    /// request that has timed out is still sent, and with its repetitions the link would carry nothing else.
+    /// Queues a request once the outbox has space. Its deadline is `timeout` plus the time that a
+    /// slow link needs for it and all earlier frames. A timed-out request is still sent, so retries
+    /// would otherwise saturate the link.
     pub(crate) async fn request_bulk(
         &self,
         message: Message,

@@ -26,7 +26,7 @@ use crate::node::clock::wall_clock_us;
 
 /// This node was stalled if the task wakes this much too late.
 const STALL_MIN: Duration = Duration::from_millis(300);
-/// A peer that is heard but can't be sent to is reported after this time.
+/// A peer from which traffic arrives, but to which none can be sent, is reported after this time.
 const UNREACHED_MS_MAX: u64 = 300;
 /// One in this many heartbeats is also sent on the connection that the peer dialed.
 const INCOMING_ROUNDS: u64 = 3;
@@ -63,7 +63,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         }
         let mut changes = Vec::new();
         let peers = shared.peers.load_full();
-        // A peer may have been forgotten in the moment in which it came back.
+        // A peer may have been forgotten just as it reconnected.
         for (broker, before) in reported.extract_if(|broker, _| !peers.contains_key(broker)) {
             let peer = Some(before.replica);
             changes.push(PeerEvent::Down { broker, peer });
@@ -94,7 +94,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         for event in changes {
             shared.inbound.on_peer(event);
         }
-        // Peers that don't reach each other hear of each other's leaderships from here.
+        // This node forwards leaderships between peers that can't reach each other.
         let disconnected: HashSet<_> = shared.disconnected_pairs().into_iter().collect();
         for (peer, _) in disconnected.difference(&known_disconnected) {
             shared.inbound.on_resync_needed(*peer);
@@ -168,7 +168,8 @@ fn send_heartbeats(shared: &Shared, on_both: bool) {
 }
 
 fn close_silent_links(shared: &Shared) {
-    // Later than a silent peer is declared down, which closes both connections.
+    // This exceeds the time after which a silent peer is declared down, which closes both
+    // connections.
     let silent = shared.config.dead_after + 2 * shared.config.heartbeat_every;
     let since_ms = shared.now_ms().saturating_sub(silent.as_millis() as u64);
     for peer in shared.peers.load().values() {
@@ -197,7 +198,7 @@ impl Shared {
         alive.filter_map(|peer| peer.identity()).collect()
     }
 
-    /// The present heartbeat of this node to a broker.
+    /// Builds this node's current heartbeat to a broker.
     pub(super) fn heartbeat_to(&self, broker: u32, reaches: Arc<[Identity]>) -> Heartbeat {
         Heartbeat {
             incarnation: self.config.incarnation,
@@ -222,7 +223,7 @@ impl Shared {
             } else {
                 let reported = reached.iter().flat_map(|reached| reached.iter().copied());
                 let reported = reported.filter(|process| process.replica.broker == peer.broker);
-                // A process that this node has not met is the newer one.
+                // A process that this node has not seen is the newer one.
                 reported.max_by_key(|process| Some(*process) != known)
             };
             changed |= peer.set_present(present);

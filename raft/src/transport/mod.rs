@@ -93,7 +93,7 @@ pub struct TransportConfig {
     pub cluster_id: Option<u128>,
     /// Configured brokers and their peer addresses. This node sends its own address to its peers.
     pub peers: Vec<(u32, HostPort)>,
-    /// A peer is down after this long without a sign of life.
+    /// A peer is down after this long without a heartbeat or other traffic.
     pub dead_after: Duration,
     /// Time between two heartbeats.
     pub heartbeat_every: Duration,
@@ -130,23 +130,23 @@ pub trait Inbound: Send + Sync + 'static {
 pub enum PeerEvent {
     /// The peer has come up, for the first time or again.
     Up {
-        /// Its identity.
+        /// The peer's identity.
         peer: ReplicaId,
         /// Incarnation of its process.
         incarnation: u64,
     },
-    /// Another process has taken its place before it was found to be down.
+    /// A new process has replaced the peer's process before it was declared down.
     Restarted {
-        /// Its identity, perhaps with a new data directory.
+        /// The peer's identity, possibly with a new data directory.
         peer: ReplicaId,
         /// Incarnation of the new process.
         incarnation: u64,
     },
-    /// Its process has ended, or has been silent for too long.
+    /// The peer's process has exited, or has been silent for too long.
     Down {
-        /// Its broker id.
+        /// The peer's broker id.
         broker: u32,
-        /// Its identity before.
+        /// The peer's last known identity.
         peer: Option<ReplicaId>,
     },
 }
@@ -342,12 +342,12 @@ impl Transport {
         peers.values().map(plaintext).collect()
     }
 
-    /// Follows the status of all brokers; changes when one comes up, goes down or restarts.
+    /// Watches the status of all brokers, which changes when one comes up, goes down or restarts.
     pub fn watch_peers(&self) -> watch::Receiver<Vec<PeerStatus>> {
         self.shared.statuses.subscribe()
     }
 
-    /// Returns whether the broker was heard in time. Always true for this one.
+    /// Returns whether the broker is within its liveness timeout. Always true for this broker.
     pub fn is_alive(&self, broker: u32) -> bool {
         broker == self.shared.config.local.broker
             || self.shared.peer(broker).is_some_and(|peer| peer.is_alive())
@@ -385,20 +385,21 @@ impl Transport {
             .map(|identity| identity.replica)
     }
 
-    /// Returns whether the broker is alive, on this very data directory.
+    /// Returns whether the replica's broker is alive and runs on the replica's data directory.
     pub fn is_replica_alive(&self, replica: ReplicaId) -> bool {
         let node = self.replica_of(replica.broker);
         self.is_alive(replica.broker) && node.is_some_and(|node| replica.is_on(node))
     }
 
-    /// Returns whether this very process is alive, judged by its own connections to this node.
+    /// Returns whether this specific process is alive, according to its own connections to this
+    /// node.
     pub(crate) fn is_process_alive(&self, process: Identity) -> bool {
         let peer = self.shared.peer(process.replica.broker);
         process == self.identity()
             || peer.is_some_and(|peer| peer.is_alive() && peer.identity() == Some(process))
     }
 
-    /// Returns whether this very process is reached from here, or from a live peer.
+    /// Returns whether this node or a live peer reaches this specific process.
     pub(crate) fn is_present(&self, process: Identity) -> bool {
         let peer = self.shared.peer(process.replica.broker);
         process == self.identity() || peer.is_some_and(|peer| peer.present() == Some(process))
@@ -498,7 +499,7 @@ fn reply(
 }
 
 impl Shared {
-    /// Returns whether a peer's program can read what the cluster writes.
+    /// Returns whether a peer's binary supports the cluster's feature level.
     fn can_follow(&self, hello: &Hello) -> bool {
         let level = self.level.load(Ordering::Relaxed);
         level == 0 || hello.levels.contains(level)
@@ -521,7 +522,7 @@ impl Shared {
         peer
     }
 
-    /// Adds to what is known of a broker's address.
+    /// Updates the known addresses of a broker.
     fn learn(&self, broker: u32, learn: impl FnOnce(&mut Addresses)) {
         if broker != self.config.local.broker {
             self.peer_or_insert(broker).learn(learn);
@@ -580,14 +581,14 @@ impl Shared {
         statuses
     }
 
-    /// Publishes the present status of all brokers.
+    /// Publishes the current status of all brokers.
     fn publish(&self) {
         self.statuses
             .send_modify(|statuses| *statuses = self.current_statuses());
     }
 }
 
-/// Locks; a poisoned lock ends the process.
+/// Locks the mutex. The process exits if it is poisoned.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unpoisoned()
 }

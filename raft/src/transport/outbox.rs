@@ -29,7 +29,7 @@ struct Queues {
     bulk: VecDeque<Frame>,
     bytes: usize,
     waiting_writer: Option<Waker>,
-    /// Somebody waits for room.
+    /// Whether a sender is waiting for space.
     is_awaited: bool,
     closed: bool,
 }
@@ -109,7 +109,7 @@ impl Outbox {
         queues.closed || queues.bytes == 0
     }
 
-    /// Closes the connection: drops what is queued, and lets its tasks end.
+    /// Closes the connection: drops the queued frames, and lets its tasks exit.
     pub(crate) fn close(&self) {
         let dropped = {
             let mut queues = lock(&self.queues);

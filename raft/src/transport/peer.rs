@@ -21,14 +21,14 @@ use crate::limits::OUTBOX_BYTES_MAX;
 use crate::node::clock::Clock;
 use crate::types::{Levels, ReplicaId};
 
-/// Why the other brokers reject this node, if only people can change that.
+/// Why the other brokers reject this node, in cases that only an operator can fix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejected {
     /// This node and the others belong to different clusters.
     OtherCluster,
     /// Another live broker has this node's id, on another data directory.
     IdInUse,
-    /// The cluster has a feature level that this program does not support.
+    /// The cluster has a feature level that this binary does not support.
     OldProgram,
 }
 
@@ -37,24 +37,23 @@ pub enum Rejected {
 pub struct PeerStatus {
     /// Broker id.
     pub broker: u32,
-    /// Its identity, once it was connected.
+    /// The broker's identity, once it has connected.
     pub replica: Option<ReplicaId>,
-    /// Whether this node has heard it in time.
+    /// Whether this node has received traffic from the broker within the liveness timeout.
     pub alive: bool,
     /// Whether this node or a live peer reaches it. A broker that is only cut off from this node is
     /// not dead.
     pub present: bool,
     /// Incarnation of its process; changes with every start.
     pub incarnation: u64,
-    /// Age of its last fsync in ms, as it reports.
+    /// Age of the broker's last fsync in ms, as it reports.
     pub sync_age_ms: u64,
-    /// Feature levels that its program supports, from its last handshake.
+    /// Feature levels that the broker's binary supports, from its last handshake.
     pub levels: Levels,
 }
 
 impl PeerStatus {
-    /// Whether the replica is on this broker, on the directory that it runs on now, and the broker is
-    /// alive.
+    /// Whether the broker is alive, and the replica is on its current data directory.
     pub fn has_live(&self, replica: ReplicaId) -> bool {
         self.alive && self.replica.is_some_and(|node| replica.is_on(node))
     }
@@ -65,13 +64,13 @@ pub(crate) struct Peer {
     pub(crate) broker: u32,
     /// The connection dialed from here. Written only under the lock of `state`.
     pub(crate) outgoing: ArcSwapOption<Outgoing>,
-    /// Ends the dialer's pause.
+    /// Interrupts the dialer's backoff.
     pub(crate) redial: Notify,
     /// Whether the peer has a dialer.
     pub(crate) dialed: AtomicBool,
     /// Refused dials since the peer was last connected.
     pub(crate) refused: AtomicU32,
-    /// Why it rejects this node, if the last handshake failed for such a reason.
+    /// Why the peer rejects this node, if the last handshake failed for such a reason.
     pub(crate) rejected: Mutex<Option<Rejected>>,
     state: Mutex<State>,
     epoch: AtomicU64,
@@ -82,7 +81,7 @@ pub(crate) struct Peer {
     alive: AtomicBool,
     /// Whether the peer also sends heartbeats on the connection that this node dialed.
     beats_on_both: AtomicBool,
-    /// Processes that it reaches, as it reports.
+    /// The processes that the peer reports as reachable.
     reaches: ArcSwap<Arc<[Identity]>>,
     /// Process of the broker that is reached from here or from a live peer.
     present: ArcSwapOption<Identity>,
@@ -91,25 +90,25 @@ pub(crate) struct Peer {
 #[derive(Default)]
 struct State {
     addresses: Addresses,
-    /// It has left the cluster: no connection is attached any more.
+    /// Whether the peer has left the cluster, so that no connection is attached any more.
     forgotten: bool,
     identity: Option<Identity>,
-    /// When its present process first shook hands.
+    /// When the peer's current process first completed a handshake.
     met_ms: u64,
     levels: Levels,
     incoming: Option<Arc<Incoming>>,
 }
 
-/// Signs of life of a peer, for the liveness task.
+/// The liveness state of a peer, for the liveness task.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Vitals {
     pub(crate) identity: Identity,
     /// When any byte last arrived; 0: not since it was last declared down.
     pub(crate) heard_ms: u64,
-    /// When its present process first shook hands.
+    /// When the peer's current process first completed a handshake.
     pub(crate) met_ms: u64,
     pub(crate) can_send: bool,
-    /// Its connections have ended, and its port refuses new ones.
+    /// Whether the peer's connections are closed, and its port refuses new ones.
     pub(crate) has_exited: bool,
 }
 
@@ -145,22 +144,22 @@ impl Peer {
         }
     }
 
-    /// Takes over what the peer said in its handshake.
+    /// Records the address and feature levels from the peer's handshake.
     pub(crate) fn on_handshake(&self, address: Option<HostPort>, levels: Levels) {
         lock(&self.state).levels = levels;
-        // An address to listen on is none to dial.
+        // A wildcard listen address cannot be dialed.
         let address = address.filter(|address| address.fault().is_none());
         if address.is_some() {
             self.learn(|addresses| addresses.proven = address);
         }
     }
 
-    /// Address to dial after so many failures; see [`Addresses::next`].
+    /// The address to dial after this many failures; see [`Addresses::next`].
     pub(crate) fn address(&self, failures: u32) -> Option<(HostPort, bool)> {
         lock(&self.state).addresses.next(failures)
     }
 
-    /// Ends the connections and the dialer for good.
+    /// Closes the connections and stops the dialer permanently.
     pub(crate) fn forget(&self) {
         lock(&self.state).forgotten = true;
         self.mark_down();
@@ -197,14 +196,14 @@ impl Peer {
         }
     }
 
-    /// Notes a sign of life on a connection of `epoch`.
+    /// Records received traffic on a connection of `epoch`.
     pub(crate) fn heard(&self, epoch: u64, now_ms: u64) {
         if self.epoch.load(Ordering::Acquire) == epoch {
             self.heard_ms.store(now_ms, Ordering::Release);
         }
     }
 
-    /// Takes over the contents of a heartbeat.
+    /// Records the contents of a heartbeat.
     pub(crate) fn on_heartbeat(&self, heartbeat: Heartbeat, clock: &Clock) {
         let start = clock.start_by(heartbeat.wall_clock_ms.saturating_mul(1_000));
         self.start_by_its_clock.store(start, Ordering::Relaxed);
@@ -230,7 +229,7 @@ impl Peer {
         self.present.load().as_deref().copied()
     }
 
-    /// Sets that process. Returns whether it has changed.
+    /// Sets the broker's present process. Returns whether it has changed.
     pub(crate) fn set_present(&self, present: Option<Identity>) -> bool {
         let changed = self.present() != present;
         if changed {
@@ -239,8 +238,8 @@ impl Peer {
         changed
     }
 
-    /// Another process than `by` that is connected as this broker, and was heard within
-    /// `dead_after_ms`.
+    /// Returns a process other than `by` that is connected as this broker, and has sent traffic
+    /// within `dead_after_ms`.
     pub(crate) fn other_process(
         &self,
         by: Identity,
@@ -287,7 +286,7 @@ impl Peer {
         self.epoch.load(Ordering::Acquire)
     }
 
-    /// Makes the process that has shaken hands the present one.
+    /// Makes the process that has completed a handshake the current one.
     fn take_over(&self, state: &mut State, identity: Identity, now_ms: u64) {
         if state.identity != Some(identity) {
             self.epoch.fetch_add(1, Ordering::AcqRel);
@@ -340,8 +339,8 @@ impl Peer {
         })
     }
 
-    /// Declares the peer down. Its connections end, so that pending requests fail now; only a new
-    /// handshake brings it back.
+    /// Declares the peer down and closes its connections, so that pending requests fail now. Only a
+    /// new handshake marks it up again.
     pub(crate) fn mark_down(&self) {
         let mut state = lock(&self.state);
         self.set_alive(false);
@@ -402,7 +401,7 @@ impl Peer {
             + self.incoming().map_or(0, |link| link.outbox.bytes())
     }
 
-    /// How many of the two connections anybody on the way can read.
+    /// How many of the two connections are unencrypted.
     pub(crate) fn plaintext_connections(&self) -> usize {
         let outgoing = self.outgoing.load_full();
         usize::from(outgoing.is_some_and(|link| !link.is_secured))

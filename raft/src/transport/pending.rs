@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn each_request_times_out_at_its_own_time_and_answered_ones_do_not() {
+    async fn each_request_times_out_at_its_own_deadline_unless_it_is_resolved() {
         let pending = std::sync::Arc::new(Pending::new());
         let timer = tokio::spawn({
             let pending = pending.clone();

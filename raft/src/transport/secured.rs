@@ -17,21 +17,21 @@ use tokio::time::timeout;
 use super::sockets::{TcpStream, connect};
 use crate::address::HostPort;
 
-/// How a hello begins, and no secured connection.
+/// The first bytes of a hello. No secured connection starts with them.
 pub(crate) const MAGIC: [u8; 8] = *b"dravpeer";
-/// How long a refused dialer may take to read the answer and disconnect.
+/// How long a refused dialer may take to read the response and disconnect.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Secures inter-broker connections. Errors that the peer causes have the kind
 /// [`io::ErrorKind::InvalidData`].
 pub trait Security: Send + Sync + 'static {
-    /// The part of who has dialed.
+    /// Secures an outgoing connection.
     fn connect(&self, stream: TcpStream) -> BoxFuture<'_, io::Result<Secured>>;
-    /// The part of who was dialed.
+    /// Secures an incoming connection.
     fn accept(&self, stream: TcpStream) -> BoxFuture<'_, io::Result<Secured>>;
-    /// Whether peers that know no security are still spoken to in plaintext.
+    /// Whether plaintext is still allowed with peers that do not support security.
     fn is_optional(&self) -> bool;
-    /// Called when somebody is refused who has dialed.
+    /// Called when an incoming connection is refused.
     fn refused(&self, _address: IpAddr, _reason: &str) {}
 }
 
@@ -42,7 +42,7 @@ impl Debug for dyn Security {
     }
 }
 
-/// Bytes in both directions.
+/// A bidirectional byte stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
@@ -55,17 +55,17 @@ pub struct Secured {
     pub proved: Vec<Proved>,
 }
 
-/// A broker that a peer may speak for.
+/// A broker identity that a peer is authenticated for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proved {
     /// Id of the broker.
     pub broker: u32,
-    /// Its cluster; `None`: any.
+    /// The broker's cluster, or `None` for any cluster.
     pub cluster_id: Option<u128>,
 }
 
 impl Proved {
-    /// Whether it is this broker. A cluster that is still to be formed has no id.
+    /// Whether this identity matches the broker. A cluster that is not formed yet has no id.
     fn covers(self, broker: u32, cluster_id: Option<u128>) -> bool {
         let is_other = matches!((self.cluster_id, cluster_id), (Some(a), Some(b)) if a != b);
         self.broker == broker && !is_other
@@ -79,7 +79,8 @@ pub(crate) enum Channel {
 }
 
 impl Channel {
-    /// Connects to a peer; in plaintext only if it hangs up on anything else, and that is allowed.
+    /// Connects to a peer. Falls back to plaintext only if that is allowed and the peer closes the
+    /// secured connection.
     pub(crate) async fn dial(
         address: &HostPort,
         security: Option<&Arc<dyn Security>>,
@@ -100,7 +101,7 @@ impl Channel {
         }
     }
 
-    /// Takes up a connection from a peer, in plaintext only if that is allowed.
+    /// Accepts a connection from a peer, in plaintext only if that is allowed.
     pub(crate) async fn accept(
         mut stream: TcpStream,
         security: Option<&Arc<dyn Security>>,
@@ -119,7 +120,7 @@ impl Channel {
         Err(io::Error::new(io::ErrorKind::InvalidData, why))
     }
 
-    /// What both sides use until the hellos are exchanged.
+    /// The stream that both sides use until the hellos are exchanged.
     pub(crate) fn stream(&mut self) -> &mut dyn Duplex {
         match self {
             Channel::Plain(stream) => stream,
@@ -131,7 +132,7 @@ impl Channel {
         matches!(self, Channel::Secured(_))
     }
 
-    /// Whether the peer may say that it is this broker.
+    /// Whether the peer may claim to be this broker.
     pub(crate) fn permits(&self, broker: u32, cluster_id: Option<u128>) -> bool {
         match self {
             Channel::Plain(_) => true,
@@ -146,12 +147,12 @@ impl Channel {
 /// Closes a rejected connection so that the dialer can still read the reason.
 pub async fn hang_up(stream: &mut (impl Duplex + ?Sized)) -> io::Result<()> {
     stream.shutdown().await?;
-    // Unread bytes would turn the close into a reset, which can overtake the answer.
+    // Unread bytes would turn the close into a reset, which can overtake the response.
     let drain = async {
         let mut rest = [0; 512];
         while matches!(stream.read(&mut rest).await, Ok(1..)) {}
     };
-    // Closed in any case, whether the dialer has disconnected or not.
+    // The connection is closed whether or not the dialer has disconnected.
     timeout(DRAIN_TIMEOUT, drain).await.ok();
     Ok(())
 }
@@ -162,7 +163,7 @@ async fn dial_tcp(address: &HostPort) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// A peer that takes only plaintext finds no hello, and closes.
+/// A plaintext-only peer does not recognise a hello in the bytes, and closes the connection.
 fn is_closed(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -185,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_speaks_for_its_broker_in_its_cluster_and_for_no_other() {
+    fn a_certificate_authenticates_only_its_broker_in_its_cluster() {
         let anywhere = Proved {
             broker: 2,
             cluster_id: None,

@@ -1,4 +1,4 @@
-//! Nodes in one process, whose groups record what is applied.
+//! A cluster of nodes in one process, whose state machines record the applied commands.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,7 @@ pub(crate) const LONG: Duration = Duration::from_secs(20);
 /// The group whose state is stored in parts.
 pub(crate) const IN_PARTS: u64 = 8;
 
-/// A command that is its bytes.
+/// A command that consists of raw bytes.
 pub(crate) struct Payload(pub Bytes);
 
 impl Command for Payload {
@@ -98,7 +98,7 @@ pub(crate) struct Node {
 }
 
 pub(crate) struct Cluster {
-    /// For the groups that are opened from now on.
+    /// Applies to the groups that are opened from now on.
     pub(crate) commit_notice_wait: Duration,
     pub(crate) addresses: Vec<(u32, SocketAddr)>,
     pub(crate) directories: Vec<TempDir>,
@@ -108,7 +108,7 @@ pub(crate) struct Cluster {
 }
 
 impl Drop for Cluster {
-    /// A store whose folder is removed while it is open ends the process.
+    /// Removing the folder of an open store would make the process exit.
     fn drop(&mut self) {
         let stopped = async {
             for at in 0..self.nodes.len() {
@@ -216,7 +216,7 @@ impl Cluster {
         self.lost[at] += 1;
     }
 
-    /// Makes the present replicas the voters of the group, through its leader.
+    /// Makes the current replicas the voters of the group, through its leader.
     pub(crate) async fn replace_voters(&self, group: u64) {
         let voters: Vec<_> = (0..self.nodes.len()).map(|at| self.replica(at)).collect();
         let deadline = Instant::now() + LONG;
@@ -242,7 +242,7 @@ impl Cluster {
         }
     }
 
-    /// The group as its leader has it.
+    /// Returns the leader's node index and its replica.
     pub(crate) async fn leader(&self, group: u64) -> (usize, Group<Recorder>) {
         let deadline = Instant::now() + LONG;
         loop {

@@ -47,7 +47,7 @@ async fn a_leader_that_cannot_apply_a_corrupt_entry_transfers_its_leadership() {
     assert!(state.checkpoints.last() < state.last.map(|(index, _)| index).as_ref());
     drop(groups);
 
-    // The copy is what a crash leaves: it has no checkpoint after the entry.
+    // The copy simulates a crash: it has no checkpoint after the entry.
     let crashed = TempDir::new().unwrap();
     let mut copy = Command::new("cp");
     copy.arg("-a").arg(cluster.directories[0].path().join("."));

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::{Cluster, IN_PARTS, LONG, Recorder};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_node_commits_every_node_applies_in_order() {
+async fn every_node_applies_committed_commands_in_order() {
     let cluster = Cluster::start(3).await;
     for at in 0..3 {
         cluster.open(at, 7, None).await;
@@ -34,7 +34,7 @@ async fn what_one_node_commits_every_node_applies_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_of_one_leads_itself_after_every_restart() {
+async fn a_single_voter_becomes_leader_after_every_restart() {
     let mut cluster = Cluster::start(1).await;
     cluster.open(0, 7, None).await;
     cluster.write(7, "before").await;
@@ -46,7 +46,7 @@ async fn a_group_of_one_leads_itself_after_every_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopped_node_is_replaced_as_leader_and_catches_up_when_it_is_back() {
+async fn a_stopped_leader_is_replaced_and_catches_up_after_its_restart() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {
         cluster.open(at, 7, None).await;
@@ -122,7 +122,7 @@ async fn a_snapshot_that_is_larger_than_a_frame_reaches_a_follower() {
     let mut expected = vec!["first".to_owned()];
     cluster.write(IN_PARTS, "first").await;
     cluster.stop_node(2).await;
-    // 66 MiB; a frame has at most 64.
+    // Write 66 MiB, which exceeds the frame limit of 64 MiB.
     for number in 0..66 {
         let payload = format!("{number:04}").repeat(1 << 18);
         cluster.write(IN_PARTS, &payload).await;
@@ -139,7 +139,7 @@ async fn a_snapshot_that_is_larger_than_a_frame_reaches_a_follower() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_state_in_parts_is_whole_after_a_restart_and_where_entries_were_missed() {
+async fn a_state_stored_in_parts_survives_a_restart_and_a_snapshot_transfer() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {
         cluster.open(at, IN_PARTS, Some(1)).await;
@@ -153,7 +153,7 @@ async fn a_state_in_parts_is_whole_after_a_restart_and_where_entries_were_missed
         }
         match round {
             0 => cluster.stop_node(2).await,
-            // It lacks what was purged, and stores what it gets instead.
+            // The node lacks purged entries, and stores the snapshot that it receives instead.
             1 => {
                 cluster.restart_node(2).await;
                 cluster.open(2, IN_PARTS, Some(1)).await;
@@ -172,7 +172,7 @@ async fn a_state_in_parts_is_whole_after_a_restart_and_where_entries_were_missed
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_replica_that_is_no_founder_waits_to_be_added() {
+async fn an_empty_replica_that_is_not_an_initial_voter_waits_to_be_added() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {
         cluster.open(at, 7, None).await;
@@ -189,13 +189,13 @@ async fn an_empty_replica_that_is_no_founder_waits_to_be_added() {
         cluster.replica(0),
         cluster.replica(1),
     ]);
-    // Longer than a founder would wait before it writes the first entry.
+    // Wait longer than an initial voter would before it writes the first entry.
     sleep(Duration::from_secs(4)).await;
     let status = empty.status();
     assert_eq!((status.last_index, status.leadership), (None, None));
     assert_eq!(status.voters, []);
 
-    // Nor does it help one of three to a majority.
+    // The empty replica does not give one of the three voters a majority either.
     cluster.restart_node(1).await;
     cluster.open(1, 7, None).await;
     sleep(Duration::from_secs(4)).await;
@@ -213,14 +213,14 @@ async fn an_empty_replica_that_is_no_founder_waits_to_be_added() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_nodes_that_lose_their_disks_in_turn_hold_everything_in_the_end() {
+async fn two_nodes_that_lose_their_disks_in_turn_recover_every_entry() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {
         cluster.open(at, 7, Some(1)).await;
     }
     let mut expected = Vec::new();
     for at in 0..2 {
-        // Twice: what was added first is gone again before it votes.
+        // Lose the disk twice, so that the first new replica is lost before it votes.
         for _ in 0..2 {
             cluster.lose_disk(at).await;
             cluster.restart_node(at).await;
@@ -241,10 +241,10 @@ async fn two_nodes_that_lose_their_disks_in_turn_hold_everything_in_the_end() {
     }
 }
 
-/// The others remember a leader whose broker is back on another disk, and must not take it for
-/// alive.
+/// The other nodes remember a leader whose broker has returned with a new disk. They must not
+/// consider that leader alive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_lost_its_disk_is_replaced_also_when_all_nodes_start_again() {
+async fn a_leader_that_lost_its_disk_is_replaced_after_a_full_cluster_restart() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {
         cluster.open(at, 7, None).await;
@@ -261,7 +261,7 @@ async fn a_leader_that_lost_its_disk_is_replaced_also_when_all_nodes_start_again
     for at in 0..3 {
         cluster.restart_node(at).await;
     }
-    // The nodes have met before they open the group.
+    // The nodes connect to each other before they open the group.
     let deadline = Instant::now() + LONG;
     for node in cluster.running() {
         while node.raft.peers().iter().filter(|peer| peer.alive).count() < 3 {
@@ -278,7 +278,7 @@ async fn a_leader_that_lost_its_disk_is_replaced_also_when_all_nodes_start_again
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_at_rest_takes_a_write_after_its_lease_is_over() {
+async fn an_idle_group_accepts_a_write_after_its_lease_expires() {
     let cluster = Cluster::start(3).await;
     for at in 0..3 {
         cluster.open(at, 7, None).await;
@@ -290,7 +290,7 @@ async fn a_group_at_rest_takes_a_write_after_its_lease_is_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_hands_over_a_second_time_waits_too() {
+async fn a_concurrent_second_transfer_also_waits_for_the_new_leader() {
     let cluster = Cluster::start(3).await;
     for at in 0..3 {
         cluster.open(at, 7, None).await;
@@ -302,7 +302,7 @@ async fn whoever_hands_over_a_second_time_waits_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_know_the_leaders_of_groups_that_they_do_not_hold() {
+async fn nodes_know_the_leaders_of_groups_without_a_local_replica() {
     let cluster = Cluster::start(3).await;
     let node = cluster.nodes[0].as_ref().unwrap();
     let spec = GroupSpec {
@@ -328,7 +328,7 @@ async fn nodes_know_the_leaders_of_groups_that_they_do_not_hold() {
 
 /// A replica that has written nothing since its start does not know how much of its log is on disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_restarted_at_rest_takes_over_from_a_leader_that_stops() {
+async fn a_restarted_idle_follower_takes_over_from_a_stopping_leader() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {
         cluster.open(at, 7, None).await;
@@ -373,7 +373,7 @@ async fn a_node_that_was_restarted_at_rest_takes_over_from_a_leader_that_stops()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_leader_does_not_say_that_it_leads() {
+async fn a_restarted_leader_does_not_report_itself_as_leader() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {
         cluster.open(at, 7, None).await;
@@ -384,7 +384,7 @@ async fn a_restarted_leader_does_not_say_that_it_leads() {
     for at in 0..3 {
         cluster.stop_node(at).await;
     }
-    // Its last vote names itself, and it can't be elected: nobody else opens the group.
+    // The node's last vote names itself, but it can't be elected: no other node opens the group.
     cluster.restart_node(leader).await;
     cluster.restart_node(other).await;
     cluster.open(leader, 7, None).await;

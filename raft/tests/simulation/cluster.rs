@@ -33,7 +33,7 @@ const WRITERS: usize = 2;
 const PAYLOAD_BYTES_MAX: usize = 3_000;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// Small, so that checkpoints and snapshots come often.
+/// The interval is small, so that checkpoints and snapshots are frequent.
 const CHECKPOINT_BYTES: u64 = 32 * 1024;
 /// Entries that the owner of a group keeps when it purges.
 const RETAINED_ENTRIES: u64 = 40;
@@ -44,15 +44,17 @@ const PLACED_REPLICAS: [usize; 4] = [1, 1, 2, 3];
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Groups {
     pub(crate) count: u64,
-    /// The last ones have a placement: replicas come to a node, and leave it without their data.
+    /// This many of the last groups have a placement. Their replicas are reassigned, and erased on
+    /// the nodes that they leave.
     placed: u64,
-    /// Voters of each of the others. If there are more nodes, groups change their voters.
+    /// Voters of each group without a placement. If there are more nodes, groups change their
+    /// voters.
     voters: usize,
     parking: ParkingPolicy,
 }
 
 impl Groups {
-    /// Those with a placement.
+    /// The groups that have a placement.
     pub(crate) fn placed(self) -> std::ops::RangeInclusive<u64> {
         self.count - self.placed + 1..=self.count
     }
@@ -73,7 +75,7 @@ pub(crate) fn choose_shape(rng: &mut StdRng) -> (Shape, Groups) {
             budget_bytes: one_of(&[0, 1 << 30]) as usize,
         },
     };
-    // Moves take their time: with a fault at every moment, few would end.
+    // Reassignments take time, and few would complete under constant faults.
     let fault_pauses: &[u64] = match groups.placed {
         0 => &[400, 1_200, 2_500],
         _ => &[1_200, 2_500],
@@ -94,7 +96,7 @@ pub(crate) struct Cluster {
     pub(crate) groups: Groups,
     /// Whether commands are proposed.
     pub(crate) writing: AtomicBool,
-    /// Whether groups change their voters, and replicas that come to a node are slow to learn.
+    /// Whether groups change their voters, and reassigned replicas are throttled.
     pub(crate) moving: AtomicBool,
     pub(crate) placements: Placements,
     /// Entries of the placements that each node has seen.
@@ -123,7 +125,7 @@ impl Cluster {
     ) -> Arc<Cluster> {
         let nodes = Nodes::new(seed, shape, breakage);
         let founders = groups.placed().map(|group| {
-            // One that is on all nodes has nowhere to go.
+            // A group with replicas on all nodes could not be reassigned.
             let count = PLACED_REPLICAS[nodes.random(0..4) as usize].min(shape.nodes - 1);
             (group, (0..count).collect())
         });
@@ -146,7 +148,8 @@ impl Cluster {
         self.oracle.lock().unwrap()
     }
 
-    /// The nodes that hold each group, as its leader says; `None` while one has no leader, or is being moved.
+    /// The nodes that hold each group, according to its leader. `None` while any group has no
+    /// leader or is being reassigned.
     pub(crate) fn members(&self) -> Option<Vec<(usize, u64)>> {
         if !self.placements.are_settled(self.groups.placed()) {
             return None;
@@ -186,7 +189,7 @@ impl Cluster {
         voters.rotate_left(group as usize % self.shape.nodes);
         voters.truncate(self.groups.voters);
         if !voters.contains(&replica(node)) {
-            // It waits to be added.
+            // The replica waits to be added.
             voters.clear();
         }
         voters
@@ -232,7 +235,7 @@ impl Command for Numbered {
     }
 }
 
-/// The replica that each group has on a node from the start.
+/// The id of each group's original replica on a node.
 pub(crate) fn replica(node: usize) -> ReplicaId {
     ReplicaId {
         broker: node as u32 + 1,
@@ -313,7 +316,7 @@ pub(crate) async fn open(
     raft.open_group(spec, machine).await
 }
 
-/// Has clients use an open replica, until the returned tasks are dropped.
+/// Runs clients against an open replica, until the returned tasks are dropped.
 pub(crate) fn use_replica(
     cluster: &Arc<Cluster>,
     open: &Group<Machine>,
@@ -390,7 +393,7 @@ async fn watch(cluster: Arc<Cluster>, group: Group<Machine>, node: usize) {
     }
 }
 
-/// Changes the voters of the group now and then, while this node leads it.
+/// Changes the voters of the group at random intervals, while this node leads it.
 async fn change_voters(cluster: Arc<Cluster>, group: Group<Machine>, node: usize) {
     loop {
         sleep(cluster.random_ms(100, 4_000)).await;
@@ -413,7 +416,7 @@ async fn purge(cluster: Arc<Cluster>, group: Group<Machine>) {
         let applied = group.status().applied.unwrap_or(0);
         if let Some(before) = applied.checked_sub(RETAINED_ENTRIES) {
             let purge = group.purge_before(before);
-            // A node that is busy purges next time.
+            // A busy node purges in a later round.
             timeout(READ_TIMEOUT, purge).await.ok();
         }
     }

@@ -27,13 +27,13 @@ const HUNG_POLL: Duration = Duration::from_millis(10);
 /// A deliberate bug, to show that the oracle finds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Breakage {
-    /// Nothing.
+    /// No bug.
     None,
     /// Writes are acknowledged when they are submitted, not when they are durable.
     AcknowledgesBeforeSync,
-    /// Votes are never written down.
+    /// Votes are never persisted.
     ForgetsVotes,
-    /// A replica that comes back to a node has the id that it had there.
+    /// A replica that returns to a node reuses its former id.
     ReusesReplicaIds,
 }
 

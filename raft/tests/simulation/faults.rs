@@ -19,9 +19,9 @@ use super::nodes::{Nodes, name};
 /// A node is down, or a disk slow, for this long at most.
 const DOWN_MS_MAX: u64 = 2_500;
 const HELD_MS_MAX: u64 = 3_000;
-/// Peers give up after a second of silence, or one and a half after a stall.
+/// Peers time out after 1 s of silence, or 1.5 s after a stall.
 const DROPPED_MS: std::ops::RangeInclusive<u64> = 2_500..=4_000;
-/// A process that stands still for longer than its peers wait has lost what it led.
+/// A process that is paused for longer than the peer timeout loses its leaderships.
 const PAUSED_MS_MAX: u64 = 4_000;
 const SLOW_SYNC_MS: std::ops::RangeInclusive<u64> = 50..=700;
 const SLOW_BYTES_PER_SECOND: u64 = 250_000;
@@ -30,7 +30,7 @@ const HUNG_MS: std::ops::RangeInclusive<u64> = 4_000..=10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cut {
-    /// Messages wait.
+    /// Messages are delayed.
     Held,
     /// Messages both ways are lost.
     Dropped,
@@ -48,19 +48,19 @@ pub(crate) struct Faults {
     links: BTreeMap<(usize, usize), (Cut, u64)>,
     /// Nodes that are down, and when they start again.
     down: BTreeMap<usize, u64>,
-    /// Nodes whose process stands still, and until when.
+    /// Nodes whose process is paused, and until when.
     paused: BTreeMap<usize, u64>,
     /// Nodes with a slow disk, and until when.
     slow: BTreeMap<usize, u64>,
     /// Nodes whose power will be cut, and when.
     failing: Option<(Vec<usize>, u64)>,
-    /// Those of the nodes that are down which were asked to stop, and may still be running.
+    /// The nodes in `down` that are stopping gracefully, and may still be running.
     stopping: BTreeSet<usize>,
     count: usize,
 }
 
 impl Faults {
-    /// The first fault begins within two seconds, the last one before `until_ms`.
+    /// The first fault begins within 2 s, and the last one before `until_ms`.
     pub(crate) fn new(nodes: Arc<Nodes>, seed: u64, until_ms: u64) -> Faults {
         let mut rng = StdRng::seed_from_u64(seed ^ 0xfa17);
         let next_ms = rng.random_range(0..=2_000);
@@ -148,7 +148,7 @@ impl Faults {
             27..51 => {
                 let end = now_ms + self.rng.random_range(DROPPED_MS);
                 let cut = match self.rng.random_range(0..3) {
-                    // Too late for a cut that lasts long enough.
+                    // Too little time remains for a partition that drops messages.
                     _ if end > self.until_ms => |_, _| Cut::Held,
                     0 => |_, _| Cut::Dropped,
                     1 => |node, _| Cut::DroppedFrom(node),
@@ -183,7 +183,7 @@ impl Faults {
         *known = if speed.is_hung { end.max(*known) } else { end };
     }
 
-    /// The power of several nodes will be cut, while much is not synced yet.
+    /// Schedules a power cut of several nodes while they have many unsynced writes.
     fn fail_together(&mut self, now_ms: u64, first: usize, count: usize) {
         let nodes = (0..count).map(|step| (first + step) % self.nodes.shape.nodes);
         let at = now_ms + self.rng.random_range(20..=400);
@@ -235,7 +235,7 @@ impl Faults {
         }
     }
 
-    /// The process ends; the operating system keeps what it wrote, and closes its connections.
+    /// Crashes the process. The operating system keeps its writes, and closes its connections.
     pub(crate) fn crash(&mut self, sim: &mut Sim<'_>, node: usize, end: u64) {
         if self.down.contains_key(&node) {
             return;
@@ -245,7 +245,7 @@ impl Faults {
         self.kill(sim, node, usize::MAX);
     }
 
-    /// The process is asked to stop, and killed in the end.
+    /// Requests a graceful stop. The process is killed later.
     fn stop(&mut self, node: usize, end: u64) {
         if self.down.contains_key(&node) {
             return;
@@ -253,11 +253,11 @@ impl Faults {
         info!(target: "simulation", node, end, "stop");
         self.down.insert(node, end);
         self.stopping.insert(node);
-        // A process that is not up yet does not hear it.
+        // A process that has not started yet misses the notification.
         self.nodes.node(node).stop.notify_waiters();
     }
 
-    /// Ends the process; the next one finds the first `kept` of the unsynced writes.
+    /// Kills the process. The next process finds the first `kept` of the unsynced writes.
     fn kill(&mut self, sim: &mut Sim<'_>, node: usize, kept: usize) {
         self.resume(node);
         sim.crash(name(node));
@@ -268,7 +268,7 @@ impl Faults {
 
     fn power_cut(&mut self, sim: &mut Sim<'_>, nodes: &[usize], now_ms: u64, end: u64) {
         for &node in nodes {
-            // Nothing that was under way arrives, and no connection is closed.
+            // Messages in flight are lost, and no connection is closed.
             for other in (0..self.nodes.shape.nodes).filter(|other| *other != node) {
                 let link = (node.min(other), node.max(other));
                 let later = self

@@ -9,7 +9,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
-// What a node spawns belongs to its process.
+// Tasks that a node spawns belong to its process.
 extern crate drave_simulation as tokio;
 
 mod cluster;
@@ -26,9 +26,9 @@ mod trace;
 use self::disk::Breakage;
 use self::seeds::{Ended, assert_all_pass, assert_deterministic, run_here, run_until};
 
-/// For the command that replays a seed.
+/// The package name in the command that replays a seed.
 const PACKAGE: &str = "drave-raft";
-/// Seeds of an ordinary run; `SIM_SEEDS` asks for more, `SIM_FIRST` for others.
+/// Seeds of an ordinary run. `SIM_SEEDS` sets their number, and `SIM_FIRST` the first seed.
 const SEEDS: u64 = 200;
 /// Bounds the search for a seed that catches a broken build. About 1% of seeds catch the rarest.
 const BROKEN_SEEDS: u64 = 1_000;
@@ -43,7 +43,7 @@ fn the_same_seed_twice_gives_the_same_trace() {
     assert_deterministic(1..=4);
 }
 
-/// Other checks may see that a build is broken before the oracle does; these words are its own.
+/// Other checks may detect a broken build first, so `words` identify the oracle's own messages.
 fn assert_caught(breakage: Breakage, words: &[&str]) {
     let caught = |ended: &Ended| words.iter().any(|word| ended.violation().contains(word));
     let (passed, caught) = run_until(1, BROKEN_SEEDS, breakage, caught);
@@ -87,7 +87,7 @@ fn a_leader_that_resumes_its_term_after_a_crash_is_caught() {
     assert!(printed.contains("was applied before"), "{printed}");
 }
 
-/// How every other test runs its seeds.
+/// The entry point through which every other test runs its seeds.
 #[test]
 fn one_seed() {
     run_here(|seed, breakage| {

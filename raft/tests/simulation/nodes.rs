@@ -49,12 +49,12 @@ pub(crate) struct Nodes {
     rng: Mutex<StdRng>,
 }
 
-/// One of them.
+/// One simulated node.
 pub(crate) struct Node {
-    /// A crash replaces it.
+    /// A crash replaces the disk.
     pub(crate) disk: Mutex<Arc<Disk>>,
     disk_speed: Mutex<Speed>,
-    /// Asks for an orderly stop.
+    /// Requests a graceful stop.
     pub(crate) stop: Notify,
     pub(crate) process: Process,
 }

@@ -1,16 +1,16 @@
 //! The oracle: records what nodes apply, acknowledge and claim, and checks that:
 //!
-//! - An index of a group holds one entry, on every node and for ever.
-//! - A command is in the log at most once, at the index that its proposer was told.
-//! - What was acknowledged when a command was proposed, or a read was begun, comes before it.
-//! - A node applies every entry once and in order; a checkpoint is what was applied.
+//! - An index of a group holds the same entry on every node, and it never changes.
+//! - A command is in the log at most once, at the index that was returned to its proposer.
+//! - A proposal or a read comes after every command that was acknowledged before it began.
+//! - A node applies every entry once and in order, and a checkpoint matches the applied entries.
 //! - A term of a group has one leader.
 
 use std::collections::BTreeMap;
 
 use tracing::info;
 
-/// A command's number: no two proposals have the same.
+/// A command's number, which is unique per proposal.
 pub(crate) type CommandId = u64;
 
 #[derive(Default)]
@@ -24,7 +24,7 @@ struct History {
     leaders: BTreeMap<u64, usize>,
 }
 
-/// What one process of one node has applied of one group.
+/// The entries of one group that one process has applied.
 #[derive(Default)]
 struct Replica {
     next: u64,
@@ -141,7 +141,7 @@ impl Oracle {
         }
     }
 
-    /// A proposer was told that its command is committed.
+    /// Records that a proposer's command was acknowledged as committed.
     pub(crate) fn acknowledged(
         &mut self,
         node: usize,
@@ -171,7 +171,7 @@ impl Oracle {
         }
     }
 
-    /// A leader has confirmed that reads begun at `before` may be answered.
+    /// Records that a leader has passed a read barrier that began at `before`.
     pub(crate) fn may_read(&mut self, node: usize, group: u64, before: Before) {
         let replica = self.replicas.entry((node, group)).or_default();
         let next = replica.next;
@@ -184,7 +184,7 @@ impl Oracle {
         }
     }
 
-    /// A node says that it leads a group and is ready to serve it.
+    /// Records that a node leads a group and is ready to serve it.
     pub(crate) fn leads(&mut self, node: usize, group: u64, term: u64) {
         let history = self.groups.entry(group).or_default();
         let known = history.leaders.insert(term, node);
@@ -197,7 +197,7 @@ impl Oracle {
         }
     }
 
-    /// Whether something that was proposed after `ms` was acknowledged in each of the groups.
+    /// Whether every group has acknowledged a command that was proposed after `ms`.
     pub(crate) fn has_progressed(&self, groups: u64, ms: u64) -> bool {
         (1..=groups).all(|group| {
             let history = self.groups.get(&group);
@@ -205,7 +205,7 @@ impl Oracle {
         })
     }
 
-    /// The replicas that have not applied everything that any node has.
+    /// The replicas that have not applied every entry that some node has applied.
     pub(crate) fn behind(&self, replicas: &[(usize, u64)]) -> Vec<(usize, u64)> {
         let next = |(node, group): &(usize, u64)| {
             let replica = self.replicas.get(&(*node, *group));
@@ -220,7 +220,8 @@ impl Oracle {
         behind.copied().collect()
     }
 
-    /// At rest: every acknowledged command is on every replica, once, in its place.
+    /// Checks on an idle cluster that every replica has each acknowledged command once, at its
+    /// index.
     pub(crate) fn final_check(&mut self, replicas: &[(usize, u64)]) {
         for (node, group) in replicas {
             let (Some(history), Some(replica)) =

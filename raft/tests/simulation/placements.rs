@@ -14,26 +14,26 @@ use tracing::info;
 use super::cluster::{Cluster, replica};
 use super::disk::Breakage;
 
-/// First, groups get logs.
+/// Delay before the first reassignment, so that the groups have logs.
 const FIRST_MOVE_MS: u64 = 600;
-/// Time until a group is moved again, or another one is. Most nodes have erased a replica by then.
+/// Time between two reassignments. Most nodes have erased the former replica by then.
 const MOVE_PAUSE_MS: std::ops::RangeInclusive<u64> = 200..=800;
-/// One of so many moves is replaced by another one before it ends.
+/// One in this many reassignments is replaced by another before it completes.
 const REPLACED: u32 = 12;
-/// When a node that has a replica is killed after another one has begun to come back.
+/// Delay from the start of a replica's return to a former node until a node of its group is killed.
 const KILLED_AFTER_MS: std::ops::RangeInclusive<u64> = 100..=800;
-/// For so long: leases end meanwhile, or not.
+/// Downtime of the killed node. Leases may or may not expire meanwhile.
 const KILLED_MS: std::ops::RangeInclusive<u64> = 100..=2_500;
 
 /// Where the replicas of a group are.
 #[derive(Clone, Debug)]
 pub(crate) struct Placement {
     pub(crate) replicas: Vec<ReplicaId>,
-    /// Replicas that keep their data until the move has ended.
+    /// Replicas that keep their data until the reassignment is complete.
     leaving: Vec<ReplicaId>,
-    /// Entry that began the move, until it has ended.
+    /// The entry that started the reassignment in progress.
     pub(crate) moving: Option<usize>,
-    /// Who may begin the log.
+    /// The initial voters, which may write the first entry.
     founders: Vec<ReplicaId>,
 }
 
@@ -62,7 +62,7 @@ impl Placement {
     }
 }
 
-/// The placements of all groups, as a log: entries are groups, and where they are from then on.
+/// The placements of all groups, as a log. Each entry holds a group and its new placement.
 pub(crate) struct Placements {
     entries: Mutex<Vec<(u64, Placement)>>,
     breakage: Breakage,
@@ -96,7 +96,7 @@ impl Placements {
         self.entries().len()
     }
 
-    /// A group as the first `end` entries place it.
+    /// The placement of a group after the first `end` entries.
     pub(crate) fn at(&self, group: u64, end: usize) -> Placement {
         let entries = self.entries();
         let mut entries = entries[..end].iter().rev();
@@ -104,13 +104,13 @@ impl Placements {
         found.expect("it is placed from the start").1.clone()
     }
 
-    /// Whether every move of these groups has ended.
+    /// Whether all reassignments of these groups are complete.
     pub(crate) fn are_settled(&self, mut groups: impl Iterator<Item = u64>) -> bool {
         let end = self.end();
         groups.all(|group| self.at(group, end).moving.is_none())
     }
 
-    /// Moves a group to these nodes. A replica that is there already stays, any other one is new.
+    /// Reassigns a group to these nodes. Existing replicas on them stay, and the others are new.
     fn start_move(&self, group: u64, nodes: &[usize]) {
         let since = self.end();
         let mut placement = self.at(group, since);
@@ -128,7 +128,7 @@ impl Placements {
         self.entries().push((group, placement));
     }
 
-    /// Ends a move, unless another one has begun since.
+    /// Completes a reassignment, unless another one has started since.
     pub(crate) fn end_move(&self, group: u64, since: usize) {
         let mut placement = self.at(group, self.end());
         if placement.moving != Some(since) {
@@ -136,14 +136,14 @@ impl Placements {
         }
         placement.moving = None;
         placement.leaving.clear();
-        // The group has a log: nobody begins another one.
+        // The group has a log, so no replica may write a first entry again.
         placement.founders.clear();
         info!(target: "simulation", group, since, "has moved");
         self.entries().push((group, placement));
     }
 }
 
-/// Moves groups about.
+/// Reassigns groups at random.
 pub(crate) struct Director {
     cluster: Arc<Cluster>,
     rng: StdRng,
@@ -162,8 +162,9 @@ impl Director {
         }
     }
 
-    /// Moves a group if it is time to: between as many nodes as it has replicas and one more, so that it soon comes back.
-    /// Returns a node that is to be killed now, and until when.
+    /// Reassigns a group if one is due. A group uses only one node more than it has replicas, so
+    /// replicas soon return to former nodes. Returns a node to kill now, and the time of its
+    /// restart.
     pub(crate) fn step(&mut self, now_ms: u64) -> Option<(usize, u64)> {
         self.move_one(now_ms);
         let victim = self.victim.take_if(|(_, at)| *at <= now_ms);

@@ -1,5 +1,6 @@
-//! Replicas of groups that have a placement. Each node opens, closes and erases its own as crates/partition/src/manager.rs
-//! does; a leader makes the members follow as crates/metadata/src/broker/turn.rs and crates/metadata/src/broker/replacement.rs do.
+//! Replicas of groups that have a placement. Each node opens, closes and erases its replicas as
+//! crates/partition/src/manager.rs does. A leader reconciles the members as
+//! crates/metadata/src/broker/turn.rs and crates/metadata/src/broker/replacement.rs do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,16 +22,17 @@ use super::placements::Placement;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Entries of placements that a process may have to learn again, since its newest checkpoint lacks them.
 const FORGOTTEN_ENTRIES_MAX: u64 = 3;
-/// A process goes by what it has on its disk for so long at most.
+/// Maximum time for which a restarted process uses the stale placements from its disk.
 const BEHIND_MS_MAX: u64 = 1_200;
-/// Bytes per second that replicas get which come back. Mostly slow, so that faults find them with a part of the log.
+/// Replication rate of returning replicas, in bytes per second. It is mostly low, so that faults
+/// hit replicas with a partial log.
 const THROTTLE: std::ops::Range<u64> = 50_000..400_000;
 
-/// What a node knows of the placements.
+/// A node's view of the placements.
 #[derive(Clone, Copy)]
 pub(crate) struct Image {
     entries: usize,
-    /// It has everything from before the process.
+    /// Whether the image has every entry from before the process started.
     caught_up: bool,
 }
 
@@ -66,7 +68,7 @@ impl Cluster {
     }
 }
 
-/// Learns of new placements, late, and often of several at once.
+/// Applies new placements with a delay, and often several at once.
 async fn learn(
     cluster: Arc<Cluster>,
     raft: Arc<RaftNode>,
@@ -113,9 +115,9 @@ struct Resident {
     raft: Arc<RaftNode>,
     node: usize,
     group: u64,
-    /// The open one, with its clients.
+    /// The open replica, with its clients.
     open: Option<(Group<Machine>, JoinSet<()>)>,
-    /// Nothing of it is left on the disk.
+    /// Whether the replica's data is erased from the disk.
     is_erased: bool,
 }
 
@@ -194,7 +196,7 @@ async fn lead(
         let Ok(tenure) = group.tenure() else {
             continue;
         };
-        // Earlier leaders may have gone by any of these.
+        // Earlier leaders may have acted on any of these placements.
         let before = cluster.placements.end();
         if images.wait_for(|it| it.entries >= before).await.is_err() {
             return;
@@ -216,8 +218,8 @@ async fn lead(
     }
 }
 
-/// Changes the members by one step. Returns whether they are as placed, for certain. A learner has caught up if it has
-/// the entries before `recent_end`.
+/// Changes the members by one step. Returns whether they are confirmed to match the placement. A
+/// learner has caught up if it has the entries before `recent_end`.
 async fn take_step(
     raft: &RaftNode,
     group: &Replica,
@@ -246,7 +248,7 @@ async fn take_step(
         tenure.add_learners(new, CHANGE_TIMEOUT).await.ok();
         return false;
     }
-    // All go together.
+    // All voters change in one step.
     let mut next: BTreeSet<_> = if placed.iter().all(is_ready) {
         placed.iter().copied().collect()
     } else {

@@ -53,7 +53,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// Runs a seed in this thread, which must be one that has not asked for randomness before.
+/// Runs a seed on this thread, which must not have used randomness before.
 pub(crate) fn run(seed: u64, breakage: Breakage) -> Outcome {
     let mut rng = StdRng::seed_from_u64(seed);
     let shape = choose_shape(&mut rng);

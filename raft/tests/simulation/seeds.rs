@@ -1,6 +1,5 @@
-//! Runs seeds, each in a process of its own: tokio, hash tables and the random
-//! source keep state for as long as their process lives, and a run has to begin
-//! from nothing to be the same again.
+//! Runs each seed in its own process. tokio, hash tables and the random source keep state for the
+//! lifetime of a process, and a run is reproducible only from a clean state.
 
 use std::io::{Read, Seek};
 use std::process::{Command, Stdio};
@@ -14,7 +13,8 @@ use rand::rngs::StdRng;
 use super::disk::Breakage;
 use super::{PACKAGE, trace};
 
-/// A run that takes more CPU time does not end. Its wall-clock time depends on the machine's load.
+/// A run that takes more CPU time is considered hung. Wall-clock time depends on the machine's
+/// load.
 const RUN_CPU_MAX: Duration = Duration::from_secs(300);
 /// Bounds a run that is blocked and uses no CPU: 25 minutes.
 const RUN_POLLS_MAX: u32 = 75_000;
@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_millis(20);
 /// The test that runs one seed.
 const ONE_SEED: &str = "one_seed";
 
-/// How a run ended.
+/// The result of a run.
 pub(crate) struct Ended {
     pub(crate) seed: u64,
     pub(crate) passed: bool,
@@ -30,12 +30,12 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
-    /// The line that sums the run up; two runs of a seed have the same.
+    /// The summary line of the run, which is identical for two runs of a seed.
     pub(crate) fn outcome(&self) -> &str {
         self.line("outcome: ")
     }
 
-    /// What was wrong.
+    /// The description of the violation.
     pub(crate) fn violation(&self) -> &str {
         self.line("violation: ")
     }
@@ -73,7 +73,8 @@ pub(crate) fn run_apart(seed: u64, breakage: Breakage, filter: Option<&str>) -> 
     let mut file = tempfile::tempfile().unwrap();
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        // With more, the thread that waits for the test spins: its time-outs are over at once on a simulated clock.
+        // With more threads, the test harness spins, because its timeouts expire at once on a
+        // simulated clock.
         .args([ONE_SEED, "--exact", "--nocapture", "--test-threads=1"])
         .env("SIM_SEED", seed.to_string())
         .env("SIM_BREAK", breakage.name())
@@ -117,7 +118,8 @@ pub(crate) fn number(variable: &str) -> Option<u64> {
     Some(value.parse().expect("a number"))
 }
 
-/// Runs `count` seeds, or those that `SIM_FIRST` and `SIM_SEEDS` ask for. Panics at the first that fails.
+/// Runs `count` seeds, or the seeds that `SIM_FIRST` and `SIM_SEEDS` select. Panics at the first
+/// failure.
 pub(crate) fn assert_all_pass(count: u64) {
     let count = number("SIM_SEEDS").unwrap_or(count);
     let first = number("SIM_FIRST").unwrap_or(1);
@@ -134,7 +136,8 @@ pub(crate) fn assert_all_pass(count: u64) {
     assert_eq!(passed, count);
 }
 
-/// Asserts that seeds give the same run again, to every line of every part, which includes every byte sent.
+/// Asserts that each seed reproduces its run: every log line of every component, including every
+/// byte sent.
 pub(crate) fn assert_deterministic(seeds: std::ops::RangeInclusive<u64>) {
     for seed in seeds {
         let everything = Some("trace");
@@ -145,8 +148,8 @@ pub(crate) fn assert_deterministic(seeds: std::ops::RangeInclusive<u64>) {
     }
 }
 
-/// Runs `SIM_SEED` in this process, which is how every other test runs its seeds. `SIM_LOG` prints the trace, or what else
-/// it names. `run` returns the line that sums the run up, and the first violation.
+/// Runs `SIM_SEED` in this process; every other test runs its seeds this way. `SIM_LOG` selects log
+/// lines to print. `run` returns the summary line and the first violation.
 pub(crate) fn run_here(run: fn(u64, Breakage) -> (String, Option<String>)) {
     let Some(seed) = number("SIM_SEED") else {
         let ended = run_apart(0, Breakage::None, None);
@@ -156,14 +159,14 @@ pub(crate) fn run_here(run: fn(u64, Breakage) -> (String, Option<String>)) {
     let breakage = std::env::var("SIM_BREAK").unwrap_or_default();
     let breakage = Breakage::named(&breakage).unwrap_or(Breakage::None);
     let run = move || {
-        // From here on everything random comes from the seed, also what the
-        // standard library and tokio ask for; and every clock is the simulated one.
+        // From here on, all randomness comes from the seed, including that of the standard library
+        // and tokio, and every clock is simulated.
         mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
         let _clocks = mad_turmoil::time::SimClocksGuard::init();
         let printed = std::env::var("SIM_LOG").ok();
         let traced = std::env::var("SIM_TRACE").ok();
         trace::start(printed.as_deref().or(traced.as_deref()), printed.is_some());
-        // A task that panics would only be missing.
+        // A panic in a task would otherwise go unnoticed.
         std::panic::set_hook(Box::new(|panic| {
             let panic = panic.to_string().replace('\n', " ");
             eprintln!("\nviolation: {panic}");
@@ -173,7 +176,7 @@ pub(crate) fn run_here(run: fn(u64, Breakage) -> (String, Option<String>)) {
         drop(std::panic::take_hook());
         outcome
     };
-    // Another thread, because this one may have been random already.
+    // Use a new thread, because this one may have used randomness already.
     let (outcome, violation) = std::thread::spawn(run).join().unwrap();
     println!("\noutcome: {outcome}");
     if let Some(violation) = violation {
@@ -182,8 +185,8 @@ pub(crate) fn run_here(run: fn(u64, Breakage) -> (String, Option<String>)) {
     }
 }
 
-/// Runs `count` seeds from `first` on, on all cores, until `is_match` accepts the end of one.
-/// Returns how many passed, and that one.
+/// Runs `count` seeds from `first` on, on all cores, until `is_match` accepts a result. Returns the
+/// number of passed seeds, and that result.
 pub(crate) fn run_until(
     first: u64,
     count: u64,

@@ -70,7 +70,7 @@ impl<'a> MakeWriter<'a> for Sink {
         }
     }
 
-    /// Errors are printed in any case: the process may end with one.
+    /// Errors are always printed, because the process may exit with one.
     fn make_writer_for(&'a self, meta: &Metadata<'_>) -> Sink {
         Sink {
             printed: self.printed || *meta.level() == Level::ERROR,

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use super::transport::Transport;
 use crate::limits::HTTP_CLIENT_BUFFER_BYTES_MAX;
 
-/// For the connection to become idle after a response.
+/// Time limit for the connection to become idle after a response.
 const SETTLE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A request got no response. The message has no path and no credentials.

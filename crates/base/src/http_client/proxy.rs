@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use hyper::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 
-/// Has the URL of a proxy, or `system` for the standard variables.
+/// The environment variable that holds a proxy's URL, or `system` for the standard variables.
 pub const PROXY_VARIABLE: &str = "DRAVE_PROXY";
 
 /// The message omits the value, which can contain a password.
@@ -22,7 +22,7 @@ pub struct InvalidProxy(String);
 pub struct Proxies(Matcher);
 
 impl Proxies {
-    /// `variable` reads the environment.
+    /// Reads the proxy settings. `variable` looks up an environment variable.
     pub fn of(variable: &dyn Fn(&str) -> Option<String>) -> Result<Proxies, InvalidProxy> {
         let first = |names: &[&str]| {
             let mut all = names
@@ -77,7 +77,7 @@ pub(super) fn host(url: &Uri) -> &str {
     url.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-/// Whether the host means something else to a proxy: this machine, or its credential service.
+/// Whether the host is this machine or its credential service, which a proxy cannot reach for it.
 fn is_local(host: &str) -> bool {
     let is_of_ec2 = |it: Ipv6Addr| it.segments().starts_with(&[0xfd00, 0xec2]);
     match host.parse() {

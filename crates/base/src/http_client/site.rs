@@ -12,7 +12,7 @@ use super::client::Client;
 use super::transport::Transport;
 
 const BYTES_MAX: usize = 1 << 20;
-/// For the whole of an answer.
+/// Time limit for a complete response.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// A URL with its connection settings.
@@ -104,7 +104,7 @@ mod tests {
 
     use super::*;
 
-    /// Reads from a server that answers so.
+    /// Reads from a server that sends this response.
     async fn read(answer: String) -> anyhow::Result<Vec<u8>> {
         let mut ca = CertificateParams::default();
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -132,7 +132,7 @@ mod tests {
             assert!(request[..bytes].starts_with(b"GET /keys?for=kafka HTTP/1.1\r\n"));
             assert!(String::from_utf8_lossy(&request).contains("\r\nhost: localhost"));
             assert!(String::from_utf8_lossy(&request).contains("\r\naccept: a/b\r\n"));
-            // The client may have heard enough.
+            // The client may have disconnected already.
             drop(stream.write_all(answer.as_bytes()).await);
             drop(stream.shutdown().await);
         });
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_whole_answer_of_the_address_itself_counts() {
+    async fn redirects_and_truncated_or_oversized_responses_are_errors() {
         assert_eq!(read(ok(4, "keys")).await.unwrap(), b"keys");
         let refused = async |answer| format!("{:#}", read(answer).await.unwrap_err());
         let moved = "HTTP/1.1 302 Found\r\nlocation: /other\r\ncontent-length: 0\r\n\r\n";

@@ -21,14 +21,14 @@ use tower_service::Service;
 
 use super::proxy::{self, InvalidProxy, Proxies};
 
-/// Divided among the addresses of a host.
+/// The connect timeout is divided among the addresses of a host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 
 type Boxed<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 type AnyError = Box<dyn Error + Send + Sync>;
 type Addresses = vec::IntoIter<SocketAddr>;
 
-/// How connections are opened.
+/// The settings for opening connections.
 #[derive(Clone)]
 pub struct Transport {
     tls: Option<Connector>,

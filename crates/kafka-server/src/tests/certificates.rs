@@ -1,4 +1,4 @@
-//! Clients that prove who they are by a certificate.
+//! Tests of client authentication with TLS certificates.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::*;
 
-/// An authority, and a server that trusts it and an older one.
+/// A CA, and a server that trusts it and an older CA.
 struct Secured {
     folder: tempfile::TempDir,
     authority: CertificateAuthority,
@@ -54,7 +54,7 @@ impl Secured {
         start_with(options(), access).await.0
     }
 
-    /// Who a client is for the server. The client has this key and certificate.
+    /// Returns the principal that the server assigns to a client with this key and certificate.
     async fn who(&self, server: &Server, pem: Option<&str>) -> std::io::Result<String> {
         let mut roots = rustls::RootCertStore::empty();
         let authority = self.authority.certificate().as_bytes();
@@ -89,7 +89,7 @@ impl Secured {
 }
 
 #[tokio::test]
-async fn a_client_is_who_its_certificate_says() {
+async fn the_principal_comes_from_the_client_certificate() {
     let secured = Secured::new();
     let alice = secured.authority.issue_to_client("alice", 1).unwrap();
     let older = secured.older.issue_to_client("bob, jr.", 1).unwrap();
@@ -117,7 +117,7 @@ async fn a_client_is_who_its_certificate_says() {
 }
 
 #[tokio::test]
-async fn who_has_no_name_by_the_rules_is_refused() {
+async fn a_certificate_that_matches_no_mapping_rule_is_refused() {
     let secured = Secured::new();
     let server = secured.start(true, "RULE:^CN=(a.*)$/$1/U").await;
     let issue = |name| secured.authority.issue_to_client(name, 1).unwrap();

@@ -17,7 +17,7 @@ async fn connect(server: &Server, listener: usize) -> TcpStream {
 }
 
 #[tokio::test]
-async fn connections_are_limited_over_all_listeners() {
+async fn the_connection_limit_applies_across_all_listeners() {
     let (server, _) = two();
     let mut clients = Vec::new();
     for id in 0..3 {
@@ -34,7 +34,7 @@ async fn connections_are_limited_over_all_listeners() {
 }
 
 #[tokio::test]
-async fn stopping_answers_what_was_read_on_each() {
+async fn stopping_completes_received_requests_on_every_listener() {
     let (server, echo) = two();
     let addresses = server.addresses().to_vec();
     let mut clients = [connect(&server, 0).await, connect(&server, 1).await];

@@ -1,4 +1,4 @@
-//! Clients that speak TLS, or have still to log in.
+//! Tests with TLS clients and unauthenticated clients.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -9,7 +9,7 @@ use drave_config::tls_settings::TlsSettings;
 use super::*;
 
 #[tokio::test]
-async fn who_has_not_logged_in_sends_no_large_request() {
+async fn an_unauthenticated_client_cannot_send_a_large_request() {
     let access = Access {
         tls: None,
         login: Rule::Private,
@@ -30,7 +30,7 @@ async fn who_has_not_logged_in_sends_no_large_request() {
 }
 
 #[tokio::test]
-async fn an_address_has_few_connections_until_they_have_logged_in() {
+async fn unauthenticated_connections_are_limited_per_address() {
     let access = Access {
         tls: None,
         login: Rule::Private,
@@ -61,7 +61,7 @@ async fn an_address_has_few_connections_until_they_have_logged_in() {
 }
 
 #[tokio::test]
-async fn answers_of_every_size_arrive_whole_over_tls() {
+async fn responses_of_every_size_arrive_intact_over_tls() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("key.pem");
     let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
@@ -91,7 +91,7 @@ async fn answers_of_every_size_arrive_whole_over_tls() {
     let socket = TcpStream::connect(server.address()).await.unwrap();
     let name = "localhost".try_into().unwrap();
     let mut client = connector.connect(name, socket).await.unwrap();
-    // Larger ones than the sockets and TLS hold, which the client reads late.
+    // Some responses exceed the socket and TLS buffers, and the client reads them late.
     for (id, size) in [(1, 1), (2, 16_384), (3, 1_000_000), (4, 5)] {
         client
             .write_all(&frame(METADATA, id, &vec![id as u8; size]))
@@ -108,7 +108,7 @@ async fn answers_of_every_size_arrive_whole_over_tls() {
 }
 
 #[tokio::test]
-async fn a_client_that_takes_all_it_can_leaves_half_to_the_others() {
+async fn a_flooding_principal_leaves_half_of_the_memory_to_others() {
     let access = Access {
         tls: None,
         login: Rule::Private,
@@ -131,7 +131,7 @@ async fn a_client_that_takes_all_it_can_leaves_half_to_the_others() {
             client
         }
     };
-    // Their requests are not answered, as if a partition had no leader.
+    // These requests get no response, as if a partition had no leader.
     let mut flood = Vec::new();
     for _ in 0..6 {
         let mut client = connect("alice").await;
@@ -164,9 +164,9 @@ async fn a_client_that_takes_all_it_can_leaves_half_to_the_others() {
     until(|| budget.in_use() == 0).await;
 }
 
-/// Each has a part of the memory that others wait for.
+/// Each partly read request holds memory that other requests wait for.
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_that_fill_the_memory_piece_by_piece_all_come_to_their_end() {
+async fn partly_read_requests_that_exhaust_the_memory_do_not_deadlock() {
     const BYTES: usize = 190_000;
     let access = Access {
         tls: None,

@@ -11,13 +11,13 @@ use crate::types::Leadership;
 pub(super) const RANK_DELAY: Duration = Duration::from_millis(150);
 /// How long a replica waits for the outcome of its campaign before the next one.
 pub(super) const CAMPAIGN_RETRY: Duration = Duration::from_millis(300);
-/// Campaigns before the pause begins to double: most obstacles are gone by then.
+/// Campaigns before the backoff starts to double. Most failures have cleared by then.
 const QUICK_CAMPAIGNS: u32 = 3;
-/// How often the pause doubles at most.
+/// Maximum number of times that the backoff doubles.
 const PAUSE_DOUBLINGS_MAX: u32 = 3;
-/// How long a replica that was opened waits to hear who leads its group.
+/// How long a newly opened replica waits for its leader's announcement.
 pub(super) const OPEN_GRACE: Duration = Duration::from_millis(300);
-/// How long the other founders of a group leave its first election to the preferred leader.
+/// How long the other initial voters leave a group's first election to the preferred leader.
 const FOUNDING_GRACE: Duration = Duration::from_secs(2);
 /// Time between two checks while too few voters can be reached.
 const NO_QUORUM_RETRY: Duration = Duration::from_secs(2);
@@ -35,8 +35,7 @@ impl Record {
         Action::CheckAt(match is_new {
             true if self.placement.first() == Some(&self.replica) => now,
             true => now + FOUNDING_GRACE + rank_delay,
-            // Nobody else could announce a leader. (Voters that were added since would deny the
-            // pre-vote.)
+            // No other replica could announce a leader. Voters added since would deny the pre-vote.
             false if is_only_voter => now,
             false => now + OPEN_GRACE + rank_delay,
         })
@@ -83,11 +82,12 @@ impl Record {
         let here = view.leadership().filter(|_| !self.suspect);
         let known = here.into_iter().chain(view.heard);
         let newest = known.max_by_key(|known| known.term)?;
-        // This replica has voted in a later term, and refuses what that leader sends.
+        // This replica has voted in a later term, and rejects that leader's requests.
         if newest.term < view.raft.term {
             return None;
         }
-        // A leader that was removed from the group steps down in the end, while its node lives on.
+        // A leader that was removed from the group eventually steps down, while its node stays
+        // alive.
         let voters = &view.raft.voters;
         if !voters.is_empty() && !voters.contains(&newest.leader) {
             return None;
@@ -117,8 +117,8 @@ impl Record {
     }
 }
 
-/// Pause after so many campaigns. It grows, since any node that can change the outcome makes the
-/// group check when it comes up.
+/// The backoff after this many campaigns. It can grow, because any node that could change the
+/// outcome triggers a check when it comes up.
 fn pause(campaigns: u32) -> Duration {
     let doublings = campaigns.saturating_sub(QUICK_CAMPAIGNS);
     CAMPAIGN_RETRY * 2u32.pow(doublings.min(PAUSE_DOUBLINGS_MAX))

@@ -6,32 +6,32 @@ use tokio::time::Instant;
 
 use crate::types::{Leadership, ReplicaId};
 
-/// Something that concerns the leadership of a replica's group.
+/// An event that affects the leadership of a replica's group.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// The state of openraft has changed, or the first entry of a term was applied.
     Changed,
     /// The replica was opened.
     Opened {
-        /// The group was just founded.
+        /// Whether the group was just created.
         is_new: bool,
         /// This replica is the only voter.
         is_only_voter: bool,
     },
-    /// The group has another placement, the preferred leader first.
+    /// The group has a new placement, the preferred leader first.
     Placed(Vec<ReplicaId>),
-    /// A broker is down, or another process has taken its place.
+    /// A broker is down, or its process has been replaced.
     NodeDown {
         broker: u32,
         restarted: bool,
-        /// How many of the groups that were told before this one lost their leader with the broker.
+        /// The number of previously notified groups that lost their leader with this broker.
         orphans: u32,
     },
     /// A peer is up, for the first time or again.
     PeerUp,
     /// The disk of the leader's broker is stalled.
     LeaderStalled,
-    /// A quorum was asked whether this replica still leads, with whatever outcome.
+    /// A quorum check of this replica's leadership has finished, with any outcome.
     QuorumAsked,
     /// It is time to check whether the group has a leader.
     CheckDue {
@@ -41,9 +41,9 @@ pub(crate) enum Event {
         /// votes.
         jitter: Duration,
     },
-    /// Another replica asks for pre-votes, to stand for election in this term.
+    /// Another replica requests pre-votes, to stand for election in this term.
     Candidacy { term: u64 },
-    /// That replica asks for a pre-vote.
+    /// The given replica requests a pre-vote.
     PreVote(ReplicaId),
     /// This replica has granted another one its vote or pre-vote.
     VoteGranted,
@@ -51,16 +51,15 @@ pub(crate) enum Event {
     CandidateLacksEntries,
     /// A write was submitted.
     Write,
-    /// That replica could lead: it has been alive for a while, and its log is almost complete.
+    /// The given replica could lead: it has been alive for a while, and its log is almost complete.
     CaughtUp(ReplicaId),
-    /// Leadership is to be transferred to that replica.
+    /// A leadership transfer to the given replica was requested.
     HandOver(ReplicaId),
-    /// The replica that was asked has not taken over in time. With the next one to ask, if any is
-    /// alive.
+    /// The transfer target did not take over in time. Holds the next target, if any is alive.
     TransferTimedOut(Option<ReplicaId>),
 }
 
-/// Something that a replica has to do.
+/// An action that the replica must execute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     /// Publish the leadership on this node.
@@ -75,21 +74,22 @@ pub(crate) enum Action {
     CheckNotBefore(Instant),
     /// The group's campaign on this node is over, if there was one.
     EndElection,
-    /// Stand for election, which is lost after so many refusals; `None`: no other vote is needed.
+    /// Start a campaign, which is lost after `refusals_max` refusals. `None` if no other vote is
+    /// needed.
     Campaign { refusals_max: Option<usize> },
-    /// End every wait for a commit, so that the clients look for another leader.
+    /// Fail every wait for a commit, so that the clients look for another leader.
     EndCommitWaits,
-    /// Ask a quorum whether this replica still leads.
+    /// Check with a quorum that this replica still leads.
     AskQuorum,
-    /// Refuse the write: there is no leader here.
+    /// Refuse the write, because this replica is not the leader.
     RefuseWrite,
     /// Deny the pre-vote, since this leader is alive.
     DenyPreVote(Leadership),
     /// Deny the pre-vote, since a leader has sent an append within the lease.
     AwaitLease,
-    /// Hand leadership back to the preferred leader.
+    /// Transfer leadership back to the preferred leader.
     HandBack(ReplicaId),
-    /// Ask that replica to take over.
+    /// Transfer leadership to the given replica.
     TransferTo(ReplicaId),
     /// Wait until there is a replica that can take over.
     AwaitSuccessor,

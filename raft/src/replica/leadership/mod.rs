@@ -26,33 +26,32 @@ use crate::types::{Leadership, ReplicaId};
 pub(crate) const LEASE: Duration = Duration::from_millis(500);
 /// Added to the lease, since the clocks of two nodes run at different speeds.
 const LEASE_MARGIN: Duration = Duration::from_millis(5);
-/// When a node goes down that led thousands of groups, so many of them begin to check for a leader
-/// at once …
+/// When the leader of thousands of groups goes down, they check for a leader in batches of this
+/// size.
 const ORPHANS_AT_ONCE: u32 = 50;
-/// … and the next ones this much later.
+/// Delay between two such batches.
 const ORPHANS_DELAY: Duration = Duration::from_millis(10);
 
-/// What one replica knows of its group's leadership.
+/// One replica's view of its group's leadership.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
     replica: ReplicaId,
     /// The replicas in the order in which they stand for election, the preferred leader first.
     placement: Vec<ReplicaId>,
-    /// Where the order begins among the voters if the placement is not known.
+    /// The first voter in the election order if the placement is unknown.
     rotation: usize,
-    /// Leadership in the vote that was stored when the replica was opened. It says nothing of the
-    /// present.
+    /// The leadership in the vote that was stored when the replica was opened. It may be stale.
     stored: Option<Leadership>,
-    /// The leadership that others are told of: this replica only while it may serve.
+    /// The published leadership. It names this replica only while it may serve.
     published: Option<Leadership>,
-    /// The leader that openraft names may be gone: its node went down or restarted, or only the
-    /// stored vote names it.
+    /// Whether the leader that openraft names may be dead: its node went down or restarted, or only
+    /// the stored vote names it.
     suspect: bool,
     /// Term that this replica leads without being able to reach a quorum.
     without_quorum: Option<u64>,
     /// Term in which this leader is transferring its leadership.
     handing_over: Option<u64>,
-    /// Campaigns since there was a leader or a peer came up.
+    /// Campaigns since the group last had a leader or a peer came up.
     campaigns: u32,
     /// When this replica last supported a candidate, unless a leader is known since.
     granted: Option<Instant>,
@@ -85,7 +84,7 @@ impl Record {
         &self.placement
     }
 
-    /// The leadership that others are told of, and whether its leader may be gone.
+    /// The published leadership, and whether its leader may be dead.
     pub(crate) fn published(&self) -> (Option<Leadership>, bool) {
         (self.published, self.suspect)
     }
@@ -133,13 +132,13 @@ impl Record {
                 jitter,
             } => self.check(is_campaigning, jitter, view, now),
             Event::Candidacy { term } => match view.leading_term() {
-                // The candidate has voted in a later term: this leader may have been deposed
-                // without hearing of it.
+                // The candidate has voted in a later term, so this leader may have been deposed
+                // unnoticed.
                 Some(own) if term > own + 1 => vec![Action::AskQuorum],
                 _ => Vec::new(),
             },
             Event::PreVote(candidate) => {
-                // The heartbeats of its node are the best evidence that a leader at rest is alive.
+                // Node heartbeats are the best evidence that an idle leader is alive.
                 let live = self.live_leader(view);
                 // A leader that transfers its leadership sends nothing, so it would never learn that
                 // the candidate has voted in a later term.
@@ -156,8 +155,9 @@ impl Record {
                     now + CAMPAIGN_RETRY * 2 + rank_delay,
                 )]
             }
-            // It can't win without the vote of this replica or of another one like it. Those stand one after the other: it
-            // may be no voter any more, and give none of them the vote that decides.
+            // The candidate can't win without a more up-to-date replica such as this one. Those
+            // replicas campaign in turn, because the candidate may no longer be a voter that could
+            // break a tie.
             Event::CandidateLacksEntries => {
                 vec![Action::CheckAt(now + RANK_DELAY / 3 * self.rank(view))]
             }
@@ -230,7 +230,7 @@ impl Record {
         if restarted || self.without_quorum.is_some() || view.reaches_quorum(Some(broker)) {
             return Vec::new();
         }
-        // The others may have elected another leader.
+        // The other voters may have elected another leader.
         self.without_quorum = view.leading_term();
         self.without_quorum
             .map(|_| Action::EndCommitWaits)
@@ -258,7 +258,7 @@ impl Record {
 
     fn write(&self, view: &GroupView) -> Vec<Action> {
         if !view.raft.leads || self.without_quorum.is_some() {
-            // The group may be at rest without a leader: the write wakes it.
+            // The group may be idle without a leader, so the write triggers a check.
             vec![Action::CheckSoon, Action::RefuseWrite]
         } else if self.ready_term().is_some() {
             Vec::new()
@@ -268,7 +268,7 @@ impl Record {
         }
     }
 
-    /// Hands leadership back to the preferred leader, once that has caught up.
+    /// Transfers leadership back to the preferred leader once it has caught up.
     fn hand_back(&self, replica: ReplicaId, view: &GroupView) -> Vec<Action> {
         let is_preferred = replica != self.replica && self.placement.first() == Some(&replica);
         let leads = self.ready_term().is_some() && self.handing_over.is_none();

@@ -241,7 +241,7 @@ fn describe(action: Action, began: Instant) -> String {
 }
 
 #[test]
-fn every_script_has_the_outcome_that_is_written_in_it() {
+fn every_script_produces_its_recorded_output() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/replica/leadership/scripts");
     let update = std::env::var_os("UPDATE_SCRIPTS").is_some();
     let mut count = 0;

@@ -14,7 +14,7 @@ pub(crate) struct RaftView {
     pub(crate) term: u64,
     /// Leader of that term, once it is known to have won.
     pub(crate) leader: Option<ReplicaId>,
-    /// Whether that is this replica.
+    /// Whether this replica is the leader.
     pub(crate) leads: bool,
     /// Voters of the effective membership.
     pub(crate) voters: Vec<ReplicaId>,

@@ -19,7 +19,7 @@ const SOON: Duration = Duration::from_secs(20);
 /// Long enough that a descheduled thread does not cause a heartbeat timeout.
 const DEAD_AFTER: Duration = Duration::from_secs(5);
 
-/// A peer's application: answers by kind and notes what it sees.
+/// A peer's application, which responds by message kind and records its events.
 struct Recorder {
     events: mpsc::UnboundedSender<PeerEvent>,
     seen: Mutex<Vec<u64>>,
@@ -113,7 +113,7 @@ async fn bind() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
-/// Two nodes that are up for each other.
+/// Starts two nodes, and waits until each sees the other as up.
 async fn pair() -> (Node, Node, Vec<(u32, SocketAddr)>) {
     let ((one, at_one), (two, at_two)) = (bind().await, bind().await);
     let peers = vec![(1, at_one), (2, at_two)];
@@ -164,7 +164,7 @@ fn message(kind: u8, group: u64, payload: impl Into<Bytes>) -> Message {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_arrive_in_order_and_replies_find_their_requests_in_any_order() {
+async fn requests_arrive_in_order_and_replies_are_matched_in_any_order() {
     let (one, two, _) = pair().await;
     let mut replies = Vec::new();
     for group in 0..20_000 {
@@ -188,7 +188,7 @@ async fn requests_arrive_in_order_and_replies_find_their_requests_in_any_order()
 #[tokio::test]
 async fn writers_that_are_all_queued_behind_a_stuck_driver_still_send() {
     let (one, _two, _) = pair().await;
-    // Until both connections are attached and the run queue is idle.
+    // Wait until both connections are attached and the run queue is idle.
     sleep(Duration::from_millis(250)).await;
     let shared = &one.transport.shared;
     let incoming = shared.peer(2).and_then(|peer| peer.incoming());
@@ -306,7 +306,7 @@ async fn a_node_alone_is_its_own_only_live_peer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_that_ends_is_down_at_once_and_restarted_it_is_up_again() {
+async fn an_exited_peer_is_down_at_once_and_up_again_after_a_restart() {
     let (mut one, two, peers) = pair().await;
     let mut watch = one.transport.watch_peers();
     watch.mark_unchanged();
@@ -320,7 +320,7 @@ async fn a_process_that_ends_is_down_at_once_and_restarted_it_is_up_again() {
         }
     );
     let took = started.elapsed();
-    // Well before the heartbeat timeout.
+    // The peer is down well before the heartbeat timeout.
     assert!(took < DEAD_AFTER * 3 / 5, "{took:?}");
     if std::env::var_os("DRAVE_TEST_LONG").is_some() {
         assert!(took < Duration::from_millis(600), "{took:?}");
@@ -355,7 +355,7 @@ async fn a_process_that_ends_is_down_at_once_and_restarted_it_is_up_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_nobody_configured_is_heard_and_can_call() {
+async fn an_unconfigured_broker_can_connect_and_send_requests() {
     let (listener, address) = bind().await;
     let mut one = Node::start(config(1, &[(1, address)]), listener).await;
     let (listener, _) = bind().await;
@@ -386,7 +386,7 @@ async fn a_broker_that_nobody_configured_is_heard_and_can_call() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_moved_is_dialed_where_it_says_that_it_is() {
+async fn a_moved_peer_is_dialed_at_the_address_from_its_handshake() {
     let (mut one, two, peers) = pair().await;
     two.transport.shutdown().await;
     assert!(matches!(one.next_event().await, PeerEvent::Down { .. }));
@@ -398,7 +398,7 @@ async fn a_peer_that_moved_is_dialed_where_it_says_that_it_is() {
     let two = Node::start(moved, listener).await;
     assert!(matches!(one.next_event().await, PeerEvent::Up { .. }));
     connected(&one, 2).await;
-    // What others say of it counts less.
+    // A registered address has a lower priority.
     let registered = vec![(2, HostPort::from(peers[1].1))];
     one.transport.set_registered(registered);
     let reply = (one.transport).request(2, message(KIND_ECHO, 1, "x"), SOON);
@@ -408,7 +408,7 @@ async fn a_peer_that_moved_is_dialed_where_it_says_that_it_is() {
     assert!(matches!(one.next_event().await, PeerEvent::Down { .. }));
     assert!(one.transport.forget(2));
     assert_eq!(one.transport.peers().len(), 1);
-    // Nobody is banned: it may come by itself.
+    // A forgotten peer is not banned, and may reconnect.
     let listener = TcpListener::bind(elsewhere).await.expect("binds again");
     let back = Node::start(config(2, &[peers[0], (2, elsewhere)]), listener).await;
     assert!(matches!(one.next_event().await, PeerEvent::Up { .. }));
@@ -417,7 +417,7 @@ async fn a_peer_that_moved_is_dialed_where_it_says_that_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_id_that_is_learnt_later_ends_connections_to_other_clusters() {
+async fn setting_the_cluster_id_closes_connections_to_other_clusters() {
     let ((one, at_one), (two, at_two)) = (bind().await, bind().await);
     let peers = [(1, at_one), (2, at_two)];
     let unformed = TransportConfig {
@@ -445,7 +445,7 @@ async fn a_cluster_id_that_is_learnt_later_ends_connections_to_other_clusters() 
 }
 
 #[test]
-fn nodes_that_were_stalled_together_do_not_take_each_other_for_dead() {
+fn nodes_that_stall_together_do_not_declare_each_other_down() {
     let listeners: Vec<_> = (0..2)
         .map(|_| {
             let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("binds");

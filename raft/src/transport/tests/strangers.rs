@@ -12,7 +12,7 @@ use super::super::secured::Channel;
 use super::*;
 use crate::limits::OUTBOX_BYTES_MAX;
 
-/// What broker `broker` says when it wants to reach broker `subject`.
+/// The hello that `broker` sends to reach the broker `subject`.
 fn hello(broker: u32, incarnation: u64, subject: u32) -> Hello {
     Hello {
         version: PROTOCOL_VERSION,
@@ -60,7 +60,7 @@ async fn greet(address: SocketAddr, hello: &Hello) -> Result<TcpStream, Handshak
     Ok(plain(channel))
 }
 
-/// Dials node 1 and proves to live.
+/// Dials node 1, and sends a heartbeat to prove liveness.
 async fn dial(address: SocketAddr, hello: Hello) -> Result<TcpStream, HandshakeError> {
     let mut stream = greet(address, &hello).await?;
     beat(&mut stream, hello.identity.incarnation).await;
@@ -88,7 +88,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_are_refused_with_the_reason() {
+async fn foreign_peers_are_refused_with_a_reason() {
     let (mut one, address, listener) = node_one(SOON).await;
     let good = hello(2, 5, 1);
     let odd = [
@@ -114,7 +114,7 @@ async fn strangers_are_refused_with_the_reason() {
             other => panic!("{reason:?}: {other:?}"),
         }
     }
-    // Another version gets an answer whose magic, version and verdict it can read.
+    // A dialer of another version can read the response's magic, version and refusal code.
     let mut stream = TcpStream::connect(address).await.expect("connects");
     stream
         .write_all(b"dravpeer\x00\x03")
@@ -129,7 +129,7 @@ async fn strangers_are_refused_with_the_reason() {
         (HandshakeRefusal::UnknownVersion as u32).to_be_bytes()
     );
     assert!(one.events.try_recv().is_err(), "nobody was let in");
-    // A node of no cluster yet is let in, and so is one of the same cluster.
+    // A node without a cluster id is accepted, and so is a node of the same cluster.
     let stream = dial(
         address,
         Hello {
@@ -146,7 +146,7 @@ async fn strangers_are_refused_with_the_reason() {
             incarnation: 5
         }
     );
-    // But no second process as the same broker, while the first lives.
+    // A second process with the same broker id is refused while the first is alive.
     let mut elsewhere = hello(2, 6, 1);
     elsewhere.identity.replica.directory += 1;
     for (hello, reason) in [
@@ -162,12 +162,12 @@ async fn strangers_are_refused_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silent_strangers_are_few_and_keep_no_peer_out() {
+async fn silent_connections_are_limited_and_do_not_lock_out_peers() {
     let (mut one, address, _two) = node_one(Duration::from_secs(5)).await;
     let began = Instant::now();
     let mut strangers = Vec::new();
     for broker in 0..40 {
-        // Every other one has shaken hands, and says no more.
+        // Every second connection completes the handshake, and then sends nothing.
         let stranger = match broker % 2 {
             0 => greet(address, &hello(2, 9, 1)).await.expect("welcome"),
             _ => TcpStream::connect(address).await.expect("connects"),
@@ -193,7 +193,7 @@ async fn silent_strangers_are_few_and_keep_no_peer_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dialed_peer_of_another_cluster_or_number_is_not_taken_up() {
+async fn a_dialed_peer_with_the_wrong_cluster_or_broker_id_is_rejected() {
     let (mut one, _, listener) = node_one(DEAD_AFTER).await;
     let (other_cluster, other_broker) = (Some(9), 3);
     for answer in [
@@ -219,7 +219,7 @@ async fn a_dialed_peer_of_another_cluster_or_number_is_not_taken_up() {
     drop(stream);
 }
 
-/// Opens a directory as soon as the last task of its former node has let go of it.
+/// Opens a directory as soon as the last task of its former node has released it.
 fn opened(path: &std::path::Path, broker: u32) -> DataDirectory {
     let since = Instant::now();
     loop {
@@ -232,7 +232,7 @@ fn opened(path: &std::path::Path, broker: u32) -> DataDirectory {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_copy_of_a_directory_is_told_so_by_whoever_met_the_original() {
+async fn a_peer_that_saw_the_original_directory_rejects_an_older_copy() {
     let (ours, theirs) = (tempfile::tempdir(), tempfile::tempdir());
     let (ours, theirs) = (ours.expect("a folder"), theirs.expect("a folder"));
     let open = |path: &std::path::Path, broker| Arc::new(opened(path, broker));
@@ -269,7 +269,7 @@ async fn an_older_copy_of_a_directory_is_told_so_by_whoever_met_the_original() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn garbage_ends_its_own_connection_and_no_other() {
+async fn malformed_frames_close_only_their_own_connection() {
     let (one, two, peers) = pair().await;
     let address = peers[0].1;
     for garbage in [
@@ -315,7 +315,7 @@ async fn garbage_ends_its_own_connection_and_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_silent_peer_is_down_after_the_time_out_and_its_requests_fail_then() {
+async fn a_silent_peer_is_down_after_the_timeout_and_its_requests_fail() {
     let (dead_after, since) = (Duration::from_secs(3), Instant::now());
     let (mut one, _, listener) = node_one(dead_after).await;
     let stream = accept(&listener, 5).await;
@@ -342,7 +342,7 @@ async fn a_silent_peer_is_down_after_the_time_out_and_its_requests_fail_then() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_process_in_the_peers_place_is_a_restart() {
+async fn a_new_process_of_a_peer_is_reported_as_a_restart() {
     let (mut one, _, listener) = node_one(Duration::from_secs(5)).await;
     let first = accept(&listener, 5).await;
     assert_eq!(
@@ -432,7 +432,7 @@ async fn a_full_queue_refuses_bulk_and_control_frames_overtake_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_guest_is_answered_and_taken_for_nobody_alive() {
+async fn a_guest_gets_a_response_and_is_not_considered_alive() {
     let (one, address, listener) = node_one(SOON).await;
     let guest = crate::Guest {
         broker: 2,
@@ -456,7 +456,7 @@ async fn a_guest_is_answered_and_taken_for_nobody_alive() {
     let refused = refused.expect_err("of another level").to_string();
     assert!(refused.contains("feature level"), "{refused}");
     one.transport.set_level(1);
-    // Not while somebody else is that broker.
+    // A guest is refused while another process runs with its broker id.
     let _running = (
         accept(&listener, 5).await,
         dial(address, hello(2, 5, 1)).await,
