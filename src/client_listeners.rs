@@ -16,13 +16,13 @@ use drave_metadata::state::image::Endpoint;
 use tokio::net::{TcpListener, lookup_host};
 use tracing::warn;
 
-/// Open ports, on which nobody is accepted yet.
+/// Bound sockets that do not accept connections yet.
 #[derive(Default)]
 pub(crate) struct ClientListeners {
     pub sockets: Vec<(TcpListener, Access)>,
-    /// What clients are told, in the same order.
+    /// The advertised endpoints, in the order of `sockets`.
     pub endpoints: Vec<Endpoint>,
-    /// How many of them let anybody in who reaches them from other machines.
+    /// The number of listeners that other machines can reach without authentication.
     pub open: usize,
 }
 
@@ -62,21 +62,21 @@ impl ClientListeners {
         Ok(opened)
     }
 
-    /// The addresses that are listened on, for people.
+    /// The bound addresses, for display.
     pub(crate) fn addresses(&self) -> String {
         let bound = self.sockets.iter().map(|(socket, _)| socket.local_addr());
         let bound = bound.flatten().map(|address| address.to_string());
         bound.collect::<Vec<_>>().join(",")
     }
 
-    /// What clients are told in their place, for people.
+    /// The advertised addresses, for display.
     pub(crate) fn advertised(&self) -> String {
         let told = self.endpoints.iter().map(|it| it.address.to_string());
         told.collect::<Vec<_>>().join(",")
     }
 }
 
-/// Who may connect, and how.
+/// Builds a listener's TLS and authentication settings.
 fn access(
     listener: &Listener,
     bound: SocketAddr,
@@ -127,7 +127,7 @@ pub(crate) async fn bind(name: &str, address: &HostPort) -> anyhow::Result<TcpLi
 async fn addresses(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     let HostPort { host, port } = address;
     if host.is_empty() {
-        // The first one takes connections by IPv4 too, but some machines have no IPv6.
+        // The IPv6 address accepts IPv4 connections too, but some machines have no IPv6.
         return Ok(vec![
             (Ipv6Addr::UNSPECIFIED, *port).into(),
             (Ipv4Addr::UNSPECIFIED, *port).into(),

@@ -21,7 +21,8 @@ use drave_metadata::state::stored_image;
 use drave_storage::{DataDirectory, SharedStore};
 use tracing::warn;
 
-/// File in a data directory with the other brokers' addresses in `peers` at the last start, one a line.
+/// File in a data directory with the other brokers' addresses in `peers` at the last start, one per
+/// line.
 const LAST_PEERS: &str = "last-peers";
 
 /// Discards the stored peer addresses if the data directory was relocated. Blocks.
@@ -39,7 +40,7 @@ pub(crate) fn leave_former_peers(
     let now: String = others.iter().map(|it| format!("{it}\n")).collect();
     let path = directory.path().join(LAST_PEERS);
     let before = match fs::read_to_string(&path) {
-        // From an earlier version.
+        // Earlier versions did not write this file.
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         read => Some(read.with_context(|| format!("can't read {}", path.display()))?),
     };
@@ -51,7 +52,7 @@ pub(crate) fn leave_former_peers(
     if is_new && !config.peers.0.is_empty() {
         leave_unless_known(config, directory, store, &others)?;
     }
-    // Last: a start that is interrupted before has to decide again.
+    // The file is written last, so that an interrupted startup repeats the check.
     match fs::write(&path, now) {
         // A broker with a full disk must start, so that topics can be deleted.
         Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => Ok(()),
@@ -85,7 +86,7 @@ fn leave_unless_known(
     Ok(directory.leave_behind(left)?)
 }
 
-/// Where the cluster's brokers have registered; `None` if this one is still where it was.
+/// The registered peer addresses of all brokers; `None` if this broker's address is unchanged.
 fn registered_elsewhere(
     config: &Config,
     store: &SharedStore,

@@ -99,7 +99,7 @@ async fn open_store(
     opened.await?
 }
 
-/// Sets the data directory aside if the other brokers have all data; returns its new path.
+/// Quarantines the data directory if the other brokers have all data; returns its new path.
 async fn set_aside(
     config: &Arc<Config>,
     damage: &str,
@@ -110,7 +110,7 @@ async fn set_aside(
     if others.is_empty() {
         bail!("the cluster has no other broker");
     }
-    // Locks the directory, so that no other process opens it while the other brokers are asked.
+    // Locks the directory, so that no other process opens it while the other brokers are queried.
     let held = UnusableDirectory::lock(&config.data, config.node_id)?;
     let (needed, free) = (held.bytes()?, DiskSpace::at(&config.data)?.free);
     if free < needed {

@@ -9,9 +9,9 @@ use std::io;
 use drave_base::limits::{HTTP_CONNECTIONS_MAX, PEERS_MAX};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Reserved for listeners, logs, threads, and files open for a moment.
+/// Reserved for listeners, logs, threads, and briefly opened files.
 const OWN: usize = 64;
-/// With a lower limit of the process the shares would be too small.
+/// Below this process limit, the budgets would be too small.
 const LIMIT_MIN: usize = 192;
 /// One connection in each direction, and one that replaces either.
 const PER_PEER: usize = 3;

@@ -19,16 +19,17 @@ use drave_raft::{COMMAND_TAG_MIN, Divergence, GroupId};
 use drave_storage::{DataDirectory, Entry, SharedLog, SharedStore, StorageError};
 use tokio::time::sleep;
 
-/// All groups are compared with their leaders at least so often, since others may just be elected …
+/// Minimum number of comparisons of all groups with their leaders, since elections may be in
+/// progress.
 const COMPARISONS_MIN: usize = 3;
-/// … and at most so often, until each has a leader, which those that are deleted never get …
+/// Maximum number of comparisons while a group has no leader. A deleted group never gets one.
 const COMPARISONS_MAX: usize = 10;
-/// … with this pause.
+/// Pause between comparisons.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Entries searched for the time of the first lost one.
+/// Number of entries searched for the timestamp of the first lost command.
 const FIRST_ENTRIES: u64 = 16;
 
-/// What the others lack, for people.
+/// A summary of the data that the other brokers lack, for the operator.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Loss {
     records: i64,
@@ -36,9 +37,9 @@ struct Loss {
     partitions: Vec<String>,
     /// Changes of the metadata, and of the state of consumer groups and transactions.
     changes: usize,
-    /// When the first of it was written, in ms since 1970; 0 if unknown.
+    /// When the first lost command was written, in ms since 1970; 0 if unknown.
     since_ms: i64,
-    /// Groups without a leader, which may lack something too.
+    /// Groups without a leader, which may have lost data too.
     unknown: usize,
 }
 
@@ -72,7 +73,7 @@ impl Loss {
     }
 }
 
-/// What can be done about it.
+/// Describes the operator's recovery options.
 fn ways_on(broker: u32) -> String {
     format!(
         "this broker will not start until you choose which data to keep. To keep the running \
@@ -90,13 +91,13 @@ pub(crate) async fn found(broker: &Broker, directory: &Arc<DataDirectory>) -> St
     if lost.wait_for(|lost| !lost.is_empty()).await.is_err() {
         std::future::pending::<()>().await;
     }
-    // At once, in case the process is killed meanwhile.
+    // Marks the directory immediately, in case the process is killed during the comparison.
     let id = directory.broker_id();
     let ways = ways_on(id);
     let reason = format!("the cluster has lost data committed on this broker; {ways}");
     let refused = require_decision(directory, reason).await;
     let store = broker.store.clone();
-    // The image of the running broker ends where its leader has lost the past.
+    // The running broker's image ends where the leader's history diverges, so read the stored one.
     let read = tokio::task::spawn_blocking(move || stored_image::read(&store).unwrap_or_default());
     let image = read.await.unwrap_or_default();
     let groups: Vec<GroupId> = stored_image::groups(&image).map(|it| it.0).collect();
@@ -131,7 +132,7 @@ async fn require_decision(directory: &Arc<DataDirectory>, reason: String) -> Sto
     written.await.expect("writing a file does not panic")
 }
 
-/// Counts what is lost. What can't be read does not count.
+/// Counts the lost data, except for unreadable entries.
 fn measure<'a>(
     store: &SharedStore,
     found: impl Iterator<Item = &'a Divergence>,
@@ -165,7 +166,7 @@ fn records_between(log: &SharedLog, from: u64, end: u64) -> i64 {
     (offset(end) - offset(from)).max(0)
 }
 
-/// Commands of a group whose log is short, since it purges itself.
+/// Counts the commands in `from..end`. The group purges its log automatically, so the log is short.
 fn commands_between(log: &SharedLog, from: u64, end: u64) -> usize {
     let (mut next, mut commands) = (from.max(log.state().first_index()), 0);
     while let Ok(entries) = log.read(next, end, LOG_READ_BYTES_MIN)
@@ -191,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_person_reads_how_much_is_lost_of_what_and_since_when() {
+    fn the_message_reports_the_amount_kind_and_start_time_of_the_loss() {
         let records = Loss {
             records: 620,
             partitions: ["a-0", "a-1", "b-0", "b-1"].map(str::to_owned).to_vec(),

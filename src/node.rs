@@ -110,11 +110,11 @@ pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> a
 /// Why a broker stops.
 enum End {
     Shutdown,
-    /// These brokers refuse it.
+    /// The listed brokers reject this broker.
     Rejected(Rejected, Vec<u32>),
-    /// The other brokers know a later state of its data directory.
+    /// The other brokers have seen a later incarnation of this broker's data directory.
     Outdated(StorageError),
-    /// The other brokers have lost what it has.
+    /// The other brokers have lost entries that were committed on this broker.
     Undecided(StorageError),
 }
 
@@ -263,7 +263,8 @@ async fn start_packing(broker: Arc<Broker>) {
     }
 }
 
-/// Who may connect to the listener for HTTP: as clients, where all of them prove who they are, and with their certificate.
+/// Builds the HTTP listener's access settings. By default it uses the first client listener's
+/// protocol if all client listeners authenticate. It uses a client listener's certificate.
 fn http_access(
     broker: &Arc<Broker>,
     opened: &[(TcpListener, drave_kafka_server::listener::Access)],
@@ -278,7 +279,7 @@ fn http_access(
     let mut tls = None;
     if protocol.has_tls() {
         let secured = opened.iter().filter(|(_, access)| access.tls.is_some());
-        // One where they prove it in the same way, if there is any.
+        // Prefers a listener with the same authentication method.
         let best = secured.max_by_key(|(_, access)| match &access.tls {
             Some(tls) if !has_login => tls.needs_certificates(),
             _ => access.listener.protocol.has_login(),

@@ -6,8 +6,9 @@ use tokio::task::JoinHandle;
 use tokio::time::interval;
 use tracing::warn;
 
-/// Sends signs of life from the runtime that serves clients: without them, systemd restarts the broker. They begin before the store is
-/// open, since a broker that has restarted itself because of damage is still watched.
+/// Sends watchdog heartbeats from the runtime that serves clients: without them, systemd restarts
+/// the broker. They start before the store is open, because the watchdog stays active when a broker
+/// restarts itself after corruption.
 pub(crate) fn send_signs_of_life() -> JoinHandle<()> {
     tokio::spawn(async {
         let Some(silence_max) = sd_notify::watchdog_enabled().filter(|it| !it.is_zero()) else {
@@ -21,13 +22,13 @@ pub(crate) fn send_signs_of_life() -> JoinHandle<()> {
     })
 }
 
-/// Says that the broker has opened its store and its ports. This does not wait for other brokers: `systemctl start` on the first
-/// machine of a new cluster has to return before there is a second.
+/// Reports that the broker has opened its store and its ports. It does not wait for other brokers:
+/// `systemctl start` on the first machine of a new cluster must return before a second one exists.
 pub(crate) fn started() {
     tell(NotifyState::Ready);
 }
 
-/// Says that the broker is about to end.
+/// Reports that the broker is stopping.
 pub(crate) fn stopping() {
     tell(NotifyState::Stopping);
 }

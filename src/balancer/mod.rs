@@ -1,9 +1,9 @@
 //! The balancer: reassigns replicas automatically when a broker joins, is lost or fills its disk,
 //! and cancels reassignments that cannot finish.
 //!
-//! One task on every broker, active on the controller. It uses the same requests as
-//! `drave cluster balance`, with the broker's own principal. What must survive a change of the
-//! controller is in the metadata (`drave_metadata::state::intent`).
+//! Every broker runs the task, but it is active only on the controller. It uses the same requests
+//! as `drave cluster balance`, with the broker's own principal. State that must survive a
+//! controller failover is in the metadata (`drave_metadata::state::intent`).
 
 mod triggers;
 
@@ -131,14 +131,15 @@ impl Balancer<'_> {
                 return Ok(());
             };
             if self.act(cluster, trigger, &config).await? != Outcome::Done {
-                // The next check plans for the cluster as it is then.
+                // The next check plans from the updated cluster state.
                 self.triggers.postpone(trigger, Instant::now());
                 return Ok(());
             }
         }
     }
 
-    /// Records that new brokers wait for their share, and that an emptied one is in use again.
+    /// Records that new brokers await their share of replicas, and that a drained broker is in use
+    /// again.
     async fn update_intent(&self, image: &Image, new: &[u32]) -> anyhow::Result<()> {
         let brokers: Vec<u32> = image.brokers.keys().copied().collect();
         for id in brokers {
@@ -183,7 +184,7 @@ impl Balancer<'_> {
             Trigger::Joined(_) => Goal::Rebalance,
         };
         let plan = make_plan(cluster, &goal, Initiator::Balancer).await?;
-        // A new broker that is too small for an equal share endangers nothing.
+        // It is harmless if a new broker is too small for an equal share.
         let shortage = plan.shortage.filter(|_| !matches!(goal, Goal::Rebalance));
         if self.triggers.set_shortage(trigger, shortage.clone()) {
             warn!(shortage, "the balancer lacks capacity");
@@ -192,7 +193,8 @@ impl Balancer<'_> {
         let mut outcome = Outcome::Done;
         if !plan.changes.is_empty() {
             if let Goal::Repair(lost) = &goal {
-                // Recorded first, so that they get replicas again whenever they return.
+                // Lost brokers are recorded first, so that they get replicas again when they
+                // return.
                 for broker in lost {
                     if !self.broker.metadata.image().is_cordoned(*broker) {
                         self.set_fill(*broker, Some(true)).await?;
@@ -264,8 +266,8 @@ impl Balancer<'_> {
     }
 }
 
-/// Whether a rebalance that has ended settles a broker's claim to its share. It does not while the
-/// broker is still empty and partitions were left out of the plan.
+/// Whether a finished rebalance has given a broker its share of replicas. It has not if the broker
+/// is still empty and partitions were left out of the plan.
 fn has_had_its_turn(image: &Image, broker: u32) -> bool {
     let is_down = |id: u32| image.brokers.get(&id).is_none_or(|known| known.fenced);
     let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);

@@ -1,4 +1,4 @@
-//! Decides when the balancer acts. Pure.
+//! Decides when the balancer acts. The code is pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -71,7 +71,7 @@ pub(super) fn find(image: &Image, disks: &Disks) -> BTreeSet<Trigger> {
     found
 }
 
-/// The conditions that hold, and what the balancer has done about them.
+/// The active triggers, and the balancer's state for each.
 #[derive(Default)]
 pub(super) struct Triggers {
     active: BTreeMap<Trigger, State>,
@@ -177,7 +177,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// Brokers with whether each is fenced, and one partition.
+    /// Builds an image with one partition. Each broker is given as `(id, is_fenced)`.
     pub(in crate::balancer) fn image(brokers: &[(u32, bool)], replicas: &[u32]) -> Image {
         let replica = |broker: u32| ReplicaId {
             broker,

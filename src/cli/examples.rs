@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_has_examples_and_they_are_understood() {
+    fn every_command_has_examples_that_parse() {
         let mut known = Vec::new();
         leaves(&Cli::command(), "", &mut known);
         let shown: Vec<&str> = EXAMPLES.iter().map(|(path, _)| *path).collect();

@@ -155,7 +155,7 @@ fn output_of(matches: &ArgMatches) -> output::Output {
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {
     let outcome = match command {
-        // Returns an exit code of its own.
+        // This command returns its own exit code.
         Command::Cluster(command) => return client(cluster::run(command)),
         Command::Mirror(command) => return client(mirror::run(command)),
         Command::Remote(command) => return client(remote::run(command)),

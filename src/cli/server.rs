@@ -108,7 +108,7 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
         crate::node::run(config, stop).await
     });
     // Drops the tasks' references to the store: the database must be closed before the process
-    // ends.
+    // exits.
     runtime.shutdown_timeout(SHUTDOWN_MAX);
     outcome
 }
@@ -127,8 +127,8 @@ fn log_filter(text: &str) -> anyhow::Result<EnvFilter> {
         .with_context(|| format!("log: `{text}` is not a valid log filter"))
 }
 
-/// SIGHUP has the files with keys and certificates read again. It also comes when a terminal is closed: then the broker stops that
-/// was started in it.
+/// Reloads keys and certificates on SIGHUP. If the signal comes from closing the broker's terminal,
+/// stops the broker instead.
 async fn read_again_on_hangup(mut hangup: Signal) {
     let has_terminal = || std::io::stdin().is_terminal() || std::io::stderr().is_terminal();
     let had_terminal = has_terminal();
@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_that_does_not_exist_is_refused_and_silences_nothing() {
+    fn an_unknown_log_level_is_refused() {
         for good in [
             "info",
             "WARN",

@@ -20,7 +20,7 @@ struct Load {
     entry_bytes: usize,
     /// Bytes appended to an engine and not yet completed.
     window_bytes: usize,
-    /// Appends per second and engine, if that is limited.
+    /// Appends per second for each engine; `None` is unlimited.
     rate: Option<u32>,
     duration: Duration,
 }
@@ -121,7 +121,7 @@ struct Window {
     less: Condvar,
 }
 
-/// Appends until the time is up. Returns the number of entries and every wait.
+/// Appends until the time is up. Returns the number of entries and the latencies.
 fn append(engine: &Arc<Engine>, load: &Load) -> (usize, Vec<Duration>) {
     let payload = Bytes::from(noise(load.entry_bytes));
     let checksum = crc32c::crc32c(&payload);

@@ -14,12 +14,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-/// Optimization of the hot files and of our own.
+/// Optimization level of the hot files and of drave's own source file.
 const HOT_OPTIMIZATION: &str = "2";
 /// Optimization of the other files. `-Og` compiles as fast as `-O0` and inlines trivial functions.
 const COLD_OPTIMIZATION: &str = "g";
 
-/// What RocksDB's `build_tools/build_detect_platform` finds out on Linux.
+/// The definitions that RocksDB's `build_tools/build_detect_platform` produces on Linux.
 const PLATFORM: &[&str] = &[
     "OS_LINUX",
     "ROCKSDB_PLATFORM_POSIX",
@@ -33,10 +33,11 @@ const PLATFORM: &[&str] = &[
     "NDEBUG",
 ];
 
-/// What we add to RocksDB.
+/// drave's addition to RocksDB.
 const OWN_SOURCE: &str = "src/quiet_files.cc";
 
-/// Without options for the processor, librocksdb-sys compiles these to a checksum in software. The linker takes ours: they come first.
+/// Without CPU flags, librocksdb-sys compiles these files to a software checksum. The linker uses
+/// our objects, because they come first.
 const CHECKSUM_SOURCES: [&str; 2] = ["util/crc32c.cc", "util/crc32c_arm64.cc"];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -53,7 +54,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
     let mut own = compiler(&crate_dir, HOT_OPTIMIZATION)?;
     own.file(OWN_SOURCE);
-    // It decides by the same variable whether to compile.
+    // librocksdb-sys checks the same variable to decide whether to compile.
     if env::var_os("ROCKSDB_LIB_DIR").is_some() {
         let library_dir = libraries(&crate_dir, &out_dir)?;
         println!("cargo:rustc-link-search=native={}", library_dir.display());
@@ -65,7 +66,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     own.try_compile("drave_rocksdb")?;
     println!("cargo:rustc-link-search=native={}", out_dir.display());
-    // Nothing calls it: it makes itself known to RocksDB.
+    // No code refers to this library: it registers itself with RocksDB.
     println!("cargo:rustc-link-lib=static:+whole-archive=drave_rocksdb");
     Ok(())
 }
@@ -102,7 +103,7 @@ fn libraries(crate_dir: &Path, out_dir: &Path) -> Result<PathBuf, Box<dyn Error>
     Ok(library_dir)
 }
 
-/// The C++ compiler with every option.
+/// The C++ compiler with all flags set.
 fn compiler(crate_dir: &Path, optimization: &str) -> Result<cc::Build, Box<dyn Error>> {
     let source_dir = crate_dir.join("rocksdb");
     let mut build = cc::Build::new();

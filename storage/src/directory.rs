@@ -31,7 +31,7 @@ use crate::files::sync_directory;
 use crate::journal::is_out_of_space;
 use crate::poison::Unpoisoned;
 
-/// Why a directory is refused whose newer incarnations are known to other brokers.
+/// The error message for a directory whose newer incarnations are known to other brokers.
 const OUTDATED: &str = "\
     is older than the state that other brokers have seen: it was restored from a backup or \
     snapshot, or predates a restore of the cluster (`drave recover report` shows its contents), \
@@ -42,7 +42,7 @@ const OUTDATED: &str = "\
 #[derive(Debug)]
 pub struct DataDirectory {
     path: PathBuf,
-    /// As on disk. Not locked while the disk is written.
+    /// A copy of the identity on disk. The lock is not held during disk writes.
     identity: Mutex<Identity>,
     writing: Mutex<()>,
     _lock: File,
@@ -99,12 +99,12 @@ impl DataDirectory {
         })
     }
 
-    /// Its path.
+    /// The path of the data directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Path of its store; see [`crate::Engine::open`].
+    /// The path of the directory's store; see [`crate::Engine::open`].
     pub fn store_path(&self) -> PathBuf {
         self.path.join(STORE)
     }
@@ -131,17 +131,17 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Id of the broker that it belongs to.
+    /// Id of the broker that owns the directory.
     pub fn broker_id(&self) -> u32 {
         self.identity().broker_id
     }
 
-    /// Its own id, which never changes.
+    /// The directory's id, which never changes.
     pub fn directory_id(&self) -> u128 {
         self.identity().directory_id.as_u128()
     }
 
-    /// Id of its cluster, once it has joined one.
+    /// Id of the directory's cluster, once it has joined one.
     pub fn cluster_id(&self) -> Option<u128> {
         self.identity().cluster_id.map(|id| id.as_u128())
     }
@@ -170,8 +170,8 @@ impl DataDirectory {
         })
     }
 
-    /// Adds the incarnation of this process, durably, and returns all. Called before any other node
-    /// hears of this process.
+    /// Durably adds this process's incarnation, and returns all incarnations. Must be called before
+    /// this process contacts any other node.
     pub fn start_incarnation(&self) -> Result<Incarnations, StorageError> {
         self.change(|identity| {
             identity.incarnations = identity.incarnations.with_next();
@@ -179,7 +179,7 @@ impl DataDirectory {
         })
     }
 
-    /// Incarnations of the processes that ran on it, this one last.
+    /// Incarnations of the processes that ran on the directory, with the current one last.
     pub fn incarnations(&self) -> Incarnations {
         self.identity().incarnations.clone()
     }
@@ -223,7 +223,8 @@ impl DataDirectory {
             let known = identity
                 .peer_incarnation(broker_id, directory_id)
                 .unwrap_or_default();
-            // Two incarnations of the same start belong to copies, of which the cluster accepted this one.
+            // Two incarnations with the same start number belong to different copies. The cluster
+            // has accepted the registered one.
             if known != incarnation && start_number(known) <= start_number(incarnation) {
                 let address = Some(address).filter(|it| !identity.left_behind.contains(it));
                 identity.record_peer(broker_id, directory_id, incarnation, address);
@@ -316,8 +317,8 @@ impl DataDirectory {
     }
 }
 
-/// Refuses a directory that has files of others. A format that was cut off before the identity was
-/// written leaves only the lock file.
+/// Refuses a directory that contains unrelated files. Formatting that was interrupted before the
+/// identity was written leaves only the lock file.
 fn refuse_foreign(path: &Path) -> Result<(), StorageError> {
     let unreadable = |error: io::Error| refused(path, format!("can't be read: {error}"));
     let names: Vec<_> = fs::read_dir(path)
@@ -342,7 +343,7 @@ fn refuse_foreign(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// The name of a directory just made must survive a power cut.
+/// Syncs the parent, so that a new directory survives a power cut.
 fn sync_parent(path: &Path) -> Result<(), StorageError> {
     let parent = path.parent().unwrap_or(path);
     sync_directory(parent).map_err(|source| StorageError::Io {
@@ -365,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_without_its_store_does_not_go_on_as_what_it_was() {
+    fn a_directory_that_has_lost_its_store_is_refused() {
         let path = tempfile::tempdir().unwrap();
         let directory = DataDirectory::open_or_format(path.path(), 3).unwrap();
         directory.check_store().expect("it is new");
@@ -418,14 +419,14 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_or_damaged_directory_is_refused_and_left_unchanged() {
+    fn a_foreign_or_corrupt_directory_is_refused_and_left_unchanged() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path();
         fs::write(path.join("photo.jpg"), b"x").unwrap();
         assert!(reason(DataDirectory::open_or_format(path, 1)).contains("photo.jpg"));
         assert_eq!(fs::read_dir(path).unwrap().count(), 1);
 
-        // A new volume, and network storage that shows its snapshots.
+        // A new volume, and network storage with a visible snapshot directory.
         let volume = &parent.path().join("volume");
         for name in ["lost+found", ".snapshot"] {
             fs::create_dir_all(volume.join(name)).unwrap();
@@ -483,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_copy_is_recognised_by_brokers_that_met_a_newer_incarnation() {
+    fn a_restored_copy_is_detected_by_brokers_that_saw_a_newer_incarnation() {
         let (path, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let other = tempfile::tempdir().unwrap();
         let open = |path: &Path| DataDirectory::open_or_format(path, 3).unwrap();
@@ -506,11 +507,11 @@ mod tests {
             witness.record_peer(3, id + 1, &incarnations, None).unwrap(),
             "a new one"
         );
-        // Starts that nobody met are no fault.
+        // Incarnations that no peer has seen are accepted.
         open(path.path()).start_incarnation().unwrap();
         let now = open(path.path()).start_incarnation().unwrap();
         assert!(witness.record_peer(3, id, &now, None).unwrap());
-        // The cluster has heard of one that was not met here.
+        // The metadata registers an incarnation that this broker has not seen.
         let later = open(path.path()).start_incarnation().unwrap().current();
         witness.record_registration(3, id, later, at()).unwrap();
         assert!(!witness.record_peer(3, id, &now, None).unwrap());
@@ -529,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_waits_for_a_decision_through_any_number_of_starts() {
+    fn a_pending_operator_decision_survives_restarts() {
         let path = tempfile::tempdir().unwrap();
         let open = || DataDirectory::open_or_format(path.path(), 1);
         let first = open().unwrap();
@@ -570,7 +571,7 @@ mod tests {
         assert!(again.record_peer(2, 21, &wiped, at("d")).unwrap());
         assert_eq!(again.peer_addresses(), [known(3, "c"), known(2, "d")]);
         again.forget_peer_address(2).unwrap();
-        // As the log of the metadata is read again after a start.
+        // A restart replays the registration from the metadata log.
         again
             .record_registration(2, 20, two.current(), "b".to_owned())
             .unwrap();
@@ -579,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_of_the_first_version_is_read_and_sealed_when_it_changes() {
+    fn a_version_1_identity_is_read_and_gets_a_checksum_when_it_changes() {
         let path = tempfile::tempdir().unwrap();
         let text = "{\"format_version\":1,\"broker_id\":7,\
              \"directory_id\":\"00000000-0000-0000-0000-000000000001\",\"cluster_id\":null}";
@@ -594,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_makes_another_identity() {
+    fn a_bit_flip_never_yields_a_different_valid_identity() {
         let path = tempfile::tempdir().unwrap();
         let made = DataDirectory::open_or_format(path.path(), 3).unwrap();
         made.set_cluster_id(77).unwrap();

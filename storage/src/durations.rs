@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_only_grow() {
+    fn bucket_bounds_are_ascending() {
         assert!(BOUNDS_US.is_sorted());
         let bounds = DurationCounts::default().buckets.map(|(bound, _)| bound);
         assert!(bounds.is_sorted() && bounds[BUCKETS - 1].is_infinite());

@@ -85,7 +85,7 @@ pub(crate) fn exists(path: &Path) -> io::Result<bool> {
     opening::exists(&path.join(DATABASE))
 }
 
-/// Whether the store in `path` has its record of what was synced. Fails if that can't be found out.
+/// Whether the store in `path` has a watermark. Fails if that cannot be determined.
 pub(crate) fn has_watermark(path: &Path) -> io::Result<bool> {
     match watermark::read(&path.join(WATERMARK)) {
         Ok(found) => Ok(found.is_some()),
@@ -109,7 +109,7 @@ pub(crate) fn delete_ballast(path: &Path) -> bool {
 
 /// A [`LogStore`] on disk.
 pub struct Engine {
-    /// The logs that it hands out keep it open.
+    /// Each log handle keeps the engine open.
     this: Weak<Engine>,
     shared: Arc<Shared>,
     on_damage: fn(&StorageError),
@@ -328,7 +328,7 @@ impl Drop for Engine {
 }
 
 impl Threads {
-    /// Writes and syncs what is queued, and ends the threads.
+    /// Writes and syncs the queued writes, and stops the threads.
     fn close(self, shared: &Shared) {
         let join = |thread: JoinHandle<()>| {
             if thread.join().is_err() {
@@ -363,13 +363,13 @@ pub(crate) fn finish(shared: &Shared) {
         );
     }
     if let Err(error) = shared.housekeeper.write_watermark(&index.db) {
-        // The next start only checks against an older one.
+        // This is harmless: the next startup checks against the previous watermark.
         tracing::warn!(%error, "failed to write the watermark at shutdown");
     }
 }
 
 impl Engine {
-    /// Calls `on_damage` if the database turned out to be damaged. Returns the result.
+    /// Calls `on_damage` if the result shows that the database is corrupt. Returns the result.
     fn report_damage<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(error @ StorageError::Damaged { .. }) = &result {
             (self.on_damage)(error);

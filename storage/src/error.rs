@@ -21,13 +21,13 @@ pub enum StorageError {
     /// is sound; [`crate::Write::Repair`] replaces the payload.
     #[error("{group} entry {index} is corrupt in {file}: {reason}")]
     Corrupt {
-        /// The group whose log it is in.
+        /// The group that owns the entry.
         group: GroupId,
         /// Index of the entry.
         index: u64,
         /// The corrupt file, or the database directory if the file is unknown.
         file: String,
-        /// What is wrong with it.
+        /// Description of the corruption.
         reason: String,
     },
     /// The corruption is not limited to entry payloads: nothing in the database can be trusted.
@@ -38,15 +38,15 @@ pub enum StorageError {
     Damaged {
         /// Path of the database.
         path: String,
-        /// What is wrong, with the file's name if known.
+        /// Description of the corruption, with the file's name if known.
         reason: String,
     },
-    /// The data directory can't be used any more: it lacks data that it once had.
+    /// The data directory is unusable because it has lost data.
     #[error("data directory {path} {reason}; {advice}", advice = StorageError::RECOVERY_ADVICE)]
     Lost {
         /// Path of the directory, or of the store in it.
         path: String,
-        /// What is wrong.
+        /// Description of the loss.
         reason: String,
     },
     /// The data directory belongs to another broker or cluster, is in use, or was written by a newer version.
@@ -54,13 +54,13 @@ pub enum StorageError {
     Directory {
         /// Path of the directory.
         path: String,
-        /// What is wrong and what to do.
+        /// The problem and its remedy.
         reason: String,
     },
     /// A record can't be decoded.
     #[error("{group}: unreadable {what} record")]
     Format {
-        /// The group whose log it is in.
+        /// The group that owns the record.
         group: GroupId,
         /// Kind of the record.
         what: &'static str,

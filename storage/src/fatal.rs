@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub fn abort(reason: &dyn Display) -> ! {
     tracing::error!(%reason, "fatal error, aborting");
     if !tracing::enabled!(tracing::Level::ERROR) {
-        // Not by `eprintln!`, which tests keep to themselves until they end.
+        // Avoids `eprintln!`, whose output the test harness captures until a test ends.
         drop(writeln!(
             std::io::stderr(),
             "fatal error, aborting: {reason}"
@@ -17,7 +17,7 @@ pub fn abort(reason: &dyn Display) -> ! {
     std::process::abort()
 }
 
-/// Logs the error and aborts: what the disk holds is no longer known.
+/// Logs the error and aborts, because the state on disk is no longer known.
 pub(crate) fn fatal(doing: &'static str, error: &dyn Display) -> ! {
     // Several threads may fail for the same reason: the first one logs it and aborts.
     static ABORTING: AtomicBool = AtomicBool::new(false);

@@ -104,12 +104,12 @@ proptest! {
     #![proptest_config(corpus::config(5_000))]
 
     #[test]
-    fn keys_and_values_of_noise_are_judged_without_panic(bytes in corpus::noise(64)) {
+    fn random_keys_and_values_cause_no_panic(bytes in corpus::noise(64)) {
         judge_keys(&bytes);
     }
 
     #[test]
-    fn edited_keys_and_values_are_judged_without_panic(edits in corpus::edits()) {
+    fn mutated_keys_and_values_cause_no_panic(edits in corpus::edits()) {
         for good in [
             &entry_key()[..],
             &keys::purged_value(5, 3),
@@ -125,23 +125,23 @@ proptest! {
     #![proptest_config(corpus::config(60))]
 
     #[test]
-    fn an_edited_identity_opens_as_this_broker_or_is_refused(edits in corpus::edits()) {
+    fn a_mutated_identity_opens_as_this_broker_or_is_refused(edits in corpus::edits()) {
         if let Ok(broker) = open_with(&corpus::edited(&IDENTITY, &edits)) {
             prop_assert_eq!(broker, 1);
         }
     }
 
     #[test]
-    fn an_identity_of_noise_is_refused(bytes in corpus::noise(100)) {
+    fn a_random_identity_file_is_refused(bytes in corpus::noise(100)) {
         prop_assert!(open_with(&bytes).is_err());
     }
 
     #[test]
-    fn an_edited_watermark_is_one_that_was_written_or_none(edits in corpus::edits()) {
+    fn a_mutated_watermark_never_yields_a_value_that_was_not_written(edits in corpus::edits()) {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("synced");
         fs::write(&path, corpus::edited(&WATERMARK, &edits)).expect("written");
-        // A file that is cut off is an error; otherwise the checksum proves what was written.
+        // A truncated file is an error; otherwise the checksum guarantees a written value.
         if let Ok(Some(found)) = watermark::read(&path) {
             prop_assert!([mark(7), mark(9)].contains(&found));
         }

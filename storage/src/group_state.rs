@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::group_id::GroupId;
 use crate::log::{GroupState, TermStart, Write};
 
-/// Records that a write changes besides its own.
+/// The additional records that a write changes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Effects {
     /// Term starts to put.
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "append leaves a hole")]
-    fn a_hole_is_a_bug() {
+    fn a_gap_in_the_log_panics() {
         let mut state = GroupState::default();
         append(&mut state, 0, 1);
         append(&mut state, 2, 1);
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "append leaves a hole")]
-    fn an_index_is_not_written_again_before_it_is_truncated() {
+    fn overwriting_an_index_without_a_truncation_panics() {
         let mut state = GroupState::default();
         append(&mut state, 0, 1);
         append(&mut state, 0, 2);
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "append in an older term")]
-    fn a_term_that_goes_back_is_a_bug() {
+    fn a_decreasing_term_panics() {
         let mut state = GroupState::default();
         append(&mut state, 0, 2);
         append(&mut state, 1, 1);
@@ -261,7 +261,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "truncate below purge")]
-    fn a_truncation_below_the_purge_point_is_a_bug() {
+    fn a_truncation_below_the_purge_point_panics() {
         let mut state = GroupState::default();
         append(&mut state, 0, 1);
         append(&mut state, 1, 1);

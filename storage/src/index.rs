@@ -48,7 +48,7 @@ pub(crate) struct Index {
     flushed_segment: AtomicU32,
     /// Bytes of the journal since the last flush.
     unflushed_bytes: AtomicU64,
-    /// Bytes of index changes among them.
+    /// Bytes of index changes since the last flush.
     unflushed_changes: AtomicU64,
 }
 
@@ -140,7 +140,7 @@ impl Index {
         (self.segments.get(segment)).map_or(0, |segment| segment.bytes())
     }
 
-    /// Who has payloads in a segment that is complete, and where in their logs.
+    /// The groups with payloads in a complete segment, and their index ranges.
     pub(crate) fn held_in(&self, segment: u32) -> Result<Vec<(GroupId, Held)>, Error> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
@@ -149,7 +149,7 @@ impl Index {
             Some(_) => None,
             None => self.db.get_pinned_opt(keys::segment(segment), &options)?,
         };
-        // Without anything, nobody had a payload in it when it was stored.
+        // A missing value means that the segment had no payloads when it was stored.
         let stored = (unstored.as_deref().or(stored.as_deref())).unwrap_or_default();
         let (unknown, deletions) = {
             let occupancy = self.occupancy();
@@ -239,7 +239,7 @@ impl Index {
     }
 }
 
-/// Changes the database. A crash loses that, unless the journal has it or a flush follows.
+/// Writes a batch to the database. A crash loses it, unless the journal has it or a flush follows.
 pub(crate) fn write(db: &DB, changes: WriteBatch) -> Result<(), Error> {
     let mut options = WriteOptions::default();
     options.disable_wal(true);
@@ -266,7 +266,7 @@ pub(crate) fn property(db: &DB, family: &ColumnFamilyRef<'_>, name: &str) -> u64
     value.expect("RocksDB has the property")
 }
 
-/// Writes all memtables to files, as of one moment.
+/// Flushes all memtables atomically.
 pub(crate) fn flush_files(db: &DB) -> Result<(), Error> {
     let families = families(db);
     let families: Vec<_> = families.iter().collect();

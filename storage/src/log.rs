@@ -20,7 +20,7 @@ use crate::limits::RECORD_OVERHEAD_BYTES;
 
 /// One entry of a log.
 ///
-/// `tag` and `stamp` are stored for whoever proposed the entry; the store does not interpret them.
+/// `tag` and `stamp` belong to the proposer; the store does not interpret them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// Position in the log; the first entry has index 0.
@@ -86,7 +86,7 @@ pub struct Checkpoint {
     pub bytes: Bytes,
 }
 
-/// What the store has of a group, its entries aside.
+/// The stored state of a group, excluding its entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupState {
     /// Index and term of the last purged entry, if any was purged.
@@ -102,13 +102,13 @@ pub struct GroupState {
     pub checkpoints: Arc<Vec<u64>>,
 }
 
-/// Called once: when a write is durable, or with the error that ends the store.
+/// Called once: when a write is durable, or with the store's fatal error.
 pub type Completion = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// A record of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunRecord {
-    /// Its place in the run; they ascend, with gaps.
+    /// The record's position in the run. Positions ascend, with gaps.
     pub position: u64,
     /// Content of the record.
     pub bytes: Bytes,
@@ -155,7 +155,7 @@ pub enum Write {
         /// The first key to keep.
         to: Bytes,
     },
-    /// Adds records to a run, behind those that it has.
+    /// Appends records to a run.
     Run {
         /// Number of the run.
         run: u64,
@@ -169,8 +169,8 @@ pub enum Write {
         /// Position of the first record to keep; `u64::MAX` deletes the run.
         before: u64,
     },
-    /// Replaces damaged payloads by those of another replica: index and term make them the same
-    /// entries. Entries that are sound, purged or of another term in this log are left alone.
+    /// Replaces corrupt payloads with another replica's copies, matched by index and term. Entries
+    /// that are intact, purged or of another term in this log are left unchanged.
     Repair(Vec<Entry>),
     /// Deletes the group with everything in it, and frees its space.
     Drop,
@@ -182,7 +182,7 @@ pub type WouldBlock = (Write, Option<Completion>);
 /// The log of one group, with its state and key-value pairs. All handles of an open group share it,
 /// and keep its store open.
 ///
-/// `state`, `read_tail` and, with room in the queue, `submit` never touch the disk. After
+/// `state` and `read_tail` never touch the disk, nor does `submit` while the queue has space. After
 /// [`Write::Drop`], further writes have no effect; to use the group again, open it again.
 pub trait Log: Send + Sync + 'static {
     /// Returns the state after the last submitted write, durable or not.
@@ -202,8 +202,8 @@ pub trait Log: Send + Sync + 'static {
     fn read_tail(&self, from: u64, to: u64, bytes_max: usize) -> Option<Vec<Entry>>;
 
     /// Entries of `from..to`, from memory or disk: at most `bytes_max` of weight, but at least one.
-    /// Ends early at the end of the log, at a purged index or before a damaged entry; fails if the
-    /// first one is damaged. May block.
+    /// Ends early at the end of the log, at a purged index or before a corrupt entry; fails if the
+    /// first entry is corrupt. May block.
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError>;
 
     /// As [`Log::read`], but may return fewer entries, so that a following read needs none of the
@@ -223,8 +223,8 @@ pub trait Log: Send + Sync + 'static {
         Ok(Block::copy_of(&self.read_aligned(from, to, bytes_max)?))
     }
 
-    /// Returns the indexes of the entries from `from` on that have this tag, without reading payloads. For a log that is
-    /// not written to meanwhile. May block.
+    /// Returns the indexes of the entries from `from` on that have this tag, without reading
+    /// payloads. The log must not be written concurrently. May block.
     fn tagged(&self, from: u64, tag: u8) -> Result<Vec<u64>, StorageError>;
 
     /// Returns the checkpoint at exactly `index`. May block.

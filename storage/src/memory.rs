@@ -218,7 +218,7 @@ impl LogStore for MemoryDisk {
         })
     }
 
-    /// Nothing is ever queued, and syncs take no time.
+    /// Reports no load: nothing is ever queued, and syncs take no time.
     fn activity(&self) -> StoreActivity {
         StoreActivity::default()
     }

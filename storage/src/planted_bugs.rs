@@ -8,13 +8,13 @@
 /// Completes writes up to a second before they are synced.
 pub const ACKNOWLEDGE_BEFORE_SYNC: PlantedBug = PlantedBug::named("acknowledge-before-sync");
 
-/// A segment of the journal is used again as soon as some of a group's payloads in it are deleted.
+/// A journal segment is reused as soon as some of a group's payloads in it are deleted.
 pub(crate) const REUSE_SEGMENTS_EARLY: PlantedBug = PlantedBug::named("reuse-segments-early");
 
-/// The database is taken to have one record of the journal more than it has.
+/// The database is assumed to have one more journal record than it has.
 pub(crate) const SKIP_RECORDS: PlantedBug = PlantedBug::named("skip-records");
 
-/// A start leaves out the last record of the journal.
+/// A startup skips the last record of the journal.
 pub(crate) const STOP_REPLAY_EARLY: PlantedBug = PlantedBug::named("stop-replay-early");
 
 /// A trim of a run deletes tables up to and including the first record to keep.
@@ -26,10 +26,10 @@ pub(crate) const MOVE_TRUNCATED: PlantedBug = PlantedBug::named("move-truncated"
 /// A file without a valid header is spare, and a startup accepts missing segments.
 pub(crate) const REUSE_UNRECOGNIZED_FILES: PlantedBug = PlantedBug::named("reuse-unrecognized");
 
-/// A corrupt record ends the journal although a sound one follows.
+/// A corrupt record ends the journal although a valid one follows.
 pub(crate) const CORRUPTION_AS_TORN: PlantedBug = PlantedBug::named("corruption-as-torn");
 
-/// A startup takes what it reads for durable once a sync has succeeded.
+/// A startup assumes that the data it reads is durable once a sync has succeeded.
 pub(crate) const TRUST_PAGE_CACHE: PlantedBug = PlantedBug::named("trust-page-cache");
 
 /// The header of a segment is synced only with the first record.
@@ -109,7 +109,7 @@ pub(crate) const WRITE_BEFORE_TABLE: PlantedBug = PlantedBug::named("write-befor
 /// A record is synced while one of its direct writes is unfinished.
 pub(crate) const SYNC_BEFORE_CHUNKS: PlantedBug = PlantedBug::named("sync-before-chunks");
 
-/// Steps of the store. Each can be the last thing that a process does.
+/// Crash points: steps of the store after which a test can kill the process.
 pub mod last_step {
     use super::PlantedBug;
 
@@ -117,20 +117,20 @@ pub mod last_step {
     pub const WRITTEN: PlantedBug = PlantedBug::named("end-after-write");
     /// The record is synced, but not yet applied or acknowledged.
     pub const SYNCED: PlantedBug = PlantedBug::named("end-after-sync");
-    /// The database has its changes, in memory.
+    /// The record's changes are in the memtables.
     pub const APPLIED: PlantedBug = PlantedBug::named("end-after-apply");
     /// A segment has its header, and no record.
     pub const BEGUN: PlantedBug = PlantedBug::named("end-after-begin");
     /// The files of the database have all changes.
     pub const FLUSHED: PlantedBug = PlantedBug::named("end-after-flush");
-    /// Segments without payloads can be used again.
+    /// Segments without payloads can be reused.
     pub const FREED: PlantedBug = PlantedBug::named("end-after-free");
     /// Some payloads of a segment are written again.
     pub const MOVED: PlantedBug = PlantedBug::named("end-after-move");
     /// Packs are synced, and the index does not refer to them yet.
     pub const PACKED: PlantedBug = PlantedBug::named("end-after-pack");
 
-    /// All of them.
+    /// All crash points.
     pub const ALL: [PlantedBug; 8] = [
         WRITTEN, SYNCED, APPLIED, BEGUN, FLUSHED, FREED, MOVED, PACKED,
     ];
@@ -153,14 +153,14 @@ impl PlantedBug {
         PlantedBug()
     }
 
-    /// Its name.
+    /// The bug's name.
     #[cfg(any(test, feature = "planted-bugs"))]
     pub const fn name(self) -> &'static str {
         self.0
     }
 
-    /// Ends the process if this is to be the last thing that it does, as `kill -9` would. `DRAVE_LAST_STEP_COUNT` says how
-    /// many times it is done before.
+    /// Kills the process with SIGKILL if this crash point is selected. `DRAVE_LAST_STEP_COUNT` is
+    /// the number of times that the point is passed first.
     #[cfg(feature = "planted-bugs")]
     pub(crate) fn end_here(self) {
         use std::sync::atomic::{AtomicU64, Ordering};

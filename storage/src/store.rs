@@ -47,7 +47,7 @@ pub trait LogStore: Send + Sync + 'static {
         work();
     }
 
-    /// How long a sync takes without data, if slow syncs have made the store measure that; else zero.
+    /// The duration of a sync without data. Zero unless slow syncs have made the store measure it.
     fn sync_floor(&self) -> Duration {
         Duration::ZERO
     }
@@ -74,7 +74,7 @@ pub trait LogStore: Send + Sync + 'static {
     /// first pack raises the format version, so that releases without packs refuse the store.
     fn start_packing(&self, _interval: Duration) {}
 
-    /// Takes the corrupt entries that background jobs have met. Each is a
+    /// Takes the corrupt entries that background jobs have found. Each is a
     /// [`StorageError::Corrupt`], and keeps its segment in use until [`crate::Write::Repair`].
     fn take_corrupt_entries(&self) -> Vec<StorageError> {
         Vec::new()
@@ -86,8 +86,8 @@ pub trait LogStore: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Whether no call ever waits for a device or another thread. Callers then need no thread of
-    /// their own for those that may block.
+    /// Whether no call ever waits for a device or another thread. Callers then need no separate
+    /// thread for the methods that may block.
     fn never_blocks(&self) -> bool {
         false
     }

@@ -15,23 +15,23 @@ use common::*;
 use drave_storage::planted_bugs::{PlantedBug, last_step};
 use drave_storage::{GroupId, LogStore, StorageError, Write};
 
-/// Where the child finds the store. Set in the child only.
+/// The variable with the store's path. Set only in the child process.
 const STORE: &str = "DRAVE_CRASHES_STORE";
-/// Purged all the time.
+/// Groups that are purged continuously.
 const BUSY: [GroupId; 2] = [GroupId(1), GroupId(2)];
-/// Nothing of it is ever deleted: it holds segments that the others have left.
+/// A group that is never purged, so it pins segments that the other groups have left.
 const KEPT: GroupId = GroupId(3);
 const KEPT_ENTRIES: u64 = 40;
 const ROUNDS: u64 = 4;
 
-/// What the children of a test were told.
+/// The durable writes and the purges that the child processes have reported.
 #[derive(Default)]
 struct Told {
-    /// By group: the last index that is durable, and up to where it may be purged.
+    /// By group: the last durable index, and the index up to which it may be purged.
     groups: HashMap<u64, (u64, u64)>,
 }
 
-/// The child: writes until it is ended, and prints what it was told.
+/// The child process: writes until it is killed, and prints its completed writes and its purges.
 #[test]
 fn child() {
     let Ok(store) = std::env::var(STORE) else {
@@ -40,7 +40,7 @@ fn child() {
     let engine = open(Path::new(&store));
     engine.start_packing(Duration::from_millis(500));
     let say = |what: &str, group: GroupId, index: u64| {
-        // In one piece: the process may end on another thread meanwhile.
+        // A single write, because another thread may kill the process at any time.
         let line = format!("told {what} {} {index}\n", group.0);
         std::io::stderr().write_all(line.as_bytes()).unwrap();
     };
@@ -62,7 +62,7 @@ fn child() {
                 Write::Append(vec![entry(next, 1, bytes)]),
                 Some(done),
             );
-            // For a while nothing is deleted, so that what is gone too early is missed.
+            // Purges pause periodically, so that the check detects data that was freed too early.
             let may_purge = began.elapsed().as_secs() % 4 < 2;
             if group != KEPT && may_purge && next > 100 && next % 30 == 0 {
                 say("purged", group, next - 60);
@@ -76,7 +76,7 @@ fn child() {
     }
 }
 
-/// Runs a child until it ends, or for this time. Adds what it was told.
+/// Runs a child until it exits or `time` has passed. Adds its reports to `told`.
 fn run(store: &Path, bug: PlantedBug, count: u64, time: Duration, told: &mut Told) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "child", "--nocapture"]);
@@ -109,7 +109,7 @@ fn run(store: &Path, bug: PlantedBug, count: u64, time: Duration, told: &mut Tol
     }
 }
 
-/// Compares a store to what was told. Returns what is wrong.
+/// Compares a store with the children's reports. The error describes a mismatch.
 fn judge(store: &Path, told: &Told) -> Result<(), String> {
     let text = |error: StorageError| error.to_string();
     let engine = drave_storage::Engine::open(store, small()).map_err(text)?;
@@ -137,12 +137,12 @@ fn judge(store: &Path, told: &Told) -> Result<(), String> {
 }
 
 #[test]
-fn a_process_that_ends_at_any_step_has_lost_nothing() {
+fn a_crash_at_any_step_loses_no_durable_write() {
     for step in last_step::ALL {
         let store = tempfile::tempdir().unwrap();
         let mut told = Told::default();
         for round in 0..ROUNDS {
-            // Some steps come once a second, some hundreds of times.
+            // Some steps occur once a second, others hundreds of times.
             let is_rare = [
                 last_step::FLUSHED,
                 last_step::FREED,

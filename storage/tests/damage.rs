@@ -17,9 +17,9 @@ use drave_storage::{
 };
 
 const GROUPS: u64 = 3;
-/// Places at which each file is cut, and others at which a bit is flipped.
+/// The number of positions at which each file is truncated, and at which a bit is flipped.
 const PLACES: u64 = 6;
-/// Places at which each file of the journal is cut.
+/// The number of positions at which each journal file is truncated.
 const HOLES: u64 = 24;
 
 /// Content of a group.
@@ -73,7 +73,7 @@ fn held(
 fn write(store: &dyn LogStore, from: u64, to: u64, term: u64) {
     for group in (1..=GROUPS).map(GroupId) {
         for index in from..to {
-            // Some payloads lie in the journal only, some in the database.
+            // Some payloads are stored only in the journal, others in the database.
             let bytes = if index % 3 == 0 { 200 } else { 2_000 };
             append(store, group, &[entry(index, term, bytes)]);
         }
@@ -128,7 +128,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Opens a damaged store and compares its content. Returns the outcome.
+/// Opens a corrupt store and compares its content. Returns the outcome.
 fn verdict(path: &Path, whole: &[Held], what: &str) -> &'static str {
     let judge = || -> Result<(), StorageError> {
         let engine = Engine::open(path, small())?;
@@ -152,7 +152,7 @@ fn verdict(path: &Path, whole: &[Held], what: &str) -> &'static str {
     }
 }
 
-/// Damages a file of a copy at one place. Returns a line with the outcome.
+/// Corrupts one position of a file in a copy of the store. Returns a line with the outcome.
 fn damage(original: &Path, name: &Path, at: u64, cuts: bool, whole: &[Held]) -> String {
     let copied = tempfile::tempdir().unwrap();
     copy_directory(original, copied.path());
@@ -181,7 +181,7 @@ fn damage(original: &Path, name: &Path, at: u64, cuts: bool, whole: &[Held]) -> 
 }
 
 #[test]
-fn a_store_with_any_one_file_damaged_is_whole_or_refused() {
+fn a_store_with_any_one_corrupt_file_has_all_data_or_is_refused() {
     let original = tempfile::tempdir().unwrap();
     let whole = make(original.path());
     let mut report = String::new();
@@ -193,7 +193,7 @@ fn a_store_with_any_one_file_damaged_is_whole_or_refused() {
             continue;
         }
         for place in 0..PLACES {
-            // Both ends, and places that depend on the number of the file.
+            // Both ends of the file, and positions that depend on its number.
             let at = match place {
                 0 => 0,
                 1 => bytes - 1,
@@ -221,7 +221,7 @@ fn a_store_with_any_one_file_damaged_is_whole_or_refused() {
 }
 
 #[test]
-fn a_journal_that_is_cut_before_its_end_is_detected() {
+fn a_truncated_journal_is_detected() {
     let original = tempfile::tempdir().unwrap();
     let running = tempfile::tempdir().unwrap();
     let engine = open(running.path());
@@ -230,7 +230,7 @@ fn a_journal_that_is_cut_before_its_end_is_detected() {
     let whole: Vec<Held> = (1..=GROUPS)
         .map(|group| held(&*engine, GroupId(group), None).unwrap())
         .collect();
-    // What a crash would leave: most of it is only in the journal.
+    // The state after a crash: most data is only in the journal.
     wait_watermark(running.path());
     copy_directory(running.path(), original.path());
     drop(engine);

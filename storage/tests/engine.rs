@@ -24,12 +24,12 @@ fn bytes_below(path: &Path) -> u64 {
 }
 
 #[test]
-fn a_crash_loses_nothing_that_was_completed() {
+fn a_crash_loses_no_completed_write() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path());
     append(&*engine, G, &entries(0..500, 1, 700));
     engine.flush().unwrap();
-    // The copy is what a crash would leave.
+    // The copy has the state that a crash would leave.
     let crashed = tempfile::tempdir().unwrap();
     copy_directory(directory.path(), crashed.path());
     let found = open(crashed.path());
@@ -59,7 +59,7 @@ fn a_recovery_that_lost_synced_data_is_refused() {
     std::fs::copy(directory.path().join("synced"), old.path().join("synced")).unwrap();
     let text = refusal(old.path());
     assert!(text.contains("CURRENT names manifest"), "{text}");
-    // What was synced and is not in the database's files yet is cut off.
+    // Truncates synced data that is not in the database's files yet.
     let running = tempfile::tempdir().unwrap();
     let engine = open(running.path());
     append(&*engine, G, &entries(0..10, 1, 1_000));
@@ -91,7 +91,7 @@ fn a_running_engine_writes_its_watermark_within_seconds() {
 }
 
 #[test]
-fn one_directory_is_open_only_once() {
+fn a_store_cannot_be_opened_twice() {
     let directory = tempfile::tempdir().unwrap();
     let _held = open(directory.path());
     let error = Engine::open(directory.path(), small())
@@ -118,7 +118,7 @@ fn the_space_of_a_dropped_group_is_reclaimed() {
     assert!(before > 40 << 20, "{before} bytes");
     engine.submit(G, Write::Drop, None);
     engine.flush().unwrap();
-    // The other group's payloads lie between those that were dropped.
+    // The other group's payloads are interleaved with the dropped ones.
     let until = Instant::now() + Duration::from_secs(30);
     loop {
         let bytes = bytes_below(directory.path());
@@ -154,7 +154,7 @@ fn many_groups_and_writers_keep_their_order() {
                             completed.fetch_add(1, Ordering::Relaxed);
                         });
                         engine.submit(group, Write::Append(vec![entry(round, 1, 500)]), Some(done));
-                        // Reads race with eviction and never see a hole.
+                        // Reads race with eviction and never see a gap.
                         let read = engine.read(group, 0, 1_000, ALL).unwrap();
                         assert_eq!(read.len() as u64, round + 1);
                     }
@@ -181,7 +181,7 @@ fn many_groups_and_writers_keep_their_order() {
 }
 
 #[test]
-fn reads_that_race_with_truncation_and_purge_return_no_mixture() {
+fn reads_that_race_with_truncation_and_purge_are_consistent() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path());
     append(&*engine, G, &entries(0..200, 1, 600));

@@ -25,7 +25,8 @@ fn refusal(store: &Path) -> StorageError {
     Engine::open(store, small()).map(|_| ()).unwrap_err()
 }
 
-/// In software, checksums take most of RocksDB's time. It depends on how RocksDB was compiled.
+/// Software checksums would take most of RocksDB's CPU time. The build flags select the
+/// implementation.
 #[test]
 fn rocksdb_computes_checksums_in_hardware() {
     let store = tempfile::tempdir().unwrap();
@@ -38,7 +39,7 @@ fn rocksdb_computes_checksums_in_hardware() {
 fn a_store_whose_first_start_was_interrupted_is_created() {
     let store = tempfile::tempdir().unwrap();
     drop(open(store.path()));
-    // What `kill -9` leaves right after RocksDB has created a database.
+    // The state after `kill -9` right after RocksDB has created a database.
     let undo = |kinds: &[&str]| {
         fs::remove_file(store.path().join("synced")).unwrap();
         for file in kinds.iter().flat_map(|kind| of_kind(store.path(), kind)) {
@@ -56,17 +57,18 @@ fn a_store_whose_first_start_was_interrupted_is_created() {
         entries(0..300, 1, 2_000)
     );
     drop(engine);
-    // One that has anything is never created again.
+    // A database with data is never recreated.
     undo(&["log"]);
     let refused = refusal(store.path());
     assert!(refused.unrecoverable_damage().is_some(), "{refused}");
     assert!(!of_kind(store.path(), "sst").is_empty());
 }
 
-/// `recycled-logs.tar.gz` has two stores as a process leaves them that is killed, written by a version that used logs again:
-/// one as it is, and one that had cleaned a log again after a round was interrupted, which that version can't open.
+/// `recycled-logs.tar.gz` has two stores of a killed process, written by a version that recycled
+/// write-ahead logs. One is plain. In the other, a log was cleaned again after an interrupted
+/// round, and that version cannot open it.
 #[test]
-fn logs_that_were_used_again_are_recovered() {
+fn recycled_write_ahead_logs_are_recovered() {
     let folder = tempfile::tempdir().unwrap();
     let archive = "tests/recycled-logs.tar.gz";
     let mut tar = Command::new("tar");
@@ -85,7 +87,7 @@ fn logs_that_were_used_again_are_recovered() {
             let runs = engine.log(G).unwrap().read_run(1, 0, ALL).unwrap();
             assert_eq!(runs.len(), if name == "plain" { 0 } else { 600 });
         }
-        // From then on, none is used again.
+        // This version recycles no logs.
         let engine = open(&store);
         append(&*engine, G, &entries(end..end + 500, 1, 2_000));
         engine.flush_tables().unwrap();
@@ -96,7 +98,7 @@ fn logs_that_were_used_again_are_recovered() {
 }
 
 #[test]
-fn a_disk_that_does_not_answer_is_not_taken_for_damage() {
+fn an_io_error_at_startup_is_not_treated_as_corruption() {
     let store = tempfile::tempdir().unwrap();
     let engine = open(store.path());
     append(&*engine, G, &entries(0..10, 1, 100));
@@ -105,7 +107,7 @@ fn a_disk_that_does_not_answer_is_not_taken_for_damage() {
     for file in [log, store.path().join("synced")] {
         let kept = file.with_extension("kept");
         fs::rename(&file, &kept).unwrap();
-        // Its first page is never mapped: reading it is an I/O error.
+        // The first page of this file is never mapped, so reading it is an I/O error.
         symlink("/proc/self/mem", &file).unwrap();
         let refused = refusal(store.path());
         assert!(

@@ -76,7 +76,7 @@ fn check(engine: &Engine, group: GroupId, bytes_max: usize) {
 }
 
 #[test]
-fn cold_readers_get_every_entry_beside_the_packer_and_after_a_restart() {
+fn cold_readers_get_every_entry_during_packing_and_after_a_restart() {
     let store = tempfile::tempdir().unwrap();
     let engine = open_packing(store.path());
     let is_done = AtomicBool::new(false);

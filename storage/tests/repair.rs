@@ -93,7 +93,7 @@ fn a_flipped_bit_is_reported_never_served_and_repaired() {
     }
 }
 
-/// Repairs all damaged entries, a few at a time. Returns the number of repairs.
+/// Repairs all corrupt entries, a few at a time. Returns the number of repairs.
 fn repair_all(store: &dyn LogStore, whole: &[Entry], first: u64) -> usize {
     let end = whole.len() as u64;
     let (mut next, mut repairs) = (first, 0);
@@ -115,7 +115,7 @@ fn repair_all(store: &dyn LogStore, whole: &[Entry], first: u64) -> usize {
 }
 
 #[test]
-fn cut_files_are_repaired() {
+fn truncated_files_are_repaired() {
     let whole = entries(0..60, 1, ENTRY_BYTES);
     let cut_in_half = |path: &Path| {
         let file = fs::File::options().write(true).open(path).unwrap();
@@ -161,14 +161,14 @@ fn a_store_with_empty_journal_files_is_refused() {
 }
 
 #[test]
-fn a_log_with_a_damaged_end_takes_appends() {
+fn a_log_with_a_corrupt_end_accepts_appends() {
     let whole = entries(0..30, 1, ENTRY_BYTES);
     let directory = store_of(&whole);
     for entry in &whole[25..] {
         flip(directory.path(), entry);
     }
     let engine = open(directory.path());
-    // The new end lies between two damaged entries.
+    // The new end is between two corrupt entries.
     engine.submit(G, Write::Truncate { last: Some(26) }, None);
     append(&*engine, G, &entries(27..35, 2, ENTRY_BYTES));
     drop(engine);
@@ -183,7 +183,7 @@ fn a_log_with_a_damaged_end_takes_appends() {
 }
 
 #[test]
-fn a_repaired_entry_survives_the_deletion_of_the_damaged_file() {
+fn a_repaired_entry_survives_the_deletion_of_the_corrupt_file() {
     let whole = entries(0..200, 1, ENTRY_BYTES);
     let directory = store_of(&whole);
     flip(directory.path(), &whole[150]);
@@ -199,11 +199,11 @@ fn a_repaired_entry_survives_the_deletion_of_the_damaged_file() {
 }
 
 #[test]
-fn a_small_log_opens_after_appends_to_its_damaged_end_and_a_repair() {
+fn a_small_log_opens_after_appends_to_its_corrupt_end_and_a_repair() {
     let first = entries(0..1, 1, 1_000);
     let directory = store_of(&first);
     flip(directory.path(), &first[0]);
-    // After a crash, the end of the log has to be found out from the damaged entry.
+    // After a crash, the end of the log must be derived from the corrupt entry.
     let running = open(directory.path());
     append(&*running, GroupId(G.0 + 2), &entries(0..1, 1, 10));
     running.flush().unwrap();
@@ -219,9 +219,9 @@ fn a_small_log_opens_after_appends_to_its_damaged_end_and_a_repair() {
     assert_eq!(engine.read(G, 0, 2, ALL).unwrap(), whole);
 }
 
-/// Perhaps no other replica has it.
+/// The payload is kept because it may be the only copy.
 #[test]
-fn a_damaged_payload_is_not_moved_and_keeps_its_file() {
+fn a_corrupt_payload_is_not_moved_and_keeps_its_file() {
     let kept = entries(0..3, 1, ENTRY_BYTES);
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path());
@@ -230,7 +230,7 @@ fn a_damaged_payload_is_not_moved_and_keeps_its_file() {
     drop(engine);
     let file = flip(directory.path(), &kept[1]);
     let engine = open(directory.path());
-    // Most of what lies beside it goes.
+    // Deletes most of the other data in its segment.
     engine.submit(GroupId(G.0 + 1), Write::Drop, None);
     append(&*engine, GroupId(G.0 + 2), &entries(0..300, 1, 4_000));
     engine.flush().unwrap();

@@ -1,7 +1,7 @@
-//! Fails when the store has become much slower than a plain file on the same disk, in the same minute.
+//! Fails if the store is much slower than a plain file on the same disk, measured in the same run.
 //!
-//! `make bench` measures brokers; this only notices when something goes badly wrong.
-//! The limit is checked only if `DRAVE_TEST_LONG` is set, because it needs an idle machine.
+//! `make bench` measures brokers; this test only detects severe regressions. The limit is checked
+//! only if `DRAVE_TEST_LONG` is set, because it needs an idle machine.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
@@ -20,12 +20,13 @@ const ENTRIES: u64 = 1_024;
 const GROUPS: u64 = 8;
 /// Entries of all groups that are not durable yet.
 const IN_FLIGHT: u64 = 64;
-/// How much longer the store may take: it takes 0.8 to 1.4 times as long as the file …
+/// Maximum ratio of the store's time to the file's. The usual ratio is 0.8 to 1.4.
 const RATIO_MAX: f64 = 2.0;
-/// … and this for its own work, which counts where the disk is very fast, and without optimization.
+/// Extra allowance for the store's CPU work, which matters on a very fast disk and in unoptimized
+/// builds.
 const OWN_WORK_MAX: Duration = Duration::from_millis(200);
 
-/// As much as may be in flight, written and synced, again and again.
+/// Times a plain file: repeatedly writes and syncs as many bytes as the store may have in flight.
 fn of_a_file(folder: &Path) -> Duration {
     let mut file = File::create(folder.join("plain")).unwrap();
     let piece = vec![7; ENTRY_BYTES * IN_FLIGHT as usize / 2];
@@ -69,7 +70,7 @@ fn the_store_is_about_as_fast_as_a_plain_file() {
     let is_checked = std::env::var_os("DRAVE_TEST_LONG").is_some();
     let rounds = if is_checked { 4 } else { 1 };
     let mut best = [Duration::MAX; 2];
-    // Disks of other tenants' machines have bad moments: the best of each counts.
+    // Shared disks have latency spikes, so the best round of each is compared.
     for _ in 0..rounds {
         best[0] = best[0].min(of_a_file(folder.path()));
         best[1] = best[1].min(of_the_store(folder.path()));

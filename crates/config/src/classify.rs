@@ -7,13 +7,13 @@ use super::sources::{Entry, Source};
 use super::{OfListeners, RACK_AWARE_SELECTOR, SETTINGS, Setting, TopicDefaults, canonical, find};
 use crate::dynamic::{Support, TOPIC_CONFIGS};
 
-/// What to do with an entry.
+/// The classification of an entry.
 pub(crate) enum Meaning {
     Setting(&'static Setting),
     TopicDefault,
     /// `listener.name.NAME.KEY`
     OfListener,
-    /// A setting of Kafka that is interpreted together with others, by its name.
+    /// A Kafka setting, given by name, that is interpreted together with other settings.
     Checked(&'static str),
     /// Refused if remote storage is enabled, and otherwise irrelevant.
     TieringPlugin,
@@ -133,7 +133,7 @@ fn of_listener(entry: &Entry, rest: &str) -> Meaning {
         }
     }
     match unknown(entry) {
-        // A misspelled key of a listener is most likely about its security.
+        // A misspelled listener key is most likely a security setting.
         Meaning::Warning(message) if entry.source == Source::Variable => Meaning::Error(message),
         meaning => meaning,
     }
@@ -176,7 +176,7 @@ fn spelled(entry: &Entry, key: &str) -> String {
     format!("{prefix}{}", canonical(key).to_uppercase())
 }
 
-/// The broker's name for a topic config, or the key that differs by a few typing errors.
+/// Suggests a key: the broker setting for a topic config, or a key with a similar spelling.
 fn nearest(key: &str) -> Option<&'static str> {
     let key = canonical(key);
     let mut topic_configs = TOPIC_CONFIGS.iter();

@@ -49,13 +49,15 @@ impl Container {
         }
     }
 
-    /// The mounted `server.properties`. A file that cannot be accessed counts, so that it is reported.
+    /// The mounted `server.properties`. An inaccessible file is returned too, so that its error is
+    /// reported.
     pub(crate) fn properties(&self) -> Option<PathBuf> {
         let mut paths = MOUNTED_PROPERTIES.iter().map(|path| self.root.join(path));
         paths.find(|path| path.try_exists().unwrap_or(true))
     }
 
-    /// Listens where other containers and published ports reach the broker, and finds its files.
+    /// Defaults to addresses that other containers and published ports can reach, and locates the
+    /// broker's files.
     pub(crate) fn complete(&self, draft: &mut Draft) {
         if !draft.has("listen") && !draft.has("listeners") && !draft.has("advertised.listeners") {
             draft.derive("listen", "0.0.0.0:9092");

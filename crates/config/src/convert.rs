@@ -10,7 +10,7 @@ use super::{Overrides, SETTINGS};
 /// Returns the TOML text, whose comments list what was left out, and the same findings as a report.
 pub fn convert(path: &Path) -> Result<(String, Report), ConfigError> {
     let entries = sources::properties_file(path).map_err(ConfigError::new)?;
-    // Placeholders can name variables, but the result must not depend on drave's own.
+    // Placeholders can refer to variables, but the result must not depend on drave's variables.
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
         .filter(|(name, _)| !name.starts_with("DRAVE_"));
@@ -57,7 +57,7 @@ pub fn convert(path: &Path) -> Result<(String, Report), ConfigError> {
         }
     }
     if !report.errors.is_empty() {
-        // An unknown key: no broker starts from a file that lacks a security setting.
+        // This unknown key keeps a broker from starting with a file that lacks a security setting.
         lines.push("unresolved_errors = \"remove this line when the errors are fixed\"".to_owned());
     }
     Ok((lines.join("\n") + "\n", report))
@@ -83,7 +83,7 @@ fn line(key: &str, entry: &Entry) -> String {
     }
 }
 
-/// A line break would end the comment.
+/// Makes text safe for a TOML comment, which a line break would end.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }

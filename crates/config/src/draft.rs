@@ -9,7 +9,7 @@ use super::report::Report;
 use super::sources::{Entry, Source};
 use super::{Config, TopicDefaults, canonical, find};
 
-/// See the module's description.
+/// A configuration that is being assembled.
 pub(crate) struct Draft {
     pub config: Config,
     pub report: Report,
@@ -99,7 +99,7 @@ impl Draft {
         chosen.insert(key, entry);
     }
 
-    /// Sets a setting of the table.
+    /// Applies an entry to a setting from the table of settings.
     pub(crate) fn apply(&mut self, key: &'static str, entry: Entry) {
         let setting = find(key).expect("the key is in SETTINGS");
         if let Err(reason) = setting.set(&mut self.config, &entry.value) {
@@ -109,7 +109,7 @@ impl Draft {
         self.applied.insert(key.to_owned(), entry);
     }
 
-    /// Sets a setting to a value that follows from the others.
+    /// Sets a value that is derived from other settings.
     pub(crate) fn derive(&mut self, key: &'static str, value: impl ToString) {
         let entry = Entry {
             key: key.to_owned(),
@@ -164,7 +164,7 @@ impl Draft {
         self.report.warnings.push(entry.message(text));
     }
 
-    /// Where a configured path is in the file system.
+    /// Resolves a configured path against the file system root.
     pub(crate) fn resolve(&self, path: &Path) -> PathBuf {
         (path.strip_prefix("/")).map_or_else(|_| path.to_owned(), |rest| self.root.join(rest))
     }

@@ -18,7 +18,7 @@ pub enum Kind {
     Boolean,
     /// A 32-bit integer in a range.
     Int(i64, i64),
-    /// A 32-bit integer in a range, or the first one outside of it.
+    /// `IntOr(special, min, max)`: a 32-bit integer in a range, or the special value.
     IntOr(i64, i64, i64),
     /// A 64-bit integer in a range.
     Long(i64, i64),

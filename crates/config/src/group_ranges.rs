@@ -9,7 +9,7 @@ pub type Range = [u32; 3];
 /// The maximum of an unbounded range: the largest value of a config.
 pub const NO_MAX: u32 = i32::MAX as u32;
 
-/// Config of a group, and what it may be on a broker with these settings.
+/// A group config, and a function that derives its range from the broker's settings.
 type Ranged = (&'static str, fn(&Config) -> Range);
 
 /// The configs of groups that have a range.
@@ -111,7 +111,7 @@ pub const SESSIONS_AND_HEARTBEATS: [[&str; 2]; 3] = [
 ];
 
 impl Config {
-    /// Says which ranges are empty, or have members taken for dead between two heartbeats.
+    /// Reports an empty range, or a session timeout that does not exceed its heartbeat interval.
     pub(crate) fn group_fault(&self) -> Option<String> {
         let ranges = GROUP_RANGES.map(|(name, range)| (name, range(self)));
         let empty = ranges.iter().find(|(_, [min, _, max])| min > max);
@@ -139,7 +139,7 @@ mod tests {
     use super::super::tests::load;
 
     #[test]
-    fn a_broker_starts_with_timeouts_that_groups_can_keep() {
+    fn inconsistent_group_timeouts_are_refused() {
         let refused = |flags: &[&str]| load(None, flags).unwrap_err().to_string();
         let error = refused(&["--group-share-min-session-timeout-ms", "70000"]);
         let expected =

@@ -218,7 +218,7 @@ pub(crate) struct Match {
 }
 
 impl Match {
-    /// Whether the value asks for nothing but what drave does anyway.
+    /// Whether the value matches drave's fixed behaviour.
     pub(crate) fn is_harmless(&self, value: &str) -> bool {
         match self.class {
             Users if self.name == "opts" => !value.contains("java.security.auth.login.config"),

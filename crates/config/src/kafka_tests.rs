@@ -202,7 +202,7 @@ fn secured_replication_needs_peer_tls_unless_the_broker_is_alone() {
 }
 
 #[test]
-fn the_peer_port_is_open_no_wider_than_the_controller_listener() {
+fn the_peer_port_is_no_more_exposed_than_the_controller_listener() {
     for (controller, voters, expected) in [
         ("localhost:9094", "1@localhost:9094", "localhost:9094"),
         (":9094", "1@a:19094,2@b:19094", "0.0.0.0:9094"),
@@ -391,7 +391,7 @@ fn a_container_needs_at_most_its_advertised_listeners() {
 }
 
 #[test]
-fn a_conversion_lists_what_it_left_out_and_does_not_start_with_errors() {
+fn a_conversion_lists_omitted_settings_and_cannot_start_a_broker_if_it_has_errors() {
     let file = "log=debug\nlog.retention.hours=1\nbroker.rack=a\"b\\\\\nnum.io.threads=8\n";
     let setup = Setup::properties(file);
     let (toml, _) = setup.convert();

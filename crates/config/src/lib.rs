@@ -102,7 +102,7 @@ impl Setting {
         (self.set)(config, text).map_err(InvalidValue)
     }
 
-    /// Its value in `config`, as it is written in the file.
+    /// The setting's value in `config`, as it is written in the file.
     pub fn value(&self, config: &Config) -> String {
         (self.show)(config)
     }
@@ -117,7 +117,7 @@ macro_rules! settings {
             $($(#[doc = $doc])+ pub $field: $type,)+
             /// Defaults of topic configs.
             pub topic_defaults: TopicDefaults,
-            /// Settings of single listeners.
+            /// Per-listener settings.
             pub of_listeners: OfListeners,
         }
 

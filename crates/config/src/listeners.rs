@@ -145,7 +145,7 @@ fn mechanisms(config: &Config, listener: &Listener) -> Result<Vec<Mechanism>, St
     mechanisms.collect::<Result<_, _>>().map_err(fault)
 }
 
-/// The protocols of the listeners for clients, as far as they are known.
+/// The known protocols of the client listeners.
 pub(crate) fn protocols(config: &Config) -> impl Iterator<Item = SecurityProtocol> {
     let listeners = collect(config, &mut Vec::new());
     listeners.into_iter().map(|listener| listener.protocol)
@@ -176,7 +176,8 @@ pub(crate) fn secured_controller(config: &Config) -> Option<(&str, SecurityProto
     })
 }
 
-/// Those of `listeners`, without those of Kafka's controllers. None if any of them has a problem.
+/// The client listeners in `listeners`, without Kafka's controller listeners. Empty if any of them
+/// is invalid.
 fn named(config: &Config, problems: &mut Vec<String>) -> Vec<Listener> {
     let is_controller = |name: &String| config.controller_listener_names.0.contains(name);
     let own = |addresses: &Addresses| -> Vec<(String, HostPort)> {
@@ -229,7 +230,7 @@ fn has(listeners: &[Listener], name: &str) -> bool {
         .any(|listener| canonical(&listener.name).eq_ignore_ascii_case(name))
 }
 
-/// Refuses a setting that is missing, or that none of the listeners needs.
+/// Refuses a required setting that is missing, or a setting that no listener uses.
 fn check_use(
     listeners: &[Listener],
     needs: fn(SecurityProtocol) -> bool,
@@ -249,7 +250,7 @@ fn check_use(
     ))
 }
 
-/// Whether both can't be listened on.
+/// Whether two bind addresses conflict.
 pub(crate) fn clash(a: &HostPort, b: &HostPort) -> bool {
     let covers = |a: &HostPort, b: &HostPort| match a.ip() {
         Some(IpAddr::V4(ip)) => ip.is_unspecified() && !b.ip().is_some_and(|ip| ip.is_ipv6()),
@@ -259,7 +260,7 @@ pub(crate) fn clash(a: &HostPort, b: &HostPort) -> bool {
     a.port == b.port && a.port != 0 && (a.host == b.host || covers(a, b) || covers(b, a))
 }
 
-/// Says which of the settings that were given can't be given together.
+/// Reports mutually exclusive settings that were both given.
 pub(crate) fn contradiction(is_given: impl Fn(&str) -> bool) -> Option<String> {
     let first = |keys: [&'static str; 3]| keys.into_iter().find(|key| is_given(key));
     let one = first(["listen", "advertise", "listener.security.protocol"]);
@@ -359,7 +360,7 @@ impl Value for Names {
     }
 }
 
-/// Reads a list in which no name is empty or there twice.
+/// Parses a list, and rejects empty or duplicate names.
 fn entries<T>(
     text: &str,
     entry: impl Fn(&str) -> Result<(String, T), String>,
@@ -412,7 +413,7 @@ impl OfListeners {
         }))
     }
 
-    /// Whether there is such a key.
+    /// Whether `key` is a per-listener setting.
     pub(crate) fn has(key: &str) -> bool {
         matches!(OfListeners::default().set(key, ""), Some(Ok(())))
     }

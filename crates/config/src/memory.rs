@@ -15,7 +15,7 @@ use crate::Config;
 
 /// The default is the memory of the machine or container, divided by this.
 const MACHINE_SHARE: u64 = 4;
-/// The same for the sum of the defaults of several brokers on one machine.
+/// The corresponding divisor for the total of several brokers on one machine.
 const LOCAL_CLUSTER_SHARE: u64 = 2;
 /// Assumed if the machine's memory is unknown.
 const MACHINE_BYTES_ASSUMED: u64 = 4 << 30;
@@ -65,7 +65,7 @@ impl Memory {
         let all = config.memory_max_bytes.unwrap_or_else(|| default_bytes(1));
         let share = |parts: u64| usize::try_from(all / parts).unwrap_or(usize::MAX);
         let set = |bytes: Option<u64>| bytes.and_then(|bytes| usize::try_from(bytes).ok());
-        // The largest request or record fits, however little there is.
+        // The largest request or record must fit, however small the budget is.
         let largest = config.socket_request_max_bytes as usize;
         let remote = |parts| config.remote_url().map_or(0, |_| share(parts));
         let (remote_cache, remote_uploads) = (remote(9), remote(12));
@@ -111,7 +111,7 @@ fn share_of(available: u64, brokers: u32) -> u64 {
     (available / parts).max(BYTES_MIN)
 }
 
-/// Memory of the machine, of what `/proc/meminfo` says.
+/// Parses the machine's total memory from the contents of `/proc/meminfo`.
 fn total(machine: &str) -> Option<u64> {
     let line = machine
         .lines()
@@ -120,7 +120,8 @@ fn total(machine: &str) -> Option<u64> {
     Some(kib * 1024)
 }
 
-/// The lowest limit of the control groups that this process is in, of what `/proc/self/cgroup` says: a container's or a service's.
+/// The lowest memory limit among this process's cgroups, such as a container's or a service's.
+/// `groups` is the contents of `/proc/self/cgroup`.
 fn limit(mounted: &Path, groups: &str) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         let (_, controllers_and_path) = line.split_once(':')?;
@@ -150,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_limit_of_all_groups_counts() {
+    fn the_lowest_cgroup_limit_applies() {
         let folder = tempfile::tempdir().expect("a folder");
         let write = |name: &str, text: &str| {
             let path = folder.path().join(name);
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_counts_and_the_rest_is_shared_out() {
+    fn explicit_budgets_apply_and_the_others_are_derived_from_the_total() {
         let mut config = Config {
             memory_max_bytes: Some(1 << 30),
             ..Config::default()

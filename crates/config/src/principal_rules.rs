@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
 
-/// One rule and what separates it from the next.
+/// Matches one rule and its trailing separator.
 #[expect(clippy::unwrap_used, reason = "the pattern is a valid constant")]
 static RULE: LazyLock<Regex> = LazyLock::new(|| {
     let rule = r"\A\s*(?:DEFAULT|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?))?\s*(?:,|\z)";
@@ -40,7 +40,7 @@ enum Rule {
 #[derive(Debug)]
 struct Rewrite {
     pattern: Regex,
-    /// The same for a whole subject.
+    /// `pattern`, anchored to match the whole subject.
     whole: Regex,
     replacement: Vec<Piece>,
     case: Case,
@@ -114,7 +114,7 @@ impl PrincipalRules {
         })
     }
 
-    /// `None` if no rule matches: the client is refused.
+    /// Maps a subject to a principal name. `None` if no rule matches: the client is refused.
     pub fn apply(&self, subject: &str) -> Option<String> {
         self.rules.iter().find_map(|rule| match rule {
             Rule::Default => Some(subject.to_owned()),
@@ -153,7 +153,8 @@ impl Rewrite {
         })
     }
 
-    /// As Java's `replaceAll`, which also replaces the nothing after a match: `.*` matches twice.
+    /// Behaves like Java's `replaceAll`, which also replaces an empty match after a match: `.*`
+    /// matches twice.
     fn replace(&self, subject: &str) -> String {
         let (mut name, mut copied, mut from) = (String::new(), 0, 0);
         while let Some(groups) = self.pattern.captures_at(subject, from) {
@@ -184,7 +185,7 @@ impl Rewrite {
     }
 }
 
-/// Reads a replacement: `$1` is a group, `\` takes the next character as it is.
+/// Parses a replacement: `$1` is a capture group, and `\` escapes the next character.
 fn pieces(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
     let groups = pattern.captures_len() - 1;
     let mut pieces = Vec::new();
@@ -201,7 +202,7 @@ fn pieces(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
             ('$', Some(first)) if first as usize <= groups => {
                 let mut number = first as usize;
                 rest.next();
-                // More digits, as long as there is such a group.
+                // Consumes further digits while they name an existing capture group.
                 while let Some(next) = digit(rest.as_str())
                     && number * 10 + next as usize <= groups
                 {
@@ -226,9 +227,9 @@ mod tests {
 
     const ALICE: &str = "CN=Alice,OU=Billing,O=Example,C=NL";
 
-    /// What `SslPrincipalMapper` of Kafka 4.4.0 says.
+    /// The expected names come from `SslPrincipalMapper` of Kafka 4.4.0.
     #[test]
-    fn names_are_those_that_kafka_makes() {
+    fn principal_names_match_those_of_kafka() {
         for (rules, subject, expected) in [
             ("DEFAULT", ALICE, Some(ALICE)),
             (",DEFAULT,", ALICE, Some(ALICE)),
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_rule_is_named() {
+    fn an_error_quotes_the_invalid_rule() {
         for (rules, cause) in [
             ("", "at least one rule"),
             ("default", "`default`"),

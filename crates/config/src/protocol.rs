@@ -6,18 +6,18 @@ use serde::{Deserialize, Serialize};
 /// reorder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecurityProtocol {
-    /// Anybody may connect, and read along.
+    /// No encryption and no authentication.
     Plaintext,
-    /// TLS; anybody may connect.
+    /// TLS without SASL.
     Ssl,
-    /// Clients log in; their records can be read on the way.
+    /// SASL authentication without encryption.
     SaslPlaintext,
-    /// Clients log in over TLS.
+    /// SASL authentication over TLS.
     SaslSsl,
 }
 
 impl SecurityProtocol {
-    /// All of them, with Kafka's names.
+    /// All protocols, with Kafka's names.
     pub(crate) const ALL: [(SecurityProtocol, &str); 4] = [
         (SecurityProtocol::Plaintext, "PLAINTEXT"),
         (SecurityProtocol::Ssl, "SSL"),
@@ -60,7 +60,7 @@ pub struct ClientListener {
 }
 
 impl Default for ClientListener {
-    /// The one of a broker without settings.
+    /// The listener of a broker with the default configuration.
     fn default() -> Self {
         let protocol = SecurityProtocol::Plaintext;
         ClientListener {

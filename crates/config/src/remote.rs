@@ -27,7 +27,7 @@ pub struct BucketUrl {
     pub prefix: String,
 }
 
-/// The meaning of a URL such as `remote.log.storage.url`. Equal locations are the same store.
+/// A parsed URL such as `remote.log.storage.url`. Equal locations are the same store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
     /// `file://`
@@ -36,7 +36,7 @@ pub enum Location {
     Bucket(BucketUrl),
 }
 
-/// Completes a sentence about a URL. It does not repeat the URL, which could contain a secret.
+/// Why a URL is invalid, as the end of a sentence. It omits the URL, which could contain a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidUrl(&'static str);

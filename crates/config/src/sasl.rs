@@ -12,7 +12,7 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// In the order in which a broker offers them.
+    /// All mechanisms, in the order in which a broker offers them.
     pub const ALL: [Mechanism; 4] = [
         Mechanism::Scram(ScramMechanism::Sha512),
         Mechanism::Scram(ScramMechanism::Sha256),

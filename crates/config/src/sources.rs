@@ -37,7 +37,7 @@ impl Source {
 /// A key and its value. The value can be a password, so there is no `Debug`.
 #[derive(Clone)]
 pub(crate) struct Entry {
-    /// In any spelling; for a variable, in lower case and without the prefix.
+    /// The key in any spelling. For a variable, it is in lower case and has no prefix.
     pub key: String,
     pub value: String,
     pub source: Source,

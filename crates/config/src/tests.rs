@@ -1,4 +1,4 @@
-//! What files, variables and flags make of the settings.
+//! Tests of loading settings from files, environment variables and flags.
 
 use clap::{Args, FromArgMatches};
 
@@ -6,7 +6,7 @@ use super::container::Container;
 use super::report::Report;
 use super::*;
 
-/// The surroundings of a broker, with a temporary directory as the root of its container.
+/// A broker's environment, with a temporary directory as the root of its container.
 pub(crate) struct Setup {
     root: tempfile::TempDir,
     file: Option<PathBuf>,
@@ -102,7 +102,7 @@ fn load_bytes(file: Option<&[u8]>, flags: &[&str]) -> Result<Config, ConfigError
 }
 
 #[test]
-fn a_flag_beats_the_file_and_the_file_beats_the_default() {
+fn a_flag_overrides_the_file_and_the_file_overrides_the_default() {
     let file = "node_id = 2\nnum.partitions = 3\nauto_create_topics_enable = false";
     let config = load(Some(file), &["--num-partitions", "5"]).unwrap();
     assert_eq!((config.node_id, config.num_partitions), (2, 5));
@@ -111,7 +111,7 @@ fn a_flag_beats_the_file_and_the_file_beats_the_default() {
 }
 
 #[test]
-fn a_file_is_read_in_every_encoding_that_tells_itself() {
+fn a_file_must_be_utf8_or_have_a_byte_order_mark() {
     let text = "# für uns\r\nrack = \"küche\"\r\n";
     let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes);
     let marked = [&b"\xff\xfe"[..], &utf16.collect::<Vec<u8>>()].concat();
@@ -128,7 +128,7 @@ fn a_file_is_read_in_every_encoding_that_tells_itself() {
 }
 
 #[test]
-fn every_default_reads_back_as_itself() {
+fn every_default_round_trips() {
     for setting in SETTINGS {
         let mut config = Config::default();
         let text = setting.value(&config);
@@ -165,7 +165,7 @@ fn a_malformed_file_is_refused_with_its_line() {
 }
 
 #[test]
-fn a_bad_value_names_where_it_came_from() {
+fn an_invalid_value_is_reported_with_its_source() {
     let error = load(None, &["--listen", "localhost"])
         .unwrap_err()
         .to_string();
@@ -188,7 +188,7 @@ fn every_listener_is_on_loopback_by_default() {
 }
 
 #[test]
-fn without_peers_a_broker_is_alone() {
+fn a_broker_without_peers_is_a_single_node_cluster() {
     let config = load(None, &["--node-id", "7"]).unwrap();
     assert_eq!(config.brokers(), vec![(7, loopback(9093))]);
 }

@@ -49,7 +49,7 @@ impl Value for Option<Secret> {
     fn parse(text: &str) -> Result<Self, String> {
         Ok((!text.is_empty()).then(|| Secret::new(text)))
     }
-    /// Unlike other values, a secret does not read back.
+    /// Unlike other values, a secret does not round-trip.
     fn show(&self) -> String {
         self.as_ref()
             .map_or_else(String::new, |it| format!("{it:?}"))
@@ -106,7 +106,7 @@ impl ListenerSettings<'_> {
         })
     }
 
-    /// A file or inline PEM. Either one of the listener overrides both of the broker.
+    /// Selects a file or inline PEM. Either per-listener setting overrides both broker-wide ones.
     fn source(
         &self,
         (file_key, file): (&'static str, &Option<String>),
@@ -160,7 +160,7 @@ impl ListenerSettings<'_> {
 
     fn clients(&self) -> Result<Option<ClientCertificates>, String> {
         let config = self.config;
-        // As in Kafka, a SASL_SSL listener asks for certificates only by a setting of its own.
+        // As in Kafka, a SASL_SSL listener requests certificates only with a per-listener setting.
         let default = match self.protocol {
             SecurityProtocol::Ssl => config.ssl_client_auth,
             _ => ClientAuth::None,

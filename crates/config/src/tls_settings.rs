@@ -27,7 +27,7 @@ pub struct ClientCertificates {
     pub truststore: Truststore,
     /// The file with certificate revocation lists; `None` if revocation is not checked.
     pub crls: Option<PathBuf>,
-    /// Map a subject to a principal. `None` where SASL determines the principal.
+    /// Rules that map a subject to a principal. `None` where SASL determines the principal.
     pub principal_rules: Option<Arc<PrincipalRules>>,
 }
 

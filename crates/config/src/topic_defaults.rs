@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use super::value::InvalidValue;
 use crate::dynamic::{Kind, Support, TOPIC_CONFIGS, TopicConfig, sets_tiering_switch};
 
-/// Kafka's coarser names of a time: each is the second name, in so many milliseconds. A finer one wins.
+/// Kafka's time settings with coarser units: the name, the equivalent `.ms` setting, and the unit
+/// in milliseconds. A finer unit takes precedence.
 const COARSER: [(&str, &str, i64); 4] = [
     ("log.retention.minutes", "log.retention.ms", 60_000),
     ("log.retention.hours", "log.retention.ms", 3_600_000),
@@ -17,7 +18,8 @@ const COARSER: [(&str, &str, i64); 4] = [
 /// The broker's defaults for configs that a topic does not override.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicDefaults {
-    /// By the broker's name of the config, with the milliseconds of the unit in which it was given.
+    /// The values by broker setting name, each with the unit in which it was given, in
+    /// milliseconds.
     values: BTreeMap<&'static str, (i64, String)>,
 }
 
@@ -33,12 +35,12 @@ impl TopicDefaults {
         rows.filter(|name| !name.is_empty()).chain(coarser)
     }
 
-    /// Whether a default has this key.
+    /// Whether `key` names a topic default.
     pub(crate) fn has(key: &str) -> bool {
         TopicDefaults::default().set(key, "").is_some()
     }
 
-    /// Replaces those that `others` has.
+    /// Overrides these defaults with those in `others`.
     pub(crate) fn override_by(&mut self, others: TopicDefaults) {
         self.values.extend(others.values);
     }
@@ -58,7 +60,7 @@ impl TopicDefaults {
         if unit_ms > 1 {
             let number: i64 = value.parse().map_err(|_| "not an integer".to_owned())?;
             value = match number {
-                // For ever.
+                // A negative value means unlimited.
                 ..0 => number,
                 _ => number.saturating_mul(unit_ms),
             }
@@ -95,7 +97,7 @@ mod tests {
     use super::TopicDefaults;
 
     #[test]
-    fn what_server_properties_says_of_topics_is_understood() {
+    fn topic_defaults_are_read_from_server_properties() {
         let file = "min.insync.replicas = 2\nlog.retention.hours = 48\nlog_cleanup_policy = \"compact\"\n\
                     log.roll.ms = 5\nlog.roll.hours = 1\nlog.retention.bytes = 7";
         let defaults = load(Some(file), &[]).unwrap().topic_defaults;
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_wins_over_the_file() {
+    fn a_variable_overrides_the_file() {
         let variables = [("DRAVE_LOG_RETENTION_HOURS", "1")];
         let config = Setup::toml("log.retention.ms = 5").env(&variables).config();
         assert_eq!(
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_that_no_topic_could_have_is_refused() {
+    fn an_invalid_topic_default_is_refused() {
         for (line, reason) in [
             ("min.insync.replicas = 0", "at least 1"),
             ("log.retention.hours = \"x\"", "not an integer"),
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_of_server_properties_are_translated() {
+    fn a_kafka_name_in_a_toml_file_is_refused_with_the_drave_name() {
         let error = load(Some("log.dirs = \"/data\""), &[]).unwrap_err();
         assert!(
             error

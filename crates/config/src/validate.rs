@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_must_name_this_broker_and_nobody_twice() {
+    fn peers_must_include_this_broker_and_no_duplicates() {
         let refused = |peers: &str| load(None, &["--peers", peers]).unwrap_err().to_string();
         assert!(refused("2@127.0.0.1:1,3@127.0.0.1:2").contains("must include this broker"));
         assert!(refused("1@127.0.0.1:1,1@127.0.0.1:2").contains("broker 1 twice"));
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn half_of_what_security_needs_is_refused() {
+    fn incomplete_security_settings_are_refused() {
         let refused = |flags: &[&str]| load(None, flags).unwrap_err().to_string();
         let secure = ["--listener-security-protocol", "SASL_SSL"];
         assert!(refused(&secure).contains("SASL_SSL needs ssl.keystore.location"));
@@ -331,7 +331,7 @@ mod tests {
         }
         let proxied = ["--peer-advertise", "10.0.0.1:9093"];
         load(None, &[&peers[..], &proxied].concat()).unwrap();
-        // What a name means is known only where it is looked up.
+        // A host name may resolve differently on other machines.
         load(None, &["--peers", "1@one.example:9093"]).unwrap();
     }
 }

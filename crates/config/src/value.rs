@@ -278,9 +278,9 @@ impl Value for ConsoleChanges {
 #[error("{0}")]
 pub struct InvalidValue(pub(crate) String);
 
-/// A type of settings.
+/// The type of a setting's value.
 pub(crate) trait Value: Sized {
-    /// The error says what is expected.
+    /// Parses a value. The error describes the expected value.
     fn parse(text: &str) -> Result<Self, String>;
     /// Formats the value so that `parse` can read it.
     fn show(&self) -> String;

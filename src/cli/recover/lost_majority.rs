@@ -82,7 +82,7 @@ fn find_orphans(
         let orphan = quorum_loss::orphaned(store, group, node, lost);
         let orphan = orphan
             .and_then(|found| match found {
-                // On a new disk, this broker is none of those that survived.
+                // A broker with a new disk is not a surviving replica.
                 Some(orphan) if !lost.contains(&node.broker) => Ok(Some(orphan)),
                 _ => left_with_nothing(&image, store, group, node, lost),
             })
@@ -92,7 +92,7 @@ fn find_orphans(
     Ok(orphans)
 }
 
-/// A group of which nobody has any data. It has no voters any more, and begins anew.
+/// Handles a group whose data is lost on all brokers. It has no voters left, and restarts empty.
 fn left_with_nothing(
     image: &Image,
     store: &SharedStore,

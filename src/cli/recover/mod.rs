@@ -50,7 +50,8 @@ struct BrokerArgs {
     overrides: Overrides,
 }
 
-/// All settings are taken, so that the server's command line can be used again, but few matter here.
+/// Hides irrelevant settings from the help. All are accepted, so that the server's command line can
+/// be reused.
 fn hide_unused(arg: clap::Arg) -> clap::Arg {
     let id = arg.get_id().as_str();
     let is_setting = SETTINGS.iter().any(|setting| setting.key == id);

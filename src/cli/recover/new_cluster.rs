@@ -58,7 +58,7 @@ pub(super) fn run(args: &NewClusterArgs) -> anyhow::Result<()> {
         left.remove(&named.to_string());
     }
     stored_image::rename_cluster(&store, new).map_err(unreadable)?;
-    // Last: until then, the same can be done again.
+    // This step is last, so that an interrupted command can be repeated.
     directory.change_cluster(new.as_u128(), left.into_iter().collect())?;
     print_line(&format!(
         "done; for each remaining copy, run: drave recover new-cluster {new_id}"

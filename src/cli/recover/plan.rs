@@ -50,7 +50,7 @@ pub(super) struct Loss {
     pub(super) brokers: Vec<u32>,
     /// Committed entries.
     pub(super) entries: u64,
-    /// Records in them; `None` if the group is not a partition, or they can't be counted.
+    /// Records in those entries; `None` if the group is not a partition, or they can't be counted.
     pub(super) records: Option<i64>,
 }
 
@@ -132,7 +132,7 @@ fn check(reports: &[Report]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that no voter is forgotten: its copy might reach further.
+/// Checks that every voter is accounted for: a missing copy might have a longer log.
 fn check_voters(groups: &[GroupPlan], reports: &[Report], lost: &[u32]) -> anyhow::Result<()> {
     let has_report = |broker: &u32| reports.iter().any(|report| report.broker == *broker);
     for group in groups {
@@ -212,7 +212,7 @@ fn furthest(copies: &BTreeMap<u32, &ReplicaReport>, prefer: Option<u32>) -> u32 
 
 fn plan(group: u64, copies: &BTreeMap<u32, &ReplicaReport>, leader: u32) -> GroupPlan {
     let best = copies[&leader];
-    // Logs without a known entry in common: the older one has nothing that is still of use.
+    // If the logs have no known entry in common, the older log has no usable entries.
     let fork = |copy: &ReplicaReport| fork_of(copy, best).unwrap_or(0);
     let mut losing: Vec<_> = (copies.iter())
         .map(|(broker, copy)| (*broker, *copy, surplus(copy, best)))
@@ -244,7 +244,8 @@ fn plan(group: u64, copies: &BTreeMap<u32, &ReplicaReport>, leader: u32) -> Grou
     }
 }
 
-/// Records that a copy has from an index on. One of the two logs begins a term there, or ends, and tells the offset.
+/// The number of records in `copy` from the index `fork` on. One of the two logs starts a term or
+/// ends at that index, so its report has the offset.
 fn records_after(copy: &ReplicaReport, other: &ReplicaReport, fork: u64) -> Option<i64> {
     let offset = |copy: &ReplicaReport, at: u64| {
         let mut offsets = copy.offsets.iter();
@@ -255,7 +256,7 @@ fn records_after(copy: &ReplicaReport, other: &ReplicaReport, fork: u64) -> Opti
     Some(end - from)
 }
 
-/// Incarnations of a data directory that others have met, or that their metadata has.
+/// Incarnations of a data directory that the brokers have seen or have in their metadata.
 pub(super) fn incarnations(reports: &[Report], broker: u32, directory: Uuid) -> Vec<u64> {
     let met = reports.iter().flat_map(|report| &report.met);
     let of_it = met.filter(|(id, on, _)| (*id, *on) == (broker, directory));
@@ -309,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn of_one_past_the_latest_copy_goes_on_whatever_a_former_leader_has() {
+    fn the_latest_copy_of_one_history_is_kept_over_a_former_leaders_longer_log() {
         let copies = [
             copy(PARTITION, &[(1, 0)], 40, 30),
             copy(PARTITION, &[(1, 0), (2, 32)], 36, 34),
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn where_pasts_have_parted_the_one_with_more_goes_on_unless_another_one_is_preferred() {
+    fn the_diverged_history_with_more_data_is_kept_unless_another_is_preferred() {
         let copies = || {
             [
                 copy(PARTITION, &[(1, 0), (2, 30)], 33, 33),
@@ -460,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn no_copy_is_forgotten() {
+    fn a_restore_must_account_for_every_voter() {
         let whole = || copy(PARTITION, &[(1, 0)], 9, 9);
         let two = [report(1, whole()), report(2, whole())];
         let wishes = |without: &[u32]| Wishes {
@@ -477,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_named_that_the_metadata_does_not_know() {
+    fn the_plan_lists_groups_that_the_metadata_lacks() {
         let mut reports = [1, 2, 3].map(|id| report(id, copy(PARTITION, &[(1, 0)], 9, 9)));
         for report in &mut reports {
             report.known.pop();

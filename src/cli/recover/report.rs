@@ -17,7 +17,7 @@ use super::{BrokerArgs, open};
 
 /// Version of the format.
 const FORMAT: u32 = 1;
-/// Of a log's terms, the offsets of so many are told, from the last one on back.
+/// A report includes the offsets of this many of a log's latest terms.
 const OFFSETS: usize = 16;
 /// Entries searched for a command at the start of a term.
 const FIRST_ENTRIES: usize = 16;
@@ -29,9 +29,9 @@ pub(super) struct Report {
     pub(super) broker: u32,
     pub(super) directory: Uuid,
     pub(super) cluster: Option<Uuid>,
-    /// Data directories that it has met or heard of, each with an incarnation.
+    /// Data directories that the broker has seen or has in its metadata, each with an incarnation.
     pub(super) met: Vec<(u32, Uuid, u64)>,
-    /// Ids of all groups that its metadata knows.
+    /// Ids of all groups in the broker's metadata.
     pub(super) known: Vec<u64>,
     /// Topic id of each partition in its metadata, by group id.
     #[serde(default)]
@@ -39,7 +39,7 @@ pub(super) struct Report {
     /// Brokers on which its metadata places each group, by group id.
     #[serde(default)]
     pub(super) placed: BTreeMap<u64, Vec<u32>>,
-    /// The groups of which it has a replica.
+    /// The broker's replicas.
     pub(super) replicas: Vec<ReplicaReport>,
 }
 
@@ -47,16 +47,16 @@ pub(super) struct Report {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ReplicaReport {
     pub(super) group: u64,
-    /// The group for people.
+    /// Human-readable name of the group.
     pub(super) name: String,
     pub(super) lineage: TermHistory,
     /// Index after the last entry that is known to be committed.
     pub(super) committed_end: u64,
-    /// Brokers that vote.
+    /// Broker ids of the voters.
     pub(super) voters: Vec<u32>,
     /// When a command was last proposed, in ms since 1970; 0 if unknown.
     pub(super) last_ms: i64,
-    /// Of a partition: the offsets at the beginnings of terms and at the end, by index.
+    /// For a partition: the offsets at the start of terms and at the end of the log, by index.
     pub(super) offsets: Vec<(u64, i64)>,
     /// Timestamp and checksum of the first command of each term whose start is still in the log.
     #[serde(default)]
@@ -173,7 +173,7 @@ fn first_commands(log: &SharedLog, lineage: &TermHistory) -> BTreeMap<u64, (i64,
     commands.collect()
 }
 
-/// Directories of brokers with the incarnations that this one has met, or that its metadata has.
+/// Data directories with the incarnations that this broker has seen or has in its metadata.
 fn met(directory: &DataDirectory, image: &Image) -> Vec<(u32, Uuid, u64)> {
     let met = directory.met().into_iter();
     let registered = image.brokers.values().map(|broker| {

@@ -23,7 +23,7 @@ use super::plan::{self, GroupPlan, Plan, Wishes};
 use super::report::{self, Report};
 use super::{BrokerArgs, confirm, open};
 
-/// Groups with losses that are listed.
+/// Maximum number of groups with losses that are listed.
 const LISTED_MAX: usize = 20;
 const INTERRUPTED: &str =
     "`drave recover restore` was interrupted: write new reports on all brokers and run it again";
@@ -139,7 +139,7 @@ fn prepare(
     reports: &[Report],
 ) -> anyhow::Result<()> {
     let broker = directory.broker_id();
-    // Until the end, nobody may start on a part of it.
+    // No broker may start on a partially restored directory.
     directory.require_decision(INTERRUPTED)?;
     // The kept metadata may assign these group ids to new topics before this broker has started.
     let planned: BTreeSet<u64> = plan.groups.iter().map(|group| group.group).collect();

@@ -29,12 +29,12 @@ use crate::error::StorageError;
 use crate::journal::{Victim, is_out_of_space};
 use crate::space::ledger::Pressure;
 
-/// The collector is behind when one byte in this many of the journal is dead.
+/// The collector is behind when 1/N of the journal is dead.
 const DEAD_FRACTION_BEHIND: u64 = 3;
 
 /// The work on one segment.
 enum Task {
-    /// Finds out whether moving the payloads is worth it.
+    /// Determines whether moving the payloads is worthwhile.
     Examine {
         survey: Survey,
         pressure: Pressure,
@@ -57,7 +57,7 @@ pub(crate) struct Collector {
     survivors: PackSegment,
     has_sealed: bool,
     is_behind: bool,
-    /// A move has found no space, so only holes can help.
+    /// A move has run out of space, so only hole punching can help.
     is_blocked: bool,
 }
 

@@ -13,10 +13,10 @@ use crate::space::ledger::Pressure;
 const PAUSE: Duration = Duration::from_millis(8);
 /// Producers that write this much during a pause need the space more than a low latency.
 const BUSY_BYTES: u64 = 128 << 10;
-/// Steps between two pauses beside such producers.
+/// Steps between two pauses while producers write at that rate.
 const BUSY_STEPS: usize = 64;
 
-/// Body of the thread.
+/// The thread's main loop.
 pub(crate) fn run(shared: &Shared) {
     let _guard = AbortOnPanic;
     let (segments, housekeeper) = (&shared.index.segments, &shared.housekeeper);

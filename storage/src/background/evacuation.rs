@@ -196,7 +196,7 @@ impl Evacuation {
             let found = Live::of(rewrite.group.id, &piece, place);
             match moved {
                 Ok(()) => live.push(found),
-                // Perhaps no other replica has the entry, so what is left of it stays.
+                // This may be the entry's only copy, so its corrupt bytes are kept.
                 Err((index, reason)) => {
                     self.live_bytes += found.cost();
                     self.corrupt.push(found);
@@ -207,7 +207,7 @@ impl Evacuation {
         Ok(())
     }
 
-    /// Queues the moves. Those of a group whose entries may have been replaced are tried again.
+    /// Queues the moves. A group's moves are retried if its entries may have been replaced.
     fn queue(
         &mut self,
         shared: &Shared,
@@ -252,7 +252,7 @@ impl Evacuation {
             return Ok(Progress::Waiting(ticket));
         }
         last_step::MOVED.end_here();
-        // Only the index can say that the segment is empty.
+        // Only the index can confirm that the segment is empty.
         (shared.index.occupancy()).examined(self.segment, self.live_bytes.max(1));
         if self.pressure > Pressure::None {
             let from = self.live.last().map_or(0, |live| live.range().end);

@@ -28,7 +28,7 @@ struct Mailbox {
     synced: Position,
     /// Bytes that were synced since the last round of upkeep.
     synced_bytes: u64,
-    /// Deletions since the reclaimer last asked.
+    /// Deletions that the reclaimer has not taken yet.
     garbage: Garbage,
     pressure: Pressure,
     /// The time between two passes of the packer. `None`: it does not run.
@@ -68,14 +68,14 @@ impl Housekeeper {
         self.mailbox.lock().unpoisoned()
     }
 
-    /// Writes the watermark for all that is synced, of the journal and of the manifest.
+    /// Writes the watermark with the synced positions of the journal and the manifest.
     pub(crate) fn write_watermark(&self, db: &DB) -> io::Result<()> {
         let mut watermark = self.watermark.lock().unpoisoned();
         let position = self.lock().synced;
         assert!(position >= watermark.0, "the watermark must not decrease");
         let manifest = match manifest::sync(db.path(), watermark.1) {
             Ok(manifest) => manifest,
-            // RocksDB is replacing it right now: the next watermark has the new one.
+            // RocksDB is replacing the manifest: the next watermark will cover the new one.
             Err(error) if error.kind() == io::ErrorKind::NotFound => watermark.1,
             Err(error) => return Err(error),
         };
@@ -161,7 +161,7 @@ impl Housekeeper {
         (!mailbox.closing).then(|| std::mem::take(&mut mailbox.synced_bytes))
     }
 
-    /// The same for the reclaimer. Returns `false` when the store closes.
+    /// Waits for the reclaimer's next round. Returns `false` when the store closes.
     pub(crate) fn wait_for_garbage(&self, deadline: Option<Instant>, pause: Duration) -> bool {
         drop(self.wait(deadline, |it| it.is_reclaim_due));
         let mut mailbox = self.wait(Some(Instant::now() + pause), |_| false);

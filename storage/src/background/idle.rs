@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 /// A store is idle if it has written at most [`WRITTEN_MAX`] in this time.
 const WINDOW: Duration = Duration::from_secs(20);
 const WRITTEN_MAX: u64 = 4 << 20;
-/// With less that was written since the last time, there is little to give back.
+/// With fewer bytes written since the last release, a flush would free too little.
 const SPARE_MIN: u64 = 32 << 20;
 
-/// Whether a store has become idle.
+/// Detects when a store becomes idle.
 pub(crate) struct Idle {
     since: Instant,
-    /// Bytes written since then.
+    /// Bytes written in the current window.
     written: u64,
-    /// Bytes written since the store has last given back what it did not need.
+    /// Bytes written since the store last released unused resources.
     spare: u64,
 }
 
@@ -27,12 +27,12 @@ impl Idle {
         }
     }
 
-    /// When to ask again, even if nothing is written.
+    /// When to check again, even if nothing is written.
     pub(crate) fn due_at(&self) -> Option<Instant> {
         (self.spare >= SPARE_MIN).then(|| self.since + WINDOW)
     }
 
-    /// Counts bytes that were `written`. Returns whether something is to be given back now.
+    /// Counts `written` bytes. Returns whether the store should release unused resources now.
     pub(crate) fn has_begun(&mut self, now: Instant, written: u64) -> bool {
         self.written += written;
         self.spare += written;

@@ -28,10 +28,10 @@ pub(super) struct Batch {
 /// What a visit does with the entries after a log's last full pack.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Pass {
-    /// They become a smaller pack.
+    /// The entries become a smaller pack.
     #[default]
     Regular,
-    /// They wait for a later pass.
+    /// The entries wait for a later pass.
     Early,
 }
 

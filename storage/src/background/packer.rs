@@ -64,7 +64,7 @@ pub(crate) struct Packer {
     /// The logs that the pass has still to visit.
     pending: VecDeque<Arc<GroupLog>>,
     pass: Pass,
-    /// Bytes of work for the first of them in its current turn.
+    /// Bytes of work done on the first pending log in its current turn.
     turn_bytes: usize,
     /// The version of each log whose end was reached.
     finished: HashMap<GroupId, (Arc<GroupLog>, Version)>,

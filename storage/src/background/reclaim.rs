@@ -31,7 +31,7 @@ use crate::space::ledger::{Ledger, Pressure};
 const FAMILIES: [(&str, usize); 3] = [(keys::LOG, 8), (keys::STATE, 8), (keys::RUNS, 16)];
 /// Sorts after every key.
 const KEYS_END: [u8; 25] = [u8::MAX; 25];
-/// Deleted payloads wait until they may free this much in blob files, without pressure.
+/// Without disk pressure, blob files are reclaimed only when deletions may free this many bytes.
 const BLOB_BYTES_MIN: u64 = 16 << 20;
 /// RocksDB approximates the size of a range in whole blocks.
 const BLOCK_BYTES: u64 = 16 << 10;
@@ -48,7 +48,7 @@ struct Gap {
     to: Vec<u8>,
     /// An upper bound for the bytes of its live keys.
     live_bytes: u64,
-    /// Its dead bytes.
+    /// The dead bytes in the range.
     bytes: u64,
 }
 
@@ -56,7 +56,8 @@ struct Gap {
 pub(crate) struct Reclaimer {
     /// Whether RocksDB starts compactions.
     compacts: bool,
-    /// Number of column families to which `compacts` was applied. Zero: as they were opened.
+    /// Number of column families to which `compacts` was applied. Zero means that they still have
+    /// their initial options.
     families: usize,
     /// Deletions since the last survey.
     unsurveyed: Garbage,
@@ -73,7 +74,7 @@ pub(crate) struct Reclaimer {
 }
 
 impl Reclaimer {
-    /// `compacts` says how the database was opened.
+    /// `compacts` is whether the database was opened with automatic compactions.
     pub(crate) fn new(compacts: bool) -> Reclaimer {
         Reclaimer {
             compacts,
@@ -93,7 +94,7 @@ impl Reclaimer {
         self.compacts
     }
 
-    /// Body of the thread.
+    /// The thread's main loop.
     pub(crate) fn run(mut self, shared: &Shared) {
         let _guard = AbortOnPanic;
         let (mut deadline, mut pause) = (Some(Instant::now()), PAUSE);

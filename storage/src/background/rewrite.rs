@@ -1,4 +1,4 @@
-//! The protocol by which background jobs give entries another place.
+//! The protocol by which background jobs relocate entries.
 //!
 //! A job derives its change from the index, which lags behind the group's memory. The job must not
 //! read the index while a rewrite of the log is queued. Its change is discarded if another rewrite
@@ -29,7 +29,7 @@ pub(super) struct Rewrite {
 }
 
 impl Rewrite {
-    /// Precedes the read of the index. The error is a ticket that must be written first.
+    /// Must be called before reading the index. The error is a ticket that must be written first.
     pub(super) fn begin(shared: &Shared, group: Arc<GroupLog>) -> Result<Rewrite, u64> {
         let (state, rewrites, ticket) = {
             let inner = group.lock();

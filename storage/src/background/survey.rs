@@ -51,7 +51,7 @@ impl Live {
     }
 }
 
-/// What a survey does besides listing.
+/// The additional work of a survey, besides listing.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
     /// The payloads are sorted by group and index, in descending order.

@@ -70,7 +70,7 @@ impl Shared {
         Ok(true)
     }
 
-    /// A flush that runs out of space would end the process. Deletes the ballast if necessary.
+    /// A flush that runs out of space would abort the process. Deletes the ballast if necessary.
     fn has_space_to_flush(&self) -> io::Result<bool> {
         let needed = self.index.unflushed_changes() + self.sizes.ballast_bytes / 8;
         Ok(self.ballast.make_room(needed)? >= needed)
@@ -84,7 +84,7 @@ impl Shared {
         if empty.is_empty() {
             return Ok(false);
         }
-        // No startup may take the record that emptied them for a torn one.
+        // A startup must not mistake the record that emptied these segments for a torn one.
         (self.housekeeper.write_watermark(&index.db)).map_err(io("writing the watermark"))?;
         (index.free(&empty))
             .map_err(|error| io_error(index.db.path(), "freeing segments", error))?;
@@ -96,7 +96,7 @@ fn io(doing: &'static str) -> impl FnOnce(io::Error) -> StorageError {
     move |source| StorageError::Io { doing, source }
 }
 
-/// Body of the thread.
+/// The thread's main loop.
 pub(crate) fn run(shared: &Shared) {
     let _guard = AbortOnPanic;
     let (index, housekeeper) = (&shared.index, &shared.housekeeper);
@@ -145,7 +145,7 @@ pub(crate) fn run(shared: &Shared) {
 /// When the next round begins.
 pub(crate) enum Next {
     After(Duration),
-    /// This long after something was written.
+    /// After this delay from the next write.
     OnWork(Duration),
 }
 
@@ -175,7 +175,7 @@ pub(crate) fn round(shared: &Shared, collector: &mut Collector) -> Next {
         let frees = repeat(SLICE, || Ok(delete() || shared.free_empty_segments()?));
         attempt("freeing segments", frees)
     };
-    // Empty segments first: they cost nothing, and may end the pressure.
+    // Empty segments are freed first: that is cheap, and may end the pressure.
     free();
     let has_flushed = attempt("flushing the index", shared.flush_if_due(pressure));
     if has_flushed {

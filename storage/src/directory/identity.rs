@@ -15,8 +15,8 @@ use crate::limits::PEER_DIRECTORIES_MAX;
 
 /// Version 2 added the checksum, version 3 incarnations, version 4 addresses. All are still read.
 const FORMAT_VERSION: u32 = 4;
-/// Version of a directory that waits for a decision or has left brokers behind: earlier programs, which know of neither,
-/// refuse it.
+/// Version of a directory that awaits an operator's decision or has `left_behind` addresses.
+/// Earlier releases support neither, and refuse this version.
 const NEWEST_VERSION: u32 = 5;
 pub(crate) const IDENTITY: &str = "identity.json";
 
@@ -30,16 +30,16 @@ pub(crate) struct Identity {
     pub(crate) cluster_id: Option<Uuid>,
     #[serde(default, skip_serializing_if = "Incarnations::is_empty")]
     pub(crate) incarnations: Incarnations,
-    /// Directories of other brokers, the one met last at the end.
+    /// Directories of other brokers, with the most recently seen one last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) met: Vec<PeerDirectory>,
     /// Another broker knew a later incarnation than this directory has.
     #[serde(default, skip_serializing_if = "is_false")]
     pub(crate) outdated: bool,
-    /// Why no broker may use it until a person has decided.
+    /// The reason why no broker may use the directory until an operator decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) undecided: Option<String>,
-    /// Where the brokers are of the cluster that this directory was copied from.
+    /// Broker addresses of the cluster that this directory was copied from.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) left_behind: Vec<String>,
     /// CRC-32C of the other fields. Without it, a flipped bit could turn this into another replica.
@@ -47,14 +47,14 @@ pub(crate) struct Identity {
     pub(crate) checksum: Option<u32>,
 }
 
-/// Another broker's directory when it was last met.
+/// The last seen state of another broker's directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PeerDirectory {
     pub(crate) broker_id: u32,
     pub(crate) directory_id: Uuid,
     pub(crate) incarnation: u64,
-    /// Where the broker was reached. Set for at most one directory of a broker.
+    /// The broker's last known address. Set for at most one directory of a broker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) address: Option<String>,
 }
@@ -117,7 +117,7 @@ impl Identity {
         }
     }
 
-    /// Writes it to the directory `path`, durably.
+    /// Durably writes the identity to the directory `path`.
     pub(crate) fn write(&self, path: &Path) -> Result<(), StorageError> {
         let io = |source| StorageError::Io {
             doing: "writing the identity of the data directory",
@@ -128,7 +128,7 @@ impl Identity {
         replace_file(&path.join(IDENTITY), &bytes).map_err(io)
     }
 
-    /// Returns it in the version that it needs, with its checksum.
+    /// Returns the identity with its required format version and its checksum.
     pub(crate) fn sealed(mut self) -> Identity {
         self.format_version = if self.undecided.is_none() && self.left_behind.is_empty() {
             FORMAT_VERSION
@@ -147,8 +147,8 @@ impl Identity {
             .map(|met| met.incarnation)
     }
 
-    /// Stores a peer as the one met last, and forgets the peers met longest ago beyond the limit.
-    /// Without an address, the known one is kept.
+    /// Records a peer as the most recently seen, and evicts the least recently seen peers beyond
+    /// the limit. Without an address, the known one is kept.
     pub(crate) fn record_peer(
         &mut self,
         broker_id: u32,
@@ -225,14 +225,14 @@ impl Identity {
     }
 }
 
-/// Only the version, to distinguish a newer file from a damaged one.
+/// Only the version field, to distinguish a newer file from a corrupt one.
 #[derive(Deserialize)]
 struct Version {
     format_version: u32,
 }
 
-/// Cluster id of a directory, if it has one. Fails unless the directory belongs to this broker,
-/// which a damaged identity may still say.
+/// Cluster id of a directory, if it has one. Fails unless the directory belongs to this broker. A
+/// corrupt identity file is accepted if it still contains this broker's id.
 pub(crate) fn cluster_of(path: &Path, broker_id: u32) -> Result<Option<u128>, StorageError> {
     let is_own = match Identity::read(path) {
         Ok(Some(identity)) if identity.broker_id == broker_id => {
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_programs_refuse_a_directory_that_waits_for_a_decision() {
+    fn earlier_versions_refuse_a_directory_that_awaits_a_decision() {
         let mut identity = Identity::new(7);
         assert_eq!(identity.format_version, 4);
         identity.undecided = Some("two ways on".to_owned());

@@ -28,7 +28,7 @@ const START_BITS: u32 = 24;
 pub struct Incarnations(Vec<u64>);
 
 impl Incarnations {
-    /// Accepts them from another node or a file; `None` if there are too many.
+    /// Wraps incarnations from another node or a file; `None` if there are too many.
     pub fn new(oldest_first: Vec<u64>) -> Option<Incarnations> {
         (oldest_first.len() <= INCARNATIONS_MAX).then_some(Incarnations(oldest_first))
     }
@@ -38,7 +38,7 @@ impl Incarnations {
         self.0.is_empty()
     }
 
-    /// All, oldest first.
+    /// All incarnations, oldest first.
     pub fn as_slice(&self) -> &[u64] {
         &self.0
     }
@@ -59,8 +59,8 @@ impl Incarnations {
         Incarnations(next)
     }
 
-    /// Adds an incarnation that others have met, as a person has decided: this copy goes on in the place of the one that
-    /// they met.
+    /// Adds an incarnation that other brokers have seen, after an operator has decided that this
+    /// copy replaces the one they saw.
     #[must_use]
     pub fn with(&self, known: u64) -> Incarnations {
         let mut all = self.0.clone();
@@ -72,13 +72,13 @@ impl Incarnations {
         Incarnations(all)
     }
 
-    /// Whether `known` can be one of these. If not, this directory is an older copy of the one that
-    /// was met as `known`, or has diverged from it.
+    /// Whether `known` can be one of these incarnations. If not, this directory is an older copy of
+    /// the directory that had `known`, or has diverged from it.
     pub fn may_include(&self, known: u64) -> bool {
         if self.0.contains(&known) {
             return true;
         }
-        // Starts before the oldest one kept are unknown, not contradicted.
+        // An incarnation before the oldest retained one cannot be ruled out.
         start_number(known)
             < self
                 .0
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_can_take_the_place_of_what_others_have_met() {
+    fn a_copy_can_adopt_an_incarnation_that_peers_have_seen() {
         let copy = started(3);
         let original = copy.with_next().with_next();
         let adopted = copy.with(original.current()).with(copy.current());
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn incarnations_of_earlier_versions_contradict_nothing() {
+    fn incarnations_of_earlier_versions_cause_no_conflict() {
         let before = 0x9234_5678_9abc_def0;
         assert!(started(1).may_include(before));
         assert_eq!(start_number(before), 0);

@@ -10,7 +10,7 @@ use crate::error::StorageError;
 const LOCK: &str = "lock";
 /// Directory of the store.
 pub(crate) const STORE: &str = "store";
-/// Prefix of names that are set aside within a data directory.
+/// Name prefix of quarantined data within a data directory.
 pub(crate) const ASIDE_PREFIX: &str = "damaged-";
 
 /// Locks a data directory until the returned file is dropped.
@@ -36,8 +36,8 @@ pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
     }
 }
 
-/// Whether a file belongs to no format: it stays when the directory is formatted or set aside. Volumes come with
-/// `lost+found`, network storage shows its snapshots in `.snapshot`, and neither can be moved.
+/// Whether a file stays in place when the directory is formatted or quarantined. Volumes have
+/// `lost+found`, network storage has `.snapshot`, and neither can be moved.
 pub(crate) fn is_kept(name: &OsStr) -> bool {
     let has_prefix = |prefix: &str| name.as_encoded_bytes().starts_with(prefix.as_bytes());
     name == LOCK || name == "lost+found" || has_prefix(".") || has_prefix(ASIDE_PREFIX)

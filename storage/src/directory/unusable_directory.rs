@@ -28,7 +28,7 @@ impl UnusableDirectory {
     pub fn lock(path: &Path, broker_id: u32) -> Result<UnusableDirectory, StorageError> {
         let lock = lock(path)?;
         let cluster_id = cluster_of(path, broker_id)?;
-        // A link stays; its target is moved.
+        // A symbolic link stays in place; its target is moved.
         let path = fs::canonicalize(path)
             .map_err(|error| refused(path, format!("can't be found: {error}")))?;
         Ok(UnusableDirectory {
@@ -38,12 +38,12 @@ impl UnusableDirectory {
         })
     }
 
-    /// Id of its cluster, if it still has a readable one.
+    /// The directory's cluster id, if it is still readable.
     pub fn cluster_id(&self) -> Option<u128> {
         self.cluster_id
     }
 
-    /// Bytes that its store occupies on disk.
+    /// Bytes that the directory's store occupies on disk.
     pub fn bytes(&self) -> io::Result<u64> {
         store_bytes(&self.path)
     }
@@ -73,7 +73,8 @@ impl UnusableDirectory {
         let names = fs::read_dir(&self.path)?.map(|file| Ok(file?.file_name()));
         let mut names = names.collect::<io::Result<Vec<_>>>()?;
         names.retain(|name| !is_kept(name));
-        // The identity goes last: after a crash, what is left is still recognised as this broker's.
+        // The identity moves last, so that after a crash the remaining files are still recognised
+        // as this broker's.
         names.sort_by_key(|name| name == IDENTITY);
         for name in names {
             fs::rename(self.path.join(&name), inside.join(&name))?;
@@ -120,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_set_aside_whole_and_another_one_takes_its_place() {
+    fn a_directory_is_quarantined_whole_and_replaced_by_an_empty_one() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("data");
         for inside in [false, true] {
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_directory_of_this_broker_is_locked_even_if_its_identity_is_damaged() {
+    fn only_this_brokers_directory_is_locked_even_if_its_identity_is_corrupt() {
         let folder = tempfile::tempdir().unwrap();
         used_directory(folder.path());
         let of =

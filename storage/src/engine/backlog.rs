@@ -1,7 +1,7 @@
 //! The queue of durable records between the committer ([`crate::engine::committer`]) and the
 //! indexer ([`crate::engine::indexer`]).
 //!
-//! Appended entries stay in the tail cache until they are indexed, so nobody waits for a record
+//! Appended entries stay in the tail cache until they are indexed, so no caller waits for a record
 //! that has only appends. Such records accumulate, and the indexer wakes up once for many of them.
 
 use std::collections::VecDeque;
@@ -15,9 +15,9 @@ use crate::journal::{Content, Position};
 use crate::limits::INDEX_DELAY_BYTES_MAX;
 use crate::poison::Unpoisoned;
 
-/// Appends wait for the indexer for at most this time …
+/// Maximum time for which appends wait for the indexer.
 const DELAY_MAX: Duration = Duration::from_millis(50);
-/// … or until they total this fraction of the writer's queue, in which they still count.
+/// Appends are indexed once they total 1/N of the writer's queue, in which they still count.
 const DELAYED_QUEUE_FRACTION: usize = 8;
 
 /// The writes of a journal record that is durable, and their changes to the index.
@@ -34,7 +34,7 @@ pub(super) struct Durable {
 struct State {
     records: VecDeque<Durable>,
     bytes: usize,
-    /// Somebody may be waiting for one of the records.
+    /// A caller may be waiting for one of the records.
     is_urgent: bool,
     /// The indexer waits for a first record.
     is_idle: bool,

@@ -6,7 +6,7 @@ use std::cell::Cell;
 enum State {
     Outside,
     Inside,
-    /// Inside, and a wake-up was postponed.
+    /// The thread is inside a batch, and has postponed a wake-up.
     WakeDue,
 }
 

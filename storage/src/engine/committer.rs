@@ -82,7 +82,7 @@ impl Committer {
         }
     }
 
-    /// Body of the thread.
+    /// The thread's main loop.
     pub(crate) fn run(mut self, shared: &Shared) {
         let _guard = AbortOnPanic;
         let mut probe = SyncProbe::default();
@@ -146,7 +146,8 @@ impl Committer {
         if self.must_wait_for(shared, &record, indexed) {
             self.barrier = self.ticket;
         }
-        // Before the index changes: a deletion that is visible there can be put under the watermark.
+        // This precedes the index update, so that the watermark can cover any deletion visible in
+        // the index.
         shared.housekeeper.synced(record.end, size.bytes);
         (shared.backlog).push(record, has_deferred || self.barrier == self.ticket);
         Ok(true)

@@ -14,7 +14,7 @@ use crate::log::Entry;
 /// A store is idle if less than [`IDLE_BYTES`] is appended in this time.
 pub(crate) const IDLE_WINDOW: Duration = Duration::from_secs(15);
 const IDLE_BYTES: usize = 1 << 20;
-/// An idle store keeps one in this many bytes of the limit.
+/// An idle store shrinks its cache to 1/N of the limit.
 const IDLE_FRACTION: usize = 8;
 
 /// A written append.

@@ -18,7 +18,7 @@ pub(crate) struct GroupLog {
 
 #[derive(Default)]
 pub(crate) struct Inner {
-    /// After the last submission, written or not.
+    /// The state after the last submission, whether or not it is written.
     pub(crate) state: GroupState,
     pub(crate) tail: Tail,
     /// Byte position of the end of the log: payload bytes appended since it was created, purged ones included.
@@ -36,7 +36,7 @@ pub(crate) struct Inner {
     pub(crate) submission: u64,
     /// Ticket of the last queued write that was not an append.
     pub(crate) state_ticket: u64,
-    /// The files of the database know which records of runs are deleted.
+    /// Whether the deletions of run records have been flushed to the database's files.
     pub(crate) runs_settled: bool,
     /// The packer has visited the entries before this index since the group was opened.
     pub(crate) packer_index: u64,

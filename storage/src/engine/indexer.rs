@@ -27,7 +27,7 @@ impl Indexer {
         }
     }
 
-    /// Body of the thread.
+    /// The thread's main loop.
     pub(crate) fn run(mut self, shared: &Shared, on_damage: fn(&StorageError)) {
         let _guard = AbortOnPanic;
         let mut window_start = Instant::now();

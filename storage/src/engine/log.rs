@@ -23,7 +23,7 @@ pub(super) struct EngineLog {
 }
 
 impl EngineLog {
-    /// Reads the database once all queued writes of this group, appends aside, are in it.
+    /// Returns a reader once all queued writes of this group, except appends, are in the database.
     fn settled_reader(&self) -> Reader<'_> {
         let shared = &self.engine.shared;
         shared.wait_for_state(&self.group);
@@ -35,7 +35,7 @@ impl EngineLog {
     }
 }
 
-/// Ends the process if what a write depends on could not be read or written.
+/// Aborts the process if data that a write depends on could not be read or written.
 fn or_abort(result: Result<(), StorageError>) {
     if let Err(error) = result {
         fatal("preparing a write", &error);
@@ -170,7 +170,7 @@ impl Log for EngineLog {
         if let Some(place) = piece.ok().flatten().and_then(|piece| piece.place()) {
             return Some(store.segments.get(place.segment)?.path.clone());
         }
-        // An earlier version wrote it.
+        // An earlier version wrote the payload to a blob file.
         let key = keys::entry_bound(self.group.id, index);
         blob_files::find(store.db.path(), &key)
     }

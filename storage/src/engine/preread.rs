@@ -1,4 +1,4 @@
-//! Reads what a truncation or a repair depends on, before it takes effect.
+//! Reads the stored data that a truncation or a repair depends on, before the write takes effect.
 //!
 //! The read does not hold the group's lock, because async threads take that lock and must not wait
 //! for the disk. The result is therefore valid only if the log was not rewritten meanwhile.

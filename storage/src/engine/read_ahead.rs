@@ -95,7 +95,7 @@ impl ReadAhead {
     }
 }
 
-/// Body of the thread.
+/// The thread's main loop.
 pub(crate) fn run(read_ahead: &ReadAhead, index: &Index) {
     let _guard = AbortOnPanic;
     while let Some(request) = read_ahead.next(&index.segments) {

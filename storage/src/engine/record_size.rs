@@ -10,11 +10,11 @@ use crate::log::Write;
 #[derive(Clone, Copy, Default)]
 pub(super) struct RecordSize {
     pub(super) count: usize,
-    /// Bytes that they have reserved in the queue.
+    /// Bytes that the writes have reserved in the queue.
     pub(super) bytes: usize,
     /// The part of `bytes` that goes into the index, at most.
     index_bytes: usize,
-    /// Entries and other keys.
+    /// The number of entries and other keys.
     keys: usize,
 }
 

@@ -17,11 +17,11 @@ use crate::journal::{
 };
 use crate::planted_bugs::{REUSE_UNRECOGNIZED_FILES, SKIP_RECORDS};
 
-/// Why a store can't be used as it is.
+/// Why a store cannot be opened.
 pub(crate) enum Refusal {
-    /// A newer program wrote it, in this version of the format.
+    /// A newer release wrote the store, in this format version.
     Newer(u32),
-    /// It lacks something that was synced.
+    /// The store lacks synced data.
     Lost(String),
     /// The disk or the database failed.
     Failed(StorageError),
@@ -33,7 +33,8 @@ impl From<StorageError> for Refusal {
     }
 }
 
-/// Applies to the database what it lacks of the journal. Returns both, and where the journal ends.
+/// Replays the journal records that the database lacks. Returns the index and the end of the
+/// journal.
 pub(crate) fn recover(
     db: DB,
     synced: Option<Synced>,
@@ -150,7 +151,8 @@ fn keys_without_files(index: &Index, end: u32) -> Result<Vec<u32>, rocksdb::Erro
     Ok(found)
 }
 
-/// Checks the version of the format, and gives a database the current one that is new or of a version without a journal.
+/// Checks the format version. A new database, or one from a version without a journal, gets the
+/// current version.
 fn take_over(db: &DB, synced: Option<Synced>) -> Result<(), Refusal> {
     let failed = |doing| move |error| io_error(db.path(), doing, error);
     let found = (db.get(keys::FORMAT_KEY)).map_err(failed("reading the format version"))?;
@@ -181,7 +183,8 @@ fn take_over(db: &DB, synced: Option<Synced>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Reads what the database knows of the journal, and up to where that is.
+/// Reads the stored segment occupancy, and the journal position up to which the database is
+/// complete.
 fn stored(db: &DB, segments: &Segments) -> Result<(Occupancy, Position), StorageError> {
     let failed = |error| io_error(db.path(), "reading the journal metadata", error);
     let unreadable = || StorageError::Damaged {
@@ -219,7 +222,7 @@ fn stored(db: &DB, segments: &Segments) -> Result<(Occupancy, Position), Storage
     Ok((occupancy, position))
 }
 
-/// Applies records to a database that nobody else uses yet.
+/// Applies records to a database that is not in use yet.
 struct Recovery<'a> {
     db: &'a DB,
     flushed: Position,

@@ -14,7 +14,7 @@ use crate::{EngineOptions, GroupId, LogStore, RunRecord, SharedLog, Write};
 const G: GroupId = GroupId(7);
 const RECORD_BYTES: usize = 4_000;
 
-/// Options with which a few megabytes are many files.
+/// Opens an engine with options that split a few MB into many files.
 fn open(path: &Path) -> std::sync::Arc<Engine> {
     let options = EngineOptions {
         write_buffer_bytes: 1 << 20,
@@ -77,7 +77,7 @@ fn only_the_first_run_makes_the_database_unreadable_for_versions_without_runs() 
 }
 
 #[test]
-fn a_run_that_is_written_again_at_once_has_only_its_new_records() {
+fn a_run_that_is_rewritten_immediately_has_only_its_new_records() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path());
     let log = engine.log(G).unwrap();
@@ -88,7 +88,7 @@ fn a_run_that_is_written_again_at_once_has_only_its_new_records() {
         write(&log, 1, positions.clone(), fill);
         engine.flush().unwrap();
         engine.flush_tables().unwrap();
-        // Longer than it takes to delete files.
+        // Waits longer than the deletion of files takes.
         std::thread::sleep(Duration::from_millis(50));
         let found = log.read_run(1, 0, usize::MAX).unwrap();
         assert!(found == records(positions, fill), "{} records", found.len());
@@ -110,7 +110,7 @@ fn the_space_of_a_deleted_run_is_reclaimed() {
     assert!(full > 48_000_000, "{full}");
     delete(&log, 1);
     let until = Instant::now() + Duration::from_secs(20);
-    // Less than 16 MiB wait for more.
+    // Up to 16 MiB of garbage may remain until more accumulates.
     while table_bytes(directory.path()) > 17_000_000 {
         let left = table_bytes(directory.path());
         assert!(Instant::now() < until, "{left} of {full} bytes are left");
@@ -119,14 +119,14 @@ fn the_space_of_a_deleted_run_is_reclaimed() {
     assert_eq!(log.read_run(2, 0, usize::MAX).unwrap(), records(0..10, 2));
 }
 
-/// Records that are one write and one table.
+/// Submits the records as one write, which becomes one table.
 fn write_table(log: &SharedLog, run: u64, positions: std::ops::Range<u64>, fill: u8) {
     let records = records(positions, fill);
     log.submit(Write::Run { run, records }, None);
 }
 
 #[test]
-fn many_records_at_once_are_written_once() {
+fn a_large_batch_of_run_records_is_written_only_once() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path());
     let log = engine.log(G).unwrap();
@@ -147,7 +147,7 @@ fn many_records_at_once_are_written_once() {
 }
 
 #[test]
-fn tables_keep_their_place_among_other_writes() {
+fn ingested_tables_are_ordered_with_other_writes() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path());
     let log = engine.log(G).unwrap();
@@ -165,14 +165,14 @@ fn tables_keep_their_place_among_other_writes() {
 }
 
 #[test]
-fn tables_survive_the_end_of_the_process() {
+fn ingested_tables_survive_a_crash() {
     let directory = tempfile::tempdir().unwrap();
     let copy = tempfile::tempdir().unwrap();
     let engine = open(directory.path());
     let log = engine.log(G).unwrap();
     write(&log, 1, 0..10, 1);
     delete(&log, 1);
-    // Over the deletion, so that it takes a sequence number.
+    // The table overlaps the deletion, so that it takes a sequence number.
     write_table(&log, 1, 0..1_000, 2);
     engine.flush().unwrap();
     let files = |folder: &str| fs::read_dir(directory.path().join(folder)).unwrap();

@@ -1,8 +1,9 @@
-//! The groups of an engine: applies writes to memory and queues them for the database, and joins
-//! both for reads.
+//! The groups of an engine. Writes are applied to memory and queued for the database, and reads
+//! combine both.
 //!
-//! A write takes effect in memory under its group's lock before it is queued. So memory is always
-//! ahead of the database, and whatever is not in a group's tail cache is in the database.
+//! A write takes effect in memory under its group's lock before it is queued. Memory is therefore
+//! always ahead of the database, and every entry that is not in a group's tail cache is in the
+//! database.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -54,7 +55,7 @@ pub(crate) struct Shared {
     /// Whether the packer lacks disk space, so that garbage collection must not wait for it.
     pub(crate) is_packing_paused: AtomicBool,
     pub(crate) failures: Failures,
-    /// Corrupt entries that a background job has met, until the owner takes them.
+    /// Corrupt entries that a background job has found, until the owner takes them.
     pub(crate) corrupt: Mutex<Vec<StorageError>>,
     pub(crate) sizes: Sizes,
     pub(crate) tail_cache_bytes: u64,
@@ -173,8 +174,9 @@ impl Shared {
         self.submit_reserved(group, write, table, completion, bytes)
     }
 
-    /// Has the database know for good which records of runs are deleted. A table is in it for good at once: if a start deleted
-    /// them again, it would delete those in the table too.
+    /// Flushes the deletions of run records to the database's files. An ingested table is durable
+    /// immediately, so replaying an earlier deletion at startup would delete the table's records
+    /// too.
     fn settle_runs(&self, group: &GroupLog) -> Result<(), StorageError> {
         let ticket = {
             let mut inner = group.lock();
@@ -253,7 +255,7 @@ impl Shared {
             return Ok(());
         }
         match self.index.db.create_cf(keys::RUNS, &self.runs_options) {
-            // Another thread may have been faster.
+            // Another thread may have created it concurrently.
             Err(error) if !exists() => Err(io_error(
                 self.index.db.path(),
                 "creating a column family",
@@ -470,7 +472,7 @@ impl Shared {
         (self.lagging_read_bytes).fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Queues a corrupt entry that a background job has met, for the owner to repair.
+    /// Queues a corrupt entry that a background job has found, for the owner to repair.
     pub(crate) fn report_corrupt(&self, error: StorageError) {
         let mut reports = self.corrupt.lock().unpoisoned();
         if reports.len() < CORRUPT_ENTRIES_REPORTED_MAX {
@@ -478,7 +480,7 @@ impl Shared {
         }
     }
 
-    /// Waits until all queued writes of the group, appends aside, are in the database.
+    /// Waits until all queued writes of the group, except appends, are in the database.
     pub(crate) fn wait_for_state(&self, group: &GroupLog) {
         let ticket = group.lock().state_ticket;
         self.writer.wait_written(ticket);
@@ -489,7 +491,7 @@ impl Shared {
 fn first_stale(state: &GroupState, entries: &[Entry]) -> Option<usize> {
     let mut checked = 0;
     for run in entries.chunk_by(|a, b| a.term == b.term) {
-        // Terms ascend, so the ends of a run decide for the entries between them.
+        // Terms ascend, so checking both ends of a run covers the entries between them.
         let expected = |entry: &Entry| state.term_at(entry.index);
         let term = Some(run[0].term);
         if expected(&run[0]) != term || expected(&run[run.len() - 1]) != term {
@@ -503,7 +505,7 @@ fn first_stale(state: &GroupState, entries: &[Entry]) -> Option<usize> {
     None
 }
 
-/// The garbage of `count` deleted entries of a log with `payload_bytes`, at most.
+/// An upper bound for the garbage of `count` deleted entries of a log with `payload_bytes`.
 fn entries_garbage(count: u64, payload_bytes: u64) -> Garbage {
     let inline = count
         .saturating_mul(PLACED_BYTES_MIN as u64)

@@ -10,9 +10,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Faster syncs need no explanation.
+/// Faster syncs trigger no probe.
 const SLOW_SYNC: Duration = Duration::from_millis(50);
-/// Smaller records are measurements themselves.
+/// The sync of a smaller record serves as a measurement itself.
 const RECORD_BYTES_MIN: usize = 64 << 10;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -47,7 +47,7 @@ impl SyncProbe {
     }
 }
 
-/// Overwrites and syncs a small file. Returns zero after an error, which the journal will meet too.
+/// Overwrites and syncs a small file. Returns zero after an error, which the journal will also hit.
 pub(crate) fn time_sync(path: &Path) -> Duration {
     let timed = || -> io::Result<Duration> {
         let mut options = File::options();
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_probe_tells_a_high_latency_from_a_low_bandwidth() {
+    fn a_probe_distinguishes_high_latency_from_low_bandwidth() {
         let ms = Duration::from_millis;
         let slow = (1 << 20, ms(600));
         for (probes, floor) in [([2, 900], 2), ([300, 2], 2), ([590, 580], 580)] {

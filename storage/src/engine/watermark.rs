@@ -15,29 +15,29 @@ use crate::files::sync_directory;
 use crate::index::manifest::Manifest;
 use crate::journal::Position;
 
-/// Includes the version. Versions 1 and 2 have a sequence number of RocksDB in the place of the position; a record of version 1
-/// ends after it and its checksum.
+/// The magic includes the format version. Versions 1 and 2 store a RocksDB sequence number instead
+/// of the position, and a version 1 record has only that number and a checksum.
 const MAGIC: [u8; 8] = *b"DRAVEWM3";
 const MAGIC_2: [u8; 8] = *b"DRAVEWM2";
 const MAGIC_1: [u8; 8] = *b"DRAVEWM1";
 const SLOT_BYTES: u64 = 4096;
-/// Magic, position; number, length and checksum of the manifest; CRC-32C of all that.
+/// Magic, position, the manifest's number, length and checksum, and a CRC-32C of these fields.
 const RECORD_BYTES: usize = 40;
 const RECORD_1_BYTES: usize = 20;
 
-/// How far a store was synced. The newer one is the greater one.
+/// How far a store was synced. A newer value compares greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Synced {
-    /// A store without a journal: up to this sequence number of RocksDB.
+    /// The synced RocksDB sequence number of a store without a journal.
     Sequence(u64),
-    /// The journal, up to here.
+    /// The synced position in the journal.
     Journal(Position),
 }
 
-/// What is known to be on disk. The newer watermark is the greater one.
+/// The data that is known to be durable. A newer watermark compares greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Watermark {
-    /// What was synced.
+    /// How far the store was synced.
     pub(crate) synced: Synced,
     /// The synced part of the manifest.
     pub(crate) manifest: Manifest,
@@ -94,7 +94,7 @@ fn read_slot(file: &File, slot: u64) -> io::Result<Option<Watermark>> {
     Ok(decode(&read_record(file, slot)?))
 }
 
-/// Writes the watermark, durably, over the older one.
+/// Durably writes the watermark to the older slot.
 pub(crate) fn write(path: &Path, mark: Watermark) -> io::Result<()> {
     let file = match File::options().read(true).write(true).open(path) {
         Ok(file) => file,
@@ -121,7 +121,7 @@ fn create(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Reads the newest watermark, if one was ever written. Fails if both slots are damaged, unless the
+/// Reads the newest watermark, if one was ever written. Fails if both slots are corrupt, unless the
 /// first write was torn.
 pub(crate) fn read(path: &Path) -> io::Result<Option<Watermark>> {
     let file = match File::open(path) {
@@ -141,7 +141,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Option<Watermark>> {
     }
 }
 
-/// Whether an error of [`read`] means that the file is damaged, and not that it can't be read now.
+/// Whether an error of [`read`] indicates corruption rather than a transient failure.
 pub(crate) fn is_damage(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, UnexpectedEof};
     matches!(error.kind(), InvalidData | UnexpectedEof)
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_keeps_its_bytes() {
+    fn the_record_layout_is_golden() {
         let record = encode(mark(258));
         assert_eq!(record[..16], *b"DRAVEWM3\0\0\0\0\0\0\x01\x02");
         assert_eq!(
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_the_first_version_is_read() {
+    fn a_version_1_record_is_read() {
         let mut record = [0; RECORD_BYTES];
         record[..16].copy_from_slice(b"DRAVEWM1\0\0\0\0\0\0\x01\x02");
         let checksum = crc32c::crc32c(&record[..16]);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_watermark_is_read_and_a_torn_one_leaves_the_one_before() {
+    fn the_newest_intact_watermark_is_read() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("synced");
         assert_eq!(read(&path).unwrap(), None);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_write_that_was_torn_is_none() {
+    fn a_torn_first_write_reads_as_no_watermark() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("synced");
         create(&path).unwrap();

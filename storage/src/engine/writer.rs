@@ -13,7 +13,7 @@ use crate::log::Completion;
 use crate::poison::Unpoisoned;
 use crate::store::StoreActivity;
 
-/// An element of the queue. Without a change, it only waits for those before it.
+/// An element of the queue. An item without a change only waits for the preceding items.
 pub(crate) struct Item {
     pub(crate) change: Option<Change>,
     pub(crate) completion: Option<Completion>,
@@ -39,7 +39,8 @@ struct Queue {
     /// Ticket of the last item; they are numbered from 1.
     tickets: u64,
     writer_sleeps: bool,
-    /// How many wait for room. A notification costs a system call, whether anybody hears it or not.
+    /// The number of threads that wait for space. A notification costs a system call even without
+    /// waiters.
     awaiting_space: usize,
     closing: bool,
 }
@@ -48,11 +49,11 @@ struct Queue {
 struct Written {
     /// Ticket of the last item in the database.
     ticket: u64,
-    /// How many wait for a later one.
+    /// The number of threads that wait for a later ticket.
     waiting: usize,
 }
 
-/// The queue between those who submit writes and the thread that writes them.
+/// The queue between the submitting threads and the committer.
 pub(crate) struct Writer {
     queue: Mutex<Queue>,
     queue_work: Condvar,
@@ -90,7 +91,7 @@ impl Writer {
         }
     }
 
-    /// Reserves room in the queue, waiting for it if necessary. Every reservation is followed by a push.
+    /// Reserves space in the queue, waiting if necessary. Every reservation is followed by a push.
     pub(crate) fn reserve(&self, bytes: usize) {
         #[cfg(test)]
         if let Some(step) = self.step.get() {
@@ -109,7 +110,7 @@ impl Writer {
         queue.bytes += bytes;
     }
 
-    /// Reserves room in the queue if there is any now.
+    /// Reserves space in the queue if it is available without waiting.
     pub(crate) fn try_reserve(&self, bytes: usize) -> bool {
         let mut queue = self.queue.lock().unpoisoned();
         let fits = queue.bytes == 0 || queue.bytes + bytes <= self.queue_bytes_max;
@@ -156,7 +157,7 @@ impl Writer {
         let writer_sleeps = queue.writer_sleeps && !batch::postpone_wake();
         queue.writer_sleeps &= !writer_sleeps;
         let ticket = queue.tickets;
-        // Else it would wake up only to wait for the lock.
+        // Unlocks first, or the committer would wake up only to wait for the lock.
         drop(queue);
         if writer_sleeps {
             self.queue_work.notify_one();
@@ -188,7 +189,8 @@ impl Writer {
             step();
         }
         if !self.is_written(ticket) {
-            // A batch may be waiting for a lock of this thread.
+            // A batch that has postponed its wake-up may be waiting for a lock that this thread
+            // holds.
             self.wake();
         }
         let mut written = self.written.lock().unpoisoned();
@@ -225,7 +227,7 @@ impl Writer {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Makes the thread end when the queue is empty.
+    /// Makes the committer exit when the queue is empty.
     pub(crate) fn close(&self) {
         self.queue.lock().unpoisoned().closing = true;
         self.queue_work.notify_one();

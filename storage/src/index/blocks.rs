@@ -13,7 +13,7 @@ use crate::journal::Gather;
 use crate::pack::extent::Table;
 use crate::planted_bugs::SKIP_BLOCK_CHECKSUM;
 
-/// The packs in a slab.
+/// The expected number of packs in a slab.
 const PIECES_EXPECTED: usize = 16;
 
 /// The pieces of a block.

@@ -23,7 +23,7 @@ use crate::planted_bugs::{
     DELETE_KEYS_INCLUDES_END, FORGET_SURVIVORS, HOLD_ONLY_LAST_ENTRY, TRIM_INCLUDES_END,
 };
 
-/// An estimate of what deletions have left in the database's files.
+/// An estimate of the garbage that deletions have left in the database's files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Garbage {
     /// Bytes in tables, at most.
@@ -61,7 +61,7 @@ pub(crate) enum PackChange {
     Cursor(Option<PackCursor>),
 }
 
-/// What a truncation or a repair depends on, read from disk before it takes effect.
+/// The stored data that a truncation or a repair depends on, read before the write takes effect.
 pub(crate) struct Preread {
     pub(crate) rewrites: u64,
     pub(crate) purged: Option<(u64, u64)>,
@@ -86,7 +86,7 @@ pub(crate) struct Change {
     /// Entries that a repair writes again.
     pub(crate) repairs: Vec<Repair>,
     pub(crate) packs: Vec<PackChange>,
-    /// A background job only gives existing entries another place.
+    /// Whether this is a background job's change that only relocates existing entries.
     pub(crate) is_move: bool,
     /// The deleted entries may fill whole tables.
     pub(crate) empties_tables: bool,
@@ -101,13 +101,13 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// Whether files of the database change with this write. Then nothing else may be written before them.
+    /// Whether this write changes files of the database. No later write may precede that change.
     pub(crate) fn changes_files(&self) -> bool {
         self.table.is_some() || self.empties_tables || self.runs_removed().is_some()
     }
 
-    /// Adds its table to the database, and deletes the tables that hold only keys which it deletes.
-    /// That needs no free space, unlike a compaction.
+    /// Ingests the change's table, and deletes the tables that hold only keys which the change
+    /// deletes. Unlike a compaction, this needs no free space.
     ///
     /// `DeleteFilesInRange` includes its end key, unlike `DeleteRange`.
     pub(crate) fn change_files(&self, db: &DB) -> Result<(), rocksdb::Error> {
@@ -154,7 +154,7 @@ impl Change {
 pub(crate) struct Families<'a> {
     log: ColumnFamilyRef<'a>,
     state: ColumnFamilyRef<'a>,
-    /// Exists from the first run on.
+    /// Created with the first run.
     runs: Option<ColumnFamilyRef<'a>>,
 }
 
@@ -197,7 +197,7 @@ impl<'a> Families<'a> {
             Write::Repair(_) => {
                 for repair in &change.repairs {
                     if !change.is_move {
-                        // Its key may have been another one.
+                        // The corrupt entry may have had a different key.
                         let index = repair.key.index;
                         let from = keys::entry_bound(group, index);
                         let to = keys::entry_bound(group, index + 1);

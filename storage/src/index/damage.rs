@@ -72,8 +72,8 @@ impl Reader<'_> {
         Ok(splits)
     }
 
-    /// Byte position where an entry ends. If the entry is damaged, the result may be too low by the
-    /// size of the damaged entries before it.
+    /// Byte position where an entry ends. If the entry is corrupt, the result may be too low by the
+    /// size of the corrupt entries before it.
     pub(crate) fn estimated_end(&self, group: GroupId, index: u64, first: u64) -> u64 {
         if let StoredEntry::Sound { header, bytes } = self.entry(group, index + 1) {
             return header.end.saturating_sub(bytes);
@@ -89,8 +89,8 @@ impl Reader<'_> {
         ends.unwrap_or(0)
     }
 
-    /// Index and term of the last entry of a log, if that entry is unreadable. Some entry is found
-    /// at or after every index up to it, so a binary search finds it.
+    /// Index and term of the last entry of a log, if that entry is unreadable. A seek to any index
+    /// up to the last one finds an entry, so a binary search locates it.
     pub(crate) fn last_unreadable(
         &self,
         group: GroupId,
@@ -123,9 +123,9 @@ impl Reader<'_> {
         Ok((last, newest.term))
     }
 
-    /// Returns what to write again: each of `entries` that this log has in the same term and that
-    /// is damaged. If an entry's byte position can't be found out, it is placed at `log_end`: too
-    /// small a log keeps more than it should, too large a one would lose records to retention.
+    /// Returns a repair for each of `entries` that is corrupt in this log and has the same term. An
+    /// entry whose byte position cannot be determined is placed at `log_end`. Underestimating the
+    /// log's size only retains too much, whereas overestimating it would lose records to retention.
     pub(crate) fn repairs(
         &self,
         group: GroupId,
@@ -183,8 +183,8 @@ impl Reader<'_> {
         repairs
     }
 
-    /// Byte position where the first of `entries`, which can't be read, starts: where the one
-    /// before it ends, or the start of the next readable one less the payloads in between.
+    /// Byte position where the first of `entries`, which is unreadable, starts: the end of the
+    /// previous entry, or the start of the next readable entry minus the payloads in between.
     fn start_of(&self, group: GroupId, state: &GroupState, entries: &[Entry]) -> Option<u64> {
         let first = entries.first()?.index;
         if first == 0 {

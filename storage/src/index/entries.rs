@@ -21,7 +21,7 @@ use crate::pack::Pack;
 use crate::pack::extent::{Row, Table};
 use crate::planted_bugs::READ_STALE_PLACE;
 
-/// The first read of a table, whose length is not known before.
+/// The size of the first read of a pack's table, whose length is unknown in advance.
 const TABLE_READ_BYTES: u32 = 8 << 10;
 
 /// Where a read that reaches its limit ends.
@@ -188,7 +188,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Returns the whole log of a group if it is small and sound, else no entries.
+    /// Returns the whole log of a group if it is small and intact, else no entries.
     pub(crate) fn small_log(&self, group: GroupId, state: &GroupState, end: u64) -> Vec<Entry> {
         let (from, to) = (state.first_index(), state.next_index());
         if from == to || to - from > SMALL_LOG_ENTRIES_MAX || end > SMALL_LOG_BYTES_MAX {
@@ -198,7 +198,7 @@ impl Reader<'_> {
         let read = self.entries(group, from..to, &mut out);
         let entries = out.entries;
         let payload_bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
-        // The end is an estimate, perhaps too low, if the last entry was damaged when it was read.
+        // The end is an estimate, perhaps too low, if the last entry was corrupt when it was read.
         let is_whole =
             read.is_ok() && entries.len() as u64 == to - from && payload_bytes as u64 <= end;
         let has_term = |entry: &Entry| state.term_at(entry.index) == Some(entry.term);
@@ -217,7 +217,7 @@ impl Reader<'_> {
         out: &mut Collected,
     ) -> Result<(), Failure> {
         self.segments.load(pieces.iter().filter_map(Piece::place));
-        // Of a pack at either end, only the entries that are needed are copied.
+        // Only the required entries are copied from the first and the last pack.
         let mut bytes = out.bytes;
         let is_whole = pieces.iter().map(|piece| {
             let Piece::Pack(pack) = piece else {
@@ -260,7 +260,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Appends the entries of `range` from a pack. Without its whole `extent`, reads them.
+    /// Appends the entries of `range` from a pack. Reads them from disk if the whole `extent` is
+    /// not given.
     fn read_pack(
         &self,
         pack: &Pack,

@@ -17,7 +17,7 @@ use crate::log::{Entry, TermStart};
 pub(crate) const FORMAT_VERSION: u32 = 2;
 /// The version of a store from the packer's first write on.
 pub(crate) const FORMAT_WITH_PACKS: u32 = 3;
-/// The version without a journal, whose stores are taken over.
+/// The version without a journal, whose stores are upgraded at startup.
 pub(crate) const FORMAT_WITHOUT_JOURNAL: u32 = 1;
 /// Key of the version, in the default column family.
 pub(crate) const FORMAT_KEY: &[u8] = b"format";
@@ -25,23 +25,25 @@ pub(crate) const FORMAT_KEY: &[u8] = b"format";
 pub(crate) const JOURNAL_KEY: &[u8] = b"journal";
 /// Key of the bytes per segment that the packer has rewritten elsewhere.
 pub(crate) const DISPLACED_KEY: &[u8] = b"displaced";
-/// Before the number of a segment: who has payloads in it.
+/// Key prefix, followed by a segment number. The value lists the groups with payloads in the
+/// segment.
 pub(crate) const SEGMENT_PREFIX: &[u8] = b"segment";
 
-/// Before a group that was dropped: the segment that was written then.
+/// Key prefix, followed by a dropped group's id. The value is the segment that was current at the
+/// drop.
 pub(crate) const DROPPED_PREFIX: &[u8] = b"dropped";
 
 /// Column family of the entries.
 pub(crate) const LOG: &str = "log";
-/// Column family of everything else.
+/// Column family of the groups' state records.
 pub(crate) const STATE: &str = "state";
-/// Column family of the runs. It is created with the first of them: versions without runs don't open a database that
-/// has it.
+/// Column family of the runs. It is created with the first run, because versions without runs
+/// cannot open a database that has it.
 pub(crate) const RUNS: &str = "runs";
 
 /// Highest valid index. The one after it is still a valid bound.
 pub(crate) const INDEX_MAX: u64 = u64::MAX - 2;
-/// Greatest valid byte position. No log gets there, and adding as much again does not overflow.
+/// Greatest valid byte position. No log reaches it, and doubling it does not overflow.
 pub(crate) const END_MAX: u64 = u64::MAX / 2;
 
 /// Group, run, position.
@@ -50,7 +52,7 @@ pub(crate) const RUN_KEY_BYTES: usize = 8 + 8 + 8;
 pub(crate) type RunRange = ([u8; RUN_KEY_BYTES], [u8; RUN_KEY_BYTES]);
 /// Group, index, term, tag, stamp, checksum, end.
 pub(crate) const ENTRY_KEY_BYTES: usize = 8 + 8 + 8 + 1 + 8 + 4 + 8;
-/// Last byte of the key of an entry whose payload lies in the journal.
+/// Last byte of the key of an entry whose payload is in the journal.
 const PLACED: u8 = 1;
 /// Group, last index, [`PACK`].
 pub(crate) const PACK_KEY_BYTES: usize = 8 + 8 + 1;
@@ -115,7 +117,7 @@ impl EntryKey {
         key
     }
 
-    /// The key if the value says where the payload lies.
+    /// The key of an entry whose value is the payload's location.
     pub(crate) fn encode_placed(&self) -> [u8; ENTRY_KEY_BYTES + 1] {
         let mut key = [PLACED; ENTRY_KEY_BYTES + 1];
         key[..ENTRY_KEY_BYTES].copy_from_slice(&self.encode());
@@ -141,7 +143,7 @@ impl EntryKey {
     }
 }
 
-/// Whether the value of this entry says where its payload lies.
+/// Whether this entry's value is the location of its payload.
 pub(crate) fn has_place(key: &[u8]) -> bool {
     key.len() == ENTRY_KEY_BYTES + 1 && key.ends_with(&[PLACED])
 }
@@ -159,12 +161,12 @@ pub(crate) fn decode_pack(key: &[u8]) -> Option<(GroupId, u64)> {
     Some((group_of(key)?, u64_at(key, 8)?))
 }
 
-/// Key of what is stored about a segment of the journal, in the default column family.
+/// Key of a journal segment's record, in the default column family.
 pub(crate) fn segment(number: u32) -> Vec<u8> {
     [SEGMENT_PREFIX, &number.to_be_bytes()].concat()
 }
 
-/// Key of what is stored about a dropped group, in the default column family.
+/// Key of a dropped group's record, in the default column family.
 pub(crate) fn dropped(group: GroupId) -> Vec<u8> {
     [DROPPED_PREFIX, &group.0.to_be_bytes()].concat()
 }
@@ -216,7 +218,7 @@ pub(crate) fn state_end(group: GroupId) -> [u8; 9] {
     key
 }
 
-/// Key of a record of which there are many, by term or by index.
+/// Key of a record that is numbered by term or by index.
 pub(crate) fn numbered(group: GroupId, kind: Kind, number: u64) -> [u8; 17] {
     let mut key = [0; 17];
     key[..9].copy_from_slice(&kind_start(group, kind));
@@ -374,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_enclose_a_group_and_nothing_of_its_neighbours() {
+    fn key_bounds_enclose_exactly_one_group() {
         for kind in [
             Kind::Vote,
             Kind::Purged,
@@ -395,7 +397,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entry_keys_decode_to_what_was_encoded(
+        fn entry_keys_round_trip(
             group: u64, index in 0..=INDEX_MAX, term: u64, tag: u8, stamp: i64, checksum: u32,
             end in 0..=END_MAX,
         ) {
@@ -406,7 +408,7 @@ mod tests {
         }
 
         #[test]
-        fn run_records_decode_to_what_was_encoded(
+        fn run_record_keys_round_trip(
             group: u64, run in 0..=INDEX_MAX, position in 0..=INDEX_MAX,
         ) {
             let key = run_record(GroupId(group), run, position);

@@ -38,7 +38,7 @@ pub(crate) fn write(
     index::write(db, batch)
 }
 
-/// Reads the ends, if the journal has not moved on since; else returns none.
+/// Reads the log ends. The result is empty if the journal has advanced since they were stored.
 pub(crate) fn read(db: &DB, position: Position) -> Result<HashMap<GroupId, LogEnd>, Error> {
     let value = db.get_pinned(KEY)?;
     let stored = value.and_then(|value| decode(&value));
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_is_golden_and_anything_else_is_ignored() {
+    fn the_layout_is_golden_and_malformed_values_are_ignored() {
         let bytes = encode(7, &ends());
         let numbers: Vec<u64> = bytes.chunks(8).map(|number| u64::from(number[7])).collect();
         assert_eq!((bytes.len(), numbers), (40, vec![7, 1, 2, 3, 4]));
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_are_valid_until_the_journal_moves_on() {
+    fn log_ends_are_valid_until_the_journal_advances() {
         let folder = tempfile::tempdir().expect("a folder");
         let db = DB::open_default(folder.path()).expect("a database");
         let position = Position {

@@ -14,11 +14,11 @@ use crate::files::sync_directory;
 /// The part of a manifest that is known to be synced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Manifest {
-    /// Number in its name; the newest manifest has the highest.
+    /// The number in the manifest's file name; the newest manifest has the highest.
     pub(crate) number: u64,
-    /// Length of that part.
+    /// Length of the synced prefix.
     pub(crate) bytes: u64,
-    /// CRC-32C of that part.
+    /// CRC-32C of the synced prefix.
     pub(crate) checksum: u32,
 }
 
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_end_of_a_manifest_may_be_new() {
+    fn a_manifest_must_start_with_its_synced_prefix() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path();
         let write = |name: &str, bytes: &[u8]| fs::write(path.join(name), bytes).unwrap();

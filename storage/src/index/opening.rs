@@ -96,7 +96,7 @@ fn holds_nothing(path: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Converts an error at opening. What is not proven to be damaged can be tried again.
+/// Converts an error from opening the database. Anything but proven corruption can be retried.
 fn failed(path: &Path, error: Error) -> StorageError {
     if ReadFailure::of_rocksdb(error.as_ref()) != ReadFailure::Corrupt {
         return io_error(path, DOING, error);

@@ -21,9 +21,10 @@ pub struct EngineOptions {
     pub tail_cache_bytes: usize,
     /// Bytes that may be queued before `submit` waits.
     pub queue_bytes_max: usize,
-    /// Bytes of a file of the journal. `None`: by the size of the disk.
+    /// Size of a journal segment. `None` derives it from the disk size.
     pub segment_bytes: Option<u32>,
-    /// Bytes of one memtable of entries: where payloads lie, and small ones. There are up to three.
+    /// Size of one memtable of entries, which holds payload locations and small payloads. There are
+    /// up to 3.
     pub write_buffer_bytes: usize,
     /// Bytes of the block cache: keys, indexes and state that were read from disk.
     pub block_cache_bytes: usize,
@@ -31,7 +32,7 @@ pub struct EngineOptions {
     pub read_buffer_bytes: usize,
     /// Tables and files of the journal that are open at once. `None`: unlimited.
     pub open_files_max: Option<usize>,
-    /// Bytes that producers must leave free on the disk. `None`: by the size of the disk.
+    /// Bytes that producers must leave free on the disk. `None` derives them from the disk size.
     pub reserve_bytes: Option<u64>,
     /// Whether the store keeps a ballast file, which it deletes when the disk is full.
     pub keeps_ballast: bool,
@@ -62,15 +63,18 @@ pub(crate) fn database(options: &EngineOptions, sizes: &Sizes) -> Options {
     let mut db = Options::default();
     db.create_missing_column_families(true);
     db.set_paranoid_checks(true);
-    // The journal takes the place of a write-ahead log: after a crash, all column families are as of one moment.
+    // The journal replaces the write-ahead log, so all column families must be mutually consistent
+    // after a crash.
     db.set_atomic_flush(true);
-    // Earlier versions had one. Its recovery stops at the first damaged record; the watermark shows whether synced data was lost.
+    // Earlier versions had a write-ahead log. Its recovery stops at the first corrupt record; the
+    // watermark shows whether synced data was lost.
     db.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-    // Files are written little by little, or syncs of the journal would wait for many pages at once.
+    // Files are synced incrementally, or journal syncs would wait for many pages at once.
     db.set_bytes_per_sync(1 << 20);
     // The manifest is read at every start, twice.
     db.set_max_manifest_file_size(sizes.table_bytes.max(1 << 20) as usize);
-    // RocksDB closes the least used files beyond this. Running out of descriptors would end the process.
+    // RocksDB closes the least used files beyond this limit. Running out of descriptors would abort
+    // the process.
     let open_files_max = (options.open_files_max).map(|max| i32::try_from(max - max / 2));
     db.set_max_open_files(open_files_max.and_then(Result::ok).unwrap_or(-1));
     db.set_advise_random_on_open(false);
@@ -97,8 +101,8 @@ pub(crate) fn database(options: &EngineOptions, sizes: &Sizes) -> Options {
     .expect("drave-rocksdb registers the quiet-files environment")
 }
 
-/// Has an earlier version's write-ahead logs checked. Each records where the previous one ended: if one lost its end and others
-/// follow it, recovery stops there too.
+/// Enables the verification of an earlier version's write-ahead logs. Each log records where the
+/// previous one ended, so recovery also stops at a truncated log that other logs follow.
 pub(crate) fn verify_write_ahead_logs(db: &mut Options) {
     *db = (db.get_options_from_string("track_and_verify_wals=true"))
         .expect("RocksDB 10 and later support track_and_verify_wals");
@@ -113,7 +117,7 @@ pub(crate) struct Families {
 }
 
 impl Families {
-    /// The column families of a database. That of the runs may not exist yet.
+    /// The column families of a database. The column family of the runs may not exist yet.
     pub(crate) fn descriptors(&self, has_runs: bool) -> Vec<ColumnFamilyDescriptor> {
         let runs = has_runs.then_some((keys::RUNS, &self.runs));
         let families = [

@@ -19,7 +19,7 @@ use crate::pack::extent::Table;
 use crate::pack::{Pack, PackCursor};
 use crate::planted_bugs::RESUME_AT_NEXT_KEY;
 
-/// What is on disk at an index of a log.
+/// The stored state of one index of a log.
 #[derive(Debug)]
 pub(crate) enum StoredEntry {
     Missing,
@@ -28,7 +28,7 @@ pub(crate) enum StoredEntry {
         header: EntryKey,
         bytes: u64,
     },
-    /// An entry whose payload differs from what was written.
+    /// An entry whose payload fails its checksum.
     WrongChecksum {
         header: EntryKey,
     },
@@ -475,7 +475,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Returns how long a payload is, or why it is not the one that was written.
+/// Verifies a payload. Returns its length, or a description of the corruption.
 pub(crate) fn check(header: &EntryKey, payload: &[u8]) -> Result<u64, String> {
     match crc_fast::crc32_iscsi(payload) {
         sum if sum == header.checksum => Ok(payload.len() as u64),

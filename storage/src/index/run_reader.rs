@@ -11,7 +11,7 @@ use crate::limits::{READ_AHEAD_BYTES, RECORD_OVERHEAD_BYTES};
 use crate::log::RunRecord;
 
 impl<'a> Reader<'a> {
-    /// Column family of the runs, if there ever was one.
+    /// Column family of the runs, if a run was ever written.
     pub(crate) fn runs(&self) -> Option<ColumnFamilyRef<'a>> {
         self.db.cf_handle(keys::RUNS)
     }

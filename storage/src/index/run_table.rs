@@ -20,9 +20,9 @@ use crate::limits::RUN_TABLE_SYNC_BYTES;
 use crate::log::RunRecord;
 use crate::space::sizes::Sizes;
 
-/// Pause after each sync, as a multiple of how long it took: the busier the disk, the longer it is left to producers.
+/// Pause after each sync, as a multiple of its duration, so that producers get more of a busy disk.
 const SYNC_PAUSE_RATIO: u32 = 4;
-/// The longest pause: a broker that stops waits for the end of the table.
+/// The pause is limited, because a shutdown waits until the table is written.
 const SYNC_PAUSE_MAX: Duration = Duration::from_millis(100);
 const DOING: &str = "writing a table of a run";
 
@@ -30,7 +30,7 @@ const DOING: &str = "writing a table of a run";
 pub(crate) struct RunTable(PathBuf);
 
 impl RunTable {
-    /// Whether records are worth a file.
+    /// Whether the records are large enough for a separate table.
     pub(crate) fn is_worth_it(records: &[RunRecord], sizes: &Sizes) -> bool {
         let bytes: usize = records.iter().map(|record| record.bytes.len()).sum();
         bytes >= sizes.run_table_bytes_min
@@ -60,7 +60,7 @@ impl RunTable {
             let key = keys::run_record(group, run, record.position);
             writer.put(key, &record.bytes).map_err(failed)?;
             unsynced += record.bytes.len();
-            // The journal is synced meanwhile, and would wait for all of it.
+            // Syncs incrementally, or a concurrent journal sync would wait for the whole table.
             if unsynced >= RUN_TABLE_SYNC_BYTES {
                 let began = Instant::now();
                 file.sync_data().map_err(io)?;
@@ -94,12 +94,12 @@ impl Drop for RunTable {
     }
 }
 
-/// Where the tables of a database are written: on the same file system, and not among its own files.
+/// The directory for new tables: on the database's file system, but outside its directory.
 fn folder(database: &Path) -> PathBuf {
     database.with_file_name("new-tables")
 }
 
-/// Deletes what a process has left that was killed.
+/// Deletes the tables that a killed process has left behind.
 pub(crate) fn delete_leftovers(database: &Path) -> io::Result<()> {
     match fs::remove_dir_all(folder(database)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

@@ -16,7 +16,7 @@ use crate::poison::Unpoisoned;
 
 /// The ballast is created when this multiple of its size is free.
 const FREE_MULTIPLE_MIN: u64 = 3;
-/// A startup on a full disk reserves one byte in this many for the next startup.
+/// A startup on a full disk reserves 1/N of the available bytes for the next startup.
 const PART_FRACTION: u64 = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,7 +26,7 @@ enum State {
     /// Only this many bytes are allocated.
     Partial(u64),
     Allocated,
-    /// The store is to have no ballast, or the file system cannot allocate one.
+    /// The ballast is disabled, or the file system cannot allocate it.
     Unwanted,
 }
 

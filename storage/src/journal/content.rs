@@ -7,7 +7,7 @@ use crate::group_id::GroupId;
 /// Kind, group, index, bytes and checksum of the payload.
 pub(super) const CONTENT_BYTES: usize = 1 + 8 + 8 + 4 + 4;
 
-/// What a record means for the journal.
+/// One effect of a record on the use of the segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
     /// The record has the payload of an entry.
@@ -46,7 +46,7 @@ pub(super) fn end_of_pack(contents: &[Content], at: usize, is_in_record: bool) -
     }
 }
 
-/// Payloads lie one behind the other, in this order.
+/// Encodes the contents. Their payloads are contiguous in the record, in the same order.
 pub(super) fn encode(contents: &[Content]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(contents.len() * CONTENT_BYTES);
     for content in contents {
@@ -76,7 +76,7 @@ pub(super) fn encode(contents: &[Content]) -> Vec<u8> {
     bytes
 }
 
-/// Decodes the contents of a record in `segment`, whose first payload lies at `offset`.
+/// Decodes the contents of a record in `segment`, whose first payload is at `offset`.
 pub(super) fn decode(bytes: &[u8], segment: u32, mut offset: u32) -> Option<Vec<Content>> {
     let (records, []) = bytes.as_chunks::<CONTENT_BYTES>() else {
         return None;

@@ -41,9 +41,9 @@ pub(crate) trait Device: Send + Sync {
 
 /// An open file of a [`Device`].
 pub(crate) trait DeviceFile: Send + Sync {
-    /// Reads exactly `bytes`. Returns `None` if the file ends before.
+    /// Reads exactly `bytes`. Returns `None` if the file is too short.
     fn read(&self, offset: u64, bytes: usize) -> io::Result<Option<Vec<u8>>>;
-    /// Fills `buffer`. Fails if the file ends before.
+    /// Fills `buffer`. Fails if the file is too short.
     fn read_into(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let bytes = self.read(offset, buffer.len())?;
         buffer.copy_from_slice(&bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -57,7 +57,7 @@ pub(crate) trait DeviceFile: Send + Sync {
     fn punch_hole(&self, range: Range<u64>) -> io::Result<()>;
     fn truncate(&self, length: u64) -> io::Result<()>;
     fn size(&self) -> io::Result<FileSize>;
-    /// Whether a byte can be read without the device. It can, if the system cannot tell. A miss
+    /// Whether a byte is in the page cache; `true` if the system cannot determine that. A miss
     /// starts a device read of the byte's page.
     fn is_cached(&self, offset: u64) -> bool;
     /// As [`DeviceFile::read_into`], but returns `false` instead of waiting for the device. A miss

@@ -22,7 +22,7 @@ use crate::slabs::{SLAB_BYTES, Slabs};
 /// The buffers are freed after twice this time without a write.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// The parts of `payloads` that lie in `range` of their concatenation.
+/// The parts of `payloads` that are within `range` of their concatenation.
 pub(super) fn cut(payloads: &[&Bytes], range: Range<usize>) -> Vec<Bytes> {
     let mut end = 0;
     let parts = payloads.iter().filter_map(|payload| {
@@ -63,7 +63,7 @@ impl Pool {
         self.state.lock().unpoisoned()
     }
 
-    /// Body of a thread.
+    /// The main loop of a pool thread.
     fn run(&self) {
         let _guard = AbortOnPanic;
         let mut idle_periods = 0;

@@ -13,19 +13,19 @@ use super::read_depth::ReadDepth;
 use crate::limits::{DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX};
 use crate::poison::Unpoisoned;
 
-/// There are writes if the last one was so short a time ago.
+/// Writes count as active if the last one was at most this long ago.
 const WRITES_PRESENT: Duration = Duration::from_millis(200);
-/// There are device reads if the last one was at most this long ago.
+/// Device reads count as active if the last one was at most this long ago.
 const READS_PRESENT: Duration = Duration::from_secs(1);
 /// Records grow beyond this size on average only if writes queue up behind the device.
 const WRITE_BOUND_RECORD_BYTES: usize = 256 << 10;
-/// However slow the disk is, reads go on after so long.
+/// Reads resume after this time, however slow the disk is.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Gives turns, one after the other.
+/// Grants turns to read from the device, one waiter at a time.
 #[derive(Debug, Default)]
 pub(super) struct DiskReads {
-    /// Held by the one whose turn is next. So hundreds may wait, and only that one is woken.
+    /// Held by the next reader in line, so that only one of possibly hundreds of waiters is woken.
     next: Mutex<()>,
     state: Mutex<State>,
     ended: Condvar,
@@ -42,13 +42,13 @@ struct State {
     depth: ReadDepth,
     /// Moving average of the size of a journal record.
     record_bytes: usize,
-    /// When something was last written.
+    /// The time of the last write.
     written: Option<Instant>,
     /// Bytes written since the start.
     written_bytes: u64,
     /// Bytes that may be read without a pause.
     free_bytes: usize,
-    /// Until then the disk is left to writes.
+    /// Reads pause until this time, to leave the disk to writes.
     pause_end: Option<Instant>,
 }
 
@@ -68,7 +68,7 @@ impl State {
     }
 }
 
-/// Until it is dropped, so much less is read by others.
+/// A permit to read. Its bytes count against the limit until it is dropped.
 pub(super) struct Turn<'a> {
     reads: &'a DiskReads,
     bytes: usize,
@@ -76,7 +76,7 @@ pub(super) struct Turn<'a> {
 }
 
 impl DiskReads {
-    /// Whether a load has needed the device just now.
+    /// Whether a load has read from the device recently.
     pub(super) fn has_reads(&self) -> bool {
         (self.state.lock().unpoisoned().read).is_some_and(|read| read.elapsed() < READS_PRESENT)
     }
@@ -91,7 +91,7 @@ impl DiskReads {
                 None => state = self.ended.wait(state).unpoisoned(),
             }
         };
-        // Nobody else gets a turn meanwhile.
+        // No other reader gets a turn during the pause.
         let pause = (state.pause_end).map(|end| end.saturating_duration_since(Instant::now()));
         drop(state);
         std::thread::sleep(pause.unwrap_or_default());
@@ -104,7 +104,7 @@ impl DiskReads {
         }
     }
 
-    /// Notes that so many bytes are written.
+    /// Records a write of `bytes`.
     pub(super) fn written(&self, bytes: usize) {
         let mut state = self.state.lock().unpoisoned();
         state.written = Some(Instant::now());
@@ -145,7 +145,7 @@ impl DiskReads {
         self.state.lock().unpoisoned().written_bytes
     }
 
-    /// Whether something was written just now.
+    /// Whether the journal was written recently.
     pub(super) fn has_writes(&self) -> bool {
         self.state.lock().unpoisoned().has_writes(Instant::now())
     }
@@ -157,7 +157,7 @@ impl Turn<'_> {
         self.bytes
     }
 
-    /// Adds a request if there is room for it and nobody waits. Returns the granted bytes.
+    /// Adds a request if it fits and no other reader is waiting. Returns the granted bytes.
     pub(super) fn extend(&mut self, wanted: usize) -> Option<usize> {
         let _next = self.reads.next.try_lock().ok()?;
         let mut state = self.reads.state.lock().unpoisoned();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_than_the_limit_is_read_at_a_time_and_everybody_gets_a_turn() {
+    fn concurrent_reads_stay_within_the_limit_and_every_reader_gets_a_turn() {
         let (reads, reading) = (DiskReads::default(), AtomicUsize::new(0));
         reads.state.lock().unpoisoned().written = Some(Instant::now() + Duration::from_secs(3600));
         std::thread::scope(|scope| {
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_leave_time_to_writes_unless_they_are_no_faster() {
+    fn reads_pause_for_writes_only_beyond_their_free_allowance() {
         let reads = DiskReads::default();
         let read = || {
             let began = Instant::now();

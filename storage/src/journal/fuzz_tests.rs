@@ -26,7 +26,7 @@ proptest! {
     #![proptest_config(corpus::config(300))]
 
     #[test]
-    fn a_replay_of_an_edited_journal_invents_nothing_and_leaves_no_hole(
+    fn replay_of_a_mutated_journal_returns_only_written_records_without_gaps(
         file in any::<prop::sample::Index>(),
         edits in corpus::edits(),
     ) {
@@ -40,13 +40,14 @@ proptest! {
         if let Ok((found, _)) = replayed(&open(folder.path())) {
             let end = found.len() as u64;
             prop_assert_eq!(found, (0..end).collect::<Vec<_>>());
-            // What was synced before the last segment began is all there, or known to be damaged.
+            // All records that were synced before the last segment are replayed, unless corruption
+            // is reported.
             prop_assert!(edited + 1 == SEGMENTS.len() || end == RECORDS, "{end} records");
         }
     }
 
     #[test]
-    fn contents_of_noise_are_judged_without_panic(bytes in corpus::noise(75), offset in any::<u32>()) {
+    fn random_contents_cause_no_panic(bytes in corpus::noise(75), offset in any::<u32>()) {
         content::decode(&bytes, 1, offset);
     }
 }

@@ -36,7 +36,7 @@ impl Segments {
         }
     }
 
-    /// Whether a load has needed the device just now. Otherwise read-ahead is useless.
+    /// Whether a load has read from the device recently. Otherwise read-ahead is useless.
     pub(crate) fn has_device_reads(&self) -> bool {
         self.reads.has_reads()
     }

@@ -72,7 +72,7 @@ impl Cold {
 }
 
 #[test]
-fn five_readers_of_a_range_read_the_device_once_together_or_in_sequence() {
+fn five_concurrent_or_sequential_readers_of_a_range_read_the_device_once() {
     for is_concurrent in [false, true] {
         let cold = Cold::new();
         let replay = || {

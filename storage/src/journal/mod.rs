@@ -91,12 +91,12 @@ pub(crate) use replay::{Applier, Replayed, replay};
 pub(crate) use segment::RECORDS_START;
 pub(crate) use segments::Segments;
 
-/// A place between two records. Later ones are greater.
+/// A position between two records. Later positions compare greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
     /// Number of the segment.
     pub(crate) segment: u32,
-    /// Bytes from its start.
+    /// Byte offset in the segment.
     pub(crate) offset: u32,
 }
 
@@ -113,7 +113,7 @@ impl Position {
     }
 }
 
-/// Of the system's memory for files.
+/// The page size of the page cache.
 const PAGE_BYTES: usize = 4096;
 
 /// How the payloads of a record reach the device.
@@ -142,7 +142,7 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Goes on at `end`.
+    /// Continues the journal at `end`.
     pub(crate) fn new(
         segments: Arc<Segments>,
         ballast: Arc<Ballast>,
@@ -178,7 +178,7 @@ impl Journal {
         room.clamp(WRITE_BATCH_BYTES_MAX, RECORD_BYTES_MAX)
     }
 
-    /// Begins a record of about so many bytes; in a new segment if the last one has no room.
+    /// Begins a record of about `bytes`, in a new segment if the current one is too full.
     pub(crate) fn record<'a>(&mut self, bytes: usize) -> io::Result<Record<'a>> {
         let has_room = self.end.offset as usize + bytes <= self.segment_bytes as usize;
         if self.current.is_none() || !has_room {
@@ -202,8 +202,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Writes a record behind the last one, with its changes to the database. Returns the route
-    /// that its payloads took, which is the page cache if direct I/O is not possible.
+    /// Appends a record with its changes to the database. Returns the route that its payloads took,
+    /// which is the page cache if direct I/O is not possible.
     pub(crate) fn write(
         &mut self,
         record: &Record<'_>,
@@ -217,7 +217,8 @@ impl Journal {
         let end = u32::try_from(self.end.offset as usize + bytes)
             .map_err(|_| io::Error::other("the journal record exceeds 4 GiB"))?;
         segment.allocate(end, self.segment_bytes)?;
-        // Whole pages, or the system reads from the disk what a former use of the file has left in the last one.
+        // Writes whole pages, or the kernel would first read the last page's stale contents from
+        // disk.
         let page_end = u64::from(end).next_multiple_of(PAGE_BYTES as u64);
         let padding =
             &[0; PAGE_BYTES][..(page_end.min(segment.length()) - u64::from(end)) as usize];
@@ -283,7 +284,7 @@ impl Journal {
         }
     }
 
-    /// Waits until all that was written is on the disk.
+    /// Waits until all written records are durable.
     pub(crate) fn sync(&self) -> io::Result<()> {
         match &self.current {
             Some(segment) => self.segments.reads.observe_sync(|| segment.sync()),

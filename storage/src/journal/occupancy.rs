@@ -22,22 +22,23 @@ use crate::space::ledger::Pressure;
 
 /// Segment, bytes.
 const DISPLACED_BYTES: usize = 4 + 8;
-/// The payloads of a segment are moved if at least one byte in this many of its file is dead …
+/// The payloads of a segment are moved only if at least 1/N of its file is dead.
 const DEAD_FRACTION_MIN: u64 = 4;
-/// … and, while the disk has space, at least one byte in this many of all segments.
+/// While the disk has space, moves also require at least 1/N of all segments to be dead.
 const ALL_DEAD_FRACTION_MIN: u64 = 6;
-/// A segment that the packer has left with at most one live byte in this many is always collected.
+/// A segment that is at most 1/N live after packing is always collected.
 const LIVE_FRACTION_AFTER_PACKING: u64 = 8;
-/// Under pressure, a segment is examined again when one more byte in this many may be dead. Under
-/// critical pressure, that is enough to move its payloads, and any deletion to examine it.
+/// Under pressure, a segment is examined again when another 1/N of it may be dead. Under critical
+/// pressure, 1/N is enough to move its payloads, and any deletion is enough to examine it.
 const DEAD_FRACTION_MIN_PRESSED: u64 = 50;
 
-/// What of a group's payloads is deleted.
+/// The deleted payloads of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Deleted {
-    /// Those of entries before this one. `None`: only the database knows.
+    /// Entries before this index are deleted. `None` if the index must be read from the database.
     before: Option<u64>,
-    /// All in segments before this one: the group was dropped then, and may have begun anew.
+    /// Payloads in earlier segments are deleted: the group was dropped in this segment, and may
+    /// have been recreated.
     segment: u32,
 }
 
@@ -63,7 +64,7 @@ impl Deleted {
     }
 }
 
-/// What is known of a segment without reading who is in it.
+/// The in-memory summary of a segment, without its list of groups.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
     /// Estimate of the live bytes. Zero is exact. `None`: not estimated since the startup.
@@ -73,9 +74,9 @@ struct Known {
     /// Bytes that the packer has rewritten elsewhere. `live` still includes them.
     displaced: u64,
     examined: Option<Examined>,
-    /// Garbage collection has met corruption in it and leaves it alone for now.
+    /// Garbage collection has found corruption in the segment and skips it for now.
     is_pinned: bool,
-    /// It was pinned, and is examined next.
+    /// The segment was just unpinned, and is examined next.
     is_unpinned: bool,
     /// Estimate of the bytes that were purged or dropped.
     deleted: u64,
@@ -150,11 +151,11 @@ impl Victim {
     }
 }
 
-/// What the database does not know yet.
+/// The occupancy changes that are not in the database yet.
 pub(crate) struct Unstored {
-    /// With who is in them.
+    /// Changed segments, each with its encoded holdings.
     pub(crate) segments: Vec<(u32, Vec<u8>)>,
-    /// With the segment that was written when they were dropped.
+    /// Dropped groups, each with the segment that was current at the drop.
     pub(crate) dropped: Vec<(GroupId, u32)>,
     /// The displaced bytes of all segments, if they have changed.
     pub(crate) displaced: Option<Vec<u8>>,
@@ -164,11 +165,12 @@ pub(crate) struct Unstored {
 #[derive(Default)]
 pub(crate) struct Occupancy {
     segments: BTreeMap<u32, Known>,
-    /// Who is in the segments that changed since this was last stored, and in the newest one.
+    /// The holdings of the newest segment, and of the segments that changed since they were last
+    /// stored.
     written: BTreeMap<u32, Holdings>,
-    /// By group, as far as anybody asked.
+    /// The deletions of each group, loaded on demand.
     deleted: HashMap<GroupId, Deleted>,
-    /// Counts what was deleted since the start.
+    /// The number of deletions since startup.
     deletions: u64,
     /// Groups that were dropped since this was last stored.
     dropped: Vec<GroupId>,
@@ -180,7 +182,7 @@ pub(crate) struct Occupancy {
     /// last such record.
     unflushed_packs: BTreeMap<u32, Position>,
     has_new_displaced: bool,
-    /// It counts all records up to here, and the database has them.
+    /// All records up to this position are counted here and applied to the database.
     position: Position,
 }
 
@@ -190,7 +192,7 @@ impl Occupancy {
         self.segments.entry(segment).or_default();
     }
 
-    /// Adds what was stored of the segment whose records a start replays from its middle.
+    /// Restores the stored holdings of the segment in the middle of which the replay starts.
     pub(crate) fn resume(&mut self, segment: u32, stored: &[u8]) {
         self.written.insert(segment, Holdings::from_stored(stored));
     }
@@ -227,7 +229,7 @@ impl Occupancy {
         (self.deleted.get(&group)).is_some_and(|deleted| segment < deleted.segment)
     }
 
-    /// Adds what was stored of a group that was dropped: what it has in segments before this one is deleted.
+    /// Restores a stored drop of a group: its payloads before `segment` are deleted.
     pub(crate) fn add_dropped(&mut self, group: GroupId, segment: u32) {
         self.deleted.entry(group).or_default().segment = segment;
     }
@@ -244,7 +246,7 @@ impl Occupancy {
     pub(crate) fn apply(&mut self, contents: &[Content], position: Position) {
         self.position = position;
         let segment = position.segment;
-        // One that a start goes on to replay has payloads from before.
+        // Keeps an existing entry: a segment in which the replay resumes has earlier payloads.
         self.segments.entry(segment).or_insert(Known {
             live: Some(0),
             ..Known::default()
@@ -332,17 +334,18 @@ impl Occupancy {
         Some(number)
     }
 
-    /// Who is in a segment, as it will be stored, unless the database has that.
+    /// The encoded holdings of a segment, unless the database already has them.
     pub(crate) fn unstored(&self, segment: u32) -> Option<Vec<u8>> {
         self.written.get(&segment).map(Holdings::encode)
     }
 
-    /// How many deletions there were.
+    /// The number of deletions since startup.
     pub(crate) fn deletions(&self) -> u64 {
         self.deletions
     }
 
-    /// Groups of those `stored` for a segment of which only the database knows what is deleted.
+    /// The groups in a segment's `stored` holdings whose purge point must be read from the
+    /// database.
     pub(crate) fn unknown(&self, stored: &[u8]) -> Vec<GroupId> {
         let is_known = |group: &GroupId| {
             self.deleted
@@ -355,9 +358,9 @@ impl Occupancy {
         groups
     }
 
-    /// Notes that the entries of a group before `index` are deleted, which the database has said.
+    /// Records a purge point from the database: the group's entries before `index` are deleted.
     pub(crate) fn know(&mut self, group: GroupId, index: u64) {
-        // What came meanwhile is newer: the group may even have begun anew.
+        // A value that was set meanwhile is newer: the group may even have been recreated.
         (self.deleted.entry(group).or_default().before).get_or_insert(index);
     }
 
@@ -387,7 +390,7 @@ impl Occupancy {
         deleted.rest_of(segment, held)
     }
 
-    /// Segments before `number` in which nobody has anything.
+    /// The segments before `number` without live payloads.
     pub(crate) fn empty_before(&self, number: u32) -> Vec<u32> {
         let empty = self.flushed(number).filter(|(_, known)| known.is_empty());
         empty.map(|(number, _)| *number).collect()
@@ -547,7 +550,7 @@ impl Occupancy {
         }
     }
 
-    /// Takes what is to be stored: segments with who is in them, and the groups that were dropped.
+    /// Takes the changes to store: segments with their holdings, and dropped groups.
     pub(crate) fn take_written(&mut self) -> Unstored {
         let written = self.written.iter();
         let written = written.map(|(number, groups)| (*number, groups.encode()));
@@ -567,7 +570,7 @@ impl Occupancy {
         }
     }
 
-    /// Notes that what was taken at `position` is stored.
+    /// Notes that the changes taken at `position` are stored.
     pub(crate) fn stored(&mut self, position: Position) {
         let is_open = |number: u32| self.open_packs.contains(&number);
         (self.unflushed_packs).retain(|number, last| *last > position || is_open(*number));
@@ -578,7 +581,8 @@ impl Occupancy {
         });
     }
 
-    /// Groups that were dropped before the first segment that is still in use, and have nothing in any.
+    /// Takes the groups that were dropped before the first segment in use, and have no payloads in
+    /// any segment.
     pub(crate) fn take_obsolete(&mut self) -> Vec<GroupId> {
         let oldest = self.segments.keys().next().copied().unwrap_or(0);
         let is_obsolete = |deleted: &Deleted| (1..=oldest).contains(&deleted.segment);

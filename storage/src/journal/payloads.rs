@@ -38,12 +38,12 @@ impl Segments {
     }
 }
 
-/// Payloads that are read as they are asked for, together with those that follow closely.
+/// Reads payloads on demand, each together with those that follow closely.
 pub(crate) struct Payloads<'a> {
     segments: &'a Segments,
     places: Vec<Place>,
     next: usize,
-    /// What the last call has read.
+    /// The range and the bytes of the last read.
     read: Option<(Place, Bytes)>,
 }
 
@@ -54,7 +54,7 @@ impl Iterator for Payloads<'_> {
         let place = *self.places.get(self.next)?;
         if !(self.read.as_ref()).is_some_and(|(read, _)| read.includes(place)) {
             let (segments, all) = (self.segments, self.neighbours());
-            // A damaged file may end within them: then each is read by itself.
+            // A truncated file may end within the range: each payload is then read separately.
             let read = (segments.payload(all).map(|bytes| (all, bytes)))
                 .or_else(|_| segments.payload(place).map(|bytes| (place, bytes)));
             match read {
@@ -72,7 +72,7 @@ impl Iterator for Payloads<'_> {
 }
 
 impl Payloads<'_> {
-    /// The next payload with those that lie closely behind it.
+    /// The range that covers the next payload and those that follow closely.
     fn neighbours(&self) -> Place {
         let mut all = self.places[self.next];
         for place in &self.places[self.next + 1..] {

@@ -1,8 +1,8 @@
 //! Adapts the limits on device reads to the device. The code is pure.
 //!
 //! The *depth* is the number of bytes that may be read at a time. It grows while reads complete
-//! quickly. While the journal is written, a second limit applies: it rises only while syncs beside
-//! reads take little longer than syncs on their own. At its lowest, reads also pause.
+//! quickly. While the journal is written, a second limit applies: it rises only while syncs during
+//! reads take little longer than syncs without reads. At its lowest, reads also pause.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const PAUSE_RATIOS: [f64; 2] = [3.0, 1.0];
 /// Each level above those doubles the depth.
 const LEVEL_MAX: usize =
     PAUSE_RATIOS.len() + (DISK_DEPTH_BYTES_MAX / DISK_DEPTH_BYTES_MIN).ilog2() as usize;
-/// The level changes after this many syncs beside reads.
+/// The level changes after this many syncs that overlap reads.
 const SAMPLES: u32 = 32;
 /// The level rises if those syncs took at most this multiple of the usual time.
 const SLOWDOWN_MAX: f64 = 1.15;
@@ -28,7 +28,7 @@ pub(super) struct ReadDepth {
     level: usize,
     /// Moving average of the syncs without reads.
     usual_sync: Option<Duration>,
-    /// Number and total duration of the syncs beside reads since the level changed.
+    /// Number and total duration of the syncs that overlapped reads since the level changed.
     samples: (u32, Duration),
 }
 
@@ -54,7 +54,7 @@ impl ReadDepth {
         }
     }
 
-    /// The pause after a read beside writes, as a multiple of the read's duration.
+    /// The pause after a read while writes are active, as a multiple of the read's duration.
     pub(super) fn pause_ratio(&self) -> f64 {
         PAUSE_RATIOS.get(self.level).copied().unwrap_or(0.0)
     }

@@ -12,11 +12,12 @@ use crate::limits::{
     READ_AHEAD_BYTES, READ_GAP_BYTES_MAX, RECORD_SEARCH_BYTES, SEARCHED_FRAME_BYTES_MAX,
 };
 
-/// Checksum of what follows here and of all behind the payloads; bytes of the payloads, of what they are, of the changes.
+/// A checksum of the rest of the header and of everything after the payloads, then the lengths of
+/// the payloads, the contents and the changes.
 pub(crate) const HEADER_BYTES: usize = 4 + 3 * 4;
 const PLACE_BYTES: usize = 4 + 4 + 4;
 
-/// Where a payload lies.
+/// The location of a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) segment: u32,
@@ -62,7 +63,7 @@ impl Place {
     }
 }
 
-/// A record that is being put together.
+/// A record that is being assembled.
 pub(crate) struct Record<'a> {
     start: Position,
     payloads: Vec<&'a Bytes>,
@@ -91,7 +92,7 @@ impl<'a> Record<'a> {
         let offset = self.start.offset as usize + HEADER_BYTES + self.payload_bytes;
         self.payloads.push(payload);
         self.payload_bytes += payload.len();
-        // A record that is too large for these is refused by its header.
+        // If these fields overflow, the record is refused when its header is built.
         let place = Place {
             segment: self.start.segment,
             offset: offset as u32,
@@ -111,7 +112,7 @@ impl<'a> Record<'a> {
         self.contents.push(content);
     }
 
-    /// What the record means for the journal.
+    /// The record's effects on the use of the segments.
     pub(crate) fn into_contents(self) -> Vec<Content> {
         self.contents
     }
@@ -134,7 +135,7 @@ impl<'a> Record<'a> {
         lengths.filter(|bytes| *bytes < limit).sum()
     }
 
-    /// What lies before and behind the payloads, the changes aside.
+    /// Builds the bytes before and after the payloads, excluding the changes.
     pub(super) fn frame(
         &self,
         seed: u32,
@@ -154,23 +155,24 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Only the right record of the right segment at the right place has the right checksum. Payloads have their own.
+/// The checksum covers the segment's seed and the offset, so a stale or misplaced record fails it.
+/// Payloads have their own checksums.
 fn checksum(seed: u32, offset: u32, header: &[u8; HEADER_BYTES], parts: &[&[u8]]) -> u32 {
     let place = crc32c::crc32c_append(seed, &offset.to_be_bytes());
     let header = crc32c::crc32c_append(place, &header[4..]);
     (parts.iter()).fold(header, |sum, part| crc32c::crc32c_append(sum, part))
 }
 
-/// A record that was read, its payloads aside.
+/// A record that was read, without its payloads.
 pub(crate) struct ReadRecord {
     pub(crate) contents: Vec<Content>,
     /// Changes to the database.
     pub(crate) changes: Vec<u8>,
-    /// Where it ends.
+    /// The offset at which the record ends.
     pub(super) end: u32,
 }
 
-/// Reads the record at `offset`. `None` if no whole one is there.
+/// Reads the record at `offset`. `None` if there is no complete record.
 pub(super) fn read(segment: &Segment, offset: u32) -> io::Result<Option<ReadRecord>> {
     let Some(header) = segment.read(offset, HEADER_BYTES)? else {
         return Ok(None);
@@ -245,8 +247,8 @@ pub(super) fn search(segment: &Segment, from: u32) -> io::Result<Option<u32>> {
     Ok(None)
 }
 
-/// Bytes of contents and changes, if `header` could begin a record of at most `room` bytes.
-/// Records with very large changes are passed over: random bytes would often pass for one.
+/// Bytes of contents and changes, if `header` could begin a record of at most `room` bytes. Records
+/// with very large changes are skipped, because random bytes would often match them.
 fn frame_bytes(header: &[u8], room: usize) -> Option<usize> {
     let length = |at: usize| Some(u32::from_be_bytes(*header[at..].first_chunk()?) as usize);
     let (payloads, contents, changes) = (length(4)?, length(8)?, length(12)?);

@@ -9,9 +9,9 @@ use crate::planted_bugs::{CORRUPTION_AS_TORN, STOP_REPLAY_EARLY, TRUST_PAGE_CACH
 /// How a replay ended.
 #[derive(Debug)]
 pub(crate) enum Replayed {
-    /// With the last whole record.
+    /// The replay ended after the last complete record.
     Until(Position),
-    /// Before a record that was synced. Nothing after it can be used.
+    /// The replay stopped before a synced record. Nothing after that point can be used.
     Damaged(String),
 }
 
@@ -115,8 +115,8 @@ fn read_last(
     ended(segment, end, end.offset)
 }
 
-/// Judges the bytes at `end`, which are not a whole record: a sound record from `later` on proves
-/// that they once were.
+/// Classifies the bytes at `end`, which are not a complete record. A valid record at or after
+/// `later` proves that they are corrupt rather than torn.
 fn ended(segment: &Segment, end: Position, later: u32) -> io::Result<Replayed> {
     match record::search(segment, later)? {
         Some(sound) if !CORRUPTION_AS_TORN.is_planted() => Ok(Replayed::Damaged(format!(
@@ -128,7 +128,7 @@ fn ended(segment: &Segment, end: Position, later: u32) -> io::Result<Replayed> {
     }
 }
 
-/// Whether all payloads of a record are as they were written.
+/// Whether all payloads of a record are intact.
 fn has_payloads(segments: &Segments, record: &ReadRecord) -> io::Result<bool> {
     for content in &record.contents {
         if let Content::Payload {

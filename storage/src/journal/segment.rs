@@ -14,18 +14,19 @@ use crate::limits::SEGMENT_ALLOCATION_BYTES;
 use crate::planted_bugs::REUSE_UNRECOGNIZED_FILES;
 use crate::poison::Unpoisoned;
 
-/// Includes the version.
+/// The magic includes the format version.
 const MAGIC: [u8; 8] = *b"DRAVEJR1";
 /// The magic of a pack segment.
 const PACKS_MAGIC: [u8; 8] = *b"DRAVEPK1";
-/// Magic, number, number and end of the segment before, random bytes, checksum of all that.
+/// Magic, number, number and end of the previous segment, random bytes, and a checksum of these
+/// fields.
 const HEADER_BYTES: usize = 8 + 4 + 4 + 4 + 16 + 4;
 /// Where the first record begins: no later write touches the page with the header.
 pub(crate) const RECORDS_START: u32 = 4096;
 
 type Header = [u8; HEADER_BYTES];
 
-/// A segment, in this use of its file.
+/// A segment: one use of a reusable file.
 pub(crate) struct Segment {
     /// Segments are numbered from 1 in the order of writing.
     pub(crate) number: u32,
@@ -33,18 +34,18 @@ pub(crate) struct Segment {
     pub(crate) previous: Position,
     /// A pack segment has no records, and no `previous`.
     pub(crate) is_for_packs: bool,
-    /// What the checksums of its records begin with.
+    /// The seed of the checksums of the segment's records.
     pub(crate) seed: u32,
     pub(crate) path: PathBuf,
     device: Arc<dyn Device>,
-    /// `None`: it is opened for each read.
+    /// `None` if the file is opened for each read.
     file: RwLock<Option<Arc<dyn DeviceFile>>>,
     length: AtomicU64,
     /// Bytes within the length that do not occupy the disk.
     hole_bytes: AtomicU64,
 }
 
-/// What a file in the journal's directory holds.
+/// The classification of a file in the journal's directory.
 pub(super) enum Found {
     Segment(Segment),
     /// No record. A crash interrupted the creation of the file.
@@ -152,7 +153,7 @@ impl Segment {
         header[20..36].copy_from_slice(Uuid::new_v4().as_bytes());
         let seed = crc32c::crc32c(&header[..HEADER_BYTES - 4]);
         header[HEADER_BYTES - 4..].copy_from_slice(&seed.to_be_bytes());
-        // All of its page: see [`super::Journal::write`].
+        // Writes the header's whole page: see [`super::Journal::write`].
         let mut page = [0; RECORDS_START as usize];
         page[..HEADER_BYTES].copy_from_slice(&header);
         file.write(0, &mut [IoSlice::new(&page)])?;
@@ -173,12 +174,12 @@ impl Segment {
         self.device.open_direct(&self.path)
     }
 
-    /// Keeps no descriptor of the file, which is not written any more.
+    /// Closes the descriptor of a file that is no longer written.
     pub(super) fn close(&self) {
         *self.file.write().unpoisoned() = None;
     }
 
-    /// Makes the file at least `end` long, so that a sync needs not wait for its length.
+    /// Extends the file to at least `end`, so that a sync need not update its length.
     pub(super) fn allocate(&self, end: u32, segment_bytes: u32) -> io::Result<()> {
         let (end, length, segment_bytes) =
             (u64::from(end), self.length(), u64::from(segment_bytes));
@@ -189,7 +190,7 @@ impl Segment {
         let next = (length + step).min(segment_bytes).max(end);
         let next = match self.file()?.allocate(length..next) {
             Ok(()) => next,
-            // The write allocates what it needs.
+            // The write itself allocates the blocks.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => end,
             Err(error) if is_out_of_space(&error) => end,
             Err(error) => return Err(error),
@@ -255,7 +256,7 @@ impl Segment {
         (self.length()).saturating_sub(self.hole_bytes.load(Ordering::Relaxed))
     }
 
-    /// Reads so many bytes; `None` if the file ends before.
+    /// Reads `bytes` at `offset`; `None` if the file is too short.
     pub(super) fn read(&self, offset: u32, bytes: usize) -> io::Result<Option<Vec<u8>>> {
         self.file()?.read(u64::from(offset), bytes)
     }

@@ -20,26 +20,26 @@ use crate::space::ledger::Pressure;
 const EXTENSION: &str = "journal";
 /// One spare file is kept for this many segments in use.
 const IN_USE_FOR_SPARE: usize = 16;
-/// With fewer files none is kept: the store is small, and stays so.
+/// With fewer segments in use, no spare file is kept, so that a small store stays small.
 const IN_USE_MIN: usize = 4;
 /// Bytes of a surplus file that one step frees.
 const FREED_BYTES: u64 = 1 << 20;
-/// The same under disk pressure.
+/// Bytes of a surplus file that one step frees under disk pressure.
 const FREED_BYTES_PRESSED: u64 = 32 << 20;
 
 /// The segments by number.
 pub(crate) struct Segments {
     device: Arc<dyn Device>,
     folder: PathBuf,
-    /// Longer files are not used again.
+    /// Longer files are not reused.
     segment_bytes: u32,
-    /// The newest so many are kept open.
+    /// This many of the newest segments are kept open.
     open_max: usize,
     in_use: RwLock<BTreeMap<u32, Arc<Segment>>>,
-    /// The highest number that a segment has got. The committer and the packer both take numbers.
+    /// The highest segment number assigned so far. The committer and the packer both take numbers.
     last_number: AtomicU32,
     spare: Mutex<Spare>,
-    /// Files without a valid header, or with the number of another one. They are never modified.
+    /// Files without a valid header, or with a duplicate segment number. They are never modified.
     pub(crate) unrecognized: Vec<PathBuf>,
     pub(super) reads: DiskReads,
     pub(super) claims: Claims,
@@ -120,7 +120,7 @@ impl Segments {
         self.in_use.read().unpoisoned().get(&number).cloned()
     }
 
-    /// The first segment with records from a number on.
+    /// The first journal segment whose number is at least `number`.
     pub(super) fn from(&self, number: u32) -> Option<Arc<Segment>> {
         let in_use = self.in_use.read().unpoisoned();
         let mut segments = in_use.range(number..).map(|(_, segment)| segment);
@@ -189,7 +189,7 @@ impl Segments {
         self.reads.is_write_bound()
     }
 
-    /// Whether the journal was written just now.
+    /// Whether the journal was written recently.
     pub(crate) fn has_writes(&self) -> bool {
         self.reads.has_writes()
     }
@@ -212,7 +212,7 @@ impl Segments {
         spare.files.iter().map(|(_, size)| size.allocated).sum()
     }
 
-    /// Ends the use of a segment: nothing refers to it any more, neither now nor after a crash.
+    /// Frees a segment. Nothing may refer to it, not even after a crash.
     pub(crate) fn free(&self, number: u32) {
         let freed = self.in_use.write().unpoisoned().remove(&number);
         let mut spare = self.spare.lock().unpoisoned();
@@ -267,7 +267,7 @@ impl Segments {
 }
 
 impl Spare {
-    /// Takes back the files that have no reader any more.
+    /// Reclaims the files of freed segments that no longer have a reader.
     fn collect(&mut self) {
         for segment in std::mem::take(&mut self.being_read) {
             match Arc::try_unwrap(segment) {

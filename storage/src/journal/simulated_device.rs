@@ -178,7 +178,7 @@ impl State {
     }
 }
 
-/// Clones are the same device.
+/// A handle of a simulated device. Clones share the device.
 #[derive(Clone)]
 pub(crate) struct SimulatedDevice(Arc<Mutex<State>>);
 

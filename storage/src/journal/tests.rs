@@ -19,7 +19,7 @@ pub(super) const START: Position = Position {
     offset: 0,
 };
 
-/// Records as `apply` got them: the changes, and how many payloads.
+/// The records that `apply` received: the changes and the number of payloads of each.
 #[derive(Default)]
 struct Applied(Vec<(Vec<u8>, usize)>);
 
@@ -46,7 +46,7 @@ fn payload(number: u64) -> Vec<u8> {
     vec![number as u8; 1_000 + number as usize % 7]
 }
 
-/// Writes records with numbers, each with two payloads.
+/// Writes numbered records, each with two payloads.
 pub(super) fn write(journal: &mut Journal, numbers: std::ops::Range<u64>) {
     for number in numbers {
         let payload = Bytes::from(payload(number));
@@ -79,7 +79,7 @@ fn numbers(applied: &Applied) -> Vec<u64> {
         .collect()
 }
 
-/// Replays all of a journal; the numbers of its records and its end, or why it is damaged.
+/// Replays a whole journal. Returns the numbers of its records and its end, or the corruption.
 pub(super) fn replayed(segments: &Segments) -> Result<(Vec<u64>, Position), String> {
     let mut applied = Applied::default();
     match replay(segments, START, START, &mut applied).unwrap() {
@@ -135,7 +135,7 @@ fn the_layout_is_golden() {
 }
 
 #[test]
-fn each_process_goes_on_where_the_last_one_ended() {
+fn a_restart_continues_at_the_end_of_the_journal() {
     let folder = tempfile::tempdir().unwrap();
     let mut end = START;
     for process in 0..5 {
@@ -151,7 +151,7 @@ fn each_process_goes_on_where_the_last_one_ended() {
 }
 
 #[test]
-fn a_torn_record_is_the_end_wherever_it_is_torn_and_stays_it() {
+fn a_record_torn_at_any_byte_ends_the_journal_and_never_reappears() {
     let folder = tempfile::tempdir().unwrap();
     let segments = open(folder.path());
     let mut journal = journal_at(segments, START);
@@ -162,7 +162,7 @@ fn a_torn_record_is_the_end_wherever_it_is_torn_and_stays_it() {
     let path = folder.path().join("000000.journal");
     let whole = fs::read(&path).unwrap();
     for lost in (before..after).step_by(97) {
-        // The disk has everything of the record but some bytes.
+        // Some bytes of the record have not reached the disk.
         let mut torn = whole.clone();
         let bytes = &mut torn[lost as usize..(lost + 40).min(after) as usize];
         bytes.iter_mut().for_each(|byte| *byte ^= 0x55);
@@ -170,7 +170,7 @@ fn a_torn_record_is_the_end_wherever_it_is_torn_and_stays_it() {
         let segments = open(folder.path());
         let (found, end) = replayed(&segments).unwrap();
         assert_eq!((found, end.offset), (all(0..5), before), "torn at {lost}");
-        // What is written afterwards does not bring it back, nor anything behind it.
+        // Later writes revive neither the torn record nor anything after it.
         let mut journal = journal_at(segments, end);
         write(&mut journal, 10..12);
         let (found, _) = replayed(&open(folder.path())).unwrap();
@@ -180,31 +180,31 @@ fn a_torn_record_is_the_end_wherever_it_is_torn_and_stays_it() {
 }
 
 #[test]
-fn damage_before_the_end_is_told() {
+fn corruption_before_the_end_of_the_journal_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let mut journal = journal_at(open(folder.path()), START);
     write(&mut journal, 0..100);
     assert!(journal.end().segment > 3);
     let path = folder.path().join("000001.journal");
     let whole = fs::read(&path).unwrap();
-    // Of a record's frame nothing may change …
+    // A corrupt record frame fails the replay.
     let file = File::options().write(true).open(&path).unwrap();
     file.write_all_at(b"?", u64::from(RECORDS_START) + 5)
         .unwrap();
     let reason = replayed(&open(folder.path())).unwrap_err();
     assert!(reason.contains("000002.journal follows byte"), "{reason}");
-    // … a payload is only damaged itself.
+    // A corrupt payload does not affect the replay.
     fs::write(&path, &whole).unwrap();
     file.write_all_at(b"?", u64::from(RECORDS_START) + 500)
         .unwrap();
     assert_eq!(replayed(&open(folder.path())).unwrap().0, all(0..100));
-    // A segment that is missing leaves a hole.
+    // A missing segment leaves a gap.
     fs::remove_file(&path).unwrap();
     assert!(replayed(&open(folder.path())).is_err());
 }
 
 #[test]
-fn bytes_of_a_former_use_are_never_read() {
+fn stale_records_of_a_reused_file_are_never_replayed() {
     let folder = tempfile::tempdir().unwrap();
     let segments = open(folder.path());
     let mut journal = journal_at(segments.clone(), START);
@@ -220,7 +220,7 @@ fn bytes_of_a_former_use_are_never_read() {
         next += 1;
     }
     assert_eq!(files(), before, "a file is used again");
-    // Behind them lie whole records of the same length.
+    // Complete stale records of the same length follow the new ones.
     write(&mut journal, next..next + 2);
     let from = Position {
         segment: last + 1,
@@ -233,7 +233,7 @@ fn bytes_of_a_former_use_are_never_read() {
 }
 
 #[test]
-fn a_segment_that_is_read_is_not_used_again() {
+fn a_segment_with_a_reader_is_not_reused() {
     let folder = tempfile::tempdir().unwrap();
     let segments = open(folder.path());
     let mut journal = journal_at(segments.clone(), START);
@@ -250,11 +250,11 @@ fn a_segment_that_is_read_is_not_used_again() {
 }
 
 #[test]
-fn a_file_that_is_used_again_is_not_read_for_that() {
+fn reusing_a_file_reads_nothing_from_the_device() {
     let folder = tempfile::tempdir().unwrap();
     let segments = open(folder.path());
     let mut journal = journal_at(segments.clone(), START);
-    // With fewer files in use none is kept for another one.
+    // With fewer files in use, no spare file is kept.
     write(&mut journal, 0..200);
     segments.free(1);
     for file in fs::read_dir(folder.path()).unwrap() {
@@ -276,7 +276,7 @@ fn a_file_that_is_used_again_is_not_read_for_that() {
 }
 
 #[test]
-fn a_sound_later_record_proves_corruption_of_any_byte_of_a_frame() {
+fn a_valid_later_record_proves_corruption_of_any_byte_of_a_frame() {
     let folder = tempfile::tempdir().unwrap();
     let mut journal = journal_at(open(folder.path()), START);
     write(&mut journal, 0..3);
@@ -305,7 +305,7 @@ fn a_sound_later_record_proves_corruption_of_any_byte_of_a_frame() {
 }
 
 #[test]
-fn any_flipped_header_bit_is_repaired_and_a_worse_header_is_left_alone() {
+fn a_flipped_header_bit_is_repaired_and_worse_corruption_is_left_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     write(&mut journal_at(open(folder.path()), START), 0..3);
     let path = folder.path().join("000000.journal");
@@ -327,7 +327,7 @@ fn any_flipped_header_bit_is_repaired_and_a_worse_header_is_left_alone() {
 }
 
 #[test]
-fn a_record_is_on_the_disk_before_it_is_applied() {
+fn a_record_is_durable_before_it_is_applied() {
     struct Durable(SimulatedDevice, usize);
     impl Applier for Durable {
         fn apply(&mut self, _: ReadRecord, end: Position) -> io::Result<()> {

@@ -10,9 +10,9 @@ use crate::index::keys;
 use crate::index::{family, property};
 use crate::limits::READ_AHEAD_BYTES;
 
-/// Live payloads are moved only if that frees at least this much …
+/// Live payloads are moved only if that frees at least this many bytes.
 const GARBAGE_BYTES_MIN: u64 = 8 << 20;
-/// … and a fifth of all blob files, so that at most four bytes are moved for each byte freed.
+/// A move must also free 1/5 of all blob files, so that at most 4 bytes are moved per byte freed.
 const GARBAGE_FRACTION: u64 = 5;
 
 /// Bytes of all blob files.
@@ -20,8 +20,8 @@ pub(crate) fn blob_bytes(db: &DB) -> u64 {
     property(db, &family(db, keys::LOG), "rocksdb.live-blob-file-size")
 }
 
-/// Returns why a live payload can't be read, if there is such a one. If RocksDB met it while moving
-/// payloads, it would stop taking writes.
+/// Returns the error of an unreadable live payload, if there is one. RocksDB would stop accepting
+/// writes if it hit that payload during a move.
 fn unreadable_payload(db: &DB) -> Option<String> {
     let log = db
         .cf_handle(keys::LOG)
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_payload_is_not_moved_and_the_database_still_takes_writes() {
+    fn a_corrupt_payload_is_not_moved_and_the_database_still_accepts_writes() {
         let folder = tempfile::tempdir().unwrap();
         let (options, sizes) = (EngineOptions::default(), Sizes::of(1 << 40, 16 << 20));
         let mut database = options::database(&options, &sizes);
@@ -103,7 +103,7 @@ mod tests {
         let families = options::families(&options, &sizes, true).descriptors(false);
         let db = DB::open_cf_descriptors(&database, folder.path(), families).unwrap();
         let log = db.cf_handle(keys::LOG).unwrap();
-        // As versions without a journal wrote payloads.
+        // The blob options of versions without a journal.
         let blobs = [
             ("enable_blob_files", "true"),
             ("blob_file_size", "16777216"),

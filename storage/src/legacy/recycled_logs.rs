@@ -15,12 +15,12 @@ use std::path::Path;
 
 /// Checksum, length, type, log number.
 const HEADER_BYTES: usize = 4 + 2 + 1 + 4;
-/// Number and length of the log before, and its last sequence number.
+/// Number, length and last sequence number of the previous log.
 const PREDECESSOR_BYTES: usize = 3 * 8;
-/// Type of such a record in a log that was used again.
+/// The type of the predecessor record in a recycled log.
 const PREDECESSOR: u8 = 131;
 
-/// Cuts off what is old in each log but the newest. Returns whether there was anything.
+/// Truncates the stale records of each log except the newest. Returns whether there were any.
 pub(crate) fn cut_old_records(database: &Path) -> io::Result<bool> {
     let mut is_cut = false;
     for file in fs::read_dir(database)? {
@@ -48,7 +48,7 @@ fn cut(log: &Path, end: u64) -> io::Result<bool> {
     Ok(is_longer)
 }
 
-/// Number and length of the log before this one, if it begins with them.
+/// Number and length of the previous log, if this log begins with a predecessor record.
 fn predecessor(log: &Path) -> io::Result<Option<(u64, u64)>> {
     let mut record = [0; HEADER_BYTES + PREDECESSOR_BYTES];
     match File::open(log)?.read_exact_at(&mut record, 0) {
@@ -56,7 +56,7 @@ fn predecessor(log: &Path) -> io::Result<Option<(u64, u64)>> {
         read => read?,
     }
     let (stored, checked) = record.split_at(4);
-    // RocksDB's mask, for checksums among the bytes that they are of.
+    // RocksDB masks checksums that are stored among the bytes they cover.
     let checksum = crc32c::crc32c(&checked[2..]).rotate_right(15);
     let checksum = checksum.wrapping_add(0xa282_ead8).to_le_bytes();
     if record[6] != PREDECESSOR || stored != checksum {

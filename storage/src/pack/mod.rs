@@ -114,7 +114,7 @@ impl Pack {
         (self.end - self.estimated_start(index) + overhead) as usize
     }
 
-    /// The record for a part of the entries, which lies at the byte `positions` of the log.
+    /// The record for a subrange of the entries, which occupies the byte `positions` of the log.
     pub(crate) fn slice(&self, indexes: RangeInclusive<u64>, positions: Range<u64>) -> Pack {
         let (first, last) = indexes.into_inner();
         assert!(

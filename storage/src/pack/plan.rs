@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn large_entries_and_single_small_entries_stay() {
+    fn large_entries_and_single_small_entries_are_not_packed() {
         let (large, small) = (64 * KIB, 64 * KIB - 1);
         let weights = [large, large, small, large, small, small, large];
         assert_eq!(planned(entries(&weights)), (vec![(4, 5)], 7));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_few_entries_stay_at_the_end_of_a_log() {
+    fn only_a_few_entries_stay_unpacked_at_the_end_of_a_log() {
         assert_eq!(planned(entries(&[KIB; 3])), (vec![], 0));
         assert_eq!(planned(entries(&[KIB; 4])), (vec![(0, 3)], 0));
         assert_eq!(planned(entries(&[100; 32])), (vec![], 0));

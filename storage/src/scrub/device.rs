@@ -43,8 +43,8 @@ impl<'a> DeviceReader<'a> {
         self.reads
     }
 
-    /// Verifies the entries of a piece from the index `first` on. Fails on errors that say nothing
-    /// about the data, such as a lack of file descriptors.
+    /// Verifies the entries of a piece from the index `first` on. Fails on errors that are
+    /// unrelated to the data, such as a lack of file descriptors.
     pub(super) fn fault(
         &mut self,
         piece: &Piece,

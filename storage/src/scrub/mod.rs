@@ -156,7 +156,7 @@ impl Shared {
                 {
                     None
                 }
-                // An ordinary read tells corruption from a concurrent truncation or purge.
+                // An ordinary read distinguishes corruption from a concurrent truncation or purge.
                 _ => match self.read(&log, live.start, next, 1, ReadEnd::Entry) {
                     Ok(_) => None,
                     Err(corrupt @ StorageError::Corrupt { .. }) => Some(corrupt),

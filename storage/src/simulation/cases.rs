@@ -31,7 +31,7 @@ pub(super) fn entry(index: u64, term: u64, bytes: usize) -> Entry {
     }
 }
 
-/// Two groups that share many segments, of which the kept one has a fifth.
+/// Two groups that share many segments. The retained group has 20% of the data.
 fn shared_segments() -> World {
     let mut world = World::new(0, 1 << 30).unwrap();
     for index in 0..50 {

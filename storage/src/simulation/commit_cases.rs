@@ -19,7 +19,7 @@ use crate::store::LogStore;
 const MIB: usize = 1 << 20;
 
 #[test]
-fn only_appends_behind_no_other_write_of_their_group_complete_before_the_index_update() {
+fn an_append_completes_before_indexing_unless_it_follows_another_kind_of_write() {
     let world = World::new(0, 1 << 30).unwrap();
     let (process, completed) = (world.process(), Arc::new(Mutex::new(Vec::new())));
     let commit = |group: usize, name: &'static str, write| {
@@ -114,7 +114,7 @@ fn one_sync_covers_32_mib_of_payloads_but_only_4_mib_of_index_changes() {
 }
 
 #[test]
-fn a_lost_header_of_the_largest_record_is_not_taken_for_the_end_of_the_journal() {
+fn a_lost_header_of_the_largest_record_is_not_mistaken_for_the_journal_end() {
     let store = LargeStore::new();
     let mut parts = store.open().unwrap();
     assert_eq!(store.append(&mut parts, 31, MIB), 1);

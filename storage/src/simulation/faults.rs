@@ -17,7 +17,7 @@ impl World {
     /// Reads a group while the jobs run between the look-up in the index and the read of a payload.
     pub(super) fn read_beside_jobs(&mut self, group: GroupId) -> Result<(), Violation> {
         let (process, rounds) = (self.process(), 1 + self.random.below(20));
-        // Loading a group holds no place of a payload that could become stale.
+        // Loads the group first: loading holds no payload location that could become stale.
         process.engine.log(group)?;
         if self.packs {
             process.begin_pass();
@@ -69,8 +69,8 @@ impl World {
         self.start()
     }
 
-    /// Flips a bit in a payload. It is under the watermark: in the last record beyond the
-    /// watermark, nothing can tell a flipped bit from a torn write.
+    /// Flips a bit in a payload below the watermark. In the last record beyond the watermark, a
+    /// flipped bit is indistinguishable from a torn write.
     pub(super) fn flip_payload(&mut self, group: GroupId) -> Result<(), Violation> {
         if let Some(Piece::Placed(key, place)) = self.pick_piece(group)? {
             let offset = self.random.below(place.bytes.into());
@@ -210,14 +210,14 @@ impl World {
         Ok(())
     }
 
-    /// Ends the process in a write or a sync of the committer, and perhaps again during startup.
+    /// Crashes the process in a write or a sync of the committer, and perhaps again during startup.
     pub(super) fn fail_in_commit(&mut self, group: GroupId) -> Result<(), Violation> {
         self.append(group)?;
         if self.random.one_in(3) {
             self.process().shared.writer.roll();
         }
         self.device.state().fails_after = Some(self.random.below(4));
-        // An error of the device is the fault. Others show again after the restart.
+        // A device error is the injected fault. Other errors recur after the restart.
         drop(self.process().drain());
         let cuts_power = self.random.one_in(3);
         self.crash(cuts_power);
@@ -230,7 +230,7 @@ impl World {
             Err(error) => return Err(error.into()),
         }
         if self.random.one_in(2) {
-            // What the startup has served must be on the disk.
+            // Data that was served after the startup must be durable.
             self.append(group)?;
             self.process().drain()?;
             self.crash(true);
@@ -239,7 +239,7 @@ impl World {
         Ok(())
     }
 
-    /// Commits writes without the indexer, and ends the process. The watermark may include them.
+    /// Commits writes without the indexer, and crashes the process. The watermark may include them.
     pub(super) fn crash_ahead_of_the_index(&mut self) -> Result<(), Violation> {
         for _ in 0..1 + self.random.below(8) {
             let group = self.random.pick(&GROUPS);
@@ -290,7 +290,7 @@ impl World {
         let segments: Vec<PathBuf> = state.files.keys().filter(is_segment).cloned().collect();
         let (path, offset) = match kind {
             0..3 => (self.random.pick(&segments), self.random.below(40) as usize),
-            // The header of a record that a sound record follows.
+            // The header of a record that a valid record follows.
             _ => {
                 let (path, offset) = state.records[state.records.len() - 2].clone();
                 (path, offset + self.random.below(16) as usize)

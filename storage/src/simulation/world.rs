@@ -69,7 +69,7 @@ impl World {
         world.device.state().foreign_bytes = foreign_bytes;
         world.device.state().punches_holes = !world.random.one_in(4);
         world.device.state().refuses_direct_writes = seed % 7 == 6;
-        // A quarter of the seeds never pack. A quarter convert the data of their first half.
+        // 25% of the seeds never pack, and 25% start packing halfway through the run.
         let packs_from = [0, 0, STEPS / 2, u64::MAX][(seed / 5 % 4) as usize];
         for step in 0..if fills { STEPS / 3 } else { STEPS } {
             world.packs = step >= packs_from;

@@ -23,17 +23,18 @@ const RESERVE_FRACTION: u64 = 20;
 /// Refused producers are served again when this fraction of the reserve is free in addition to it.
 const MARGIN_FRACTION: u64 = 4;
 
-/// The writers that must ask for space, other than producers, from the lowest priority to the
+/// The writers that must claim space, other than producers, from the lowest priority to the
 /// highest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {
-    /// Records from another broker that no majority has yet. Leaves half of the reserve.
+    /// Records from another broker that are not committed yet. Leaves 1/2 of the reserve.
     Uncommitted,
-    /// Committed records from another broker. Leaves a quarter of the reserve.
+    /// Committed records from another broker. Leaves 1/4 of the reserve.
     Replication,
-    /// Writes that let space be freed, such as those of the log cleaner. Leaves an eighth.
+    /// Writes that lead to free space, such as those of the log cleaner. Leaves 1/8 of the reserve.
     Cleaning,
-    /// Small entries from another broker, which may be deletions. Leaves a sixteenth, at most 4 MiB.
+    /// Small entries from another broker, which may be deletions. Leaves 1/16 of the reserve, at
+    /// most 4 MiB.
     Control,
 }
 
@@ -69,7 +70,7 @@ pub struct Ledger {
     measuring: Mutex<()>,
 }
 
-/// Disk space that is set aside until this value is dropped.
+/// Disk space that is reserved until this value is dropped.
 #[derive(Debug)]
 pub struct Reservation {
     ledger: Arc<Ledger>,
@@ -176,7 +177,7 @@ impl Ledger {
         self.claim(&self.taken, priority, bytes)
     }
 
-    /// Sets space aside for a job that writes over a longer time.
+    /// Reserves space for a job that writes over a longer time.
     pub fn set_aside(self: &Arc<Self>, priority: Priority, bytes: u64) -> Option<Reservation> {
         let reservation = || Reservation {
             ledger: self.clone(),
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn all_writers_spend_the_same_bytes_down_to_their_floors() {
+    fn all_writers_share_the_free_space_down_to_their_floors() {
         let ledger = Ledger::new(Some(1_600));
         measure(&ledger, 50_000, 10_000);
         assert!(ledger.take(Priority::Replication, 8_401));

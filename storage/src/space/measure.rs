@@ -43,7 +43,7 @@ impl Shared {
     /// Bytes that a job which frees space may write now. Deletes the ballast if fewer than `needed`
     /// are left otherwise.
     pub(crate) fn working_space(&self, needed: u64) -> io::Result<u64> {
-        // A quarter of the emergency space stays free for votes, metadata and deletions.
+        // 25% of the emergency space stays free for votes, metadata and deletions.
         let kept =
             self.startup_reserve.emergency_bytes() / 4 + self.writer.activity().queued_bytes as u64;
         Ok(self.ballast.make_room(kept + needed)?.saturating_sub(kept))

@@ -7,9 +7,9 @@ use crate::limits::{
     SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENTS_OF_A_DISK, TABLE_BYTES_MAX, UNFLUSHED_BYTES_MAX,
 };
 
-/// A disk has room for at least this many segments …
+/// A disk holds at least this many segments.
 const SEGMENTS_MIN: u64 = 64;
-/// … and this many tables.
+/// A disk holds at least this many tables.
 const TABLES_MIN: u64 = 256;
 /// A pack takes this share of a small disk, because a purge frees only whole packs.
 const PACK_FRACTION: u64 = 2_048;

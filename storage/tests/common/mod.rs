@@ -15,8 +15,8 @@ use drave_storage::{
 pub(crate) const G: GroupId = GroupId(7);
 pub(crate) const ALL: usize = usize::MAX;
 
-/// Options so small that every path is taken: evictions, flushes, full queues. The tail cache has
-/// room for the largest append of the tests, so an append is never evicted before the test reads it.
+/// Options so small that every path is taken: evictions, flushes, full queues. The tail cache holds
+/// the largest append of the tests, so an append is never evicted before the test reads it.
 pub(crate) fn small() -> EngineOptions {
     EngineOptions {
         tail_cache_bytes: 32 << 10,
@@ -44,7 +44,7 @@ pub(crate) fn entry_of(index: u64, term: u64, payload: Vec<u8>) -> Entry {
     }
 }
 
-/// An entry whose payload follows from its index and term.
+/// An entry whose payload is derived from its index and term.
 pub(crate) fn entry(index: u64, term: u64, len: usize) -> Entry {
     let fill = u8::try_from((index * 31 + term) % 251).unwrap();
     entry_of(index, term, vec![fill; len])
@@ -146,7 +146,7 @@ pub(crate) fn completion() -> (Option<Completion>, Receiver<std::io::Result<()>>
     (Some(completion), receiver)
 }
 
-/// Waits until a store that is not written to has noted how far it is synced.
+/// Waits until an idle store has written its watermark.
 pub(crate) fn wait_watermark(store: &Path) {
     let read = || std::fs::read(store.join("synced")).unwrap();
     let (mut last, mut same) = (read(), 0);

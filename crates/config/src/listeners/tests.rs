@@ -12,7 +12,7 @@ fn refused(file: &str) -> String {
 }
 
 #[test]
-fn several_are_named_as_in_kafka() {
+fn multiple_listeners_are_named_as_in_kafka() {
     let found = listeners(
         "listeners = \"internal://127.0.0.1:0, EXTERNAL://0.0.0.0:9094,SSL://:9095\"\n\
          advertised.listeners = \"EXTERNAL://kafka.example:19094\"\n\
@@ -40,7 +40,7 @@ fn several_are_named_as_in_kafka() {
 }
 
 #[test]
-fn one_is_called_like_its_protocol() {
+fn a_single_listener_is_named_after_its_protocol() {
     let [only] = &listeners("listen = \"127.0.0.1:9\"\nadvertise = \"a.example:8\"")[..] else {
         panic!("one listener");
     };
@@ -50,7 +50,7 @@ fn one_is_called_like_its_protocol() {
 }
 
 #[test]
-fn those_of_kafkas_controllers_are_left_out() {
+fn controller_listeners_do_not_serve_clients() {
     let found = listeners(
         "process.roles = \"broker,controller\"\n\
          listeners = \"PLAINTEXT://:9092,CONTROLLER://:9093\"\n\
@@ -143,7 +143,7 @@ fn a_refusal_names_its_cause() {
 }
 
 #[test]
-fn who_shows_certificates_is_decided_as_in_kafka() {
+fn ssl_client_auth_applies_to_listeners_as_in_kafka() {
     let file = "listeners = \"SSL://127.0.0.1:1,SASL_SSL://127.0.0.1:2,IN://127.0.0.1:3\"\n\
          listener.security.protocol.map = \"IN:SSL\"\n\
          ssl.keystore.location = \"key.pem\"\nsasl.admin.password.file = \"password\"\n\
@@ -168,7 +168,7 @@ fn who_shows_certificates_is_decided_as_in_kafka() {
 }
 
 #[test]
-fn certificates_that_nobody_could_check_are_refused() {
+fn invalid_client_certificate_settings_are_refused() {
     let ssl = "listener.security.protocol = \"SSL\"\nssl.keystore.location = \"key.pem\"\n";
     let required = "ssl.client.auth = \"required\"\n";
     let trusted = "ssl.truststore.location = \"ca.pem\"\n";
@@ -194,7 +194,7 @@ fn certificates_that_nobody_could_check_are_refused() {
 }
 
 #[test]
-fn the_files_in_the_manual_are_understood() {
+fn the_example_files_in_the_manual_are_valid() {
     let manual = include_str!("../../../../docs/SECURING.md");
     let files = manual.split("```toml\n").skip(1);
     let files = files.filter_map(|rest| rest.split("```").next());
@@ -203,7 +203,7 @@ fn the_files_in_the_manual_are_understood() {
 }
 
 #[test]
-fn a_listener_has_variables_of_its_own() {
+fn per_listener_settings_can_be_set_by_environment_variables() {
     let own = Setup::toml("listeners = \"SASL_SSL://:1\"\nsasl.admin.password.file = \"p\"")
         .env(&[(
             "DRAVE_LISTENER_NAME_SASL_SSL_SSL_KEYSTORE_LOCATION",

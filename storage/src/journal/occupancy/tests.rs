@@ -25,7 +25,7 @@ fn apply(occupancy: &mut Occupancy, segment: u32, contents: &[Content]) {
     occupancy.apply(contents, position);
 }
 
-/// Whether the group has something in a segment.
+/// Whether the group has live payloads in a segment.
 fn is_live(occupancy: &mut Occupancy, segment: u32, stored: &[u8]) -> bool {
     !occupancy
         .estimate(segment, stored, occupancy.deletions())
@@ -76,7 +76,7 @@ fn a_full_disk_examines_a_segment_again_after_a_small_deletion() {
 }
 
 #[test]
-fn what_a_process_before_this_one_has_purged_is_asked_of_the_database() {
+fn purges_of_a_previous_process_are_read_from_the_database() {
     let mut written = Occupancy::default();
     apply(&mut written, 1, &[payload(4), payload(5)]);
     let stored = written.unstored(1).expect("it was written");
@@ -94,7 +94,7 @@ fn what_a_process_before_this_one_has_purged_is_asked_of_the_database() {
 }
 
 #[test]
-fn a_segment_that_is_replayed_from_its_middle_keeps_what_came_before() {
+fn a_segment_that_is_replayed_from_its_middle_keeps_its_earlier_payloads() {
     let mut written = Occupancy::default();
     apply(&mut written, 1, &[payload(4)]);
     let stored = written.unstored(1).expect("it was written");
@@ -111,7 +111,7 @@ fn a_segment_that_is_replayed_from_its_middle_keeps_what_came_before() {
 }
 
 #[test]
-fn a_group_that_began_anew_keeps_what_it_has_written_since() {
+fn a_recreated_group_keeps_its_new_payloads() {
     let mut occupancy = Occupancy::default();
     apply(&mut occupancy, 1, &[payload(1_000)]);
     let former = occupancy.unstored(1).expect("it was written");
@@ -121,14 +121,14 @@ fn a_group_that_began_anew_keeps_what_it_has_written_since() {
         &[payload(1_001), Content::Dropped(GROUP), payload(1)],
     );
     let both = occupancy.unstored(2).expect("it was written");
-    // Somebody had read this before the group was dropped.
+    // A stale purge point, read before the group was dropped.
     occupancy.know(GROUP, 1_002);
     apply(&mut occupancy, 3, &[]);
     assert!(!is_live(&mut occupancy, 1, &former));
     assert!(is_live(&mut occupancy, 2, &both));
     assert_eq!(occupancy.take_written().dropped, [(GROUP, 2)]);
 
-    // The next process knows of it too.
+    // The drop survives a restart.
     let mut occupancy = Occupancy::default();
     occupancy.add_dropped(GROUP, 2);
     occupancy.add(1);
