@@ -20,7 +20,7 @@ use crate::{Backend, Call, Listed, StoreError};
 
 /// The folder of unfinished uploads.
 pub(crate) const UPLOADS: &str = ".uploads";
-/// The ending of temporary files. No other file is removed from [`UPLOADS`].
+/// The suffix of temporary files. No other file is removed from [`UPLOADS`].
 const TEMPORARY: &str = ".drave-upload";
 /// A temporary file of this age is abandoned. If its upload is still running, the rename fails.
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
@@ -156,7 +156,7 @@ fn publish(temporary: &Path, root: &Path, key: &str) -> io::Result<()> {
         create_folder(folder)?;
     }
     fs::rename(temporary, root.join(key))?;
-    // Existing folders too: the broker that created them may not have synced them.
+    // Sync existing folders too: the broker that created them may not have synced them.
     for folder in folders.iter().rev() {
         match File::open(folder)?.sync_all() {
             // Some network file systems cannot sync a directory, and rename synchronously.

@@ -2,7 +2,7 @@
 
 use crate::threads::THREADS_MAX;
 
-/// A page of a listing, or the response of a token service.
+/// Maximum size of a listing page or of a token service's response.
 pub(crate) const PAGE_BYTES_MAX: usize = 16 << 20;
 /// Leaves connections for uploads and deletions while all of a broker's downloads are running.
 const CONNECTIONS_MAX: usize = 96;

@@ -10,10 +10,10 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::StoreError;
 
-/// The threads of one share.
+/// Maximum number of threads in one share.
 pub(crate) const THREADS_MAX: usize = 16;
 
-/// Only its blocking pool is used.
+/// Only this runtime's blocking pool is used.
 static POOL: LazyLock<Runtime> = LazyLock::new(|| {
     Builder::new_current_thread()
         .thread_name("object-store")
@@ -33,7 +33,7 @@ impl Threads {
         Threads(Arc::new(Semaphore::new(THREADS_MAX)))
     }
 
-    /// All restore sources have one share, so that they cannot stop the cluster's own store.
+    /// All restore sources use one share, so that they cannot starve the cluster's own store.
     pub(crate) fn of_store(is_own: bool) -> Threads {
         if is_own {
             Threads::new()

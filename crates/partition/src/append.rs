@@ -63,7 +63,7 @@ pub enum AppendError {
 
 pub(crate) type AppendResult = Result<AppendedBatch, AppendError>;
 
-/// When the sender of a batch gets its answer.
+/// When the producer of a batch gets its response.
 pub enum Answer {
     /// acks=0.
     Never,
@@ -162,7 +162,7 @@ impl Appender {
         })
     }
 
-    /// Whether clients may be served in `term`, which this replica leads.
+    /// Whether this replica, as the leader of `term`, may serve clients.
     pub(crate) fn serves(&self, term: u64) -> bool {
         self.min_insync.serves(term)
     }
@@ -240,7 +240,7 @@ impl Appender {
         }
     }
 
-    /// Waits for credit, and meanwhile answers the batches that are committed.
+    /// Waits for flow control credit, and meanwhile acknowledges committed batches.
     async fn admit(
         &self,
         bytes: usize,
@@ -298,7 +298,7 @@ impl Appender {
         let busy_partitions = self.shared.busy_partitions.load(Ordering::Relaxed);
         let mut prompt = in_flight_prompt(busy_partitions, Duration::ZERO);
         if in_flight >= prompt {
-            // Only then, because the measurement takes locks that all partitions share.
+            // Measured only when needed, because it takes locks that all partitions share.
             prompt = in_flight_prompt(busy_partitions, self.group.commit_round_trip());
         }
         let mut queue = self.lock();
@@ -378,7 +378,7 @@ impl Appender {
         }
     }
 
-    /// Fails these batches and all queued ones, which were to follow them.
+    /// Fails these batches and all batches that are queued behind them.
     fn fail(&self, batches: Vec<QueuedBatch>, error: &ProposeError) {
         let error = match error {
             ProposeError::NotLeader { .. } | ProposeError::Closed => AppendError::NotLeader,
@@ -417,7 +417,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_link_carries_a_producers_five_requests_and_a_short_one_batches_them() {
+    fn the_in_flight_limit_is_at_least_5_on_a_long_link_and_low_on_a_short_one() {
         let prompt = |busy, ms| in_flight_prompt(busy, Duration::from_millis(ms));
         for busy in [1, PARTITIONS_BUSY_MIN] {
             assert!(prompt(busy, 20) >= 5);

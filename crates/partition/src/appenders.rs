@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// Shared by the append queues of all partitions.
 pub(crate) struct Appenders {
-    /// Bytes that may be in the queues of all partitions. Nothing else limits producers that use acks=0 or don't wait
-    /// for responses.
+    /// Maximum total bytes in the queues of all partitions. Nothing else limits producers that use
+    /// acks=0 or don't wait for responses.
     pub(crate) queued_bytes_max: usize,
-    /// Whether every broker knows [`super::command::Command::Withhold`].
+    /// Whether every broker supports [`super::command::Command::Withhold`].
     pub may_note_withheld: AtomicBool,
     /// Partitions with a running task.
     pub(crate) busy_partitions: AtomicUsize,

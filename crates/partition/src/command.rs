@@ -47,19 +47,20 @@ pub(crate) enum Command {
         /// At most the high watermark.
         offset: i64,
     },
-    /// Sets how many idempotent producers are remembered.
+    /// Sets the maximum number of idempotent producers whose state is kept.
     BoundProducers { producers_max: u32 },
-    /// Begins a round of cleaning. Written from level 3 on, and a partial one from level 8 on.
+    /// Begins a compaction round. Written from level 3 on; a partial round from level 8 on.
     Clean(Order),
     /// A majority of the replicas has finished a round. Written from level 3 on.
     ConfirmRound {
         round: u64,
-        /// Digest of what the round has left.
+        /// Digest of the round's output.
         digest: u64,
     },
-    /// Stores what has become of records that share groups have read. Written from level 5 on.
+    /// Stores the delivery state of records for share groups. Written from level 5 on.
     Share(Vec<ShareUpdate>),
-    /// Leaders withhold the records from an offset on from readers, or none any more. Written from level 7 on.
+    /// Holds the high watermark at an offset on every leader, or ends the hold. Written from level
+    /// 7 on.
     Withhold { from: Option<i64> },
     /// Makes an unused log start at `offset` and refuse producers. Written from level 9 on.
     BeginImport { offset: i64 },
@@ -87,7 +88,7 @@ impl Command {
     }
 }
 
-/// For [`Command::Withhold`] without an offset.
+/// Encodes a [`Command::Withhold`] without an offset.
 const NOTHING: i64 = -1;
 
 impl drave_raft::Command for Command {

@@ -18,20 +18,20 @@ use super::Partition;
 /// The coordinator's confirmation that a partition is part of a producer's open transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirmation {
-    /// The partition's log end offset before the coordinator was asked.
+    /// The partition's log end offset before the verification request.
     pub log_end: i64,
     /// The revision of the coordinator's record; `None` below feature level 11.
     pub revision: Option<u64>,
 }
 
-/// How a transactional batch gets into the log.
+/// The verification state of a transactional batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// Its transaction is open in the partition.
     Open,
     /// It may begin the transaction, with this confirmation.
     Confirmed(Confirmation),
-    /// The coordinator has to be asked whether it may begin the transaction.
+    /// The coordinator must verify the transaction first.
     Unconfirmed,
 }
 
@@ -60,7 +60,7 @@ impl Confirmations {
 }
 
 impl Partition {
-    /// Returns how a transactional batch of this producer gets into the log.
+    /// Returns the verification state of a transactional batch from this producer.
     pub fn standing(&self, producer_id: i64, epoch: i16) -> Standing {
         let transactions = {
             let producers = &self.view.read().producers;

@@ -18,7 +18,8 @@ pub struct DelayedFetch {
 }
 
 impl DelayedFetch {
-    /// Waits until the reader can get `bytes` more over all partitions, each from the end offset seen there.
+    /// Waits for `bytes` more readable bytes over all partitions, counted from each given end
+    /// offset.
     pub fn register(
         seen: Vec<(Arc<PartitionView>, i64)>,
         isolation: Isolation,
@@ -41,8 +42,8 @@ impl DelayedFetch {
         wait
     }
 
-    /// Also wakes when records of a share group become available again. `releases` is how often that had happened when
-    /// there were none.
+    /// Also wakes when a share group's records become available again. `releases` is the group's
+    /// release count at the time when no record was available.
     pub fn watch_releases(&mut self, sharing: Arc<Sharing>, releases: u64) {
         let place = self.views.len() + self.shared.len();
         sharing.waiters.add(&self.waiter, place);
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_of_ended_transactions_waits_for_their_end() {
+    async fn a_read_committed_waiter_is_woken_only_when_the_transaction_ends() {
         let view = Arc::new(PartitionView::default());
         let seen = vec![(Arc::clone(&view), 0)];
         let wait = DelayedFetch::register(seen, Isolation::ReadCommitted, 100);
@@ -117,14 +118,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_committed_before_the_registration_wakes_at_once() {
+    async fn a_commit_before_the_registration_wakes_the_waiter_immediately() {
         let view = Arc::new(PartitionView::default());
         let wait = DelayedFetch::register(vec![(Arc::clone(&view), -1)], ALL, 1_000_000);
         assert!(wait.at_most(Duration::from_secs(60)).await);
     }
 
     #[tokio::test]
-    async fn a_change_of_leader_wakes_everybody() {
+    async fn a_leader_change_wakes_all_waiters() {
         let view = Arc::new(PartitionView::default());
         let waits: Vec<DelayedFetch> = (0..3)
             .map(|_| DelayedFetch::register(vec![(Arc::clone(&view), 0)], ALL, 1_000_000))
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_wait_leaves_nothing_behind() {
+    fn a_dropped_fetch_unregisters_its_waiter() {
         let view = Arc::new(PartitionView::default());
         drop(DelayedFetch::register(vec![(Arc::clone(&view), 0)], ALL, 1));
         assert_eq!(view.waiters.len(), 0);

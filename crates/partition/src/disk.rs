@@ -99,7 +99,7 @@ impl Disk {
         self.room().free < self.reserve().saturating_mul(2)
     }
 
-    /// Sets `bytes` aside for the log cleaner, which may use all but an eighth of the reserve.
+    /// Reserves `bytes` for the log cleaner, which may use up to 7/8 of the disk reserve.
     pub(crate) fn reserve_for_cleaning(&self, bytes: u64) -> Option<Reservation> {
         self.ledger.set_aside(Priority::Cleaning, bytes)
     }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// What records take of the budget, until it is dropped.
+/// A share of the budget, which is released on drop.
 pub type BudgetPermit = OwnedSemaphorePermit;
 
 /// The broker-wide memory budget for fetched records that are not sent yet.
 #[derive(Clone)]
 pub struct FetchBudget {
-    /// Its permits are free KiB.
+    /// One permit per free KiB.
     kib: Arc<Semaphore>,
     kib_max: usize,
 }

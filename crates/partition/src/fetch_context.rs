@@ -101,10 +101,10 @@ impl PartialEq for Conditions {
 /// until the client removes the partition from its session.
 #[derive(Default)]
 pub struct FetchContext {
-    /// By place.
+    /// Indexed by place.
     partitions: Vec<Option<SessionPartition>>,
     free_places: Vec<usize>,
-    /// Empty without a session.
+    /// The place of each partition. Empty without a session.
     places: HashMap<(TopicRef, i32), usize>,
     /// The places to read next, apart from those that `waiter` has marked.
     due: Vec<usize>,

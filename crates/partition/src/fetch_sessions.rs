@@ -202,7 +202,7 @@ impl FetchSessions {
     fn close(&self, id: i32) {
         if id != NO_SESSION {
             let removed = self.shard(id).remove(&id);
-            // Outside the lock, because it visits all partitions of the session.
+            // Dropped outside the lock, because that visits all partitions of the session.
             drop(removed);
         }
     }
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_remembers_partitions_that_are_not_named_again() {
+    fn a_session_keeps_partitions_that_later_requests_omit() {
         let (sessions, id) = with_session(1, 3);
         run(&sessions, &request(id, 1, &[("b", 1, 6)]));
         let (_, read) = run(&sessions, &request(id, 2, &[("b", 1, 9), ("c", 0, 1)]));
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn the_final_epoch_ends_a_session_and_reads_what_it_says() {
+    fn the_final_epoch_closes_a_session_and_reads_the_listed_partitions() {
         let (sessions, id) = with_session(1, 1);
         let last = run(&sessions, &request(id, -1, &[("a", 0, 6)]));
         assert_eq!(last, (NO_SESSION, vec![(name("a"), 0, 6)]));
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_named_one_way_within_a_session() {
+    fn a_session_cannot_mix_topic_names_and_topic_ids() {
         let (sessions, id) = with_session(1, 1);
         let mut next = request(id, 1, &[("a", 0, 6)]);
         next.topics[0].topic = TopicRef::Id(Uuid::from_u128(1));

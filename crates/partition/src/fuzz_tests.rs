@@ -110,7 +110,7 @@ fn judge(bytes: &[u8]) -> bool {
 }
 
 #[test]
-fn the_checkpoints_that_are_edited_below_are_valid() {
+fn the_seed_checkpoints_are_valid() {
     assert!(judge(&checkpoint()));
     let newer = checkpoint_with_transactions();
     assert!(newer[0] == 3 && judge(&newer));
@@ -119,7 +119,7 @@ fn the_checkpoints_that_are_edited_below_are_valid() {
 }
 
 #[test]
-fn a_false_length_allocates_nothing() {
+fn a_forged_length_allocates_nothing() {
     for good in [
         checkpoint(),
         checkpoint_with_transactions(),
@@ -137,7 +137,7 @@ proptest! {
     #![proptest_config(config(5_000))]
 
     #[test]
-    fn checkpoints_of_noise_are_judged_without_panic(bytes in noise(200)) {
+    fn random_checkpoints_are_decoded_or_rejected_without_panic(bytes in noise(200)) {
         judge(&bytes);
         judge(&[&[1], &bytes[..]].concat());
         judge(&[&[3], &bytes[..]].concat());
@@ -145,14 +145,14 @@ proptest! {
     }
 
     #[test]
-    fn edited_checkpoints_are_judged_without_panic(edits in edits()) {
+    fn mutated_checkpoints_are_decoded_or_rejected_without_panic(edits in edits()) {
         judge(&edited(&checkpoint(), &edits));
         judge(&edited(&checkpoint_with_transactions(), &edits));
         judge(&edited(&checkpoint_with_shares(), &edits));
     }
 
     #[test]
-    fn edited_entries_are_applied_without_panic(edits in edits(), noise in noise(200)) {
+    fn mutated_entries_are_applied_without_panic(edits in edits(), noise in noise(200)) {
         let mut machine = machine();
         apply(&mut machine, 0, edited(&[batch(), batch()].concat(), &edits).into());
         apply(&mut machine, 1, noise.into());

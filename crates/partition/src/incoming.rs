@@ -25,25 +25,25 @@ use super::refused::Refused;
 use super::registry::{PartitionSlot, TopicHandle};
 use super::{Partition, Partitions, transactions};
 
-/// From this version of Produce on, clients leave it to the brokers to add partitions to a transaction (KIP-890), and begin each
-/// one in a new epoch.
+/// From this Produce version on, brokers add partitions to a transaction on the client's behalf
+/// (KIP-890), and every transaction has a new producer epoch.
 pub const ADDS_PARTITIONS: i16 = 12;
-/// How often a batch that waits for `min.insync.replicas` looks whether so many are in sync.
+/// How often a batch that waits for `min.insync.replicas` checks that enough replicas are in sync.
 const IN_SYNC_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// When a producer gets its answer.
+/// When a producer gets its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Never.
+    /// No response is sent.
     None,
     /// When a majority has synced the batch. (Kafka: when the leader has it in memory.)
     One,
-    /// When `min.insync.replicas` have, if that is more.
+    /// When `min.insync.replicas` replicas have synced the batch, if that is more than a majority.
     All,
 }
 
 impl Acks {
-    /// By Kafka's number.
+    /// Converts the `acks` value of a Produce request.
     pub fn of(number: i16) -> Option<Acks> {
         match number {
             0 => Some(Acks::None),
@@ -58,7 +58,7 @@ impl Acks {
 pub struct Incoming {
     topic: Arc<TopicHandle>,
     replica: Arc<Partition>,
-    /// Whose rules the batch has to follow.
+    /// The Produce version whose rules apply to the batch.
     produce_version: i16,
     now_ms: i64,
     records: Bytes,
@@ -69,7 +69,7 @@ pub struct Checked {
     /// The replica to append the batch to.
     pub replica: Arc<Partition>,
     batch: Bytes,
-    /// Done when the batch is queued: until then, none is in memory that is larger than it was sent.
+    /// Deferred until the batch is queued, so that no batch grows in memory before then.
     recompression: Option<Recompression>,
     /// Broker's time in ms, if the topic has LogAppendTime.
     log_append_time: Option<i64>,
@@ -88,7 +88,7 @@ pub enum QuickCheck {
 /// A batch that is queued on its partition.
 pub struct Queued {
     log_append_time: Option<i64>,
-    /// More replicas than a majority have to sync it.
+    /// Whether more than a majority of the replicas must sync the batch.
     awaits_replicas: bool,
     /// `None` with acks=0.
     outcome: Option<oneshot::Receiver<AppendResult>>,
@@ -126,7 +126,8 @@ fn check_writable(topic: &TopicHandle, replica: &Partition) -> Result<(), Refuse
 }
 
 impl Incoming {
-    /// Refuses a batch whose partition is not led here, or has too few replicas for it.
+    /// Refuses a batch if this broker does not lead its partition, or too few replicas are
+    /// available.
     pub fn new(
         partitions: &Partitions,
         (topic, slot): (&Arc<TopicHandle>, &Arc<PartitionSlot>),
@@ -174,13 +175,13 @@ impl Incoming {
         BatchHeader::parse(&self.records).is_some_and(|header| header.compression() != 0)
     }
 
-    /// Validates the batch and sets its timestamps. Unpacks up to `unpacked_bytes_max`, or
+    /// Validates the batch and sets its timestamps. Decompresses up to `unpacked_bytes_max`, or
     /// [`unpack::bytes_max`] if that is less.
     pub fn check(&self, inspects: bool, unpacked_bytes_max: u64) -> Result<Checked, Refused> {
         let (records, settings) = (&self.records, &self.topic.settings);
         let header =
             record_batch::validate(records, self.produce_version, settings.max_message_bytes)?;
-        // To be cleaned, or compressed in another way, the batch has to be unpacked.
+        // Compaction and recompression both need to decompress the batch.
         let unpacks = header.compression() != 0
             && (settings.compaction.is_some() || settings.compression.is_some());
         let inspects = inspects || settings.compaction.is_some();
@@ -253,8 +254,8 @@ impl Incoming {
         }
     }
 
-    /// Whether a batch that would be the first of its producer in the partition has overtaken another one: where clients begin
-    /// each transaction in a new epoch, the first has sequence number 0.
+    /// Whether a producer's first batch in the partition has overtaken an earlier one. If every
+    /// transaction has a new epoch, the first batch must have sequence number 0.
     fn has_overtaken(&self, header: &BatchHeader) -> bool {
         self.produce_version >= ADDS_PARTITIONS && header.base_sequence != 0 && {
             let producers = &self.replica.view.read().producers;
@@ -264,12 +265,12 @@ impl Incoming {
 }
 
 impl Checked {
-    /// Bytes that are compressed again when the batch is queued.
+    /// Bytes that are recompressed when the batch is queued.
     pub fn recompressed_bytes(&self) -> u64 {
         self.recompression.map_or(0, |it| it.unpacked_bytes)
     }
 
-    /// Whether the coordinator has to confirm that it may begin a transaction.
+    /// Whether the coordinator must verify that the batch may begin a transaction.
     pub fn is_unconfirmed(&self) -> bool {
         self.unconfirmed.is_some()
     }
@@ -293,7 +294,7 @@ impl Checked {
         self
     }
 
-    /// Compresses the batch as its topic asks, and queues it.
+    /// Recompresses the batch with the topic's codec if necessary, and queues it.
     pub fn queue(self, partitions: &Partitions, acks: Acks) -> Result<Queued, Refused> {
         let batch = match self.recompression {
             Some(recompression) => recompression.of(&self.batch)?,
@@ -317,7 +318,8 @@ impl Checked {
 }
 
 impl Queued {
-    /// Waits for the append. `lacks_replicas` says whether too few are in sync for acks=all by now.
+    /// Waits for the append. `lacks_replicas` returns whether too few replicas are in sync for
+    /// acks=all.
     pub async fn appended(
         self,
         deadline: Instant,
@@ -362,7 +364,7 @@ impl Queued {
 }
 
 impl Partitions {
-    /// Appends a batch that a broker has written, by the rules of this version of Produce and with acks=all.
+    /// Appends a broker-generated batch with acks=all, by the rules of this Produce version.
     pub async fn append_own(
         self: &Arc<Self>,
         topic: &Uuid,

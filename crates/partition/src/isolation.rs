@@ -10,7 +10,7 @@ pub enum Isolation {
 }
 
 impl Isolation {
-    /// As requests have it.
+    /// Converts the isolation level of a request.
     pub fn of(read_committed: bool) -> Isolation {
         if read_committed {
             Isolation::ReadCommitted

@@ -120,7 +120,7 @@ pub struct Partition {
     group: Group<PartitionMachine>,
     appender: Arc<Appender>,
     confirmations: Confirmations,
-    /// Share groups, while this replica leads.
+    /// The share group state that this replica keeps as the leader.
     pub shares: Shares,
     clock: Arc<Clock>,
     retention: retention::Progress,
@@ -128,7 +128,7 @@ pub struct Partition {
     compaction: compaction::progress::Progress,
     /// Client traffic counters, for metrics.
     pub traffic: Traffic,
-    /// Clients that fetch.
+    /// The clients that fetch from this replica.
     pub readers: Readers,
     /// Set while a backup uploads a consistent point.
     pub backup_pin: backup_pin::BackupPin,
@@ -204,7 +204,8 @@ impl Partition {
         self.group.pending_entries()
     }
 
-    /// Waits until a quorum has confirmed that this replica still leads. It then has every offset that clients know.
+    /// Waits until a quorum has confirmed this replica's leadership. The replica then has every
+    /// offset that any client has seen.
     pub async fn confirm_leadership(
         &self,
         timeout: Duration,
@@ -252,7 +253,7 @@ impl Partition {
         if planted_bugs::ACKNOWLEDGE_MARKER_EARLY.is_planted() {
             let appender = Arc::clone(&self.appender);
             tokio::spawn(async move {
-                // So long that some are lost with any leader.
+                // The delay is long enough for any leader change to lose some markers.
                 tokio::time::sleep(std::time::Duration::from_millis(200)).await;
                 appender.push(batch, Answer::Never)
             });
@@ -264,7 +265,7 @@ impl Partition {
         appended.map(|_| ())
     }
 
-    /// Takes over the compacted log that a former process has left.
+    /// Opens the compacted prefix that was stored before the restart.
     async fn open_prefix(&self) -> Result<(), ReadError> {
         let log = Arc::clone(&self.log);
         let never_blocks = log.store().never_blocks();
@@ -316,17 +317,18 @@ pub struct Partitions {
     /// Set at shutdown.
     declines_leases: AtomicBool,
     store_read_permits: Arc<Semaphore>,
-    /// One permit per processor.
+    /// One permit per CPU.
     cpu_permits: Arc<Semaphore>,
     /// Rate limit and totals of log compaction.
     pub cleaning: Arc<Pace>,
-    /// As [`drave_storage::LogStore::never_blocks`]: all work is then done at once.
+    /// See [`drave_storage::LogStore::never_blocks`]. If set, all work runs inline.
     never_blocks: bool,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Partitions {
-    /// Starts the tasks that open and close replicas as the metadata says, delete old records and bound producers.
+    /// Starts the tasks that open and close replicas according to the metadata, enforce retention
+    /// and bound the producer state.
     pub fn start(
         config: Arc<Config>,
         raft: Arc<RaftNode>,
@@ -381,7 +383,7 @@ impl Partitions {
         partitions
     }
 
-    /// Stops these tasks. Open replicas are closed with the Raft node.
+    /// Stops the background tasks. Open replicas are closed with the Raft node.
     pub fn stop(&self) {
         self.cleaning.stop();
         let mut tasks = self.tasks.lock().unpoisoned();
@@ -390,7 +392,7 @@ impl Partitions {
         }
     }
 
-    /// Topics as of now; one request uses one registry for all look-ups.
+    /// The current topic registry. A request uses one registry for all its lookups.
     pub fn registry(&self) -> Arc<Registry> {
         self.registry.load_full()
     }
@@ -427,9 +429,9 @@ impl Partitions {
         self.config.rack.as_deref() == Some(rack)
     }
 
-    /// Whether a partition that is led here has the replicas to take records: a majority has to be alive, and for
-    /// acks=all as many as `min.insync.replicas` says. If that is more than a majority, they have to be in sync as well,
-    /// since each is waited for.
+    /// Whether a partition that this broker leads has enough replicas to accept records. A majority
+    /// must be alive, and for acks=all at least `min.insync.replicas`. If that is more than a
+    /// majority, the replicas must also be in sync, because the append waits for each of them.
     pub fn has_enough_replicas(
         &self,
         settings: &TopicSettings,
@@ -439,7 +441,7 @@ impl Partitions {
         self.lacking_replicas(settings, slot, acks_all).is_none()
     }
 
-    /// Says what is lacking, if anything is.
+    /// Describes the shortage of replicas, if there is one.
     pub(crate) fn lacking_replicas(
         &self,
         settings: &TopicSettings,
@@ -486,7 +488,7 @@ impl Partitions {
         (self.count_alive(&with_space) <= slot.replicas.len() / 2).then_some(full.broker)
     }
 
-    /// Counts those of `replicas` that are on live brokers.
+    /// Counts the `replicas` that are on live brokers.
     fn count_alive(&self, replicas: &[ReplicaId]) -> usize {
         let peers = self.peers.borrow();
         let local = self.raft.replica();
@@ -505,7 +507,7 @@ impl Partitions {
             .replica()
     }
 
-    /// How records are delivered to a share group.
+    /// The delivery settings of a share group.
     pub fn share_settings(&self, group: &str) -> ShareSettings {
         self.share_settings_in(&self.metadata.image(), group)
     }

@@ -7,7 +7,7 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Encodes a collection behind a length of type `L`; for `#[serde(with)]`.
+/// Encodes a collection with a length prefix of type `L`; for `#[serde(with)]`.
 pub(crate) struct List<L>(PhantomData<L>);
 
 impl<L: TryFrom<usize> + Serialize> List<L> {
@@ -33,7 +33,7 @@ impl<L: TryFrom<usize> + Serialize> List<L> {
 }
 
 impl<L> List<L> {
-    /// Reads as many items as the length says. Allocates only for items that are there.
+    /// Reads the length, then that many items. Allocates only for items that are present.
     pub(crate) fn deserialize<'de, D, C, T>(deserializer: D) -> Result<C, D::Error>
     where
         D: Deserializer<'de>,

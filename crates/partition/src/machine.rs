@@ -23,19 +23,20 @@ use super::view::{PartitionView, Shared};
 use super::waiters::NewBytes;
 use super::withheld::HighWatermarkHold;
 
-/// The fields of a checkpoint, and the version that each came with. A checkpoint has those that are used, and all before them.
+/// The version that introduced each field of a checkpoint. A checkpoint contains all fields up to
+/// the last one in use.
 mod version {
     /// Clock, log and producers.
     pub(super) const FIRST: u8 = 1;
     /// The bound on producers, or -1.
     pub(super) const BOUND: u8 = 2;
-    /// Transactions, and the end of the aborted ones.
+    /// Transactions, and the offset after the last abort marker.
     pub(super) const TRANSACTIONS: u8 = 3;
-    /// Rounds of cleaning.
+    /// Compaction rounds.
     pub(super) const ROUNDS: u8 = 4;
     /// Share groups.
     pub(super) const SHARES: u8 = 5;
-    /// What is withheld from readers.
+    /// The hold on the high watermark.
     pub(super) const WITHHELD: u8 = 6;
     /// The import. From this version on, [`WITHHELD`] is optional and part of this field.
     pub(super) const IMPORT: u8 = 7;
@@ -46,7 +47,7 @@ mod version {
     /// The initial partition counts of share groups.
     pub(super) const SHARE_TOPICS: u8 = 10;
 }
-/// Bound on producers where the log has set none.
+/// Encodes that the log has set no bound on producers.
 const NO_BOUND: i64 = -1;
 
 /// Outcome of one batch.
@@ -55,7 +56,7 @@ pub(crate) enum BatchOutcome {
     Appended {
         base_offset: i64,
     },
-    /// A repetition of a batch that is in the log.
+    /// A duplicate of a batch that is in the log.
     Duplicate {
         base_offset: i64,
         /// Greatest timestamp of the batch in the log.
@@ -81,7 +82,7 @@ pub(crate) enum Reply {
     LogStart(i64),
     /// To [`Command::BoundProducers`].
     Bounded,
-    /// To [`Command::Clean`] and [`Command::ConfirmRound`]: whether it was in time.
+    /// To [`Command::Clean`] and [`Command::ConfirmRound`]: whether the command took effect.
     Cleaning(bool),
     /// To [`Command::Share`]: whether each change was made.
     Shared(Vec<bool>),
@@ -126,7 +127,8 @@ pub(crate) struct PartitionMachine {
     keys: Keys,
     /// Live bytes since waiting fetches were last notified.
     appended_bytes: i64,
-    /// Live bytes since no transaction was open: read_committed readers can get at most so many at once.
+    /// Live bytes since there was last no open transaction: the most that can become stable at
+    /// once.
     unstable_bytes: i64,
     /// Last stable offset when waiting fetches were last notified.
     last_stable_offset: i64,
@@ -136,7 +138,7 @@ pub(crate) struct PartitionMachine {
 }
 
 impl PartitionMachine {
-    /// An empty partition; `view` shows its state to readers.
+    /// Creates an empty partition that publishes its state in `view`.
     pub(crate) fn new(view: Arc<PartitionView>) -> PartitionMachine {
         PartitionMachine {
             view,
@@ -198,7 +200,8 @@ impl PartitionMachine {
         self.has_aborted |= !aborted.is_empty();
         log.add_aborted(aborted, &mut self.keys);
         if appended.bytes < payload.len() {
-            // The leader has validated the payload, so this is a fault. Readers stop at the same place.
+            // The leader has validated the payload, so this is a fault. Readers stop at the same
+            // byte.
             outcomes.push(BatchOutcome::Refused(BatchRefusal::Malformed));
         }
         self.appended_bytes += appended.live_bytes as i64;
@@ -230,7 +233,8 @@ impl PartitionMachine {
         is_valid
     }
 
-    /// Begins a round of cleaning. Stores its input, from which this replica runs it in the background.
+    /// Begins a compaction round. Stores its input, from which this replica runs it in the
+    /// background.
     fn clean(&mut self, shared: &mut Shared, order: Order) -> bool {
         let offsets = shared.offsets();
         // A round would remove the tombstones of keys whose values are in remote storage.
@@ -249,7 +253,7 @@ impl PartitionMachine {
         is_next
     }
 
-    /// Updates what every entry changes, Raft's own ones too.
+    /// Updates the state that every entry changes, including Raft's internal entries.
     fn observe(&mut self, shared: &mut Shared, entry: Applied) {
         if shared.log.observe(entry) {
             self.leader_changed = true;

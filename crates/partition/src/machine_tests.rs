@@ -14,7 +14,7 @@ const OUT_OF_ORDER: BatchOutcome = BatchOutcome::Refused(BatchRefusal::OutOfOrde
 const FENCED: BatchOutcome = BatchOutcome::Refused(BatchRefusal::InvalidProducerEpoch);
 
 #[test]
-fn a_duplicate_batch_is_answered_with_its_first_offset() {
+fn a_duplicate_batch_is_acknowledged_with_its_original_offset() {
     let mut replica = Replica::new();
     for sequence in 0..5 {
         let spec = idempotent(7, 0, sequence * 2, 2);
@@ -41,7 +41,7 @@ fn only_the_last_five_batches_of_a_producer_are_remembered() {
 }
 
 #[test]
-fn a_duplicate_is_known_after_a_restart_from_a_checkpoint() {
+fn a_duplicate_is_detected_after_a_restart_from_a_checkpoint() {
     let mut replica = Replica::new();
     for sequence in 0..4 {
         replica.append_one(idempotent(7, 3, sequence, 1));
@@ -76,7 +76,7 @@ fn a_gap_in_the_sequence_is_refused_and_takes_no_offset() {
 }
 
 #[test]
-fn a_producer_of_which_nothing_is_known_may_start_anywhere() {
+fn an_unknown_producer_may_start_at_any_sequence_number() {
     let mut replica = Replica::new();
     assert_eq!(replica.append_one(idempotent(7, 0, 41, 1)), appended(0));
     assert_eq!(replica.append_one(idempotent(7, 0, 43, 1)), OUT_OF_ORDER);
@@ -93,7 +93,7 @@ fn a_newer_epoch_starts_at_zero_and_fences_the_older_one() {
 }
 
 #[test]
-fn sequences_wrap_to_zero_after_the_greatest() {
+fn sequence_numbers_wrap_to_zero_after_the_maximum() {
     let mut replica = Replica::new();
     assert_eq!(
         replica.append_one(idempotent(7, 0, i32::MAX - 1, 2)),
@@ -114,7 +114,7 @@ fn sequences_wrap_to_zero_after_the_greatest() {
 }
 
 #[test]
-fn a_producer_is_forgotten_when_idle_for_a_day_by_the_entries_clock() {
+fn a_producer_expires_after_an_idle_day_of_entry_timestamps() {
     let mut replica = Replica::new();
     replica.append_one(idempotent(7, 0, 0, 1));
     replica.clock += PRODUCER_IDLE_MAX_MS - 1;
@@ -126,7 +126,7 @@ fn a_producer_is_forgotten_when_idle_for_a_day_by_the_entries_clock() {
 }
 
 #[test]
-fn the_checkpoint_is_written_as_it_was_first_defined() {
+fn the_encoding_of_a_basic_checkpoint_never_changes() {
     let mut replica = Replica::new();
     replica.raft_entry();
     replica.append(&[idempotent(7, 2, 0, 3), idempotent(7, 2, 0, 3)]);
@@ -167,7 +167,7 @@ fn the_checkpoint_is_written_as_it_was_first_defined() {
 }
 
 #[test]
-fn a_bound_of_producers_is_kept_by_the_log_and_its_checkpoints() {
+fn the_producer_bound_is_persisted_in_the_log_and_its_checkpoints() {
     let mut replica = Replica::new();
     for producer in 0..20 {
         replica.append(&[idempotent(producer, 0, 0, 1)]);
@@ -192,7 +192,7 @@ fn a_bound_of_producers_is_kept_by_the_log_and_its_checkpoints() {
 }
 
 #[test]
-fn checkpoints_are_written_as_they_were_first_defined() {
+fn the_encodings_of_checkpoints_never_change() {
     let mut replica = Replica::new();
     replica.raft_entry();
     replica.append(&[idempotent(7, 2, 0, 3), idempotent(7, 2, 0, 3), PLAIN]);
@@ -232,7 +232,7 @@ const GOLDEN: &str = "\
     000000000000000003e801000000000000000000000000000000050000000000000005";
 
 #[test]
-fn a_damaged_checkpoint_is_refused() {
+fn a_corrupt_checkpoint_is_rejected() {
     let mut replica = Replica::new();
     replica.append_one(idempotent(7, 2, 0, 3));
     let checkpoint = replica.machine.checkpoint();

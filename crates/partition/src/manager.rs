@@ -26,10 +26,10 @@ use super::machine::PartitionMachine;
 use super::view::PartitionView;
 use super::{Partition, Partitions};
 
-/// Bytes of log between two checkpoints of a partition; few in a simulation, whose logs are short.
+/// Log bytes between two checkpoints of a partition; smaller in a simulation, whose logs are short.
 const CHECKPOINT_BYTES: u64 = scaled!(16 << 20, 6 << 10);
 
-/// Pause before another try to open a replica.
+/// Delay before retrying to open a replica.
 const OPEN_RETRY: Duration = Duration::from_secs(5);
 /// Pause before an erasure that was not confirmed is decided again.
 const ERASE_RETRY: Duration = Duration::from_millis(200);
@@ -57,9 +57,9 @@ async fn erase(raft: &RaftNode, erasure: Confirmed<Erasure>) {
 enum Finished {
     Opened(GroupId, anyhow::Result<Arc<Partition>>),
     Closed(GroupId),
-    /// It is closed, but its erasure was not confirmed.
+    /// The replica is closed, but its erasure was not confirmed.
     Kept(Erasure),
-    /// It has no log of its own yet, and was not opened.
+    /// The replica has no log yet, and was not opened.
     Unfounded(GroupId),
 }
 
@@ -69,7 +69,7 @@ struct Placed {
     topic: String,
     index: i32,
     placement: Placement,
-    /// The one here.
+    /// The id of this broker's replica.
     replica: ReplicaId,
     /// See [`GroupSpec::first_term`].
     first_term: u64,
@@ -85,14 +85,14 @@ pub(crate) struct Manager {
     placed: HashMap<GroupId, Placed>,
     /// Groups placed on this broker, but on another data directory.
     displaced: HashSet<GroupId>,
-    /// Groups without a log of the replica here that are opened once the image has caught up.
+    /// Groups whose local replica has no log. They are opened once the image has caught up.
     unfounded: HashSet<GroupId>,
     work: JoinSet<Finished>,
     permits: Arc<Semaphore>,
-    /// What all append queues of this broker share.
+    /// State shared by all append queues of this broker.
     appenders: Arc<Appenders>,
-    /// The image has everything from before this process. An earlier one may lack a replica that has come back
-    /// since.
+    /// Whether the image has all changes from before this process started. An older image may lack
+    /// a replica that has since returned to this broker.
     caught_up: bool,
 }
 
@@ -233,7 +233,8 @@ impl Manager {
         self.caught_up && !self.placed.contains_key(&group) && !self.displaced.contains(&group)
     }
 
-    /// Whether the group has left this broker since its replica was opened, and has another one here.
+    /// Whether the open replica was reassigned away, and the group now has a new replica on this
+    /// broker.
     fn is_replaced(&self, group: GroupId) -> bool {
         let open = self.open.get(&group).zip(self.placed.get(&group));
         open.is_some_and(|(open, placed)| open.group.replica() != placed.replica)
@@ -298,7 +299,8 @@ impl Manager {
         let (placed, raft) = (placed.clone(), Arc::clone(&self.raft));
         let permits = Arc::clone(&self.permits);
         let appenders = Arc::clone(&self.appenders);
-        // An earlier image may name a replica that has left since: its log is erased, or its successor's by now.
+        // A stale image may name a replica that has since been removed, whose log is erased or now
+        // belongs to its successor.
         let is_certain = self.caught_up;
         self.work.spawn(async move {
             let _permit = permits.acquire().await;
@@ -404,8 +406,8 @@ impl Manager {
         });
     }
 
-    /// Deletes the groups that were deleted, or moved to other brokers, while this broker was down. Called
-    /// once, with the first image that has everything from before.
+    /// Deletes the groups that were deleted or reassigned while this broker was down. Called once,
+    /// with the first image that has caught up.
     async fn erase_orphans(&mut self, image: &Image) {
         let store = Arc::clone(&self.store);
         let stored = match blocking::run(store.never_blocks(), move || store.groups()).await {

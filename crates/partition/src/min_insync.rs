@@ -33,12 +33,13 @@ use super::log::PartitionLog;
 use super::machine::PartitionMachine;
 use super::view::PartitionView;
 
-/// For so long a record waits before the log says so: most replicas that are missing are only late.
+/// How long a record waits before the hold is written to the log. Most missing replicas are only
+/// late.
 const NOTED_AFTER: Duration = Duration::from_secs(1);
-/// Before a note that was not committed is tried again.
+/// Delay before retrying a hold command that was not committed.
 const NOTE_RETRY: Duration = Duration::from_millis(100);
 
-/// An answer that waits for replicas.
+/// A response that waits for replicas to sync its entry.
 struct Waiting<T> {
     index: u64,
     term: u64,
@@ -48,12 +49,12 @@ struct Waiting<T> {
 
 impl<T> Waiting<T> {
     fn send(self) {
-        // The client may have disconnected, or its time is up.
+        // The client may have disconnected or timed out.
         self.reply.send(self.answer).ok();
     }
 }
 
-/// How many replicas of a partition have to sync its records, and what waits for that.
+/// A partition's required number of synced replicas, and the responses that wait for them.
 pub(crate) struct MinInsync<T> {
     group: Group<PartitionMachine>,
     log: Arc<PartitionLog>,
@@ -61,12 +62,12 @@ pub(crate) struct MinInsync<T> {
     appenders: Arc<Appenders>,
     /// Newest term in which clients are served.
     served_term: AtomicU64,
-    /// Newest term in which something is taken back from readers first.
+    /// Newest term in which the high watermark is lowered before clients are served.
     taken_back_in: AtomicU64,
-    /// 0 where a majority is enough.
+    /// The required number of replicas; 0 if a majority is enough.
     needed: AtomicUsize,
     altered: Notify,
-    /// In the order of the log.
+    /// Pending responses, in log order.
     waiting: Mutex<VecDeque<Waiting<T>>>,
 }
 
@@ -105,8 +106,8 @@ impl<T: Send + 'static> MinInsync<T> {
         }
     }
 
-    /// Whether clients may be served in `term`, which this replica leads. Else they soon may: entries that the last leader has withheld
-    /// are taken back from readers first.
+    /// Whether this replica, as the leader of `term`, may serve clients. If not, it soon may: it
+    /// first holds back the entries that the previous leader held back.
     pub(crate) fn serves(self: &Arc<Self>, term: u64) -> bool {
         if self.served_term.load(Ordering::Acquire) >= term {
             return true;
@@ -125,7 +126,8 @@ impl<T: Send + 'static> MinInsync<T> {
         false
     }
 
-    /// Takes back from readers, until enough replicas have them, what the log says is withheld, and the entries from `lacked` on.
+    /// Holds back the records under the log's hold, and the entries from `lacked` on, until enough
+    /// replicas have synced them.
     async fn take_back(self: Arc<Self>, term: u64, lacked: Option<u64>) {
         if self.needed() == 0 {
             self.note(None).await;
@@ -138,7 +140,8 @@ impl<T: Send + 'static> MinInsync<T> {
             let never_blocks = log.store().never_blocks();
             match blocking::run(never_blocks, move || log.offset_at(index)).await {
                 Ok(Ok(offset)) => first = Some(first.map_or(offset.0, |it| it.min(offset.0))),
-                // They are committed, and better read than refused for good.
+                // The records are committed, so exposing them is better than blocking clients
+                // permanently.
                 Ok(Err(error)) => {
                     warn!(
                         group = %self.group.id(), %error,
@@ -158,7 +161,8 @@ impl<T: Send + 'static> MinInsync<T> {
         }
     }
 
-    /// Has the log say from which offset on records are withheld, if any are. Returns whether it does.
+    /// Commits a hold at offset `from`, or ends the hold. Returns whether the command was
+    /// committed.
     async fn note(&self, from: Option<i64>) -> bool {
         let command = Command::Withhold { from };
         let noted = async { self.group.submit(command).await?.await };
@@ -179,7 +183,7 @@ impl<T: Send + 'static> MinInsync<T> {
         true
     }
 
-    /// Sends `answer` as soon as enough replicas have synced the entry, which is committed.
+    /// Sends `answer` as soon as enough replicas have synced the committed entry.
     pub(crate) fn send(&self, index: u64, term: u64, reply: oneshot::Sender<T>, answer: T) {
         let entry = Waiting {
             index,
@@ -191,14 +195,14 @@ impl<T: Send + 'static> MinInsync<T> {
             return entry.send();
         }
         let mut waiting = self.lock();
-        // Under the lock: whoever releases the entry sends the answers after that.
+        // Checked under the lock: the task that releases the entry sends the responses afterwards.
         match self.view.withheld.is_released(index, term) {
             Some(false) => {}
             Some(true) => {
                 drop(waiting);
                 return entry.send();
             }
-            // Another term has begun meanwhile. Without an answer the producer asks again.
+            // The term has changed. The producer gets no acknowledgement, and retries.
             None => return,
         }
         while (waiting.front()).is_some_and(|oldest| oldest.reply.is_closed()) {
@@ -207,12 +211,13 @@ impl<T: Send + 'static> MinInsync<T> {
         waiting.push_back(entry);
     }
 
-    /// Releases what enough replicas have synced, while this replica leads `term` and has to wait for them.
+    /// Releases entries as enough replicas sync them, while this replica leads `term` and needs
+    /// more than a majority.
     async fn follow(self: Arc<Self>, term: u64) {
         let mut synced = self.group.synced();
-        // An earlier leader may have withheld all that was there before this one.
+        // An earlier leader may have held back any entry that precedes this term.
         let inherited_end = self.view.read().log.applied_end().0;
-        // The oldest entry that waits, and since when.
+        // The oldest held entry, and since when it has waited.
         let mut oldest: Option<(u64, Instant)> = None;
         let leads = loop {
             let needed = self.needed();
@@ -257,10 +262,10 @@ impl<T: Send + 'static> MinInsync<T> {
         if leads {
             left.for_each(Waiting::send);
         }
-        // Without an answer a producer asks the next leader, which knows the batch.
+        // An unacknowledged producer retries with the next leader, which detects the duplicate.
     }
 
-    /// Takes the answers out that `which` is true for; they are the oldest ones.
+    /// Removes the oldest pending responses for which `which` is true.
     fn take(&self, which: impl Fn(&Waiting<T>) -> bool) -> impl Iterator<Item = Waiting<T>> {
         let mut waiting = self.lock();
         let count = waiting.iter().take_while(|it| which(it)).count();

@@ -106,7 +106,7 @@ pub(crate) async fn make_room_for_copy(
     }
 }
 
-/// The end of the records here that the leader has deleted.
+/// The end of the local records that the leader has deleted.
 async fn deleted_end(partitions: &Partitions, replica: &Partition) -> Option<i64> {
     let leader = partitions.leadership(replica.group())?.leader;
     let start = peers::obsolete_end(partitions, replica, leader.broker).await?;
@@ -115,7 +115,7 @@ async fn deleted_end(partitions: &Partitions, replica: &Partition) -> Option<i64
 
 #[cfg(feature = "simulation")]
 impl Partitions {
-    /// Does what a follower does when it refuses entries. Simulated disks are never full.
+    /// Finds obsolete records as a follower with a full disk would. Simulated disks are never full.
     pub async fn find_obsolete(&self, replica: &Partition) {
         if let Some(end) = deleted_end(self, replica).await {
             replica.obsolete.extend_deleted(end);

@@ -1,4 +1,4 @@
-//! Runs work that blocks or computes for long outside the async threads.
+//! Runs blocking or CPU-bound work outside the async threads.
 
 use std::sync::Arc;
 
@@ -29,8 +29,8 @@ impl Partitions {
         }
     }
 
-    /// Runs `work` that may block on a thread of its own, at most `STORE_READS_MAX` at a time. It
-    /// is completed, and counts, even if its client disconnects.
+    /// Runs blocking `work` on its own thread, at most `STORE_READS_MAX` at a time. The work
+    /// completes and counts against that limit even if its client disconnects.
     pub async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,

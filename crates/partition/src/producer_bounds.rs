@@ -17,7 +17,7 @@ use super::command::Command;
 use super::{Partition, Partitions};
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// How long a leader waits for a quorum: until the next round.
+/// How long a leader waits for a quorum: until the next check.
 const PROPOSE_TIMEOUT: Duration = INTERVAL;
 
 /// Adjusts the bounds of the partitions led here, until the task is aborted.
@@ -94,7 +94,7 @@ impl Bounds {
         }
     }
 
-    /// Returns the bound that a partition should get, if it has another one.
+    /// Returns the new bound of a partition, if it differs from the current one.
     fn new_bound(&self, producers: usize, bound: u32) -> Option<u32> {
         if producers > self.fair as usize {
             return Some(self.fair);
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_that_remember_most_give_way_until_all_fit() {
+    fn partitions_with_the_most_producers_get_a_lower_bound_until_all_fit() {
         let counts = vec![10, 500, 90, 700];
         let bounds = Bounds::new(1_000, 600, counts.clone());
         assert_eq!(bounds.fair, 250);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_of_each_partition_is_the_configured_one_while_all_fit() {
+    fn partitions_get_the_configured_bound_while_all_producers_fit() {
         let bounds = Bounds::new(64, 1_000, vec![0, 60, 100]);
         assert_eq!(bounds.new_bound(0, PRODUCERS_MAX_DEFAULT), Some(64));
         assert_eq!(bounds.new_bound(100, PRODUCERS_MAX_DEFAULT), Some(64));

@@ -24,7 +24,7 @@ use super::transactions::{Aborted, ProducerTransactions, Transactions, revision_
 pub(crate) const PRODUCER_IDLE_MAX_MS: i64 = 24 * 60 * 60 * 1000;
 const SWEEP_EVERY_MS: i64 = 10 * 60 * 1000;
 
-/// Why a batch is refused. Every replica decides alike.
+/// Why a batch is refused. The decision is the same on every replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchRefusal {
     /// Its first sequence number does not follow the producer's last batch.
@@ -33,7 +33,7 @@ pub enum BatchRefusal {
     InvalidProducerEpoch,
     /// It is outside of a transaction while its producer has one open, or belongs to one that has ended.
     InvalidTransactionState,
-    /// It would begin one transaction too many.
+    /// The batch would exceed the limit on open transactions.
     TooManyTransactions,
     /// It is a marker from a coordinator that was replaced.
     CoordinatorFenced,
@@ -48,7 +48,7 @@ pub enum BatchRefusal {
 pub enum Verdict {
     /// The batch is not a duplicate and may be appended.
     New,
-    /// A repetition of a remembered batch.
+    /// A duplicate of one of the producer's recent batches.
     Duplicate {
         /// Its offset in the log.
         base_offset: i64,
@@ -62,7 +62,7 @@ pub enum Verdict {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct ProducerState {
     epoch: i16,
-    /// Stamp of its last append.
+    /// Timestamp of the producer's last append.
     active_at: i64,
     recent: RecentBatches,
     /// The highest transaction revision in this epoch; 0 if there is none.
@@ -91,7 +91,7 @@ pub struct Producers {
     pub(crate) swept_at: i64,
     #[serde(with = "List::<u32>")]
     by_id: BTreeMap<i64, ProducerState>,
-    /// Greatest number of producers, if the log has set one.
+    /// Maximum number of producers, if the log has set one.
     #[serde(skip)]
     pub(crate) bound: Option<u32>,
     /// The transaction state of all producers.
@@ -100,7 +100,7 @@ pub struct Producers {
 }
 
 impl Producers {
-    /// Number of producers that may be forgotten: those without an open transaction.
+    /// Number of producers that may be evicted: those without an open transaction.
     pub(crate) fn idle_count(&self) -> usize {
         (self.by_id.len()).saturating_sub(self.transactions.open_count())
     }
@@ -122,7 +122,8 @@ impl Producers {
         }
     }
 
-    /// Whether a named batch comes after all named batches of its producer; `None` without a name.
+    /// Whether a batch's epoch and revision are newer than its producer's; `None` if the batch has
+    /// no revision.
     fn is_newest(&self, batch: &Batch<'_>) -> Option<bool> {
         let name = (batch.producer_epoch(), revision_of(batch)?);
         let known = self.by_id.get(&batch.producer_id());
@@ -154,8 +155,9 @@ impl Producers {
         })
     }
 
-    /// Returns, ascending, the offsets before `end_offset` that end a batch by which the log tells the state of a
-    /// producer: the one with its last sequence number, or the marker that has begun its epoch.
+    /// Returns the last offsets, before `end_offset` and ascending, of the batches that preserve a
+    /// producer's state: the batch with its last sequence number, or the marker that began its
+    /// epoch.
     pub(crate) fn last_offsets(&self, end_offset: i64) -> Vec<i64> {
         let last = self.by_id.iter().map(|(id, producer)| {
             let marker_offset = self.transactions.of(*id).marker_offset;
@@ -249,7 +251,8 @@ impl Producers {
         }
     }
 
-    /// Records a batch that is appended at `base_offset`. Returns the transaction that it aborts, if it does.
+    /// Records a batch that is appended at `base_offset`. Returns the transaction that it aborts,
+    /// if any.
     pub fn record(&mut self, batch: &Batch<'_>, base_offset: i64, clock: i64) -> Option<Aborted> {
         let (id, epoch) = (batch.producer_id(), batch.producer_epoch());
         if id < 0 {
@@ -282,7 +285,7 @@ impl Producers {
         self.remove(self.by_id.keys().copied().collect::<Vec<_>>());
     }
 
-    /// Sets the greatest number of producers.
+    /// Sets the maximum number of producers.
     pub(crate) fn set_bound(&mut self, producers_max: u32) {
         self.bound = Some(producers_max);
         self.remove_surplus();
@@ -302,8 +305,8 @@ impl Producers {
         self.remove(expired);
     }
 
-    /// Removes the producers that have been idle for longest if there are too many, and an eighth
-    /// more, so that this is rare. Those with an open transaction stay, and don't count.
+    /// If there are too many producers, evicts the least recently active ones, plus 1/8 so that
+    /// evictions are rare. Producers with an open transaction are neither evicted nor counted.
     fn remove_surplus(&mut self) {
         let producers_max = self.bound.unwrap_or(PRODUCERS_MAX_DEFAULT).max(8) as usize;
         let count = self.idle_count();

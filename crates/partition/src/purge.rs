@@ -56,7 +56,7 @@ pub(crate) struct Purger {
     purged: BTreeMap<GroupId, Purged>,
     /// At most one task, which returns the groups that it has rebuilt checkpoints for.
     rebuilding: JoinSet<Vec<GroupId>>,
-    /// Followers that the present full check has found refusing entries.
+    /// Followers that the current full check has found refusing entries.
     refusing: Vec<Arc<Partition>>,
     /// At most one task, which returns the groups that have more obsolete records.
     requesting: JoinSet<Vec<GroupId>>,
@@ -227,7 +227,7 @@ fn leads_full_follower(partitions: &Partitions, replica: &Partition) -> bool {
 }
 
 /// Chooses the replicas to rebuild next, given the slack of each: none while the total is within
-/// `limit`, else the largest ones until a quarter of the limit is free.
+/// `limit`, else the largest ones until 25% of the limit is free.
 fn choose<T>(mut slacks: Vec<(u64, T)>, limit: u64) -> Vec<T> {
     let total: u64 = slacks.iter().map(|(bytes, _)| bytes).sum();
     if total <= limit {
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_slack_goes_until_the_total_is_well_below_the_limit() {
+    fn the_largest_slack_is_purged_until_the_total_is_well_below_the_limit() {
         let slacks = [2 * MIB, 9 * MIB, MIB, 4 * MIB, SLACK_BYTES_MIN - 1];
         assert!(chosen(&slacks, 17 * MIB).is_empty());
         assert_eq!(chosen(&slacks, 16 * MIB), [1]);
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn much_slack_goes_in_parts() {
+    fn a_large_amount_of_slack_is_purged_in_several_steps() {
         assert_eq!(chosen(&[SLACK_REPLAY_BYTES_MAX / 2; 5], 0), [0, 1]);
     }
 }

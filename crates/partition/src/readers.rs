@@ -10,7 +10,7 @@ use drave_base::limits::PARTITION_READERS_MAX;
 use drave_protocol::readers::Reader;
 use drave_storage::Unpoisoned;
 
-/// The clients that have fetched last. Nothing of it is replicated.
+/// The clients that have fetched most recently. Not replicated.
 #[derive(Debug, Default)]
 pub struct Readers(Mutex<Vec<Seen>>);
 
@@ -45,7 +45,7 @@ impl Seen {
     }
 }
 
-/// Notes a fetch. Beyond [`PARTITION_READERS_MAX`] clients, the least recent one is forgotten.
+/// Records a fetch. Beyond [`PARTITION_READERS_MAX`] clients, the least recent one is evicted.
 fn note<'a>(seen: &'a mut Vec<Seen>, client_id: &str, host: IpAddr, now_ms: i64) -> &'a mut Seen {
     let is_client = |known: &Seen| known.host == host && known.client_id == client_id;
     let position = seen.iter().position(is_client).unwrap_or_else(|| {
@@ -68,12 +68,12 @@ fn note<'a>(seen: &'a mut Vec<Seen>, client_id: &str, host: IpAddr, now_ms: i64)
 }
 
 impl Readers {
-    /// Notes a Fetch request.
+    /// Records a Fetch request.
     pub fn note(&self, client_id: &str, host: IpAddr, now_ms: i64) {
         note(&mut self.0.lock().unpoisoned(), client_id, host, now_ms);
     }
 
-    /// Notes a Fetch request, and all later requests of its session.
+    /// Records a Fetch request, and all later requests of its session.
     pub(crate) fn follow(&self, client_id: &str, host: IpAddr, now_ms: i64, session: &LastFetch) {
         let mut seen = self.0.lock().unpoisoned();
         let known = note(&mut seen, client_id, host, now_ms);
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_client_that_was_silent_longest_is_forgotten() {
+    fn the_least_recently_active_client_is_evicted() {
         let (readers, host) = (Readers::default(), IpAddr::from([10, 0, 0, 1]));
         for client in 0..PARTITION_READERS_MAX {
             readers.note(&client.to_string(), host, client as i64);

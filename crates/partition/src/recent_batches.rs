@@ -32,7 +32,7 @@ impl RecentBatches {
         &self.batches[..self.count]
     }
 
-    /// Returns the batch that `batch` repeats.
+    /// Returns the batch that `batch` duplicates.
     pub(crate) fn repeated_by(&self, batch: &Batch<'_>) -> Option<&BatchMetadata> {
         let (first, last) = (batch.sequence_first(), batch.sequence_last());
         let same =
@@ -54,7 +54,7 @@ impl RecentBatches {
         Some(last.base_offset + i64::from(count))
     }
 
-    /// Sequence number with which the next batch begins. They wrap to 0.
+    /// The first sequence number of the next batch. Sequence numbers wrap to 0.
     pub(crate) fn next_sequence(&self) -> i32 {
         self.last_sequence().checked_add(1).unwrap_or(0)
     }

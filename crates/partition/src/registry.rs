@@ -24,7 +24,7 @@ use super::Partition;
 pub struct TopicHandle {
     /// The topic's metadata.
     pub topic: Arc<Topic>,
-    /// Only brokers write to it.
+    /// Whether only brokers may write to the topic.
     pub is_protected: bool,
     /// Set if a mirror has created the topic. An armed topic counts as draining.
     pub mirror_phase: Option<Phase>,
@@ -32,7 +32,7 @@ pub struct TopicHandle {
     pub is_restoring: bool,
     /// Effective configs. A mirrored topic has no retention: only its source trims it.
     pub settings: TopicSettings,
-    /// By partition index.
+    /// The topic's partitions, by index.
     pub partitions: Vec<Arc<PartitionSlot>>,
 }
 
@@ -42,7 +42,7 @@ impl TopicHandle {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 
-    /// Its open replicas on this broker among `groups`. The others are not touched.
+    /// The topic's open local replicas among `groups`. Does not visit the other partitions.
     pub(crate) fn replicas_among(
         &self,
         groups: &Selection,
@@ -52,7 +52,7 @@ impl TopicHandle {
         selected.filter_map(|(_, slot)| slot.replica())
     }
 
-    /// Tells the replica of a partition, if it is open, how many have to sync its records.
+    /// Applies `min.insync.replicas` to the replica of a partition, if it is open.
     pub(crate) fn configure_replica(&self, slot: &PartitionSlot) {
         if let Some(replica) = slot.replica() {
             let awaited = slot
@@ -67,18 +67,19 @@ impl TopicHandle {
 pub struct PartitionSlot {
     /// Id of the partition's Raft group.
     pub group: GroupId,
-    /// The replicas that vote; during a move, those before it.
+    /// The voting replicas; during a reassignment, the original ones.
     pub replicas: Vec<ReplicaId>,
-    /// The replicas are being moved, and others may vote than [`PartitionSlot::replicas`].
+    /// Whether a reassignment is in progress, so that the voters may differ from
+    /// [`PartitionSlot::replicas`].
     pub is_moving: bool,
-    /// Number of replicas before and after the move, if there is one.
+    /// Number of replicas before and after a reassignment, if there is one.
     replica_counts: [usize; 2],
     /// This broker's replica, while it is open.
     pub replica: ArcSwapOption<Partition>,
 }
 
 impl PartitionSlot {
-    /// Whether it stands for a coordinator, and has no records.
+    /// Whether this partition represents a coordinator, and so has no records.
     pub fn is_coordinator(&self) -> bool {
         self.group.0 < PARTITION_GROUP_MIN
     }
@@ -88,7 +89,7 @@ impl PartitionSlot {
         self.replica.load_full()
     }
 
-    /// The same with its leader epoch, if it leads and may serve clients.
+    /// Returns the local replica and its leader epoch, if it leads and may serve clients.
     pub fn leader(&self) -> Result<(Arc<Partition>, i32), ResponseError> {
         let replica = self.replica();
         let led = replica.and_then(|replica| {
@@ -124,7 +125,7 @@ impl Registry {
         self.by_id.get(id)
     }
 
-    /// The topic whose partitions are coordinators. All others here have records.
+    /// The internal topic whose partitions are coordinators. All other topics have records.
     pub fn internal(&self) -> Option<&Arc<TopicHandle>> {
         self.internal.as_ref()
     }
@@ -160,7 +161,7 @@ impl Registry {
         led
     }
 
-    /// The image that it was built from.
+    /// The image from which the registry was built.
     pub fn image(&self) -> &Arc<Image> {
         &self.image
     }
@@ -215,7 +216,7 @@ impl Registry {
                 registry.insert(handle(topic));
             }
         }
-        // Those of all brokers and of this one are the defaults of every topic. Others concern none.
+        // Only cluster-wide configs and this broker's configs provide defaults for topics.
         let node_id = config.node_id.to_string();
         let has_changed =
             |of: &str| image.broker_configs.get(of) != self.image.broker_configs.get(of);
@@ -311,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_config_of_the_brokers_changes_every_topic_without_its_own() {
+    fn a_changed_broker_default_applies_to_every_topic_without_an_override() {
         let mut image = Image::default();
         create(&mut image, "a", 1, "7");
         let before = updated(&Registry::default(), &image);

@@ -23,20 +23,21 @@ use super::{Partition, Partitions};
 
 const PURGE: &str = "the purge of deleted records";
 const CHECK: &str = "the retention check";
-/// Interval of the rounds. Each purges what is before the log start offset, in the partitions that are active.
+/// Interval between rounds. Each round purges the active partitions up to their log start offset.
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
-/// Every so many rounds, retention by size checks the partitions that were written to.
+/// Interval, in rounds, at which retention by size checks the partitions that were written to.
 const SIZE_CHECK_ROUNDS: u64 = 4;
-/// Every so many rounds, all partitions are checked: their configs may have changed, or readers have let go of their logs.
+/// Interval, in rounds, at which all partitions are checked: their configs may have changed, or
+/// readers may have released their logs.
 const FULL_CHECK_ROUNDS: u64 = 40;
-/// Retention by time begins at most this long after the start, however long its interval is; as in Kafka.
+/// Maximum delay of the first check by time after startup, regardless of its interval, as in Kafka.
 const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
 /// How long a leader waits for a quorum to commit the log start offset.
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Unless the disk is under pressure, retention by size tolerates an excess of this fraction of
-/// `retention.bytes` …
+/// `retention.bytes`.
 const EXCESS_FRACTION: u64 = 32;
-/// … and at most this much.
+/// Upper limit of the tolerated excess, in bytes.
 const EXCESS_MAX: u64 = 16 << 20;
 
 /// Progress of retention on a replica.
@@ -75,7 +76,7 @@ impl SizeCheck {
 struct Round {
     by_size: bool,
     by_time: bool,
-    /// Also partitions in which nothing has changed.
+    /// Whether to check unchanged partitions too.
     is_full: bool,
 }
 
@@ -95,7 +96,7 @@ impl TimeChecks {
         }
     }
 
-    /// Returns whether a check is due, which then counts as done.
+    /// Returns whether a check is due, and if so schedules the next one.
     fn take(&mut self, now: Instant) -> bool {
         let is_due = now.duration_since(self.last) >= self.pause;
         if is_due {
@@ -262,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_is_checked_soon_after_the_start_and_then_at_the_interval() {
+    fn retention_by_time_runs_soon_after_startup_and_then_at_its_interval() {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let mut checks = TimeChecks::new(Duration::from_secs(300), start);

@@ -1,4 +1,4 @@
-//! Counts what clients write to and read from one replica, for metrics.
+//! Counts the client traffic of one replica, for metrics.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use drave_protocol::batches::Batches;
 use drave_storage::Unpoisoned;
 
-/// What was counted by topic for replicas that are closed, so that sums never fall. Topics without a name are deleted.
+/// Totals of closed replicas by topic, so that sums never decrease. Deleted topics are under the
+/// empty name.
 static CLOSED: Mutex<BTreeMap<String, Totals>> = Mutex::new(BTreeMap::new());
 
 /// Counters of several replicas.
@@ -29,7 +30,7 @@ impl Totals {
     }
 }
 
-/// Those of closed replicas. What topics had that are not there any more is under an empty name.
+/// Returns the totals of closed replicas by topic. Deleted topics are summed under the empty name.
 pub fn of_closed(is_there: impl Fn(&str) -> bool) -> BTreeMap<String, Totals> {
     let mut closed = CLOSED.lock().unpoisoned();
     let gone = closed.extract_if(.., |topic, _| !topic.is_empty() && !is_there(topic));

@@ -30,7 +30,7 @@ fn within(producer: i64, epoch: i16, sequence: i32) -> Spec {
     }
 }
 
-/// The same, confirmed by the coordinator when the high watermark was `confirmed`.
+/// As `within`, but verified by the coordinator when the high watermark was `confirmed`.
 fn first(producer: i64, epoch: i16, sequence: i32, confirmed: i64) -> Spec {
     Spec {
         confirmed: Some(confirmed),
@@ -60,10 +60,10 @@ fn only_a_confirmed_batch_begins_a_transaction() {
 }
 
 #[test]
-fn a_batch_that_comes_after_its_transactions_marker_begins_nothing() {
+fn a_batch_that_arrives_after_its_marker_begins_no_transaction() {
     let mut replica = Replica::new();
     replica.append_one(PLAIN);
-    // The coordinator has confirmed the transaction, and aborted it before the batch came.
+    // The coordinator verified the transaction, and aborted it before the batch arrived.
     replica.end(marker(7, 0, false));
     for seen in 0..=1 {
         assert_eq!(replica.append_one(first(7, 0, 0, seen)), OUTSIDE, "{seen}");
@@ -109,7 +109,7 @@ fn a_late_marker_does_not_end_the_next_transaction() {
 
 #[test]
 fn a_late_marker_is_refused_by_a_partition_that_never_had_its_transaction() {
-    // The topic was created again, or the producer had expired.
+    // The topic was recreated, or the producer had expired.
     let mut replica = Replica::new();
     replica.append_bytes(named(&bytes_of(within(7, 1, 0)), 5));
     assert_eq!(
@@ -124,7 +124,7 @@ fn a_late_marker_is_refused_by_a_partition_that_never_had_its_transaction() {
 }
 
 #[test]
-fn a_producer_writes_nothing_beside_its_open_transaction() {
+fn a_non_transactional_batch_is_refused_while_its_producer_has_an_open_transaction() {
     let mut replica = Replica::new();
     replica.append_one(first(7, 0, 0, 0));
     assert_eq!(replica.append_one(idempotent(7, 0, 1, 1)), OUTSIDE);
@@ -155,11 +155,11 @@ fn the_last_stable_offset_is_where_the_oldest_open_transaction_begins() {
 }
 
 #[test]
-fn a_marker_fences_the_epochs_and_coordinators_before_it() {
+fn a_marker_fences_earlier_producer_and_coordinator_epochs() {
     let mut replica = Replica::new();
     replica.append_one(first(7, 3, 0, 0));
     assert_eq!(replica.end(marker(7, 2, false)), FENCED);
-    // With a new epoch for each transaction, its marker has the next one.
+    // With a new epoch for each transaction, the marker has the next epoch.
     assert_eq!(replica.end(marker(7, 4, true)), appended(1));
     assert_eq!(replica.append_one(first(7, 3, 1, 2)), FENCED);
     assert_eq!(replica.append_one(first(7, 4, 1, 2)), OUT_OF_ORDER);
@@ -174,7 +174,7 @@ fn a_marker_fences_the_epochs_and_coordinators_before_it() {
 }
 
 #[test]
-fn a_producer_is_not_forgotten_within_a_transaction() {
+fn a_producer_with_an_open_transaction_is_not_evicted() {
     let mut replica = Replica::new();
     for producer in 0..20 {
         replica.append_one(first(producer, 0, 0, 0));
@@ -197,8 +197,8 @@ fn a_producer_is_not_forgotten_within_a_transaction() {
     assert_eq!(replica.view.read().producers.idle_count(), 16);
 }
 
-/// Base offsets of the batches that a read_committed consumer passes on if it reads from `offset` to the end. It
-/// leaves out aborted ones as Java's does.
+/// Base offsets of the batches that a `read_committed` consumer returns from `offset` to the end.
+/// Filters out aborted batches as the Java consumer does.
 fn consumed(replica: &Replica, mut offset: i64, bytes_max: usize) -> Vec<i64> {
     let mut passed_on = Vec::new();
     loop {
@@ -229,7 +229,7 @@ fn consumed(replica: &Replica, mut offset: i64, bytes_max: usize) -> Vec<i64> {
 }
 
 #[test]
-fn a_reader_in_the_middle_of_an_aborted_batch_is_told_of_it() {
+fn a_fetch_from_the_middle_of_an_aborted_batch_lists_its_transaction() {
     let mut replica = Replica::new();
     let large = Spec {
         count: 10,
@@ -249,7 +249,7 @@ fn a_reader_in_the_middle_of_an_aborted_batch_is_told_of_it() {
 #[derive(Clone, Debug)]
 enum Step {
     Plain,
-    /// A batch in the transaction of this producer, with so many records.
+    /// A batch with this many records in this producer's transaction.
     Append(i64, i32),
     End(i64, bool),
     Raft,
@@ -269,13 +269,14 @@ proptest! {
     #![proptest_config(config(200))]
 
     #[test]
-    fn readers_get_what_was_committed_and_nothing_else(
+    fn read_committed_consumers_get_exactly_the_committed_records(
         steps in steps(),
         at in any::<prop::sample::Index>(),
         bytes_max in 1..2_000usize,
     ) {
         let mut replica = Replica::new();
-        // The model: base offsets of what may be read, of each open transaction, and the next sequence numbers.
+        // The model: base offsets of the readable batches and of each open transaction, and the
+        // next sequence numbers.
         let (mut readable, mut open) = (Vec::new(), BTreeMap::<i64, Vec<i64>>::new());
         let mut sequences = BTreeMap::<i64, i32>::new();
         for step in &steps {
@@ -311,7 +312,7 @@ proptest! {
         for replica in [&replica, &restarted] {
             prop_assert_eq!(replica.view.last_stable_offset(), stable);
             for offset in [0, end / 3, end / 2, end] {
-                // A reader gets the whole batch that has its offset.
+                // A reader gets the whole batch that contains its offset.
                 let whole = replica.batches(offset, 1).first().map_or(end, |batch| batch.0);
                 let mut expected = readable.clone();
                 expected.retain(|at| *at >= whole && offset < stable);
@@ -324,7 +325,7 @@ proptest! {
 #[test]
 fn aborted_transactions_are_found_in_memory_and_in_the_store() {
     let mut replica = Replica::new();
-    // One that is open all the time, and more than fit into memory.
+    // One transaction stays open throughout, and more are aborted than fit into memory.
     replica.append_one(first(1, 0, 0, 0));
     let count = 3 * drave_base::limits::ABORTED_IN_MEMORY_MAX as i64;
     for number in 0..count {
@@ -349,7 +350,7 @@ fn aborted_transactions_are_found_in_memory_and_in_the_store() {
 }
 
 #[test]
-fn a_checkpoint_with_transactions_is_written_as_it_was_first_defined() {
+fn the_encoding_of_a_checkpoint_with_transactions_never_changes() {
     let hex =
         |bytes: &Bytes| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
     let mut replica = Replica::new();

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use super::list::List;
 
-/// Offset or epoch that does not exist.
+/// Marks an absent offset or epoch.
 const NONE: i64 = -1;
 
 /// Transactions of one producer.
@@ -69,9 +69,9 @@ impl ProducerTransactions {
     }
 }
 
-/// Returns the batch with its confirmation.
+/// Returns the batch with the high watermark of its confirmation in the header.
 pub(crate) fn confirmed(batch: &[u8], high_watermark: i64) -> Bytes {
-    // Batches come with 0.
+    // A client's batch has base offset 0.
     record_batch::with_base_offset(batch, high_watermark + 1)
 }
 
@@ -99,7 +99,7 @@ pub struct Aborted {
     /// Offset of its first record.
     pub first_offset: i64,
     pub marker_offset: i64,
-    /// Last stable offset after the marker. Whatever ends later has begun there or after it.
+    /// Last stable offset after the marker. Any transaction that ends later began at or after it.
     pub last_stable_offset: i64,
 }
 
@@ -109,7 +109,7 @@ pub struct Aborted {
 pub struct Transactions {
     #[serde(with = "List::<u32>")]
     by_producer: BTreeMap<i64, ProducerTransactions>,
-    /// First offsets of the open ones.
+    /// First offsets of the open transactions.
     #[serde(skip)]
     open: BTreeSet<i64>,
 }
@@ -135,7 +135,7 @@ impl Transactions {
         self.open.first().copied()
     }
 
-    /// Notes a batch of a transaction, which begins with it if none is open.
+    /// Records a transactional batch, which begins a transaction if none is open.
     pub fn append(&mut self, producer_id: i64, base_offset: i64) {
         let transactions = self.by_producer.entry(producer_id).or_default();
         if !transactions.is_open() {
@@ -144,7 +144,8 @@ impl Transactions {
         }
     }
 
-    /// Ends the producer's transaction by a marker at `offset`. Returns it if one was open and is aborted.
+    /// Ends the producer's transaction with a marker at `offset`. Returns the transaction if it was
+    /// open and is aborted.
     pub fn end(&mut self, marker: &Marker, offset: i64) -> Option<Aborted> {
         let producer_id = marker.producer_id;
         let ended = ProducerTransactions {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Partition;
 use super::log::ReadError;
 
-/// Offsets of a partition whose times are kept.
+/// Maximum number of cached timestamps per partition.
 const TIMES_MAX: usize = 16;
 
 /// The lag at an offset. Sent between brokers: never reorder the fields.
@@ -18,12 +18,12 @@ const TIMES_MAX: usize = 16;
 pub struct Unread {
     /// Number of unread records.
     pub records: i64,
-    /// Age of the oldest of them by its timestamp, 0 without any; `None` if it is not known.
+    /// Age of the oldest unread record by its timestamp; 0 without lag, `None` if unknown.
     pub seconds: Option<f64>,
 }
 
 impl Unread {
-    /// Of two partitions together.
+    /// Combines the lag of two partitions.
     pub fn and(self, other: Unread) -> Unread {
         let known = self.seconds.into_iter().chain(other.seconds);
         Unread {
@@ -33,7 +33,7 @@ impl Unread {
     }
 }
 
-/// Offsets and their timestamps that were read from disk last: a group that stands still is asked about again and again.
+/// The timestamps last read from disk, by offset. A stalled group's offset is queried repeatedly.
 #[derive(Default)]
 pub(crate) struct Times(Mutex<VecDeque<(i64, Option<i64>)>>);
 
@@ -54,7 +54,8 @@ impl Times {
 }
 
 impl Partition {
-    /// Blocks. A read from disk counts down `disk_reads`; at 0 there is none.
+    /// Returns the lag at `committed`. Each disk read decrements `disk_reads`, and none is made at
+    /// 0. Blocks.
     pub fn unread(&self, committed: i64, disk_reads: &mut usize) -> Unread {
         let next = committed.max(self.view.log_start_offset());
         let records = (self.view.high_watermark() - next).max(0);
@@ -112,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_of_a_reader_that_stands_still_outlasts_those_of_one_that_goes_on() {
+    fn a_stalled_consumers_timestamp_stays_cached_while_another_consumer_advances() {
         let times = Times::default();
         times.keep(7, Some(70));
         for offset in 100..200 {

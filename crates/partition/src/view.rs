@@ -26,17 +26,17 @@ use super::withheld::{Ends, HeldEntries, HighWatermarkHold};
 /// State under the lock.
 #[derive(Debug, Default)]
 pub struct Shared {
-    /// The greatest stamp of all appends: the state machine's clock.
+    /// The greatest timestamp of all appended entries: the state machine's clock.
     pub clock: i64,
     /// Offsets, leader epochs and the index.
     pub log: LogState,
     /// Idempotent producers and their transactions.
     pub producers: Producers,
-    /// Rounds of cleaning.
+    /// Compaction rounds.
     pub rounds: Rounds,
     /// Share groups.
     pub shares: SharePartitions,
-    /// What any leader withholds from readers.
+    /// The hold on the high watermark, which every leader respects.
     pub withheld: Option<HighWatermarkHold>,
     /// Set if a mirror has written to this log.
     pub import: Option<Box<Import>>,
@@ -44,7 +44,7 @@ pub struct Shared {
     pub manifest: Option<Arc<Manifest>>,
     /// Bytes of the batches that this replica has applied. Not persisted.
     pub appended_bytes: u64,
-    /// How often this replica has restored a checkpoint. Not persisted.
+    /// The number of checkpoints that this replica has restored. Not persisted.
     pub restores: u64,
 }
 
@@ -67,7 +67,7 @@ impl Shared {
     }
 }
 
-/// Offsets of a partition, as Fetch responses have them.
+/// The offsets of a partition that Fetch responses report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Offsets {
     /// The earliest offset that can be fetched.
@@ -133,7 +133,8 @@ impl PartitionView {
 
     /// Reads the offsets without taking the lock, so they may stem from different entries.
     pub fn offsets(&self) -> Offsets {
-        // The greatest comes last, so that it is still the greatest if an entry is applied meanwhile.
+        // The greatest offset is read last, so it stays the greatest if an entry is applied
+        // meanwhile.
         Offsets {
             log_start_offset: self.log_start_offset(),
             last_stable_offset: self.last_stable_offset(),
@@ -159,7 +160,7 @@ impl PartitionView {
         self.shared.write().unpoisoned()
     }
 
-    /// Offset after the last committed record, whether readers may get it yet or not.
+    /// Offset after the last committed record, even if it is above the high watermark.
     pub fn log_end(&self) -> i64 {
         self.read().log.next_offset()
     }
@@ -180,7 +181,7 @@ impl PartitionView {
         if !self.withheld.add(entry, ends) {
             return self.reset(shared);
         }
-        // What is deleted needs no more replicas.
+        // Deleted records need no further replicas.
         self.show(Ends {
             high_watermark: shared.log.start_offset(),
             last_stable_offset: shared.log.start_offset(),
@@ -195,9 +196,10 @@ impl PartitionView {
         self.waiters.mark_changed();
     }
 
-    /// Withholds what is committed from `offset` on, for as long as this replica leads `term` and too few replicas have it.
+    /// Holds back the committed records from `offset` on, while this replica leads `term` and too
+    /// few replicas have them.
     pub fn take_back(&self, term: u64, offset: i64) {
-        // Nothing is applied under the lock.
+        // No entry can be applied while the lock is held.
         let shared = self.read();
         if shared.log.has_term_after(term) {
             return;
@@ -214,7 +216,7 @@ impl PartitionView {
             last_stable_offset: now.last_stable_offset,
         };
         if self.withheld.add(last, ends) {
-            // What is deleted needs no more replicas.
+            // Deleted records need no further replicas.
             let offset = offset.max(shared.log.start_offset());
             (self.high_watermark).store(offset, Ordering::SeqCst);
             (self.last_stable_offset).fetch_min(offset, Ordering::SeqCst);
@@ -222,20 +224,20 @@ impl PartitionView {
         }
     }
 
-    /// Moves the ends for readers on to `ends`.
+    /// Advances the high watermark and the last stable offset to `ends`.
     fn show(&self, ends: Ends) {
         (self.high_watermark).fetch_max(ends.high_watermark, Ordering::SeqCst);
         (self.last_stable_offset).fetch_max(ends.last_stable_offset, Ordering::SeqCst);
     }
 
-    /// Shows readers the entries of `term` before `synced_end`.
+    /// Exposes the entries of `term` before `synced_end` to readers.
     pub(crate) fn release(&self, term: u64, synced_end: u64) {
         if (self.withheld).release(term, synced_end, |ends| self.show(ends)) {
             self.waiters.wake_all();
         }
     }
 
-    /// Shows readers all entries, and withholds none of `term` any more.
+    /// Exposes all entries to readers, and stops holding back entries of `term`.
     pub(crate) fn release_all(&self, term: u64) {
         if self.withheld.end(term, |ends| self.show(ends)) {
             self.waiters.wake_all();

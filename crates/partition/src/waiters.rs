@@ -16,7 +16,8 @@ use tokio::sync::Notify;
 
 use super::isolation::Isolation;
 
-/// Bytes that readers can get since they were last notified; more than there are wake them too early.
+/// Bytes that have become readable since the last notification. An overestimate wakes readers
+/// early.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NewBytes {
     /// Below the high watermark.
@@ -172,7 +173,7 @@ impl Waiters {
         self.notify(NewBytes::default());
     }
 
-    /// Wakes all waiting fetches, after a change such as that of the leader.
+    /// Wakes all waiting fetches, for example after a leader change.
     pub(crate) fn wake_all(&self) {
         self.notify(NewBytes::ENOUGH);
     }

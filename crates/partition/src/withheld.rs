@@ -13,19 +13,19 @@ use drave_raft::Applied;
 use drave_storage::Unpoisoned;
 use serde::{Deserialize, Serialize};
 
-/// More are merged: a replica may be away for long, and the others go on.
+/// Further entries are merged, because writes continue while a replica is down for a long time.
 const ENTRIES_MAX: usize = 4096;
 
 /// A limit on the high watermark. It is recorded in the log, so every later leader respects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HighWatermarkHold {
-    /// Readers have seen no record from here on.
+    /// No record at or after this offset has been exposed to readers.
     pub offset: i64,
-    /// Index of the entry that says so.
+    /// Index of the entry that set the hold.
     pub index: u64,
 }
 
-/// Where the log ends for readers.
+/// The high watermark and the last stable offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ends {
     pub high_watermark: i64,
@@ -36,14 +36,14 @@ pub(crate) struct Ends {
 struct Queue {
     /// Index after the last entry that enough replicas have synced.
     synced_end: u64,
-    /// Indexes of the withheld entries, and where the log ends with them.
+    /// Index of each held entry, with the end offsets after it.
     entries: VecDeque<(u64, Ends)>,
 }
 
-/// The withheld entries of one partition.
+/// The held entries of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct HeldEntries {
-    /// Term whose entries are withheld; 0: none are. Changes only under the lock of the queue.
+    /// The term whose entries are held back, or 0. Changes only under the queue's lock.
     term: AtomicU64,
     queue: Mutex<Queue>,
 }
@@ -57,7 +57,8 @@ impl HeldEntries {
         self.term.load(Ordering::Acquire)
     }
 
-    /// Withholds the entries of `term` that are not applied yet. Returns whether that is new.
+    /// Holds back the entries of `term` that are not applied yet. Returns `false` if the term is
+    /// already tracked.
     pub(crate) fn begin(&self, term: u64) -> bool {
         if self.term() == term {
             return false;
@@ -68,14 +69,14 @@ impl HeldEntries {
         true
     }
 
-    /// Called with each applied entry. Returns whether readers have to wait for it.
+    /// Called with each applied entry. Returns whether the entry is held back.
     pub(crate) fn add(&self, entry: Applied, ends: Ends) -> bool {
         if self.term() == 0 {
             return false;
         }
         let mut queue = self.lock();
         if self.term() != entry.term {
-            // Another leader has been there, and has shown what is withheld here.
+            // Another leader has been elected, and may have exposed the held entries.
             self.term.store(0, Ordering::Release);
             *queue = Queue::default();
             return false;
@@ -90,18 +91,20 @@ impl HeldEntries {
         true
     }
 
-    /// Index of the oldest entry that readers wait for.
+    /// Index of the oldest held entry.
     pub(crate) fn oldest(&self) -> Option<u64> {
         self.lock().entries.front().map(|(index, _)| *index)
     }
 
-    /// Whether enough replicas have synced an entry of `term`; `None` if nobody has followed that, or no longer does.
+    /// Whether enough replicas have synced an entry of `term`; `None` if that term is not being
+    /// tracked.
     pub(crate) fn is_released(&self, index: u64, term: u64) -> Option<bool> {
         let queue = self.lock();
         (self.term() == term).then_some(index < queue.synced_end)
     }
 
-    /// Has `show` move the ends over the entries of `term` before `synced_end`. Returns whether there are any.
+    /// Releases the entries of `term` before `synced_end`, and passes the new end offsets to
+    /// `show`. Returns whether there were any.
     pub(crate) fn release(&self, term: u64, synced_end: u64, show: impl FnOnce(Ends)) -> bool {
         let mut queue = self.lock();
         if self.term() != term {
@@ -110,11 +113,11 @@ impl HeldEntries {
         queue.synced_end = queue.synced_end.max(synced_end);
         let released = (queue.entries).partition_point(|(index, _)| *index < synced_end);
         let last = queue.entries.drain(..released).next_back();
-        // Under the lock, so that no later end is overtaken.
+        // Called under the lock, so that the end offsets are published in order.
         last.map(|(_, ends)| show(ends)).is_some()
     }
 
-    /// Withholds nothing of `term` any more. Has `show` move the ends over what was withheld.
+    /// Stops holding back entries of `term`, and passes the new end offsets to `show`.
     pub(crate) fn end(&self, term: u64, show: impl FnOnce(Ends)) -> bool {
         let mut queue = self.lock();
         if self.term() != term {
@@ -156,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_withheld_until_enough_replicas_have_synced_them() {
+    fn entries_are_held_back_until_enough_replicas_have_synced_them() {
         let withheld = HeldEntries::default();
         assert!(!withheld.add(entry(4, TERM), ends(1)), "off");
         assert!(withheld.begin(TERM) && !withheld.begin(TERM));
@@ -174,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_leader_may_have_shown_is_not_withheld() {
+    fn entries_that_another_leader_may_have_exposed_are_not_held_back() {
         let withheld = HeldEntries::default();
         withheld.begin(TERM);
         assert!(withheld.add(entry(5, TERM), ends(1)));
@@ -188,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_is_away_for_long_takes_no_more_memory() {
+    fn memory_stays_bounded_while_a_replica_is_down() {
         let withheld = HeldEntries::default();
         withheld.begin(TERM);
         let last = 3 * ENTRIES_MAX as u64;

@@ -1,5 +1,5 @@
-//! Verified reads from the cluster's bucket and from those of restored topics, and the check of
-//! who owns a bucket.
+//! Verified reads from the cluster's bucket and from those of restored topics, and the bucket
+//! ownership check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -29,7 +29,7 @@ use crate::format::{
 };
 use crate::problems::Problems;
 
-/// A response can be damaged on its way, and the listing that replaces the pointer can be stale.
+/// A response can be corrupted in transit, and the listing that replaces the pointer can be stale.
 const LATEST_READS_MAX: usize = 5;
 
 /// A broker's access to remote storage.
@@ -43,7 +43,7 @@ pub struct Bucket {
     /// The result of [`Bucket::settings`], and its input.
     in_force: Mutex<(Arc<Config>, Arc<Image>)>,
     connector: Connector,
-    /// By URL.
+    /// The open stores, by URL.
     stores: Mutex<BTreeMap<String, Store>>,
 }
 
@@ -169,7 +169,7 @@ impl Bucket {
         self.read(node, Block::decode).await
     }
 
-    /// Reads adjacent blocks of one object with one request. A block that seems damaged is read
+    /// Reads adjacent blocks of one object with one request. A block that seems corrupt is read
     /// again alone, so that the error covers only its offsets.
     pub(crate) async fn blocks(&self, run: &[Node]) -> Vec<Result<Block, RemoteError>> {
         let (first, mut blocks) = (run[0].extent, Vec::new());
@@ -221,7 +221,7 @@ impl Bucket {
                 .ok_or_else(|| RemoteError::Corrupt(key.clone()))
         };
         let outcome = match attempt().await {
-            // The response may have been damaged on its way.
+            // The response may have been corrupted in transit.
             Err(RemoteError::Corrupt(_)) => attempt().await,
             outcome => outcome,
         };
@@ -289,8 +289,8 @@ pub(crate) async fn confirm_owner(store: &Store) -> Result<Option<String>, Remot
     Ok(marker.map(|it| it.cluster_id))
 }
 
-/// Reads an object until consecutive responses agree. That tells a corrupt response from the
-/// object's content, also without a checksum.
+/// Reads an object until consecutive responses agree. This detects a corrupt response even without
+/// a checksum.
 async fn get_confirmed(store: &Store, key: &str, bytes_max: usize) -> Result<Bytes, StoreError> {
     const EQUAL_READS: usize = 3;
     let (mut last, mut equal) = (Bytes::new(), 0);
@@ -318,7 +318,7 @@ pub(crate) async fn read_latest(store: &Store) -> Result<Option<CatalogId>, Remo
 }
 
 /// Finds the newest catalog from the bucket alone. The listing can be stale, and a delayed write
-/// can set the pointer back, so the later of the two counts.
+/// can set the pointer back, so the later of the two is used.
 pub(crate) async fn newest_catalog(store: &Store) -> Result<Option<CatalogId>, RemoteError> {
     let pointer = get_confirmed(store, LATEST_KEY, REMOTE_TEXT_BYTES_MAX).await;
     let mut newest: Option<CatalogId> = match parse_json(LATEST_KEY, pointer) {
@@ -340,7 +340,7 @@ pub(crate) async fn newest_catalog(store: &Store) -> Result<Option<CatalogId>, R
     Ok(newest)
 }
 
-/// Reads the newest intact catalog before a damaged one.
+/// Reads the newest intact catalog before a missing or corrupt one.
 pub(crate) async fn catalog_before(
     store: &Store,
     damaged: CatalogId,

@@ -8,7 +8,7 @@ use drave_metadata::state::command::Refusal;
 use drave_object_store::StoreError;
 use drave_partition::log::ReadError;
 
-/// Why remote storage cannot do something now.
+/// Why an operation on remote storage failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RemoteError {
     /// The broker has no bucket.
@@ -25,7 +25,7 @@ pub enum RemoteError {
     Unreadable {
         /// The offsets that it holds.
         offsets: Range<i64>,
-        /// The fault.
+        /// The underlying error.
         cause: Box<RemoteError>,
     },
     /// The manifest breaks its invariant.
@@ -72,23 +72,23 @@ pub enum RemoteError {
     Lost {
         /// One of the affected partitions.
         partition: String,
-        /// Its fault.
+        /// The partition's error.
         cause: Box<RemoteError>,
     },
-    /// The same, before the first search of this controller.
+    /// Objects were reported lost before this controller's first search.
     #[error("the previous controller has found missing objects, see `drave remote check`")]
     LostEarlier,
     /// The collector has skipped objects.
     #[error("{count} deletions have failed, the first for object {key}: {cause}")]
     Undeletable {
-        /// Their number.
+        /// The number of skipped objects.
         count: usize,
         /// The first key.
         key: String,
-        /// Its fault.
+        /// The error for the first key.
         cause: StoreError,
     },
-    /// The cache has no room for another read.
+    /// The cache has no capacity for another read.
     #[error("too many remote reads are waiting")]
     Busy,
     /// The local log cannot be read.
@@ -109,7 +109,7 @@ impl From<ReadError> for RemoteError {
 }
 
 impl RemoteError {
-    /// Whether the store has responded, but with a missing or changed object.
+    /// Whether the store has responded, but the object is missing or corrupt.
     pub fn is_damage(&self) -> bool {
         match self {
             RemoteError::Unreadable { cause, .. } => cause.is_damage(),

@@ -100,7 +100,7 @@ pub fn split_region(url: &str) -> (&str, Option<&str>) {
 /// The content of a node of level 0.
 #[derive(Clone, Debug)]
 pub struct Block {
-    /// Record batches, as a Fetch response has them.
+    /// Record batches, in the format of a Fetch response.
     pub batches: Bytes,
     /// The aborted transactions that overlap the block. Empty in the unstable chain.
     pub aborted: Vec<AbortedRange>,
@@ -127,8 +127,8 @@ impl Block {
     }
 }
 
-/// The end of a data object whose blocks have this length. With it, the collector tells unused
-/// blocks from unused pages, which hold no records.
+/// The footer of a data object whose blocks have this length. It lets the collector distinguish
+/// unused blocks from unused pages, which hold no records.
 pub(crate) fn encode_footer(block_bytes: u32) -> Vec<u8> {
     let length = block_bytes.to_be_bytes();
     [

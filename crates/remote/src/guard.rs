@@ -35,11 +35,11 @@ const CHECKED_MAX: usize = drave_base::scaled!(1024, 16);
 
 #[derive(Default)]
 pub(crate) struct Guard {
-    /// Why the bucket is not this cluster's, by the last probe that had a response.
+    /// The ownership error of the last probe that got a response.
     fault: Mutex<Option<RemoteError>>,
-    /// Partitions share objects, and so they share these requests.
+    /// Cached object sizes. Partitions share objects, so they share these requests.
     sizes: Mutex<BTreeMap<ObjectId, (u64, Instant)>>,
-    /// A partition locks one during its check. Each has its last failure.
+    /// A partition locks one lane during its check. Each lane holds its last failure.
     lanes: [tokio::sync::Mutex<Option<(Instant, RemoteError)>>; LANES],
 }
 
@@ -99,8 +99,8 @@ impl Remote {
             .ok_or(RemoteError::UnknownCatalog(latest.sequence))
     }
 
-    /// Lowers `end` to the first local record whose object is missing, and has the records from
-    /// there on uploaded again.
+    /// Lowers `end` to the first local record whose object is missing, and triggers a new upload
+    /// from there on.
     pub(crate) async fn end_of_present(
         &self,
         replica: &Partition,

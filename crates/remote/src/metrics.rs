@@ -8,23 +8,23 @@ use drave_metadata::remote_api::Backup;
 use crate::Remote;
 use crate::problems::Activity;
 
-/// Empty on a cluster without a bucket.
+/// A broker's remote storage metrics. Empty on a cluster without a bucket.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     /// The calls to the object store.
     pub calls: Vec<Calls>,
     /// The memory of the read cache.
     pub cache_bytes: Option<u64>,
-    /// Whether each activity fails.
+    /// Whether each activity is failing.
     pub problems: BTreeMap<String, bool>,
-    /// `None` if backup is off.
+    /// The backup status; `None` if backup is off.
     pub backup: Option<Backup>,
 }
 
 /// The totals of one kind of call.
 #[derive(Clone, Debug)]
 pub struct Calls {
-    /// The label.
+    /// The value of the `operation` label.
     pub operation: &'static str,
     /// All calls.
     pub requests: u64,

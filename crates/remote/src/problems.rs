@@ -13,7 +13,7 @@ use crate::error::RemoteError;
 /// A failure is logged once in this time. The failure of a partition is also forgotten after it.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// What can fail.
+/// An activity that can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Activity {
     /// Reading the bucket's marker.
@@ -70,7 +70,7 @@ impl Problems {
             .collect()
     }
 
-    /// Notes the outcome of an activity of the whole broker.
+    /// Records the outcome of a broker-wide activity.
     pub(crate) fn report<T>(&self, activity: Activity, outcome: &Result<T, RemoteError>) {
         if let Err(error) = outcome {
             self.add(activity, error.to_string(), None);
@@ -79,7 +79,7 @@ impl Problems {
         }
     }
 
-    /// Notes the failure of one partition, which the success of another does not resolve.
+    /// Records the failure of one partition, which the success of another does not resolve.
     pub(crate) fn report_partition(
         &self,
         activity: Activity,
@@ -90,7 +90,7 @@ impl Problems {
         self.add(activity, message, Some(Instant::now() + PERIOD));
     }
 
-    /// Notes the failure of an activity that may not be repeated.
+    /// Records the failure of an activity that may not be repeated.
     pub(crate) fn report_once(&self, activity: Activity, error: &RemoteError) {
         self.add(activity, error.to_string(), Some(Instant::now() + PERIOD));
     }

@@ -1,4 +1,4 @@
-//! Has the records of lost objects uploaded again, on the leaders of their partitions.
+//! Uploads the records of lost objects again, on the leaders of their partitions.
 //!
 //! The collector's request is only a hint: a leader checks its own manifest against the bucket. The
 //! log is then copied into the rebuilt chain from the first lost record on, so the intact records
@@ -41,7 +41,7 @@ impl PeerRequest for Repair {
     fn refuse(_: Option<FormatError>) {}
 }
 
-/// The newest request. The collector repeats what is left undone.
+/// The newest request. The collector requests unfinished repairs again.
 pub(crate) type Requests = Mutex<Option<Repair>>;
 
 pub(crate) fn serve(remote: &Arc<Remote>) {

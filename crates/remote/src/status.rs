@@ -22,7 +22,7 @@ use crate::Remote;
 use crate::problems::Activity;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// The time up to which the metadata calls a backup with lost objects complete. The next controller
+/// The backup completion time that the metadata stores when objects are lost. The next controller
 /// keeps reporting the loss until it has searched the bucket itself.
 pub(crate) const LOST_AT_MS: i64 = -1;
 
@@ -73,7 +73,7 @@ impl Remote {
         self.bucket.url().is_ok() || self.metadata.image().remote.is_claimed
     }
 
-    /// Gathers the state of one topic, or of all, from all brokers.
+    /// Collects the state of one topic, or of all topics, from all brokers.
     pub async fn status(&self, topic: Option<String>, with_partitions: bool) -> Status {
         if !self.is_used() {
             return Status::default();
@@ -132,7 +132,7 @@ impl Remote {
         (brokers, tiers)
     }
 
-    /// Blocks.
+    /// Returns this broker's part of the status. Blocks.
     fn local_status(&self, topic: Option<String>) -> LocalStatus {
         let mut led = self.partitions.registry().led(&Selection::All);
         led.retain(|(handle, _)| topic.as_ref().is_none_or(|it| *it == handle.topic.name));

@@ -47,14 +47,14 @@ pub(crate) struct Usage {
     pub is_incomplete: bool,
 }
 
-/// What to do with an object.
+/// The action to take on an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Nothing, until its references change.
+    /// Keep the object until its references change.
     Keep,
     /// Decide again at this time, in seconds since 1970.
     Review(u32),
-    /// Repack it if its waste includes a block.
+    /// Repack the object if its waste includes a block.
     Erase,
     Repack,
     Delete,
@@ -89,7 +89,7 @@ mod tests {
     };
 
     #[test]
-    fn an_object_is_repacked_above_one_and_a_half_times_its_used_bytes() {
+    fn an_object_is_repacked_above_150_percent_of_its_used_bytes() {
         assert_eq!(
             [150_000, 150_001].map(|it| USED.verdict(it, 0)),
             [Review(50), Repack]

@@ -39,7 +39,8 @@ static BUSY: LazyLock<Semaphore> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile).current;
     Semaphore::new(descriptors_max(limit.map_or(usize::MAX, |it| it as usize)))
 });
-/// The oldest is first. Together with those in use, they stay within the permits of [`BUSY`].
+/// Idle connections, oldest first. Idle and busy connections together stay within the permits of
+/// [`BUSY`].
 static IDLE: Mutex<Vec<Connection>> = Mutex::new(Vec::new());
 static SYSTEM_TRUST: LazyLock<Connector> = LazyLock::new(|| Connector::trusting(Trust::system()));
 
@@ -60,7 +61,7 @@ pub(super) struct Response {
 }
 
 impl Response {
-    /// A body of one part. `None` if it exceeds the limit.
+    /// Returns a single-part body, or `None` if it exceeds the limit.
     pub(super) fn body(&self) -> Option<&Bytes> {
         self.parts.first()
     }
@@ -179,7 +180,8 @@ impl Http {
     /// Sends a request of the library: for a token, or for a page of a listing.
     async fn send_for_library(&self, mut request: HttpRequest) -> Result<Bytes, Failure> {
         let path = request.uri().path();
-        // The library puts these responses into its next request, and panics if they don't fit.
+        // The library copies these responses into its next request, and panics on invalid
+        // characters.
         let is_word = path.ends_with("/api/token") || path.ends_with("/security-credentials/");
         if !request.method().is_safe() {
             let length = request.body().content_length();
@@ -213,7 +215,8 @@ fn take_idle(origin: &str) -> Option<Client> {
     None
 }
 
-/// Fills one part after the other. Returns none as soon as the body is known to exceed them.
+/// Reads the body into consecutive parts. Returns no parts as soon as the body is known to exceed
+/// their total length.
 async fn collect(
     mut body: Incoming,
     lengths_max: &[usize],

@@ -14,7 +14,7 @@ const FORMATS: [(&str, &str); 2] = [
 /// A key that is in no folder.
 const MASK: &str = "-";
 
-/// Replaces the odd keys of a listing. Returns other responses unchanged.
+/// Masks the keys of a listing that are not normalized paths. Returns other responses unchanged.
 pub(super) fn mask_odd_keys(body: Bytes) -> Bytes {
     let text = String::from_utf8_lossy(&body);
     let Some((_, tag)) = FORMATS.into_iter().find(|(root, _)| text.contains(root)) else {

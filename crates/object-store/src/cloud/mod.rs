@@ -92,7 +92,7 @@ impl Cloud {
         })))
     }
 
-    /// Returns the current session, and has the credentials file checked in the background.
+    /// Returns the current session, and triggers a background check of the credentials file.
     fn session(&self) -> Arc<Session> {
         if let Some(file) = self.0.file.lock().take() {
             tokio::spawn(self.0.clone().check_file(file));
@@ -102,7 +102,7 @@ impl Cloud {
 }
 
 impl Shared {
-    /// A refused file is tried again: a provider can take a while to accept a new key.
+    /// A rejected file is retried, because a provider can take a while to accept a new key.
     async fn check_file(self: Arc<Self>, mut file: CredentialsFile) {
         let refusal = self.reload(&mut file).await.err();
         if let Some(error) = refusal.as_ref().filter(|_| refusal != file.refusal) {

@@ -20,8 +20,8 @@ const ATTEMPTS_MAX: u32 = 4;
 /// The longest pause before the first retry. It triples for each further retry.
 const BACKOFF: Duration = Duration::from_millis(100);
 const KEYS_PER_PAGE: usize = 1000;
-/// The first attempts of a read are given up after a stall of these fractions of the deadline. The
-/// rest of the deadline is left for a store that is slow for all requests.
+/// The first attempts of a read are abandoned after stalling for these fractions of the deadline.
+/// The rest of the deadline is left for a store that is slow for all requests.
 const STALL_FRACTIONS: [u32; 2] = [16, 8];
 const STALL_MIN: Duration = Duration::from_secs(1);
 
@@ -267,7 +267,7 @@ impl Session {
     }
 }
 
-/// Tells an object that is too short from a response that is wrong.
+/// Distinguishes an object that is too short from an invalid response.
 fn check_range(key: &str, range: &Range<u64>, response: &Response) -> Result<(), Failure> {
     let start_and_size = || -> Option<(u64, u64)> {
         if response.status != StatusCode::PARTIAL_CONTENT {

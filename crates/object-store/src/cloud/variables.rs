@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::StoreError;
 
 const CONNECTION_STRING: &str = "AZURE_STORAGE_CONNECTION_STRING";
-/// Has the JSON of a service account key.
+/// The variable that holds the JSON of a service account key.
 pub(super) const GOOGLE_KEY: &str = "GOOGLE_SERVICE_ACCOUNT_KEY";
 
 /// Other names of a variable, as [`simplified`] returns them.
@@ -35,7 +35,7 @@ const ALIASES: [(&str, &str); 13] = [
     (CONNECTION_STRING, "connectionstring"),
 ];
 
-/// These come from the environment unless the file has them. Credentials are never mixed.
+/// Variables that come from the environment unless the file sets them. Credentials are never mixed.
 const INHERITED: [&str; 5] = [
     "AWS_REGION",
     "AWS_DEFAULT_REGION",
@@ -48,7 +48,7 @@ type Pairs = Vec<(String, String)>;
 
 /// The values are secret, so there is no `Debug`.
 pub(super) struct Variables {
-    /// By simplified name.
+    /// The values by simplified name.
     values: BTreeMap<String, String>,
     origin: String,
 }

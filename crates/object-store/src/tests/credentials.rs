@@ -44,7 +44,7 @@ async fn credentials_files_are_read_as_their_tools_write_them() {
 }
 
 #[tokio::test]
-async fn a_malformed_file_is_refused_without_its_content() {
+async fn a_malformed_file_is_rejected_without_revealing_its_content() {
     let mock = Mock::scripted(&[String::new()]).await;
     for (scheme, text, expected) in [
         ("s3", "hunter2", "no credentials"),

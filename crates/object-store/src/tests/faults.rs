@@ -40,7 +40,7 @@ async fn a_transient_fault_is_retried_a_bounded_number_of_times() {
 }
 
 #[tokio::test]
-async fn adjacent_ranges_share_a_request_whatever_the_chunks_of_the_response() {
+async fn adjacent_ranges_share_a_request_regardless_of_response_chunking() {
     let chunked = "HTTP/1.1 206 Partial Content\r\ncontent-range: bytes 2-7/10\r\n\
         transfer-encoding: chunked\r\n\r\n2\r\ncd\r\n4\r\nefgh\r\n0\r\n\r\n";
     for good in [partial("2-7/10", "cdefgh"), chunked.to_owned()] {
@@ -52,7 +52,7 @@ async fn adjacent_ranges_share_a_request_whatever_the_chunks_of_the_response() {
 }
 
 #[tokio::test]
-async fn a_stalled_response_ends_at_the_deadline() {
+async fn a_stalled_response_times_out_at_the_deadline() {
     for stalled in [String::new(), response(200, "", "abcd").replace("cd", "")] {
         let mut mock = Mock::scripted(&[stalled]).await;
         mock.config.remote_log_storage_timeout_ms = 100;
@@ -62,7 +62,7 @@ async fn a_stalled_response_ends_at_the_deadline() {
 }
 
 #[tokio::test]
-async fn a_stalled_read_is_repeated_before_the_deadline() {
+async fn a_stalled_read_is_retried_before_the_deadline() {
     let good = &partial("2-5/10", "cdef");
     join_all(
         [String::new(), good.replace("cdef", "cd")].map(async |stalled| {
@@ -180,7 +180,7 @@ async fn a_redirect_is_not_followed() {
 
 /// The values are the published check values of CRC-32C and CRC-64/NVME.
 #[tokio::test]
-async fn an_upload_has_a_checksum_and_is_repeated_after_a_lost_response() {
+async fn an_upload_has_a_checksum_and_is_retried_after_a_lost_response() {
     for (scheme, credentials, checksum) in [
         ("s3", S3_KEYS, "x-amz-checksum-crc32c: 4waSgw=="),
         ("gs", GOOGLE_KEY, r#""crc32c":"4waSgw==""#),

@@ -5,13 +5,14 @@ use std::panic::resume_unwind;
 use rustix::process::{getpriority_process, setpriority_process};
 use tracing::debug;
 
-/// Added to the nice value of the thread: it gets an eighth of the time that a thread of the same processor gets which is busy too.
+/// Added to the thread's nice value. It then gets 1/8 of the CPU time of a busy thread on the same
+/// CPU.
 const NICENESS: i32 = 9;
 
 /// Runs `work` on a low-priority thread, and waits for the result.
 pub(super) fn run<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let give_way = || {
-        // Linux has a nice value for each thread, and takes no process for the thread that asks.
+        // On Linux the nice value is per thread, and `None` selects the calling thread.
         let nicer = getpriority_process(None).map(|now| now + NICENESS);
         let set = nicer.and_then(|nicer| setpriority_process(None, nicer));
         if let Err(error) = set {
@@ -33,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_work_gives_way() {
+    fn only_the_compaction_thread_gets_a_lower_priority() {
         let niceness = || getpriority_process(None).expect("a nice value");
         let before = niceness();
         assert_eq!(run(niceness), (before + NICENESS).min(19));

@@ -21,21 +21,21 @@ use super::round::{Round, Uncleaned};
 /// Cleans the batches of a log, from its start to the end of a round.
 pub(crate) struct Cleaner<'a> {
     round: &'a Round,
-    /// Newest offsets of the keys that the round cleans for the first time.
+    /// The latest offset of each key in the dirty part of the log.
     keys: &'a KeyMap,
-    /// Producers of transactions that have a batch so far, and no marker.
+    /// Producers whose transaction has a batch so far, but no marker yet.
     in_transaction: HashSet<i64>,
     next_offset: i64,
     digest: Digest,
 }
 
-/// What is left of a batch.
+/// The result of compacting a batch.
 enum Left {
-    /// No record.
+    /// All records are removed.
     Nothing,
-    /// All records.
+    /// All records are retained.
     Unchanged,
-    /// Some records, or a new delete horizon.
+    /// Some records are removed, or the batch has a new delete horizon.
     Rewritten(Vec<u8>),
 }
 
@@ -50,7 +50,7 @@ impl<'a> Cleaner<'a> {
         }
     }
 
-    /// Returns the batch that stays in place of the next one, if there is one.
+    /// Compacts the next batch. Returns the batch to retain, if any.
     pub(crate) fn clean(&mut self, uncleaned: &Uncleaned<'_>) -> Option<Vec<u8>> {
         let (base_offset, end_offset) = (uncleaned.base_offset, uncleaned.end_offset());
         assert!(
@@ -72,7 +72,7 @@ impl<'a> Cleaner<'a> {
             Ok(Left::Nothing) => filter::without_records(bytes),
             Ok(Left::Unchanged) => bytes.to_vec(),
             Ok(Left::Rewritten(batch)) => batch,
-            // Nobody can tell which keys it has, and no consumer can read it.
+            // The keys of a malformed batch are unknown, and no consumer can read it.
             Err(_) => {
                 digest = self.digest.clone();
                 bytes.to_vec()
@@ -89,7 +89,7 @@ impl<'a> Cleaner<'a> {
         Some(left)
     }
 
-    /// Digest of the batches that stay.
+    /// Digest of the retained batches.
     pub(crate) fn digest(&self) -> u64 {
         self.digest.value()
     }

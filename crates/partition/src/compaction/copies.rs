@@ -23,13 +23,14 @@ use crate::{Partition, Partitions};
 /// How long a copy waits for an absent replica when all others have a corrupt prefix.
 const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
 
-/// Copies the prefix of another replica as the next one, or resumes that. The prefix is newer than
-/// this replica's, and at least of `round_min`. `preferred` is asked first. Returns whether the next
-/// prefix is complete. The caller holds [`super::progress::Progress::busy`].
+/// Copies another replica's prefix as the next prefix, or resumes an interrupted copy. The copied
+/// prefix is newer than this replica's, and its round is at least `round_min`. `preferred` is tried
+/// first. Returns whether the next prefix is complete. The caller holds
+/// [`super::progress::Progress::busy`].
 ///
 /// A corrupt prefix is accepted only if no other replica has an intact one. Its missing records are
-/// lost then, and the remaining ones still need their replicas. An absent replica may have the only
-/// intact one, so it is given up only in a reassignment, after [`ABSENT_SOURCE_WAIT`].
+/// then lost, and the remaining ones still need their replicas. An absent replica may have the only
+/// intact prefix, so it is skipped only in a reassignment, after [`ABSENT_SOURCE_WAIT`].
 pub(super) async fn copy_from_others(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
@@ -76,7 +77,7 @@ fn is_reassigned(partitions: &Partitions, replica: &Partition) -> bool {
 }
 
 /// Other brokers with a replica of the partition. A replica without a log knows no voters, so the
-/// metadata counts too.
+/// placement in the metadata is used too.
 fn sources(partitions: &Partitions, replica: &Partition, preferred: Option<u32>) -> Vec<u32> {
     let registry = partitions.registry();
     let topic = registry.by_name(&replica.topic);
@@ -170,7 +171,7 @@ impl PrefixCopy<'_> {
         Ok(true)
     }
 
-    /// Stores the batches that are not here yet. Returns `false` if it was interrupted.
+    /// Fetches and stores the missing batches. Returns `false` if the transfer was interrupted.
     async fn transfer(&self) -> Result<bool, ReadError> {
         let (partitions, replica) = (self.partitions, self.replica);
         let (broker, round) = (self.broker, self.theirs.round);
@@ -230,14 +231,14 @@ impl PrefixCopy<'_> {
     }
 }
 
-/// What follows the batches that were copied.
+/// The position after the copied batches.
 enum CopyEnd {
     NotYet,
     Complete,
     Interrupted,
 }
 
-/// Asks for so many batches as are written at once.
+/// Requests as many batches as fit into one write.
 async fn next_batches(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
@@ -260,13 +261,14 @@ async fn next_batches(
     (batches, CopyEnd::NotYet)
 }
 
-/// Has readers use the next prefix. The caller holds [`super::progress::Progress::busy`].
+/// Switches readers to the next prefix. The caller holds [`super::progress::Progress::busy`].
 pub(super) async fn replace(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
 ) -> Result<(), ReadError> {
     if let Some(next) = replica.compaction.next() {
-        // Before it is replaced, so that nobody purges what its readers need.
+        // Registered before the replacement, so that no purge removes entries that its readers
+        // need.
         replica.compaction.add_former(replica.log.prefix());
         end_after(last_step::CONFIRMED);
         let log = Arc::clone(&replica.log);

@@ -40,7 +40,7 @@ pub(super) fn is_only_trimmed<R: RaftLog>(
         Some(offset) => Offset(offset),
         None => match log.store().read_run(copy.round, 0, 1)?.first() {
             Some(first) => Offset(first.position as i64),
-            // Such a version keeps at least one batch when it trims.
+            // A version that can't report the offset keeps at least one batch when it trims.
             None => return Ok(false),
         },
     };

@@ -38,7 +38,7 @@ fn is_intact(copy: &Replica, prefix: &Prefix, start_offset: Option<i64>) -> bool
 }
 
 #[test]
-fn the_digest_of_a_copy_is_that_of_the_round() {
+fn a_copy_has_the_same_digest_as_its_round() {
     let mut source = Replica::new();
     for (sequence, committed) in [(0, true), (2, false)] {
         let first = First {
@@ -77,7 +77,7 @@ fn a_copy_may_lack_only_batches_before_the_log_start_offset() {
     assert!(!check(None, &|_| false), "all batches are lost");
     assert!(check(Some(point), &|offset| offset >= point));
     assert!(check(Some(start), &|offset| offset >= point));
-    // As earlier versions trim.
+    // Earlier versions trim exactly at the log start offset.
     assert!(check(Some(start), &|offset| offset >= start));
     assert!(check(None, &|offset| offset >= start));
     assert!(check(Some(600), &|_| false));

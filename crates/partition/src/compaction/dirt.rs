@@ -8,23 +8,24 @@
 use drave_base::limits::DIRTY_BYTES_ENOUGH;
 use drave_metadata::state::topic_configs::Compaction;
 
-/// A log with few new bytes is cleaned when the oldest of its new records is this old, whatever `segment.ms` says.
+/// A log with few dirty bytes is compacted once its oldest dirty record has this age, even if
+/// `segment.ms` is greater.
 const DIRTY_MS_ENOUGH: i64 = 10 * 60 * 1000;
-/// On a nearly full disk, a log with this many new bytes does not wait for more.
+/// On a nearly full disk, a log with this many dirty bytes does not wait for more.
 const DIRTY_BYTES_EARLY: u64 = 1 << 20;
 
-/// A log as it is before a round.
+/// Measurements of a log before a round.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Dirt {
     pub compacted_bytes: u64,
-    /// Bytes that may be cleaned, and never were.
+    /// Bytes that are eligible for compaction and have never been compacted.
     pub uncompacted_bytes: u64,
     /// Age of the oldest uncompacted record.
     pub age_ms: i64,
 }
 
 impl Dirt {
-    /// Share of the log that may be cleaned and never was, in millionths.
+    /// The dirty ratio of the log, in millionths.
     pub(crate) fn millionths(&self) -> u32 {
         let all = u128::from(self.compacted_bytes) + u128::from(self.uncompacted_bytes);
         (u128::from(self.uncompacted_bytes) * 1_000_000 / all.max(1)) as u32
@@ -59,7 +60,7 @@ mod tests {
     };
 
     #[test]
-    fn a_log_is_cleaned_when_enough_of_it_is_new_or_a_record_has_waited_too_long() {
+    fn a_round_is_due_at_the_dirty_ratio_or_the_maximum_compaction_lag() {
         let is_due = |compacted_mib: u64, uncompacted_mib: u64, age_ms, configs| {
             let dirt = Dirt {
                 compacted_bytes: compacted_mib << 20,
@@ -84,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nearly_full_disk_makes_a_small_young_log_due() {
+    fn a_nearly_full_disk_makes_a_round_due_for_a_small_recent_log() {
         let dirt = |compacted_bytes, uncompacted_bytes| Dirt {
             compacted_bytes,
             uncompacted_bytes,
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_with_small_segments_is_cleaned_sooner() {
+    fn a_log_with_small_segments_is_compacted_sooner() {
         let is_due = |uncompacted_bytes, age_ms, configs| {
             let dirt = Dirt {
                 compacted_bytes: 1,

@@ -46,7 +46,7 @@ fn is_confirmed(next: &Prefix, leaders: &Prefix) -> bool {
 
 #[cfg(feature = "simulation")]
 impl Partitions {
-    /// Does what a follower does when it refuses entries. Simulated disks are never full.
+    /// Adopts the next prefix as a follower with a full disk would. Simulated disks are never full.
     pub async fn adopt_early(self: &Arc<Self>, replica: &Arc<Partition>) {
         if let Ok(_busy) = replica.compaction.busy.try_lock()
             && let Err(error) = adopt_if_confirmed(self, replica).await

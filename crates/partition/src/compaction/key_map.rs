@@ -10,13 +10,13 @@ use siphasher::sip128::{Hash128, Hasher128, SipHasher24};
 
 use super::round::Uncleaned;
 
-/// Share of the slots that may be in use: with more, looking for a key that is not there takes long.
+/// Maximum load factor. Above it, lookups of missing keys become slow.
 const LOAD_MAX: (usize, usize) = (3, 4);
 
-/// The two halves of a hash and the offset after its newest record; zeros if it is free.
+/// The two halves of a key's hash and the offset after its latest record; all zeros if free.
 type Slot = [u64; 3];
 
-/// Newest offsets by key.
+/// The latest offset of each key.
 pub(crate) struct KeyMap {
     hasher: SipHasher24,
     slots: Slots,
@@ -25,8 +25,8 @@ pub(crate) struct KeyMap {
 }
 
 impl KeyMap {
-    /// How many records a round may clean for the first time if its map may take `bytes`. Each can have a key of its
-    /// own. If most have the same keys, little is left of them, and another round costs little.
+    /// Maximum number of dirty records in a round whose map may use `bytes`. Every record may have
+    /// a distinct key. If most keys repeat, few records are retained and another round is cheap.
     pub(crate) fn records_max(bytes: usize) -> usize {
         bytes / size_of::<Slot>() / LOAD_MAX.1 * LOAD_MAX.0
     }
@@ -36,7 +36,7 @@ impl KeyMap {
         let slots = records / LOAD_MAX.0 * LOAD_MAX.1 + LOAD_MAX.1;
         KeyMap {
             hasher: SipHasher24::new_with_key(secret),
-            // The system provides the zeros of a page when it is used, not before.
+            // The kernel allocates zeroed pages only on first use.
             slots: Slots {
                 slots: vec![[0; 3]; slots],
                 used: 0,
@@ -45,12 +45,13 @@ impl KeyMap {
         }
     }
 
-    /// Given the bytes of a key, it returns its hash.
+    /// The hash function for record keys.
     pub(super) fn hasher(&self) -> &SipHasher24 {
         &self.hasher
     }
 
-    /// Adds the keys of a batch, which comes after all others. One with records that can't be read has none.
+    /// Adds the keys of the next batch in offset order. A batch with unreadable records adds no
+    /// keys.
     pub(crate) fn add(&mut self, uncleaned: &Uncleaned<'_>) {
         let Uncleaned {
             batch, base_offset, ..
@@ -100,14 +101,14 @@ impl KeyMap {
     }
 }
 
-/// A hash table. A key is in the first free slot from the one on that its hash points to.
+/// A hash table with linear probing.
 struct Slots {
     slots: Vec<Slot>,
     used: usize,
 }
 
 impl Slots {
-    /// Place of a key, or of the free slot where it belongs.
+    /// Index of a key's slot, or of the free slot where the key belongs.
     fn place(&self, (first, second): (u64, u64)) -> usize {
         let count = self.slots.len();
         let mut place = ((u128::from(first) * count as u128) >> 64) as usize;
@@ -144,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_map_has_the_newest_offset_of_each_key() {
+    fn a_full_map_has_the_latest_offset_of_each_key() {
         let records = KeyMap::records_max(240_000);
         let mut map = KeyMap::new(records, &[3; 16]);
         assert!(size_of::<Slot>() * map.slots.slots.len() <= 240_000 + 10 * size_of::<Slot>());

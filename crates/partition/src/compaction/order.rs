@@ -10,20 +10,20 @@ use crate::log::position::Position;
 use crate::log::raft_log::RaftLog;
 use crate::log::{PartitionLog, ReadError};
 
-/// What a leader knows besides its log.
+/// The leader's inputs to the decision, besides its log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Circumstances {
     pub configs: Compaction,
     pub now_ms: i64,
     /// Offset below which every transaction has ended.
     pub stable_offset: i64,
-    /// Records that the round may clean for the first time.
+    /// Maximum number of dirty records in the round.
     pub records_max: usize,
     /// The disk is nearly full.
     pub is_space_low: bool,
 }
 
-/// Returns what there is to clean, and the next round if it is due. Blocks.
+/// Measures the dirty part of the log, and returns the next round if it is due. Blocks.
 pub(super) fn next_order<R: RaftLog>(
     log: &PartitionLog<R>,
     circumstances: &Circumstances,
@@ -52,7 +52,7 @@ pub(super) fn next_order<R: RaftLog>(
     let Some(appended_at) = log.appended_at(start)? else {
         return Ok((dirt, None));
     };
-    // All of it counts, even if it takes more than one round.
+    // The whole dirty part is measured, even if it takes more than one round.
     dirt.uncompacted_bytes = log.bytes_between(start, log.end_before(limit)?)?;
     dirt.age_ms = now_ms.saturating_sub(appended_at);
     let is_due = dirt.is_due(&configs) || (is_space_low && dirt.is_due_early(&configs));
@@ -70,8 +70,8 @@ pub(super) fn next_order<R: RaftLog>(
     Ok((dirt, order))
 }
 
-/// Checks that a round which reads `input_bytes` and leaves `left_bytes` is worth its disk space.
-/// Only a round that frees a good part of its input may use the space that producers need.
+/// Checks that a round which reads `input_bytes` and retains `left_bytes` is worth its disk space.
+/// Only a round that frees much of its input may use the space that producers need.
 pub(super) fn check_space(
     space: &dyn Space,
     input_bytes: u64,
@@ -84,8 +84,8 @@ pub(super) fn check_space(
     Allowance::reserve(space, left_bytes).map(drop)
 }
 
-/// Returns the end of a round from `start` on that has about `records_max` records and ends before `limit`, if there are
-/// any.
+/// Returns the end of a round that begins at `start`, has about `records_max` records and ends
+/// before `limit`; `None` if there are no such records.
 fn end_of_round<R: RaftLog>(
     log: &PartitionLog<R>,
     start: Position,
@@ -99,7 +99,7 @@ fn end_of_round<R: RaftLog>(
         match end.base_offset > start.base_offset {
             true => return Ok(Some(end)),
             false if enough >= limit => return Ok(None),
-            // One entry has more records than that.
+            // A single entry has more than `records` records.
             false => records = records.saturating_mul(2),
         }
     }

@@ -12,52 +12,52 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::space::{Earmark, Space, on_disk};
 use crate::log::ReadError;
 
-/// A round leaves the processors to clients for this multiple of the time that it took of them …
+/// A round initially pauses for this multiple of its working time, to leave CPU time to clients.
 const REST_RATIO: f64 = 4.0;
-/// … at first. Whoever cleans without end for so long is behind, and rests no more.
+/// The pauses shrink to 0 over this period of continuous compaction, which indicates a backlog.
 const PATIENCE: Duration = Duration::from_secs(600);
-/// Rounds with less time between them are work without end.
+/// Rounds with a shorter gap between them count as continuous compaction.
 const BREAK: Duration = Duration::from_secs(60);
 
-/// All times are those of the threads that clean: simulated clocks differ by thread.
+/// All instants come from the compaction threads, because simulated clocks differ by thread.
 #[derive(Debug)]
 struct Limit {
     bytes_per_second: f64,
-    /// Since when, and until when, rounds have been running.
+    /// Start and end of the current period of continuous compaction.
     busy: Option<(Instant, Instant)>,
-    /// When all bytes so far would have been read and written at the greatest rate.
+    /// When all I/O so far would have completed at the maximum rate.
     even_at: Option<Instant>,
     stopped: bool,
 }
 
 impl Limit {
-    /// When so many `bytes` more would have been read and written at the greatest rate.
+    /// When `bytes` more of I/O would complete at the maximum rate.
     fn even_after(&self, bytes: u64, now: Instant) -> Instant {
         let seconds = (bytes as f64 / self.bytes_per_second).min(f64::from(u32::MAX));
         self.even_at.unwrap_or(now).max(now) + Duration::from_secs_f64(seconds)
     }
 }
 
-/// The pace of all rounds on this broker.
+/// The rate limit of all compaction rounds on this broker.
 pub struct Pace {
     space: Box<dyn Space>,
     pub(super) earmark: Earmark,
     limit: Mutex<Limit>,
-    /// The rate was set, or all rounds have to end.
+    /// Signalled when the rate changes or compaction stops.
     changed: Condvar,
     totals: [AtomicU64; 3],
     postponements: AtomicU64,
     copies: Semaphore,
 }
 
-/// What the rounds on this broker have done since it was started.
+/// Compaction totals since the broker started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cleaned {
-    /// Bytes of the batches that they were given.
+    /// Bytes of the input batches.
     pub read_bytes: u64,
-    /// Bytes of those that they have left.
+    /// Bytes of the retained batches.
     pub left_bytes: u64,
-    /// Rounds that were finished.
+    /// Number of finished rounds.
     pub rounds: u64,
 }
 
@@ -80,12 +80,14 @@ impl Pace {
         }
     }
 
-    /// Waits until the log of another replica may be copied: a broker with an empty disk needs those of all partitions.
+    /// Waits for a permit to copy another replica's prefix. A broker with an empty disk needs a
+    /// copy for every partition.
     pub(super) async fn copy_turn(&self) -> Option<SemaphorePermit<'_>> {
         self.copies.acquire().await.ok()
     }
 
-    /// Sets how much may be read and written together from now on. Nobody waits any longer because of the rate before.
+    /// Sets the combined limit for reads and writes. Waits that were computed from the old rate
+    /// end.
     pub(super) fn set_bytes_per_second(&self, bytes_per_second: f64) {
         let mut limit = self.limit.lock().unpoisoned();
         if limit.bytes_per_second != bytes_per_second {
@@ -94,7 +96,7 @@ impl Pace {
         }
     }
 
-    /// Makes all rounds fail at their next batches.
+    /// Makes all rounds fail at their next batch.
     pub fn stop(&self) {
         self.limit.lock().unpoisoned().stopped = true;
         self.changed.notify_all();
@@ -104,7 +106,7 @@ impl Pace {
         &*self.space
     }
 
-    /// Keeps the space for a round that is about to be ordered and leaves at most `batch_bytes`.
+    /// Reserves space for a round that is about to be ordered and retains at most `batch_bytes`.
     pub(super) fn keep_space(&self, batch_bytes: u64) {
         self.earmark.raise(self.space(), on_disk(batch_bytes));
     }
@@ -119,7 +121,8 @@ impl Pace {
         self.postponements.load(Ordering::Relaxed)
     }
 
-    /// Counts bytes that were read or written, and the time that this took, and waits until more may be. Blocks.
+    /// Accounts for `bytes` of I/O and for the time `worked`, and waits until more is allowed.
+    /// Blocks.
     fn spend(&self, bytes: u64, worked: Duration) -> Result<(), ReadError> {
         // Clients gain more from free space than from CPU time when the disk is nearly full.
         let worked = if self.space.is_low() {
@@ -138,7 +141,7 @@ impl Pace {
         self.wait(until, rate)
     }
 
-    /// Waits until then, or until the rate is another.
+    /// Waits until `until`, or until the rate changes.
     fn wait(&self, until: Instant, rate: f64) -> Result<(), ReadError> {
         let mut limit = self.limit.lock().unpoisoned();
         while !limit.stopped {
@@ -179,18 +182,18 @@ fn busy_at((from, until): (Instant, Instant), now: Instant) -> (Instant, Instant
     }
 }
 
-/// How long a round rests that has `worked`, when rounds have been running for `busy`.
+/// The pause after working for `worked`, when compaction has run continuously for `busy`.
 fn rest(worked: Duration, busy: Duration) -> Duration {
     let patience = 1.0 - busy.as_secs_f64() / PATIENCE.as_secs_f64();
     worked.mul_f64(REST_RATIO * patience.max(0.0))
 }
 
-/// What one round takes of the disk and the processors.
+/// Measures the I/O and the working time of one round.
 pub(super) struct Meter<'a> {
     pace: &'a Pace,
-    /// Bytes that the pace does not know yet.
+    /// Bytes that are not yet reported to the rate limit.
     unspent: usize,
-    /// When the work began that it does not know yet.
+    /// Start of the working time that is not yet reported.
     since: Instant,
 }
 
@@ -203,7 +206,8 @@ impl Meter<'_> {
         }
     }
 
-    /// Adds bytes that were read or written. Blocks if they were too fast, and fails if the broker stops.
+    /// Counts bytes read or written. Blocks to enforce the rate limit, and fails if the broker
+    /// stops.
     pub(super) fn add(&mut self, bytes: usize) -> Result<(), ReadError> {
         self.unspent += bytes;
         if self.unspent < CLEANER_STEP_BYTES {
@@ -215,7 +219,7 @@ impl Meter<'_> {
         spent
     }
 
-    /// Runs what waits for the disk, which does not count as work.
+    /// Runs `wait`, which waits for the disk and does not count as working time.
     pub(super) fn idle<T>(&mut self, wait: impl FnOnce() -> T) -> T {
         let began = Instant::now();
         let done = wait();
@@ -230,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bound_rate_holds_on_average_and_saves_nothing_up() {
+    fn the_rate_limit_holds_on_average_and_idle_time_earns_no_credit() {
         let (start, second) = (Instant::now(), Duration::from_secs(1));
         let limit = |bytes_per_second, even_at| Limit {
             bytes_per_second,
@@ -248,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_rests_unless_cleaning_is_behind() {
+    fn a_round_pauses_unless_compaction_has_a_backlog() {
         let (worked, from) = (Duration::from_millis(10), Instant::now());
         assert_eq!(rest(worked, Duration::ZERO), 4 * worked);
         assert_eq!(rest(worked, PATIENCE / 2), 2 * worked);
@@ -260,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_that_waits_ends_when_the_broker_stops() {
+    fn a_throttled_round_fails_when_the_broker_stops() {
         let pace = Pace::new(1.0, TestSpace::unlimited());
         std::thread::scope(|scope| {
             let round = scope.spawn(|| Meter::new(&pace).add(CLEANER_STEP_BYTES));
@@ -271,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_that_waits_goes_on_when_the_rate_is_raised() {
+    fn a_throttled_round_resumes_when_the_rate_is_raised() {
         let pace = Pace::new(1.0, TestSpace::unlimited());
         std::thread::scope(|scope| {
             let round = scope.spawn(|| Meter::new(&pace).add(CLEANER_STEP_BYTES));

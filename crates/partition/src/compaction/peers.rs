@@ -18,7 +18,7 @@ use crate::log::prefix::Prefix;
 use crate::{Partition, Partitions};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A broker that supports this level knows [`Question::StartOffset`].
+/// A broker that supports this level implements [`Question::StartOffset`].
 const REPORTS_START_OFFSET: FeatureLevel = FeatureLevel(8);
 
 /// A request about one partition.
@@ -26,7 +26,7 @@ const REPORTS_START_OFFSET: FeatureLevel = FeatureLevel(8);
 struct Request {
     topic: String,
     index: i32,
-    /// A topic that was created again has other groups.
+    /// The Raft group id, which differs if the topic was recreated.
     group: u64,
     question: Question,
 }
@@ -34,15 +34,16 @@ struct Request {
 /// Sent between brokers: never reorder the variants.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 enum Question {
-    /// What has a round left?
+    /// Requests the digest of a round's output.
     Digest { round: u64 },
-    /// Which prefix do readers get?
+    /// Requests the description of the prefix that the replica serves.
     Prefix,
-    /// Which batches are in that prefix from a position on? It is kept for the next questions.
+    /// Requests that prefix's batches from a position on. The prefix is kept for later requests.
     Batches { round: u64, position: u64 },
-    /// What is the log start offset? Versions without this question respond with `Nothing`.
+    /// Requests the log start offset. Versions without this request respond with `Nothing`.
     StartOffset,
-    /// Before which offset does no replica need its Raft log? The response is a `StartOffset`.
+    /// Requests the offset before which no replica needs its Raft log. The response is a
+    /// `StartOffset`.
     ObsoleteEnd,
 }
 
@@ -52,12 +53,12 @@ enum Response {
     /// The broker has no such replica, round or prefix.
     Nothing,
     Digest {
-        /// The replica's, in its group.
+        /// The data directory id, which identifies the replica in its group.
         directory: u128,
         digest: u64,
     },
     Prefix(Bytes),
-    /// Positions and batches; none behind the last one.
+    /// Batches with their positions; empty after the last batch.
     Batches(Vec<(u64, Bytes)>),
     StartOffset(i64),
 }
@@ -99,7 +100,7 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
         }
         Question::Prefix => match has_to_adopt(partitions, &replica).await {
             Ok(false) => Response::Prefix(replica.log.prefix().encode()),
-            // The present prefix does not reach the Raft log, and is about to be replaced.
+            // The current prefix does not reach the Raft log, and is about to be replaced.
             Ok(true) => Response::Nothing,
             Err(error) => {
                 warn!(%error, "can't describe a compacted log for another replica");
@@ -114,7 +115,8 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
             // Read first: a round that is ordered after the next check starts at this offset or later.
             let start = replica.view.local_start_offset();
             match replica.view.read().rounds.unconfirmed() {
-                // A majority has yet to run it, from the log start offset of its time.
+                // A majority has yet to run the open round, which reads from an earlier log start
+                // offset.
                 Some(_) => Response::Nothing,
                 None => Response::StartOffset(start),
             }
@@ -159,7 +161,7 @@ pub(super) async fn has_to_adopt(
     checked.await
 }
 
-/// Asks a broker about a partition. `None` if it did not answer, or not in this format.
+/// Sends a request about a partition to a broker. `None` if there is no valid response.
 async fn ask(
     partitions: &Partitions,
     replica: &Partition,
@@ -195,7 +197,7 @@ fn response_of(called: Result<Response, CallError>, level_max: FeatureLevel) -> 
     }
 }
 
-/// Returns what a round has left on another replica, if it has finished the round.
+/// Returns the digest of a round on another replica, if that replica has finished the round.
 pub(super) async fn digest(
     partitions: &Partitions,
     replica: &Partition,
@@ -211,7 +213,7 @@ pub(super) async fn digest(
     }
 }
 
-/// Returns the prefix of another replica, whose round is 0 if its log was never cleaned.
+/// Returns the prefix of another replica. Its round is 0 if the log was never compacted.
 pub(super) async fn prefix(
     partitions: &Partitions,
     replica: &Partition,
@@ -259,7 +261,7 @@ pub(crate) async fn obsolete_end(
     }
 }
 
-/// Returns batches of the prefix that was asked for last, from a position on; none behind its end.
+/// Returns batches of the last requested prefix, from a position on; none after its end.
 pub(super) async fn batches(
     partitions: &Partitions,
     replica: &Partition,
@@ -283,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_starting_broker_is_not_taken_for_one_without_a_prefix() {
+    fn a_starting_broker_is_not_mistaken_for_one_without_a_prefix() {
         let response = |level_max| {
             let unknown = CallError::UnknownService(2, Service::Compaction as u8);
             response_of(Err(unknown), FeatureLevel(level_max))
@@ -295,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_replica_is_not_taken_for_one_that_cannot_report_its_log_start_offset() {
+    fn a_closed_replica_is_not_mistaken_for_a_version_without_start_offset_support() {
         let (old, new) = (FeatureLevel(7), FeatureLevel(8));
         assert_eq!(start_offset_of(&Response::Nothing, old), Some(None));
         assert_eq!(start_offset_of(&Response::Nothing, new), None);

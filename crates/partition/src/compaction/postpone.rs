@@ -17,9 +17,9 @@ use super::space::on_disk;
 use crate::log::ReadError;
 use crate::{Partition, Partitions};
 
-/// A log that keeps growing gets another dry run after this time at the earliest …
+/// Minimum time between two dry runs of a log that keeps growing.
 const ESTIMATE_LIFETIME_MIN: Duration = Duration::from_secs(10);
-/// … and after this multiple of the time that the last one took.
+/// The time between two dry runs is also at least this multiple of the last one's duration.
 const ESTIMATE_LIFETIME_RATIO: u32 = 10;
 /// A log that does not grow gets another dry run after this time, since its tombstones expire.
 const ESTIMATE_AGE_MS_MAX: i64 = 600_000;
@@ -45,9 +45,9 @@ pub(super) fn postpone(partitions: &Partitions, replica: &Partition, needed_byte
 
 /// Whether the leader may order a round, as far as disk space is concerned.
 pub(super) enum Fit {
-    /// The round, or a partial one in its place.
+    /// The round fits, or this partial round does.
     Fits(Order),
-    /// Only a dry run can tell.
+    /// A dry run is needed to decide.
     Unknown,
 }
 
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_half_full_follower_has_room_for_a_prefix_of_a_quarter_of_its_disk() {
+    fn a_half_full_follower_has_space_for_a_prefix_of_a_quarter_of_its_disk() {
         let disk = |used| Disk {
             used,
             total: 1_000,

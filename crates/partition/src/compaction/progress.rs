@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::dirt::Dirt;
 use crate::log::prefix::Prefix;
 
-/// Another replica that copies a prefix asks for its next part within this time.
+/// A replica that copies a prefix must request the next part within this time.
 const LENT_FOR: Duration = Duration::from_secs(60);
 /// A replica logs at this interval that its compaction is postponed.
 const POSTPONEMENT_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -21,24 +21,25 @@ const POSTPONEMENT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub(super) struct Estimate {
     pub prefix: Arc<Prefix>,
-    /// From then on, new records are a reason for another dry run.
+    /// From this time on, new records trigger another dry run.
     pub stale_at: Instant,
 }
 
 /// Prefixes of one replica.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// Complete, but not known to be that of a majority.
+    /// A complete prefix that a majority is not yet known to have.
     next: Mutex<Option<Arc<Prefix>>>,
-    /// Replaced, and to be deleted when nobody reads it any more.
+    /// Replaced prefixes, which are deleted once they have no readers.
     former: Mutex<Vec<Arc<Prefix>>>,
-    /// Copied by other replicas, which may have begun at different rounds, with the time of their last request.
+    /// Prefixes that other replicas are copying, possibly of different rounds, each with the time
+    /// of the last request.
     lent: Mutex<Vec<(Arc<Prefix>, Instant)>>,
-    /// What there was to clean when this replica last looked, as the leader.
+    /// The dirty part of the log at this replica's last check as the leader.
     dirt: Mutex<Dirt>,
-    /// When a round last began to run.
+    /// When the last round started.
     ran_at: Mutex<Option<Instant>>,
-    /// No step begins before then: the last one has failed.
+    /// After a failed step, the earliest time of the next one.
     retry_at: Mutex<Option<Instant>>,
     /// Size of the next prefix, if the disk could not spare as much as the round reads.
     estimate: Mutex<Option<Estimate>>,
@@ -48,9 +49,9 @@ pub(crate) struct Progress {
     postponement_logged_at: Mutex<Option<Instant>>,
     /// Brokers whose prefix was corrupt, each with the round of that prefix.
     corrupt_sources: Mutex<BTreeMap<u32, u64>>,
-    /// Since when only corrupt prefixes were found to copy.
+    /// Since when every available source has had a corrupt prefix.
     corrupt_since: Mutex<Option<Instant>>,
-    /// Held by whoever writes or replaces prefixes.
+    /// Held while prefixes are written or replaced.
     pub busy: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -87,7 +88,7 @@ impl Progress {
         *self.estimate.lock().unpoisoned() = Some(estimate);
     }
 
-    /// Returns whether a postponement is to be logged now, which then counts as done.
+    /// Returns whether to log a postponement now, and if so records it as logged.
     pub(super) fn should_log_postponement(&self, now: Instant) -> bool {
         let mut logged_at = self.postponement_logged_at.lock().unpoisoned();
         let is_due = logged_at.is_none_or(|at| now >= at + POSTPONEMENT_LOG_INTERVAL);
@@ -105,7 +106,7 @@ impl Progress {
         (self.corrupt_sources.lock().unpoisoned()).insert(broker, round);
     }
 
-    /// Notes that only corrupt prefixes were found to copy, and returns for how long that is so.
+    /// Records that all available prefixes are corrupt, and returns for how long they have been.
     pub(super) fn corrupt_for(&self, now: Instant) -> Duration {
         now - *self.corrupt_since.lock().unpoisoned().get_or_insert(now)
     }
@@ -126,7 +127,8 @@ impl Progress {
         *self.dirt.lock().unpoisoned() = dirt;
     }
 
-    /// Adds a prefix that is being replaced. That of a log that was never cleaned is empty, but readers of the Raft log hold it.
+    /// Adds a prefix that is being replaced. The prefix of a never compacted log is empty, but
+    /// readers of the Raft log still hold it.
     pub(crate) fn add_former(&self, former: Arc<Prefix>) {
         let mut all = self.former.lock().unpoisoned();
         // An earlier attempt to replace it may have failed.
@@ -135,7 +137,7 @@ impl Progress {
         }
     }
 
-    /// Takes the former prefixes that nobody reads any more.
+    /// Takes the former prefixes that have no readers left.
     pub(crate) fn take_unread(&self, now: Instant) -> Vec<Arc<Prefix>> {
         let mut lent = self.lent.lock().unpoisoned();
         lent.retain(|(_, asked)| now.duration_since(*asked) <= LENT_FOR);
@@ -160,7 +162,7 @@ impl Progress {
         Some(Arc::clone(prefix))
     }
 
-    /// Whether somebody may need entries of the Raft log that the present prefix replaces.
+    /// Whether a reader or a copy may need Raft entries that the current prefix replaces.
     pub(crate) fn holds_log(&self) -> bool {
         !self.former.lock().unpoisoned().is_empty() || !self.lent.lock().unpoisoned().is_empty()
     }

@@ -9,7 +9,7 @@ use crate::list::List;
 use crate::log::position::Position;
 
 const VERSION: u8 = 1;
-/// A round is followed by its [`Order::keys_end`].
+/// In this version, a round is followed by its [`Order::keys_end`].
 const VERSION_PARTIAL: u8 = 2;
 
 /// A round as the leader orders it. Persisted in the log.
@@ -17,9 +17,10 @@ const VERSION_PARTIAL: u8 = 2;
 pub(crate) struct Order {
     /// Rounds are numbered from 1.
     pub round: u64,
-    /// What follows the last batch of the round. Every transaction with records before it has ended.
+    /// The position after the round's last batch. Every transaction with records before it has
+    /// ended.
     pub end: Position,
-    /// Tombstones and markers go if their delete horizon is not after this time.
+    /// Tombstones and markers are removed if their delete horizon is not after this time.
     pub now_ms: i64,
     /// Delete horizon of tombstones and markers that have none yet.
     pub delete_horizon: i64,
@@ -29,13 +30,14 @@ pub(crate) struct Order {
     pub keys_end: Option<Position>,
 }
 
-/// What decides, besides the batches, which records stay. The same on all replicas; stored until they have run it.
+/// The inputs, besides the batches, that determine which records are retained. Identical on all
+/// replicas, and stored until the replica has run the round.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Round {
     pub order: Order,
-    /// Log start offset. Batches before it go.
+    /// Log start offset. Earlier batches are removed.
     pub start_offset: i64,
-    /// Last offset of each batch by which the log still tells the state of an idempotent producer, ascending.
+    /// Last offset of each batch that preserves the state of an idempotent producer, ascending.
     #[serde(with = "List::<u32>")]
     pub producer_offsets: Vec<i64>,
 }
@@ -46,9 +48,9 @@ impl Round {
         self.order.end.base_offset.0
     }
 
-    /// Whether a batch that ends at `end_offset` stays even without records.
+    /// Whether a batch that ends at `end_offset` is retained even without records.
     pub(super) fn keeps_empty(&self, end_offset: i64) -> bool {
-        // The last one tells where the round has ended.
+        // The last batch marks the end of the round.
         end_offset == self.end_offset()
             || (self.producer_offsets.binary_search(&(end_offset - 1))).is_ok()
     }
@@ -73,16 +75,16 @@ impl Round {
 /// Where a round reads a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// The former round has written it.
+    /// The prefix that the previous round wrote.
     Compacted,
-    /// It is cleaned for the first time.
+    /// The dirty part of the Raft log.
     Log {
-        /// Its transaction was aborted.
+        /// Whether the batch's transaction was aborted.
         aborted: bool,
     },
 }
 
-/// A batch that is to be cleaned.
+/// An input batch of a round.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Uncleaned<'a> {
     pub base_offset: i64,
@@ -101,7 +103,7 @@ impl Uncleaned<'_> {
         self.source == Source::Log { aborted: true }
     }
 
-    /// Time from which on its tombstones, or its marker, may go. Producers can't set one.
+    /// The time from which its tombstones or marker may be removed. Producers can't set it.
     pub(super) fn delete_horizon(&self) -> Option<i64> {
         let horizon = self.batch.delete_horizon();
         horizon.filter(|_| self.source == Source::Compacted)
@@ -113,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_is_stored_as_it_was_first_defined() {
+    fn the_encoding_of_a_round_never_changes() {
         let round = Round {
             order: Order {
                 round: 2,

@@ -15,14 +15,14 @@ use crate::log::position::Position;
 pub struct Rounds {
     /// Number of the last round, 0 if there was none.
     last: u64,
-    /// Where it ends.
+    /// The end of the last round.
     end: Position,
-    /// A majority has finished it, with this digest.
+    /// The digest of the last round, once a majority has finished it.
     confirmed: Option<u64>,
 }
 
 impl Rounds {
-    /// Whether there never was a round.
+    /// Whether no round was ever ordered.
     pub fn is_empty(&self) -> bool {
         self.last == 0
     }
@@ -58,7 +58,7 @@ impl Rounds {
         true
     }
 
-    /// Notes that a majority has finished the last round. Returns `false` if it is another one.
+    /// Records that a majority has finished the last round. Returns `false` for any other round.
     pub fn confirm(&mut self, round: u64, digest: u64) -> bool {
         let is_open = self.unconfirmed() == Some(round);
         if is_open {

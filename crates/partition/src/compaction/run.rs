@@ -36,7 +36,7 @@ pub(super) fn trim_offset(view: &PartitionView, round: &Round) -> i64 {
 /// One round on this replica.
 pub(super) struct Job<'a, R> {
     pub log: &'a PartitionLog<R>,
-    /// Prefix of the round before.
+    /// The prefix of the previous round.
     pub prefix: &'a Prefix,
     pub round: &'a Round,
     /// Key of the hash function for record keys.
@@ -45,7 +45,7 @@ pub(super) struct Job<'a, R> {
 }
 
 impl<R: RaftLog> Job<'_, R> {
-    /// Bytes that the round reads. It leaves at most about as many. Blocks.
+    /// Bytes that the round reads, which is roughly an upper bound of its output. Blocks.
     pub(super) fn input_bytes(&self) -> Result<u64, ReadError> {
         let Dirty { start, end, .. } = self.dirty()?;
         let compacted = self.prefix.retained_bytes(self.round.start_offset);
@@ -98,7 +98,7 @@ impl<R: RaftLog> Job<'_, R> {
         Ok(None)
     }
 
-    /// Runs the round. Returns the next prefix, which nobody reads yet. `start_offset` is the
+    /// Runs the round. Returns the next prefix, which is not served yet. `start_offset` is the
     /// round's [`trim_offset`]. Blocks.
     ///
     /// Fails with [`ReadError::NoRoom`] before the first write if the prefix does not fit on the
@@ -148,7 +148,7 @@ impl<R: RaftLog> Job<'_, R> {
         })
     }
 
-    /// Notes the newest offset of each key in the dirty part.
+    /// Records the latest offset of each key in the dirty part.
     fn read_keys(&self, meter: &mut Meter<'_>) -> Result<KeyMap, ReadError> {
         let mut dirty = self.dirty()?;
         dirty.end = self.round.order.keys_end.unwrap_or(dirty.end);
@@ -200,7 +200,7 @@ impl<R: RaftLog> Job<'_, R> {
         Ok(next)
     }
 
-    /// Calls `keep` with each batch that stays. Returns their digest, and the bytes read.
+    /// Calls `keep` with each retained batch. Returns their digest, and the bytes read.
     fn clean(
         &self,
         keys: &KeyMap,
@@ -228,7 +228,7 @@ impl<R: RaftLog> Job<'_, R> {
     }
 }
 
-/// Has `scan` call `visitor` with each batch, and returns its first error.
+/// Runs `scan`, which calls `visitor` with each batch. Returns the first error.
 fn visit(
     mut visitor: impl FnMut(Uncleaned<'_>) -> Result<(), ReadError>,
     scan: impl FnOnce(&mut dyn FnMut(Uncleaned<'_>) -> ControlFlow<()>) -> Result<(), ReadError>,
@@ -253,7 +253,7 @@ fn uncleaned<'a>(logged: &LogBatch<'a>, source: Source) -> Uncleaned<'a> {
     }
 }
 
-/// The part of the Raft log that a round cleans for the first time.
+/// The part of the Raft log that a round compacts for the first time.
 struct Dirty<'a, R> {
     log: &'a PartitionLog<R>,
     start: Position,
@@ -315,7 +315,7 @@ struct AbortedNear {
 }
 
 impl AbortedNear {
-    /// Reads on, if the batch at `offset` is not in the range. Blocks.
+    /// Loads the next range if `offset` is beyond the current one. Blocks.
     fn read<R: RaftLog>(
         &mut self,
         log: &PartitionLog<R>,
@@ -333,7 +333,7 @@ impl AbortedNear {
         Ok(())
     }
 
-    /// Whether a batch in the range belongs to one of them.
+    /// Whether a batch in the range belongs to an aborted transaction.
     fn contains(&self, logged: &LogBatch<'_>) -> bool {
         let (producer_id, offset) = (logged.batch.producer_id(), logged.base_offset.0);
         let begun = (self.markers).range((producer_id, 0)..=(producer_id, offset));

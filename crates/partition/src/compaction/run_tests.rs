@@ -53,7 +53,7 @@ fn order(replica: &mut Replica, round: u64) -> Option<Reply> {
     replica.push(Command::Clean(order).encode())
 }
 
-/// A log of one-record batches, each with a key of its own.
+/// A log of single-record batches with distinct keys.
 pub(super) fn distinct_keys(count: i64) -> Replica {
     let mut replica = Replica::new();
     for number in 0..count {
@@ -124,7 +124,7 @@ fn read(replica: &Replica, offset: i64) -> (Vec<i64>, Vec<(i64, Pair)>) {
 }
 
 #[test]
-fn a_cleaned_log_is_read_from_its_prefix_and_then_from_the_raft_log() {
+fn a_compacted_log_is_read_from_its_prefix_and_then_from_the_raft_log() {
     let mut replica = Replica::new();
     append(
         &mut replica,
@@ -176,7 +176,7 @@ fn a_round_finishes_on_a_log_whose_first_point_was_deleted() {
 }
 
 #[test]
-fn rounds_follow_each_other_and_are_in_checkpoints() {
+fn rounds_are_sequential_and_persisted_in_checkpoints() {
     let mut replica = Replica::new();
     append(&mut replica, PLAIN, &[(Some(1), Some(1))]);
     assert_eq!(order(&mut replica, 2), Some(Reply::Cleaning(false)));
@@ -213,7 +213,7 @@ fn rounds_follow_each_other_and_are_in_checkpoints() {
 }
 
 #[test]
-fn readers_of_a_prefix_are_told_of_no_aborted_transactions() {
+fn a_read_from_a_prefix_lists_no_aborted_transactions() {
     let mut replica = Replica::new();
     let within = |sequence| First {
         producer: 7,
@@ -250,7 +250,7 @@ fn readers_of_a_prefix_are_told_of_no_aborted_transactions() {
 }
 
 #[test]
-fn records_are_found_by_time_over_holes() {
+fn records_are_found_by_timestamp_across_offset_gaps() {
     let mut replica = Replica::new();
     let at = |timestamp| First { timestamp, ..PLAIN };
     append(
@@ -284,7 +284,7 @@ fn records_are_found_by_time_over_holes() {
 }
 
 #[test]
-fn a_tombstone_is_read_with_its_own_time() {
+fn a_tombstone_keeps_its_original_timestamp() {
     let mut replica = Replica::new();
     append(&mut replica, PLAIN, &[(Some(1), None)]);
     let prefix = clean(&mut replica);

@@ -29,7 +29,7 @@ pub(crate) trait Space: Send + Sync {
     /// Reserves `bytes`, which may include space that producers can't use.
     fn try_reserve(&self, bytes: u64) -> Option<Reserved>;
 
-    /// Whether producers would still be served with `bytes` less.
+    /// Whether producers would still be served with `bytes` less free space.
     fn can_spare(&self, bytes: u64) -> bool;
 
     /// Whether freeing space is urgent.
@@ -67,7 +67,7 @@ pub(super) struct Kept {
 }
 
 impl Earmark {
-    /// Raises the kept space to `bytes`, if the disk grants that.
+    /// Raises the reservation to `bytes`, if the disk has that much space.
     pub(super) fn raise(&self, space: &dyn Space, bytes: u64) {
         let mut kept = self.0.lock().unpoisoned();
         let missing = bytes.checked_sub(kept.bytes).filter(|missing| *missing > 0);
@@ -154,7 +154,7 @@ pub(super) mod tests {
             }
         }
 
-        /// Producers are refused, and `bytes` are left for cleaning.
+        /// A disk that refuses producers and has `bytes` left for compaction.
         pub(crate) fn full(bytes: u64) -> TestSpace {
             TestSpace {
                 unreserved: Arc::new(AtomicU64::new(bytes)),

@@ -45,7 +45,7 @@ fn a_round_that_does_not_fit_writes_nothing_and_runs_when_there_is_space() {
 }
 
 #[test]
-fn a_log_with_few_keys_is_cleaned_while_producers_are_refused() {
+fn a_log_with_few_keys_is_compacted_while_producers_are_refused() {
     let mut replica = Replica::new();
     for number in 0..2_000 {
         append(
@@ -64,8 +64,9 @@ fn a_log_with_few_keys_is_cleaned_while_producers_are_refused() {
 }
 
 #[test]
-fn a_partial_round_frees_space_and_the_next_round_leaves_what_a_whole_one_would() {
-    // Ten keys are written once, at offsets 0 to 9. The newest of the other 200 are at 1,810 on.
+fn a_partial_round_frees_space_and_the_next_round_matches_a_full_one() {
+    // 10 keys are written once, at offsets 0 to 9. The latest records of the other 200 start at
+    // 1,810.
     let log = || {
         let mut replica = Replica::new();
         for number in 0..2_010 {
@@ -85,7 +86,7 @@ fn a_partial_round_frees_space_and_the_next_round_leaves_what_a_whole_one_would(
     let round = ordered(&mut whole);
     let mut estimate =
         run_round(&whole, &round, &TestSpace::unlimited(), &mut None).expect("a round");
-    // A point at every batch, as a prefix of large batches has.
+    // Every batch gets a point, as in a prefix of large batches.
     let mut bytes_before = 0;
     estimate.points.clear();
     for record in stored(&whole, 1) {
@@ -164,7 +165,7 @@ fn producers_cannot_take_the_space_of_an_ordered_round() {
 }
 
 #[test]
-fn only_a_round_that_frees_space_may_use_what_producers_need() {
+fn only_a_round_that_frees_space_may_use_the_space_that_producers_need() {
     let is_ordered = |space, left_bytes| check_space(&space, 1_000, left_bytes).is_ok();
     assert!(is_ordered(TestSpace::unlimited(), 1_000));
     assert!(!is_ordered(TestSpace::full(5_000), 1_000));

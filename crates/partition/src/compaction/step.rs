@@ -14,18 +14,18 @@ pub(super) enum Step {
     Order(Compaction),
     /// Run this round.
     Run(u64),
-    /// As the leader, ask the other replicas whether they have finished this round.
+    /// As the leader, check whether the other replicas have finished this round.
     Confirm(u64),
-    /// Have readers use the next prefix.
+    /// Switch readers to the next prefix.
     Replace,
-    /// As a follower with a full disk, ask the leader whether the next prefix is confirmed.
+    /// As a follower with a full disk, check with the leader whether the next prefix is confirmed.
     AdoptEarly,
-    /// The next prefix differs from that of the majority: copy that instead.
+    /// The next prefix differs from the majority's: replace it with a copy.
     Discard,
 }
 
-/// Returns the next step of a replica that has the prefix of round `prefix`, and perhaps the next one of which round
-/// and digest are given.
+/// Returns the next step of a replica whose current prefix is from round `prefix`. `next` is the
+/// round and digest of its next prefix, if any.
 pub(super) fn next_step(
     rounds: &Rounds,
     prefix: u64,
@@ -40,7 +40,8 @@ pub(super) fn next_step(
         return (leads && rounds.unconfirmed() == Some(prefix)).then_some(Step::Confirm(prefix));
     };
     if round < rounds.last() {
-        // It was confirmed before the next one was ordered. If it differs, so will the last one.
+        // This round was confirmed before its successor was ordered. If its result differs from the
+        // majority's, so will the last round's.
         return Some(Step::Replace);
     }
     match rounds.digest(round) {
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
     use crate::log::position::{Offset, Position};
 
-    /// Rounds of which the last one is ordered, and confirmed with digest 7 unless it is `open`.
+    /// State in which round `last` is ordered, and confirmed with digest 7 unless it is `open`.
     fn rounds(last: u64, open: bool) -> Rounds {
         let mut rounds = Rounds::default();
         for round in 1..=last {
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_asks_until_a_majority_agrees() {
+    fn the_leader_confirms_a_round_only_when_a_majority_of_voters_agrees() {
         let asks = next_step(&rounds(1, true), 0, Some((1, 7)), true);
         assert_eq!(asks, Some(Step::Confirm(1)));
         let replica = |broker| ReplicaId {

@@ -41,7 +41,7 @@ use crate::{Partition, Partitions};
 /// Replicas are checked at this interval, or at `log.cleaner.backoff.ms` if that is shorter.
 const INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
-/// Those of topics that are not compacted are checked at this one, unless they are active: their topic may have been before.
+/// Check interval for idle replicas of non-compacted topics, which may have been compacted earlier.
 const AT_REST_INTERVAL: Duration = Duration::from_secs(10);
 /// Pause of a replica whose step has failed.
 const RETRY: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ const RETRY_POSTPONED: Duration = Duration::from_secs(2);
 const CONFIRMATION: &str = "the confirmation of log compaction";
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Rounds that run.
+/// Limits the number of concurrent rounds.
 struct Cleaners(Arc<Semaphore>);
 
 impl Default for Cleaners {
@@ -60,7 +60,7 @@ impl Default for Cleaners {
 }
 
 impl Cleaners {
-    /// Lets another round run, until the permit is dropped, if fewer than `threads` do.
+    /// Returns a permit for another round, if fewer than `threads` are running.
     fn begin(&self, threads: usize) -> Option<OwnedSemaphorePermit> {
         let running = CLEANERS_MAX - self.0.available_permits();
         let permit = (running < threads).then(|| Arc::clone(&self.0).try_acquire_owned());
@@ -85,7 +85,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         let threads = config.log_cleaner_threads as usize;
         sleep(backoff.clamp(INTERVAL_MIN, INTERVAL)).await;
         while steps.try_join_next().is_some() {}
-        // Leaders look whether rounds are due.
+        // Whether leaders check for due rounds in this iteration.
         let is_time = looked_at.elapsed() >= backoff || partitions.cleaning.space().is_low();
         if is_time {
             looked_at = Instant::now();
@@ -137,7 +137,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         if !is_run_due && !has_space_users {
             drop(partitions.cleaning.earmark.take());
         }
-        // Of those that wait for their turn, the one whose last turn was longest ago is next: others may always have more to clean.
+        // The replica that ran least recently goes first, so that busy logs can't starve it.
         due.sort_by_key(|(replica, ..)| replica.compaction.ran_at());
         for (replica, step, busy) in due {
             let reads_log = match step {
@@ -185,7 +185,7 @@ async fn follow_rate(partitions: Arc<Partitions>) {
 }
 
 impl Partition {
-    /// Returns the next step; with `configs` it may be to order a round.
+    /// Returns the next step. Only with `configs` can that step order a round.
     fn next_cleaning_step(&self, configs: Option<Compaction>) -> Option<Step> {
         let rounds = self.view.read().rounds;
         let next = self.compaction.next().map(|next| (next.round, next.digest));
@@ -219,8 +219,8 @@ impl Partition {
         })
     }
 
-    /// Whether somebody may need entries that the compacted prefix replaces, or that the log start offset has passed: a
-    /// round, a reader of the former prefix, or a replica that copies this one.
+    /// Whether a round, a reader of the former prefix or a copying replica may need entries that
+    /// the compacted prefix replaces, or that precede the log start offset.
     pub(crate) fn needs_log_before_prefix(&self) -> bool {
         let last = self.view.read().rounds.last();
         last > self.log.prefix().round || self.compaction.holds_log()
@@ -281,7 +281,7 @@ async fn order(
     let wants_dry_run = &replica.compaction.wants_dry_run;
     wants_dry_run.store(false, Ordering::Relaxed);
     let config = config_in_force(&partitions.image(), &partitions.config);
-    // Those that are cleaned at the same time share it.
+    // Concurrent rounds share the deduplication buffer.
     let threads = (config.log_cleaner_threads as usize).min(CLEANERS_MAX);
     let buffer_bytes = config.log_cleaner_dedupe_buffer_size as usize / threads;
     let circumstances = Circumstances {
@@ -332,7 +332,7 @@ async fn confirm_order(
     confirmed.await.inspect_err(postponed).ok()
 }
 
-/// Runs the next round; or copies what it has left elsewhere, if this replica can't run it.
+/// Runs the next round. If this replica can't, copies the round's output from another replica.
 async fn run_next(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
@@ -349,14 +349,14 @@ async fn run_next(
         // The input is stored shortly after the round is known.
         Ok(None) if replica.view.read().rounds.unconfirmed() == Some(round) => Ok(()),
         Ok(None) => (copy_from_others(partitions, replica, None, round).await).map(drop),
-        // The others may have purged what would repair it, or have a newer prefix that is smaller.
+        // Other replicas may have purged the entries for a repair, or have a newer, smaller prefix.
         Err(
             error @ (ReadError::Storage(StorageError::Corrupt { .. })
             | ReadError::Missing { .. }
             | ReadError::OutOfRange { .. }
             | ReadError::NoRoom { .. }),
         ) => {
-            // They may be a majority without this replica, and only the leader can confirm that.
+            // The other replicas may form a majority, and only the leader can confirm the round.
             let is_open = replica.view.read().rounds.unconfirmed() == Some(round);
             if is_open && replica.serving_epoch().is_some() {
                 confirm(partitions, replica, round).await;
@@ -399,7 +399,7 @@ fn run_stored(replica: &Partition, pace: &Pace, round: u64) -> Result<Option<Pre
     Ok(Some(next))
 }
 
-/// Asks the other voters what the round has left there, and writes into the log what a majority has.
+/// Requests the round's digest from the other voters, and commits the majority's digest to the log.
 async fn confirm(partitions: &Arc<Partitions>, replica: &Arc<Partition>, round: u64) {
     let known = replica.compaction.next();
     let known = known.unwrap_or_else(|| replica.log.prefix());
@@ -440,7 +440,7 @@ async fn confirm(partitions: &Arc<Partitions>, replica: &Arc<Partition>, round: 
     }
 }
 
-/// Replaces the next prefix, which differs from that of the majority, by a copy of that one.
+/// Replaces the next prefix, which differs from the majority's, with a copy of the majority's.
 async fn discard(partitions: &Arc<Partitions>, replica: &Arc<Partition>) -> Result<(), ReadError> {
     let differing = replica.compaction.next();
     copy_from_others(partitions, replica, None, 0).await?;
@@ -462,7 +462,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_many_rounds_run_as_are_allowed_now() {
+    fn the_number_of_concurrent_rounds_follows_the_current_thread_limit() {
         let cleaners = Cleaners::default();
         let first = cleaners.begin(1);
         assert!(first.is_some() && cleaners.begin(1).is_none());

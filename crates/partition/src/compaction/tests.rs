@@ -18,7 +18,7 @@ use crate::log::position::{Offset, Position};
 
 const NOW: i64 = 1_700_000_000_000;
 const DELETE_RETENTION_MS: i64 = 100;
-/// Producers from this one on write in transactions.
+/// Producers with this id or a higher one are transactional.
 const TRANSACTIONAL_MIN: i64 = 2;
 
 /// Key and value.
@@ -27,14 +27,14 @@ pub(super) type Pair = (Option<u8>, Option<u8>);
 #[derive(Clone, Debug)]
 enum Step {
     Append {
-        /// 0 is not idempotent.
+        /// Producer 0 is not idempotent.
         producer: i64,
         compression: Compression,
         pairs: Vec<Pair>,
     },
     /// Ends the producer's transaction, if it has one.
     End { producer: i64, committed: bool },
-    /// Cleans a part, in percent, of what can be cleaned.
+    /// Compacts this percentage of the cleanable part of the log.
     Clean { ms_later: i64, percent: i64 },
 }
 
@@ -75,10 +75,10 @@ fn end(offset: i64) -> Position {
     }
 }
 
-/// The first record of a batch; others count on from there.
+/// The fields of a batch's first record. Later records count up from them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct First {
-    /// -1 if it is not idempotent.
+    /// -1 if the batch is not idempotent.
     pub producer: i64,
     pub transactional: bool,
     pub sequence: i32,
@@ -130,7 +130,7 @@ impl Logged {
     }
 }
 
-/// A log and what its rounds have left.
+/// A log and the output of its rounds.
 #[derive(Default)]
 struct Log {
     batches: Vec<Logged>,
@@ -140,7 +140,7 @@ struct Log {
     now: i64,
     compacted: Vec<Vec<u8>>,
     compacted_end: i64,
-    /// Delete horizons of the tombstones that were cleaned.
+    /// Delete horizons of the tombstones that a round has processed.
     horizons: BTreeMap<i64, i64>,
 }
 
@@ -195,7 +195,7 @@ impl Log {
         });
     }
 
-    /// Runs a round, twice with different secrets, if there is something to clean.
+    /// Runs a round twice, with different secrets, if the log has a cleanable part.
     fn clean(&mut self, ms_later: i64, percent: i64) {
         self.now += ms_later;
         let stable = self
@@ -270,7 +270,7 @@ impl Log {
         (left, cleaner.digest())
     }
 
-    /// Records that have to be left after a round, by offset.
+    /// The records that a round must retain, by offset.
     fn expected(&mut self, round: &Round) -> BTreeMap<i64, Pair> {
         let mut newest = BTreeMap::new();
         let committed = self.batches.iter().filter(|it| !it.aborted);
@@ -361,7 +361,7 @@ pub(super) fn records(batch: &[u8]) -> Vec<(i64, Pair)> {
 
 proptest! {
     #[test]
-    fn of_each_key_the_newest_committed_record_stays(steps in steps()) {
+    fn the_latest_committed_record_of_each_key_is_retained(steps in steps()) {
         let mut log = Log::default();
         for step in steps {
             match step {
@@ -376,7 +376,7 @@ proptest! {
 }
 
 #[test]
-fn markers_and_tombstones_are_gone_after_their_retention() {
+fn markers_and_tombstones_are_removed_after_their_retention() {
     let mut log = Log::default();
     log.append(
         2,
@@ -394,7 +394,7 @@ fn markers_and_tombstones_are_gone_after_their_retention() {
         left.map(|batch| batch.base_offset()).collect()
     };
     assert_eq!(offsets(&log), [2, 3, 5, 6, 7]);
-    // The transaction of the first marker has no record any more, which is when its retention begins.
+    // The first marker's retention begins once its transaction has no records left.
     log.append(0, Compression::None, &[(Some(4), Some(1))]);
     log.clean(1, 100);
     assert_eq!(offsets(&log), [2, 3, 5, 6, 8]);
@@ -407,7 +407,7 @@ fn markers_and_tombstones_are_gone_after_their_retention() {
 }
 
 #[test]
-fn a_batch_that_nobody_can_read_stays_and_deletes_nothing() {
+fn an_unreadable_batch_is_retained_and_supersedes_no_record() {
     let mut log = Log::default();
     log.append(0, Compression::None, &[(Some(1), Some(5))]);
     log.append(

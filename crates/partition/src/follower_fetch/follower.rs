@@ -66,7 +66,7 @@ pub(crate) fn serve(partitions: &Arc<Partitions>) {
 }
 
 impl Partitions {
-    /// Sends the consumers of this broker's followers back to the leaders, before a shutdown. Some
+    /// Redirects the consumers of this broker's followers to the leaders, before a shutdown. Some
     /// clients keep retrying a follower that has only closed their connection.
     pub async fn release_read_leases(&self) {
         self.declines_leases.store(true, Ordering::Relaxed);

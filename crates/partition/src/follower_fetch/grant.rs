@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn redirects_end_when_the_follower_is_silent_or_declines() {
+    fn redirects_stop_when_the_follower_is_unresponsive_or_declines() {
         let now = Instant::now();
         let mut grant = Grant::new(1, 10, now);
         grant.responded(Some(10), 10, now);

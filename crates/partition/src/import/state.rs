@@ -5,7 +5,7 @@ use drave_protocol::batch_layout::CRC;
 use drave_protocol::batches::Batch;
 use serde::{Deserialize, Serialize};
 
-/// A partition's import, from its beginning on.
+/// The state of a partition's import, present once the import has begun.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Import {
     /// The newest batch from the source.

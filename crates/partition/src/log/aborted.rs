@@ -20,14 +20,14 @@ use crate::transactions::Aborted;
 /// The aborted transactions that are in memory.
 #[derive(Debug, Default)]
 pub(super) struct AbortedTransactions {
-    /// All with a marker at [`Self::stored_end`] or after it, ascending.
+    /// The transactions with a marker at or after [`Self::stored_end`], ascending.
     newest: VecDeque<Aborted>,
-    /// Offset after the last marker of those that are only in the store, 0 if there is none.
+    /// Offset after the last marker that is only in the store; 0 if there is none.
     stored_end: i64,
 }
 
 impl AbortedTransactions {
-    /// None is in memory, and `end` is what [`Self::end`] was.
+    /// Restores an index with no transactions in memory. `end` is the earlier [`Self::end`].
     pub(super) fn restore(end: i64) -> AbortedTransactions {
         AbortedTransactions {
             newest: VecDeque::new(),
@@ -44,20 +44,20 @@ impl AbortedTransactions {
         self.newest.push_back(aborted);
     }
 
-    /// Offset after the marker of the last one, 0 if there is none.
+    /// Offset after the last abort marker; 0 if there is none.
     pub(super) fn end(&self) -> i64 {
         let last = self.newest.back();
         last.map_or(self.stored_end, |last| last.marker_offset + 1)
     }
 
-    /// Leaves the oldest to the store.
+    /// Evicts the oldest transactions from memory. They remain in the store.
     pub(super) fn shrink(&mut self) {
         while self.newest.len() > ABORTED_IN_MEMORY_MAX {
             self.drop_oldest();
         }
     }
 
-    /// Drops those that ended before `start_offset`.
+    /// Drops the transactions that ended before `start_offset`.
     pub(super) fn forget_before(&mut self, start_offset: i64) {
         let ended = |oldest: &Aborted| oldest.marker_offset < start_offset;
         while self.newest.front().is_some_and(ended) {
@@ -89,8 +89,8 @@ impl<R: RaftLog> PartitionLog<R> {
             .collect())
     }
 
-    /// Returns the aborted transactions with records or a marker in `from..to`. All that have begun before `to`
-    /// must have ended.
+    /// Returns the aborted transactions with records or a marker in `from..to`. Every transaction
+    /// that began before `to` must have ended.
     pub(crate) fn aborted_between(
         &self,
         from: i64,
@@ -114,7 +114,8 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(aborted)
     }
 
-    /// Returns those with a marker in `from..end` from the store, until all others begin at `to` or after it. Blocks.
+    /// Reads the stored transactions that begin before `to` and have a marker in `from..end`.
+    /// Blocks.
     fn stored_aborted(&self, from: i64, end: i64, to: i64) -> Result<Vec<Aborted>, ReadError> {
         let (mut next, end) = (keys::aborted_key(from), keys::aborted_key(end));
         let mut found = Vec::new();

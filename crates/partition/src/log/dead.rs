@@ -15,7 +15,7 @@ pub(crate) struct DeadBatches {
 }
 
 impl DeadBatches {
-    /// Dead batches at these places within their entry.
+    /// Marks the batches at these indexes within their entry as dead.
     pub(crate) fn of(places: &[usize]) -> DeadBatches {
         let last = places.iter().max().map_or(0, |last| last / 8 + 1);
         let mut bits = vec![0u8; last];
@@ -25,7 +25,7 @@ impl DeadBatches {
         DeadBatches { bits: bits.into() }
     }
 
-    /// Whether the batch at `place` within its entry is dead.
+    /// Whether the batch at index `place` within its entry is dead.
     pub(crate) fn contains(&self, place: usize) -> bool {
         self.bits
             .get(place / 8)

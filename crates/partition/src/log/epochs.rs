@@ -41,7 +41,7 @@ impl Epochs {
         if epoch <= self.latest() {
             return false;
         }
-        // An epoch without records leaves no trace, as in Kafka.
+        // An epoch without records is dropped, as in Kafka.
         while self
             .starts
             .last()
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_without_records_leaves_no_trace() {
+    fn an_epoch_without_records_is_dropped() {
         let epochs = epochs(&[(1, 0), (2, 5), (3, 5), (4, 9)]);
         assert_eq!(epochs.end_of(2, Offset(9)), (1, 5));
         assert_eq!(epochs.at(Offset(5)), 3);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_epoch_changes_nothing() {
+    fn an_older_epoch_is_ignored() {
         let mut epochs = epochs(&[(4, 0)]);
         assert!(!epochs.observe(4, Offset(3)));
         assert!(!epochs.observe(2, Offset(3)));

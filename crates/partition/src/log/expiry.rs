@@ -28,7 +28,7 @@ use super::{PartitionLog, ReadError};
 pub(crate) struct Expired {
     /// All retained records before this offset are expired.
     pub end: i64,
-    /// Otherwise the search has stopped at its limit of bytes, and the next one continues it.
+    /// `false` if the search stopped at its byte limit. The next search then continues it.
     pub is_complete: bool,
 }
 
@@ -91,7 +91,8 @@ impl Search {
     fn visit_compacted(&mut self, logged: &LogBatch<'_>, ordered_at: i64) -> ControlFlow<()> {
         if logged.batch.timestamp_max() < 0 && ordered_at >= self.cutoff {
             self.next_time = Some(ordered_at);
-            // Not counted: the search could not resume here, and would never get further.
+            // Not counted against the byte limit: the search can't resume here, and would never
+            // advance.
             return ControlFlow::Continue(());
         }
         self.visit(logged, ordered_at)
@@ -127,12 +128,12 @@ impl<R: RaftLog> PartitionLog<R> {
         })
     }
 
-    /// The same for `local.retention.ms`, without a limit on the search.
+    /// Finds the end of the records that have exceeded `local.retention.ms`, with no byte limit.
     pub(crate) fn end_of_evictable(&self, cutoff: i64) -> Result<i64, ReadError> {
         self.end_of_older(&self.searches.local_retention, cutoff)
     }
 
-    /// The same for `remote.copy.lag.ms`.
+    /// Finds the end of the records that have exceeded `remote.copy.lag.ms`, with no byte limit.
     pub(crate) fn end_of_copyable(&self, cutoff: i64) -> Result<i64, ReadError> {
         self.end_of_older(&self.searches.copy_lag, cutoff)
     }

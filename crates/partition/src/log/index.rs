@@ -29,9 +29,9 @@ const INTERVAL_ENTRIES: u32 = scaled!(256, 16);
 /// Dead batches of a range of entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum DeadRange {
-    /// All are in memory.
+    /// All dead batches of the range are in memory.
     Known(BTreeMap<RaftIndex, DeadBatches>),
-    /// Some are only in the store.
+    /// Some dead batches of the range are only in the store.
     Stored,
 }
 
@@ -163,7 +163,7 @@ impl OffsetIndex {
             .collect()
     }
 
-    /// State that can't be restored from the group's pairs.
+    /// State that can't be restored from the group's key-value pairs.
     pub(super) fn checkpoint(&self) -> IndexCheckpoint {
         let dead_last = self.dead.last_key_value().map(|(index, _)| *index);
         IndexCheckpoint {

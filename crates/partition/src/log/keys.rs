@@ -20,14 +20,14 @@ const DEAD: &[u8] = b"d";
 /// Prefix of the aborted transactions.
 const ABORTED: &[u8] = b"a";
 
-/// Prefix of the rounds of cleaning that a replica has not run yet.
+/// Prefix of the compaction rounds that the replica has not run yet.
 const ROUND: &[u8] = b"c";
 
-/// Key of the compacted prefix that readers get.
+/// Key of the compacted prefix that the replica serves.
 pub(super) const PREFIX: &[u8] = b"p";
-/// Key of the offset before which that prefix is trimmed.
+/// Key of the offset before which the served prefix is trimmed.
 pub(super) const PREFIX_START: &[u8] = b"ps";
-/// Key of the compacted prefix that is to replace it.
+/// Key of the next compacted prefix, which will replace the served one.
 pub(super) const NEXT_PREFIX: &[u8] = b"q";
 /// Key of the round and digest of the last next prefix that another replica was serving.
 pub(super) const CONFIRMED_PREFIX: &[u8] = b"qc";
@@ -38,7 +38,7 @@ pub(super) const COPIED_PREFIX: &[u8] = b"r";
 /// Changes to the key-value pairs of the group.
 pub(crate) type Keys = Vec<(Bytes, Option<Bytes>)>;
 
-/// A position with what a search by timestamp needs.
+/// A position, with the timestamp that a search by timestamp needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Point {
     pub position: Position,
@@ -146,7 +146,7 @@ pub(super) fn dead_of_pair(
     Ok((RaftIndex(u64::from_be_bytes(index)), dead))
 }
 
-/// Decodes what [`aborted_pair`] has encoded.
+/// Inverse of [`aborted_pair`].
 pub(super) fn aborted_of_pair(key: &[u8], value: &[u8]) -> Result<Aborted, FormatError> {
     let [marker_offset] = numbers(key, ABORTED)?;
     let (producer_id, first_offset, last_stable_offset) =

@@ -59,7 +59,8 @@ pub struct PartitionLog<R = Replica> {
     dead_start: AtomicU64,
     /// Position of the first retained entry, once it is known. Earlier entries may be purged.
     first: ArcSwapOption<Position>,
-    /// Readers keep the prefix that they have begun with, and it is deleted after that.
+    /// A reader keeps the prefix that it started with. A replaced prefix is deleted after its last
+    /// reader.
     prefix: ArcSwap<Prefix>,
     /// The prefix may lack batches before this offset, which a committed deletion has passed.
     prefix_start: AtomicI64,
@@ -75,7 +76,7 @@ impl<R: RaftLog> PartitionLog<R> {
 }
 
 impl<R> PartitionLog<R> {
-    /// Reads the entries of `raft` up to what `view` shows as committed.
+    /// Creates a log that reads the entries of `raft` up to the committed end in `view`.
     pub(crate) fn new(view: Arc<PartitionView>, raft: R) -> PartitionLog<R> {
         PartitionLog {
             view,
@@ -90,7 +91,7 @@ impl<R> PartitionLog<R> {
         }
     }
 
-    /// The compacted prefix, which has no records if the log was never cleaned.
+    /// The compacted prefix, which is empty if the log was never compacted.
     pub fn prefix(&self) -> Arc<Prefix> {
         self.prefix.load_full()
     }

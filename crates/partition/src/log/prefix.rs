@@ -20,12 +20,12 @@ use crate::list::List;
 
 const VERSION: u8 = 1;
 
-/// A compacted prefix on this replica. Persisted. The default is that of a log that was never cleaned.
+/// A compacted prefix on this replica. Persisted. The default describes a never compacted log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prefix {
-    /// Round that has written it, and number of its run; 0 if there is none.
+    /// The round that wrote the prefix, which is also its run number; 0 if there is none.
     pub round: u64,
-    /// What follows it in the Raft log.
+    /// The position in the Raft log that follows the prefix.
     pub end: Position,
     /// Digest of its records.
     pub digest: u64,
@@ -35,12 +35,12 @@ pub struct Prefix {
     pub bytes: u64,
     /// Greatest timestamp of its records, -1 if they have none.
     pub timestamp_max: i64,
-    /// Where searches begin, ascending.
+    /// Sparse index points, ascending.
     #[serde(with = "List::<u32>")]
     pub points: Vec<PrefixPoint>,
 }
 
-/// A batch of a prefix, with what precedes it.
+/// An index point: a batch of a prefix, with a summary of the batches before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrefixPoint {
     pub base_offset: Offset,
@@ -59,7 +59,7 @@ impl Prefix {
         codec::decode_fixed(VERSION, bytes)
     }
 
-    /// Whether the record at `offset` is in it, if it was not cleaned away.
+    /// Whether `offset` is in the prefix's range. Compaction may have removed its record.
     pub(super) fn covers(&self, offset: Offset) -> bool {
         offset < self.end.base_offset
     }
@@ -102,7 +102,8 @@ impl Prefix {
         }
     }
 
-    /// Bytes of the batches from `offset` on, and at most so much more as there is between two points.
+    /// Bytes of the batches from `offset` on, overestimated by at most the distance between two
+    /// points.
     pub(super) fn bytes_from(&self, offset: Offset) -> u64 {
         let after = (self.points).partition_point(|point| point.base_offset <= offset);
         let point = after.checked_sub(1).map(|place| self.points[place]);
@@ -117,8 +118,8 @@ impl<R: RaftLog> PartitionLog<R> {
         self.prefix.load().retained_bytes(start_offset)
     }
 
-    /// Visits the batches of a prefix from the one with `offset` on, until the visitor breaks. `bytes` is about how much
-    /// it is going to visit. Blocks.
+    /// Visits the batches of a prefix, starting with the one that contains `offset`, until the
+    /// visitor breaks. `bytes` is the expected size of the scan. Blocks.
     pub(crate) fn scan_prefix(
         &self,
         prefix: &Prefix,
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_is_stored_as_it_was_first_defined() {
+    fn the_encoding_of_a_prefix_never_changes() {
         let mut prefix = prefix();
         prefix.points.truncate(1);
         let golden = concat!(
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn searches_begin_at_the_last_point_that_is_not_too_far() {
+    fn searches_begin_at_the_last_point_before_their_target() {
         let prefix = prefix();
         let by_time = [0, 6, 7, 8, 9].map(|time| prefix.offset_by_time(time).0);
         assert_eq!(by_time, [5, 5, 20, 20, 31]);

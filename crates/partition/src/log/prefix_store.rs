@@ -29,13 +29,14 @@ fn confirmation(prefix: &Prefix) -> Bytes {
     codec::encode_fixed(CONFIRMED_VERSION, &(prefix.round, prefix.digest))
 }
 
-/// A change of the key of a prefix.
+/// The key-value update that stores or deletes a prefix's description.
 fn pair(key: &'static [u8], prefix: Option<&Prefix>) -> (Bytes, Option<Bytes>) {
     (Bytes::from_static(key), prefix.map(Prefix::encode))
 }
 
 impl<R: RaftLog> PartitionLog<R> {
-    /// Takes over what a former process has written. Returns the next prefix, if it is complete. Blocks.
+    /// Loads the stored prefixes after a restart. Returns the next prefix, if it is complete.
+    /// Blocks.
     pub(crate) fn open_prefix(&self) -> Result<Option<Prefix>, ReadError> {
         let prefix = self.stored_prefix(keys::PREFIX)?.unwrap_or_default();
         let mut next = self.stored_prefix(keys::NEXT_PREFIX)?;
@@ -86,13 +87,13 @@ impl<R: RaftLog> PartitionLog<R> {
         write_durably(self.raft.store(), Write::Keys(pairs))
     }
 
-    /// Whether this replica has all that precedes the entry after `index`.
+    /// Whether the prefix covers all entries up to and including `index`.
     pub(crate) fn has_prefix_to(&self, index: u64) -> bool {
         self.prefix.load().end.index.0 > index
     }
 
-    /// Begins to write the prefix of a round, which ends before `end` and is trimmed to `start`. A
-    /// copy that was begun is given up: it may be of the same round. Blocks.
+    /// Begins to write the prefix of a round, which ends before `end` and is trimmed to `start`.
+    /// Discards an unfinished copy, which may be of the same round. Blocks.
     pub(crate) fn begin_prefix(
         &self,
         round: u64,
@@ -126,7 +127,8 @@ impl<R: RaftLog> PartitionLog<R> {
     /// Returns the position at which an interrupted copy of `theirs` resumes. Deletes a partial
     /// copy of any other prefix, whose space the new copy may need to reserve. Blocks.
     pub(crate) fn interrupted_copy(&self, theirs: &Prefix) -> Result<Option<u64>, ReadError> {
-        // Equal digests are not enough: another version may have compressed the batches.
+        // Equal digests are not enough: another version may have compressed the batches
+        // differently.
         if self.stored_prefix(keys::COPIED_PREFIX)?.as_ref() != Some(theirs) {
             self.discard_copy()?;
             return Ok(None);
@@ -140,7 +142,7 @@ impl<R: RaftLog> PartitionLog<R> {
     pub(crate) fn begin_copy(&self, theirs: &Prefix) -> Result<(), ReadError> {
         let store = self.raft.store();
         self.discard_copy()?;
-        // The key goes first: a crash must not leave a next prefix without its batches.
+        // Delete the key first: a crash must not leave a next prefix without its batches.
         if let Some(next) = self.stored_prefix(keys::NEXT_PREFIX)? {
             write_durably(store, Write::Keys(vec![pair(keys::NEXT_PREFIX, None)]))?;
             delete_run(store, next.round);
@@ -199,11 +201,12 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(store.run_position(prefix.round, position)?.is_none())
     }
 
-    /// Adds the values of the present prefix to the next one: see [`drave_base::planted_bugs::MIX_ROUNDS`]. Blocks.
+    /// Adds the values of the current prefix to the next one: see
+    /// [`drave_base::planted_bugs::MIX_ROUNDS`]. Blocks.
     pub(crate) fn mix_rounds(&self, next: &Prefix) -> Result<(), ReadError> {
         let store = self.raft.store();
         let mut records = store.read_run(self.prefix.load().round, 0, usize::MAX)?;
-        // Batches with deletions have a delete horizon.
+        // Batches with tombstones have a delete horizon.
         records.retain(|record| {
             let mut batches = Batches::of(&record.bytes);
             batches.all(|batch| batch.delete_horizon().is_none())
@@ -218,7 +221,7 @@ impl<R: RaftLog> PartitionLog<R> {
         let (store, prefix) = (self.raft.store(), self.prefix());
         let (run, before) = (prefix.round, prefix.first_retained(start_offset));
         if run > 0 && before > 0 && store.run_position(run, before - 1)?.is_some() {
-            // Noted first, so that the gap is never taken for compacted records.
+            // Recorded first, so that the gap is never mistaken for compacted records.
             self.prefix_start.fetch_max(start_offset, Ordering::SeqCst);
             let key = Bytes::from_static(keys::PREFIX_START);
             let value = codec::encode_fixed(START_VERSION, &self.prefix_start());
@@ -249,7 +252,7 @@ impl<R: RaftLog> PartitionLog<R> {
         }
     }
 
-    /// Deletes what an interrupted round has written.
+    /// Deletes the partial output of an interrupted round.
     pub(crate) fn delete_next_run(&self, round: u64) {
         delete_run(self.raft.store(), round);
     }

@@ -33,7 +33,7 @@ impl PrefixBuilder {
         }
     }
 
-    /// Adds a batch, which has its offset in its header. Returns whether it is a point.
+    /// Adds a batch whose header has its final offset. Returns whether the batch is an index point.
     pub(crate) fn add(&mut self, bytes: &[u8]) -> bool {
         let (batch, prefix) = (Batch { start: 0, bytes }, &mut self.prefix);
         let last = prefix.points.last().map(|last| last.bytes_before);
@@ -64,7 +64,7 @@ impl PrefixBuilder {
     }
 }
 
-/// Called with the size of each write before it is submitted. An error ends the prefix.
+/// Called with the size of each write before it is submitted. An error aborts the prefix.
 pub(crate) type BeforeWrite<'a> = &'a mut dyn FnMut(u64) -> Result<(), ReadError>;
 
 /// Writes one prefix, already trimmed to the log start offset. So deleting records reduces the
@@ -80,7 +80,7 @@ pub(crate) struct PrefixWriter<'a> {
 }
 
 impl<'a> PrefixWriter<'a> {
-    /// Begins the prefix of a round. What an interrupted attempt has written is deleted.
+    /// Begins the prefix of a round, and deletes the output of an interrupted attempt.
     pub(super) fn new(
         store: &'a SharedLog,
         builder: PrefixBuilder,
@@ -96,7 +96,7 @@ impl<'a> PrefixWriter<'a> {
         })
     }
 
-    /// Adds a batch, which has its offset in its header.
+    /// Adds a batch whose header has its final offset.
     pub(crate) fn push(
         &mut self,
         bytes: Vec<u8>,
@@ -127,7 +127,8 @@ impl<'a> PrefixWriter<'a> {
         Ok(())
     }
 
-    /// Writes what was pushed, and waits until it is durable: producers' writes come first.
+    /// Writes the pushed batches and waits until they are durable, so that producers' writes get
+    /// priority.
     fn write(&mut self, before: BeforeWrite<'_>) -> Result<(), ReadError> {
         before(std::mem::take(&mut self.bytes) as u64)?;
         let write = Write::Run {
@@ -139,7 +140,7 @@ impl<'a> PrefixWriter<'a> {
         Ok(())
     }
 
-    /// Writes the last batches. Returns the description of all that were pushed.
+    /// Writes the last batches. Returns the description of the whole prefix.
     pub(crate) fn finish(mut self, before: BeforeWrite<'_>) -> Result<PrefixBuilder, ReadError> {
         if !self.records.is_empty() {
             self.write(before)?;
@@ -148,7 +149,7 @@ impl<'a> PrefixWriter<'a> {
     }
 }
 
-/// Deletes a prefix, or what there is of it.
+/// Deletes a complete or partial prefix.
 pub(crate) fn delete_run(store: &SharedLog, round: u64) {
     let write = Write::TrimRun {
         run: round,
@@ -157,9 +158,9 @@ pub(crate) fn delete_run(store: &SharedLog, round: u64) {
     store.submit(write, None);
 }
 
-/// Deletes what an interrupted attempt has written to a run. Blocks.
+/// Deletes the output of an interrupted attempt from a run. Blocks.
 pub(super) fn delete_leftovers(store: &SharedLog, round: u64) -> Result<(), ReadError> {
-    // A deletion covers the run's range of keys, and new tables are slower to add behind one.
+    // This is a range deletion, which slows down adding new tables to that range.
     if store.run_position(round, u64::MAX)?.is_some() {
         delete_run(store, round);
     }

@@ -58,7 +58,8 @@ impl<R: RaftLog> PartitionLog<R> {
     }
 
     fn collect(&self, range: ReadRange, reach: Reach) -> Result<Records, ReadError> {
-        // Kept to the end: nothing that was replaced by a newer one is deleted before.
+        // Held until the read ends, so that no data that a newer prefix replaces is deleted
+        // meanwhile.
         let prefix = self.prefix();
         let mut collector = Collector::new(range, reach);
         let offset = Offset(range.offset);
@@ -83,7 +84,7 @@ impl<R: RaftLog> PartitionLog<R> {
         collector.records.ends_at_corruption =
             matches!(read, Err(ReadError::Storage(StorageError::Corrupt { .. })));
         let read = match read {
-            // The batches before that are served.
+            // The batches before the error are served.
             Err(
                 ReadError::NotInMemory
                 | ReadError::Missing { .. }
@@ -92,7 +93,8 @@ impl<R: RaftLog> PartitionLog<R> {
             read => read,
         };
         if read.is_ok() && isolation == Isolation::ReadCommitted && collector.records.bytes > 0 {
-            // Aborted records are cleaned away, and a reader that never meets their marker would leave out others.
+            // Skip the prefix: its aborted records are removed, and a consumer that never saw the
+            // marker would drop other records.
             let from = offset.max(prefix.end.base_offset);
             if from < collector.end {
                 collector.records.aborted = self.aborted_listed(from.0, collector.end.0, reach)?;

@@ -43,6 +43,7 @@ pub struct Records {
     pub deferred_bytes: usize,
     /// Whether the read has ended at a corrupt entry, and so has started its repair.
     pub ends_at_corruption: bool,
-    /// Transactions whose records a read_committed reader leaves out; none for others.
+    /// The aborted transactions that a `read_committed` consumer filters out; empty for other
+    /// readers.
     pub aborted: Vec<AbortedTransaction>,
 }

@@ -104,7 +104,7 @@ impl<R: RaftLog> PartitionLog<R> {
     }
 }
 
-/// Bytes of the log of a partition from `index` on; 0 without records, whatever Raft has written. Blocks.
+/// Size of a partition's log from `index` on; 0 if it has only Raft's internal entries. Blocks.
 pub fn records_size(log: &SharedLog, index: u64) -> u64 {
     let read = |next: RaftIndex| log.read(next.0, u64::MAX, LOG_READ_BYTES_MIN);
     match first_append(RaftIndex(index), read) {
@@ -113,16 +113,16 @@ pub fn records_size(log: &SharedLog, index: u64) -> u64 {
     }
 }
 
-/// Entry with the first retained record. All before it can be purged.
+/// The entry with the first retained record. All earlier entries can be purged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FirstEntry(pub(super) Position);
 
 impl PartitionLog {
-    /// Bytes on disk, approximately; 0 without records, whatever Raft has written. Blocks.
+    /// Approximate size on disk; 0 if the log has only Raft's internal entries. Blocks.
     pub fn size_on_disk(&self) -> u64 {
         let applied = self.raft.status().applied;
         if self.view.log_end() == self.view.local_start_offset() {
-            // Followers learn a moment later that records are committed, and have them already.
+            // A follower stores records shortly before it learns that they are committed.
             let unapplied = applied.map_or(0, |index| index + 1);
             return records_size(self.raft.log(), unapplied);
         }
@@ -206,7 +206,7 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(())
     }
 
-    /// Deletes the keys in `from..to` with one write, however many they are.
+    /// Deletes any number of keys in `from..to` with one write.
     fn delete_between(&self, from: Bytes, to: Bytes) -> Result<(), ReadError> {
         let pairs = self.raft.keys(&from, &to, INDEX_RANGE_DELETION_KEYS_MIN)?;
         let write = match pairs.len() {

@@ -71,8 +71,9 @@ impl Selection {
 }
 
 impl<R: RaftLog> PartitionLog<R> {
-    /// Visits the batches from the one with `offset` on, up to the end for this isolation level or until
-    /// the visitor breaks. `prefix` is that of the log, and `bytes` about how much it is going to visit.
+    /// Visits the batches from the one that contains `offset` up to the end for this isolation
+    /// level, or until the visitor breaks. `prefix` is the log's prefix, and `bytes` the expected
+    /// size of the scan.
     pub(super) fn scan_from(
         &self,
         prefix: &Prefix,
@@ -168,8 +169,8 @@ impl<R: RaftLog> PartitionLog<R> {
         }
     }
 
-    /// Visits the batches from `from` on, up to the entry at `end` or until the visitor breaks.
-    /// `bytes` is about how much it is going to visit.
+    /// Visits the batches from `from` up to the entry at `end`, or until the visitor breaks.
+    /// `bytes` is the expected size of the scan.
     pub fn scan(
         &self,
         from: Position,
@@ -298,7 +299,7 @@ impl<R: RaftLog> PartitionLog<R> {
         if from.0 < self.dead_start.load(Ordering::SeqCst) {
             return Err(ReadError::Missing { index: from.0 });
         }
-        // The newest may not be stored yet.
+        // The newest dead batches may not be stored yet.
         dead.extend(self.view.read().log.dead_in_memory(from, to));
         Ok(dead)
     }

@@ -23,7 +23,7 @@ use crate::transactions::Aborted;
 pub(super) struct Latest {
     /// Greatest timestamp of all records in ms, -1 if there is none.
     pub timestamp: i64,
-    /// Base offset of the first batch with it.
+    /// Base offset of the first batch with that timestamp.
     pub base_offset: Offset,
     /// Position of its entry.
     pub position: Position,
@@ -57,7 +57,7 @@ pub(crate) struct LogCheckpoint {
 pub struct AppendedBytes {
     /// Bytes of the live batches.
     pub live_bytes: usize,
-    /// Bytes of all batches. Less than the payload if its end is no valid batch.
+    /// Bytes of all batches. Less than the payload size if the payload ends with an invalid batch.
     pub bytes: usize,
 }
 
@@ -110,7 +110,8 @@ impl LogState {
         self.epochs.end_of(epoch, self.next_offset)
     }
 
-    /// Called with every applied entry, Raft's own ones too. Returns whether it is the first of a leader epoch.
+    /// Called for every applied entry, including Raft's internal ones. Returns whether the entry
+    /// starts a leader epoch.
     pub fn observe(&mut self, entry: Applied) -> bool {
         assert!(
             RaftIndex(entry.index) >= self.applied_end,
@@ -195,7 +196,7 @@ impl LogState {
         }
     }
 
-    /// Called when readers of the store find all transactions that were aborted so far.
+    /// Called once all aborted transactions so far are readable from the store.
     pub(crate) fn stored_aborted(&mut self) {
         self.aborted.shrink();
     }
@@ -215,7 +216,8 @@ impl LogState {
     pub(crate) fn restore(index: u64, checkpoint: LogCheckpoint, keys: &mut Keys) -> LogState {
         let applied_end = RaftIndex(index).next();
         let mut offsets = OffsetIndex::restore(RaftIndex(index), checkpoint.index);
-        // A point at its end: this replica may have nothing of the Raft log before it.
+        // Add a point at the checkpoint's end, because this replica may have no earlier Raft
+        // entries.
         let position = Position {
             index: applied_end,
             base_offset: checkpoint.next_offset,

@@ -87,9 +87,9 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(found)
     }
 
-    /// As [`PartitionLog::latest`], if the record with the greatest timestamp was deleted or may
-    /// have been cleaned away. Reads the whole log after the prefix, which is short unless
-    /// timestamps go back. Blocks.
+    /// As [`PartitionLog::latest`], when the record with the greatest timestamp was deleted or may
+    /// have been compacted. Reads the whole log after the prefix, which is short unless timestamps
+    /// decrease. Blocks.
     fn latest_left(&self) -> Result<Option<TimestampAndOffset>, ReadError> {
         let prefix = self.prefix();
         let start_offset = Offset(self.view.local_start_offset());
@@ -125,7 +125,7 @@ impl<R: RaftLog> PartitionLog<R> {
         self.scan_from(&prefix, Offset(offset), all, reach, 0, |batch| {
             let batch = batch.batch;
             time = Some(match batch.delete_horizon() {
-                // It has replaced the first one.
+                // The delete horizon has replaced the batch's first timestamp.
                 Some(_) => batch.timestamp_max(),
                 None => batch.timestamp_first(),
             });

@@ -12,23 +12,23 @@ use super::{PartitionLog, ReadError};
 use crate::command::has_batches;
 
 impl<R: RaftLog> PartitionLog<R> {
-    /// Returns the offset where that part begins, if the log was ever cleaned.
+    /// Returns the offset after the compacted prefix, if the log was ever compacted.
     pub fn compacted_offset(&self) -> Option<i64> {
         let prefix = self.prefix.load();
         (prefix.round > 0).then_some(prefix.end.base_offset.0)
     }
 
-    /// Returns where the part begins that was never cleaned. May block.
+    /// Returns the start of the dirty part of the log. May block.
     pub(crate) fn uncompacted_start(&self) -> Result<Position, ReadError> {
         self.position(Offset(self.view.local_start_offset()))
     }
 
-    /// Returns the last position that only records before `limit` precede. May block.
+    /// Returns the last position that is preceded only by records before `limit`. May block.
     pub(crate) fn end_before(&self, limit: i64) -> Result<Position, ReadError> {
         self.entry_at(Offset(limit))
     }
 
-    /// Returns when the first batch at or behind a position was appended, by the clock of its leader. Blocks.
+    /// Returns the leader's append time of the first batch at or after a position. Blocks.
     pub(crate) fn appended_at(&self, from: Position) -> Result<Option<i64>, ReadError> {
         let end = self.view.read().log.applied_end();
         let read = |next| self.raft.entries(next, end, LOG_READ_BYTES_MIN);
@@ -82,7 +82,8 @@ impl<R: RaftLog> PartitionLog<R> {
     }
 }
 
-/// Returns the first entry with records from `next` on, by a function that reads entries from an index on.
+/// Returns the first entry with records at or after `next`, using a function that reads entries
+/// from a given index.
 pub(super) fn first_append(
     mut next: RaftIndex,
     read: impl Fn(RaftIndex) -> Result<Vec<Entry>, StorageError>,

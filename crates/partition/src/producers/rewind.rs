@@ -15,7 +15,7 @@ struct Required {
     /// `None` if it wrote only markers in that epoch.
     next_sequence: Option<i32>,
     is_in_transaction: bool,
-    /// The revision of its first named batch in that epoch.
+    /// The first transaction revision of its batches in that epoch.
     revision: Option<u64>,
 }
 

@@ -14,7 +14,7 @@ use super::ranges::{Ranges, Span};
 use super::stored::{RecordState, SharePartition};
 use super::undeliverable::DeliveryRules;
 
-/// Milliseconds of a monotone clock.
+/// Milliseconds on a monotonic clock.
 pub(crate) type Millis = u64;
 
 /// Why a record is not available.
@@ -23,7 +23,7 @@ enum Hold {
     /// A member has acquired it.
     Acquired {
         member: Arc<str>,
-        /// This delivery is counted.
+        /// The delivery count, including this delivery.
         deliveries: u16,
         until: Millis,
     },
@@ -38,38 +38,38 @@ pub(crate) struct Acquisitions {
     holds: Ranges<Hold>,
 }
 
-/// What a member does with a record.
+/// A member's acknowledgement type for a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It was processed, or does not exist.
+    /// The record was processed, or does not exist.
     Settle,
-    /// It can't be processed.
+    /// The record can't be processed.
     Reject,
-    /// Somebody else may process it.
+    /// The record may be delivered again.
     Release,
-    /// The member still works on it: its lock begins anew.
+    /// The member is still processing the record, so its lock is renewed.
     Renew,
 }
 
-/// An acknowledgement of records that follow each other.
+/// An acknowledgement of consecutive records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
     /// Offsets of the acknowledged records.
     pub span: Span,
-    /// One for all records, or one for each.
+    /// One verdict for all records, or one per record.
     pub verdicts: Vec<Verdict>,
 }
 
 /// Why acknowledgements are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcknowledgeError {
-    /// No member has got so far yet.
+    /// The record has not been delivered to any member yet.
     NotDelivered,
-    /// The member has not acquired the record, or not any more.
+    /// The member does not hold the record's lock.
     NotAcquired,
 }
 
-/// A batch of the log, as far as it matters here.
+/// The properties of a batch that an acquisition needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchedBatch {
     /// Offsets that the batch covers.
@@ -78,18 +78,18 @@ pub struct FetchedBatch {
     pub is_readable: bool,
 }
 
-/// What a member asks for.
+/// The limits of an acquisition.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
     /// Maximum number of records to acquire; see `is_strict`.
     pub records_max: i64,
-    /// Whether `records_max` holds within a batch too; else it is exceeded by the rest of one.
+    /// Whether `records_max` may split a batch. Otherwise the rest of the last batch may exceed it.
     pub is_strict: bool,
-    /// Records of one range in the response.
+    /// Number of records per acquired range in the response.
     pub range_records: i64,
-    /// Records that all members may have acquired at the same time; never exceeded.
+    /// Hard limit on the records that all members together may hold.
     pub acquired_max: i64,
-    /// How often a record is delivered at most.
+    /// The delivery count limit.
     pub deliveries_max: u16,
     /// Whether the response has no records of other partitions.
     pub is_response_empty: bool,
@@ -112,7 +112,7 @@ impl AcquiredRange {
 }
 
 impl Acquisitions {
-    /// No records are acquired.
+    /// Creates a state without acquired records.
     pub(crate) fn new(revision: u64) -> Acquisitions {
         Acquisitions {
             revision,
@@ -120,17 +120,17 @@ impl Acquisitions {
         }
     }
 
-    /// Number of records that are not available.
+    /// Number of records that are acquired or whose new state is being committed.
     pub(crate) fn count(&self) -> i64 {
         self.holds.iter().map(|(span, _)| span.len()).sum()
     }
 
-    /// Number of records that are not available, and of those that wait for the dead-letter queue.
+    /// Number of records that are acquired, being committed, or waiting for the dead-letter queue.
     pub(crate) fn unfinished_count(&self, stored: &SharePartition) -> i64 {
         self.count() + stored.archiving_count()
     }
 
-    /// First offset that is not excluded.
+    /// The first offset that is available for delivery.
     pub(crate) fn next_offset(&self, stored: &SharePartition) -> i64 {
         let mut offset = stored.start_offset;
         loop {
@@ -146,7 +146,7 @@ impl Acquisitions {
         }
     }
 
-    /// The parts of `span` that can be handed out, each with the number of deliveries before.
+    /// The available parts of `span`, each with its number of earlier deliveries.
     fn available(&self, stored: &SharePartition, span: Span) -> Vec<(Span, u16)> {
         let mut available = Vec::new();
         let mut start = span.start.max(stored.start_offset);
@@ -180,8 +180,8 @@ impl Acquisitions {
         available
     }
 
-    /// Hands out records of `batches`, which were read from offset `from` on. What consumers can't read is settled:
-    /// those changes are returned too.
+    /// Acquires records of `batches`, which were read from offset `from` on. Also returns the
+    /// changes that settle the offsets that consumers can't read.
     pub(crate) fn acquire(
         &mut self,
         stored: &SharePartition,
@@ -201,7 +201,7 @@ impl Acquisitions {
             if count >= wanted.records_max || room <= 0 {
                 break;
             }
-            // A compacted log has holes.
+            // A compacted log has offset gaps.
             let hole = (next, batch.span.start);
             next = batch.span.end;
             let (start, end) = if batch.is_readable {
@@ -257,7 +257,8 @@ impl Acquisitions {
         (acquired, unreadable)
     }
 
-    /// Acknowledges records, all or none. Returns the changes to commit. Locks that are renewed end `lock_ms` after `now`.
+    /// Acknowledges records atomically. Returns the changes to commit. Renewed locks expire
+    /// `lock_ms` after `now`.
     pub(crate) fn acknowledge(
         &mut self,
         stored: &SharePartition,
@@ -276,7 +277,7 @@ impl Acquisitions {
         let mut renewed = Vec::new();
         for acknowledgement in acknowledgements {
             let Span { start, end } = acknowledgement.span;
-            // What is before the start offset was deleted meanwhile.
+            // Records before the start offset were deleted in the meantime.
             let mut next = start.max(stored.start_offset);
             let wanted = Span { start: next, end };
             for (span, hold) in self.holds.within(wanted) {
@@ -327,17 +328,18 @@ impl Acquisitions {
         Ok(changes)
     }
 
-    /// Ends the locks whose time has come. Returns the changes to commit.
+    /// Releases the expired locks. Returns the changes to commit.
     pub(crate) fn expire(&mut self, rules: DeliveryRules, now: Millis) -> Ranges<RecordState> {
         self.release(rules, |_, until| until <= now)
     }
 
-    /// Takes back all records of a member that has gone without a word about them. Returns the changes to commit.
+    /// Releases all records of a member that left without acknowledging them. Returns the changes
+    /// to commit.
     pub(crate) fn abandon(&mut self, member: &str, rules: DeliveryRules) -> Ranges<RecordState> {
         self.release(rules, |holder, _| holder == member)
     }
 
-    /// Takes back records that a member was not sent: that does not count as a delivery.
+    /// Releases records that were never sent to the member, without counting a delivery.
     pub(crate) fn take_back(&mut self, member: &str, acquired: &[AcquiredRange]) {
         for range in acquired {
             let held = self.holds.within(range.span);
@@ -350,7 +352,7 @@ impl Acquisitions {
         }
     }
 
-    /// Releases the records whose holder and end of lock are `due`.
+    /// Releases the records for whose holder and lock expiry `due` is true.
     fn release(
         &mut self,
         rules: DeliveryRules,
@@ -378,7 +380,7 @@ impl Acquisitions {
         }
     }
 
-    /// Called when these changes, made at a revision, are in the stored state.
+    /// Called once these changes, made at `revision`, are in the stored state.
     pub(crate) fn committed(&mut self, revision: u64, changes: &Ranges<RecordState>) {
         if revision != self.revision {
             return;
@@ -393,7 +395,7 @@ impl Acquisitions {
         }
     }
 
-    /// When the next lock ends.
+    /// When the next lock expires.
     pub(crate) fn next_deadline(&self) -> Option<Millis> {
         let holds = self.holds.iter();
         let ends = holds.filter_map(|(_, hold)| match hold {

@@ -19,12 +19,12 @@ use super::{ShareError, Sharing};
 use crate::command::Command;
 use crate::machine::{PartitionMachine, Reply};
 
-/// Time-out of one proposal, and of whoever waits for a commit.
+/// Timeout of one proposal, and of a caller that waits for a commit.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state on which an update was decided.
 pub(super) enum Basis {
-    /// None that the state machine does not check.
+    /// Only the stored state, which the state machine checks.
     Stored,
     /// The acquisitions of one leader epoch.
     Acquisitions(Arc<Sharing>),
@@ -78,11 +78,11 @@ pub(super) struct Commits {
     queue: Mutex<Queue>,
 }
 
-/// A change on its way.
+/// A change that is being committed.
 pub struct Pending(Option<oneshot::Receiver<Result<(), ShareError>>>);
 
 impl Pending {
-    /// There was nothing to change.
+    /// A change that is already complete, because there was nothing to store.
     pub(super) fn done() -> Pending {
         Pending(None)
     }
@@ -110,7 +110,7 @@ impl Commits {
         call(&mut self.queue.lock().unpoisoned().tickets)
     }
 
-    /// Queues a change. It is committed whether or not anybody awaits the result.
+    /// Queues a change. It is committed even if the caller does not await the result.
     pub(super) fn submit(self: &Arc<Self>, update: ShareUpdate, basis: Basis) -> Pending {
         let (reply, outcome) = oneshot::channel();
         let mut queue = self.queue.lock().unpoisoned();
@@ -146,7 +146,7 @@ impl Commits {
         }
     }
 
-    /// Takes what goes into the next entry; `None` ends the task.
+    /// Takes the changes for the next entry; `None` ends the task.
     fn next(&self) -> Option<Vec<Queued>> {
         let mut queue = self.queue.lock().unpoisoned();
         let count = queue.updates.len().min(SHARE_ENTRY_UPDATES_MAX);

@@ -96,15 +96,16 @@ pub struct Sharing {
     /// The only leader epoch in which the acquisitions are valid.
     pub leader_epoch: i32,
     acquisitions: Mutex<Acquisitions>,
-    /// Held by the fetch that reads: a second one would read the same records.
+    /// Held by the fetch that is reading, because a concurrent fetch would read the same records.
     pub reading: AsyncMutex<()>,
     /// Fetches of the group that wait for records.
     pub(crate) waiters: Waiters,
-    /// How often records have become available again.
+    /// The number of times that records have become available again.
     releases: AtomicU64,
-    /// Members have acquired as many records as they may, and fetches wait for some to be settled.
+    /// The limit on acquired records is reached, so fetches wait until some are settled.
     is_full: AtomicBool,
-    /// A change could not be committed: it is unknown which records are settled, and the next fetch begins anew.
+    /// A commit failed, so it is unknown which records are settled. The next fetch rebuilds this
+    /// state.
     is_over: AtomicBool,
 }
 
@@ -126,7 +127,7 @@ impl Sharing {
         self.acquisitions.lock().unpoisoned()
     }
 
-    /// Grows when records become available again.
+    /// A counter that increases when records become available again.
     pub fn releases(&self) -> u64 {
         self.releases.load(Ordering::SeqCst)
     }
@@ -170,7 +171,7 @@ pub struct Shares {
     view: Arc<PartitionView>,
     commits: Arc<Commits>,
     led: Mutex<Led>,
-    /// Zero of [`Millis`].
+    /// The origin of [`Millis`].
     zero: Instant,
 }
 
@@ -188,8 +189,7 @@ impl Shares {
         millis(self.zero.elapsed())
     }
 
-    /// Offset from which on records of the group are not settled, and how many are not; `None` if it has not begun to read
-    /// the partition.
+    /// The group's start offset and lag; `None` if the group has not begun to read the partition.
     pub fn position(&self, group: &str, isolation: Isolation) -> Option<(i64, i64)> {
         let end_offset = self.view.end_offset(isolation);
         let shared = self.view.read();
@@ -197,7 +197,8 @@ impl Shares {
         Some((stored.start_offset, stored.lag(end_offset)))
     }
 
-    /// The group in the leader epoch in which this replica serves; `None` if it has not begun to read the partition.
+    /// The group's state in the leader epoch in which this replica serves; `None` if the group has
+    /// not begun to read the partition.
     pub fn get(&self, group: &str, leader_epoch: i32) -> Option<Arc<Sharing>> {
         let mut led = self.led.lock().unpoisoned();
         if led.leader_epoch < leader_epoch {
@@ -221,7 +222,8 @@ impl Shares {
         })
     }
 
-    /// Where a group starts with `latest`. The offset does not advance while the start is retried.
+    /// A group's start offset with `latest`. The offset does not advance while storing it is
+    /// retried.
     pub fn latest_start(&self, group: &str) -> i64 {
         let latest = self.view.high_watermark();
         let first_fetches = &mut self.led.lock().unpoisoned().first_fetches;
@@ -275,7 +277,7 @@ impl Shares {
         }
     }
 
-    /// Calls the group's acquisitions with its stored state.
+    /// Runs a function on the group's acquisitions and its stored state.
     fn with<T>(
         &self,
         sharing: &Sharing,
@@ -294,7 +296,7 @@ impl Shares {
         Ok(call(&mut acquisitions, stored))
     }
 
-    /// Stores what has become of records that a member has had.
+    /// Stores the new states of records that a member had acquired.
     fn store(
         &self,
         sharing: &Arc<Sharing>,
@@ -311,7 +313,7 @@ impl Shares {
         )
     }
 
-    /// Ends the locks whose time has come, and waits until that is committed.
+    /// Releases the expired locks, and waits until that is committed.
     pub async fn expire(
         &self,
         sharing: &Arc<Sharing>,
@@ -329,7 +331,8 @@ impl Shares {
         self.store(sharing, expired).wait().await
     }
 
-    /// Offset from which on to read for the group; `None` while its members have acquired as many records as they may.
+    /// The next offset to read for the group; `None` while its limit on acquired records is
+    /// reached.
     pub fn next_offset(
         &self,
         sharing: &Sharing,
@@ -345,8 +348,8 @@ impl Shares {
         })
     }
 
-    /// Hands out records to a member, locked for `lock`. Waits until what consumers can't read is settled, and says
-    /// whether there was any.
+    /// Acquires records for a member, locked for `lock`. Waits until the offsets that consumers
+    /// can't read are settled, and returns whether there were any.
     pub async fn acquire(
         &self,
         sharing: &Arc<Sharing>,
@@ -391,24 +394,25 @@ impl Shares {
         }
     }
 
-    /// Takes back what a member has acquired.
+    /// Releases all records that a member has acquired.
     pub(crate) fn abandon(&self, sharing: &Arc<Sharing>, member: &str, rules: DeliveryRules) {
         let abandoned = self.with(sharing, |acquisitions, _| {
             let abandoned = acquisitions.abandon(member, rules);
             (acquisitions.revision, abandoned)
         });
-        // It is committed though nobody waits for that. If it fails, a new leader has all records available.
+        // The commit proceeds without a waiter. If it fails, a new leader makes all records
+        // available.
         if let Ok(abandoned) = abandoned {
             self.store(sharing, abandoned);
         }
     }
 
-    /// Takes back records that a member has acquired and was not sent.
+    /// Releases records that a member has acquired but was never sent.
     pub fn take_back(&self, sharing: &Sharing, member: &str, acquired: &[AcquiredRange]) {
         let taken = self.with(sharing, |acquisitions, _| {
             acquisitions.take_back(member, acquired);
         });
-        // If it fails, a new leader has all records available.
+        // If this fails, a new leader makes all records available.
         if taken.is_ok() {
             sharing.wake();
         }
@@ -422,8 +426,8 @@ impl Shares {
         having.map(|(group, _)| group.clone()).collect()
     }
 
-    /// The first `count_max` records that are to be written to the group's dead-letter queue, and the revision that they
-    /// belong to.
+    /// The first `count_max` records that wait for the group's dead-letter queue, and their
+    /// revision.
     pub fn dead_letters(&self, group: &str, count_max: usize) -> (u64, Vec<DeadLetter>) {
         let shared = self.view.read();
         let Some(stored) = shared.shares.get(group) else {
@@ -444,7 +448,7 @@ impl Shares {
         self.store(sharing, (revision, archived)).wait().await
     }
 
-    /// When the group's next lock ends.
+    /// When the group's next lock expires.
     pub fn next_deadline(&self, sharing: &Sharing) -> Option<Instant> {
         let deadline = sharing.lock().next_deadline()?;
         Some(self.zero + Duration::from_millis(deadline))

@@ -1,7 +1,7 @@
 //! The inter-broker service with which a group coordinator reads and alters a share group's
 //! offsets. The offsets are stored in the partitions, not in the coordinator.
 //!
-//! Partition leaders also use the service to ask partition 0 where a group has to start.
+//! Partition leaders also use the service to query partition 0 for where a group has to start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,16 +21,16 @@ use super::stored::ShareChange;
 use super::tickets::Ticket;
 use crate::{Partition, Partitions};
 
-/// Longer than a partition waits for a commit.
+/// Request timeout. Longer than a partition's commit timeout.
 const TIMEOUT: Duration = Duration::from_secs(12);
 /// How long a ShareFetch waits for the leader of partition 0.
 const IS_ADDED_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time for a dead-letter queue to take what waits for it.
+/// How long to wait for pending records to reach the dead-letter queue.
 const DEAD_LETTERS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between two looks at what waits.
+/// Interval between checks for pending dead letters.
 const DEAD_LETTERS_PAUSE: Duration = Duration::from_millis(50);
 
-/// What the leaders of partitions have answered.
+/// The result of each partition, from its leader.
 pub type Outcomes = BTreeMap<TopicPartition, Result<(), ResponseError>>;
 /// The ticket of each partition. There are none below [`SHARE_TICKETS`].
 pub type Prepared = BTreeMap<TopicPartition, Result<Option<Ticket>, ResponseError>>;
@@ -38,14 +38,15 @@ pub type Prepared = BTreeMap<TopicPartition, Result<Option<Ticket>, ResponseErro
 /// Sent between brokers: never reorder the variants.
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    /// Where is the group, in all partitions with a replica here?
+    /// Requests the group's offsets in all partitions with a replica on the receiving broker.
     Describe { group: String },
-    /// Changes the group in partitions that are led here.
+    /// Changes the group's state in partitions that the receiving broker leads.
     Change {
         group: String,
         changes: Vec<(TopicPartition, ShareChange)>,
     },
-    /// Waits until the group has no records for its dead-letter queue in partitions that are led here.
+    /// Waits until the group has no pending dead letters in partitions that the receiving broker
+    /// leads.
     Clear {
         group: String,
         partitions: Vec<TopicPartition>,
@@ -60,7 +61,7 @@ enum Request {
         group: String,
         changes: Vec<(TopicPartition, (ShareChange, Option<Ticket>))>,
     },
-    /// Asks the leader of partition 0 about another partition. Sent from level 11 on.
+    /// Queries the leader of partition 0 about another partition. Sent from level 11 on.
     IsAdded {
         group: String,
         partition: TopicPartition,
@@ -71,7 +72,7 @@ enum Request {
 #[derive(Debug, Serialize, Deserialize)]
 enum Response {
     Described(Vec<(TopicPartition, SharedOffset)>),
-    /// Kafka's error code for each change or partition, 0 for those that are made or clear.
+    /// Kafka's error code for each change or partition; 0 on success.
     Changed(Vec<i16>),
     /// A ticket or Kafka's error code for each partition.
     Prepared(Vec<Result<Ticket, i16>>),
@@ -82,7 +83,7 @@ enum Response {
 /// A share group's progress in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SharedOffset {
-    /// Epoch of the leader that says so, or -1 from another replica.
+    /// The epoch of the reporting leader, or -1 if another replica reported the offset.
     pub leader_epoch: i32,
     /// All records before this offset are settled.
     pub start_offset: i64,
@@ -171,7 +172,7 @@ impl From<ShareError> for ResponseError {
 }
 
 impl Partitions {
-    /// Where a share group is in the partitions with a replica on this broker.
+    /// A share group's offsets in the partitions with a replica on this broker.
     fn describe_shared(&self, group: &str) -> Vec<(TopicPartition, SharedOffset)> {
         let registry = self.registry();
         let isolation = self.share_settings(group).isolation;
@@ -230,7 +231,7 @@ impl Partitions {
     async fn prepare(&self, group: &str, at: TopicPartition) -> Result<Ticket, ResponseError> {
         let replica = self.replica(at)?;
         let deadline = Instant::now() + DEAD_LETTERS_TIMEOUT;
-        // Without a queue they are dropped in any case.
+        // Without a dead-letter queue, the pending records are dropped anyway.
         let has_dead_letters = || {
             self.share_settings(group).rules.has_dead_letters
                 && !replica.shares.dead_letters(group, 1).1.is_empty()
@@ -271,7 +272,7 @@ impl Partitions {
         }
     }
 
-    /// Asks all brokers where a share group is.
+    /// Requests a share group's offsets from all brokers.
     pub async fn shared_offsets(&self, group: &str) -> SharedOffsets {
         let image = self.image();
         let request = Request::Describe {
@@ -292,7 +293,7 @@ impl Partitions {
                 *newest = offset.max(*newest);
             }
         }
-        // A follower may not know yet that its leader has forgotten the group.
+        // A follower may not know yet that its leader has deleted the group.
         let registry = self.registry();
         by_partition.retain(
             |(topic, index): &TopicPartition, offset: &mut SharedOffset| {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// By first offset: the offset after the last one, and the value of all.
+/// The end offset and the value of each range, by its first offset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "BTreeMap<i64, (i64, V)>")]
 pub struct Ranges<V>(BTreeMap<i64, (i64, V)>);
@@ -47,7 +47,7 @@ impl Span {
         self.end - self.start
     }
 
-    /// The offsets that it shares with another one, if there are any.
+    /// The intersection with another range, unless it is empty.
     pub fn shared_with(self, other: Span) -> Option<Span> {
         let shared = Span {
             start: self.start.max(other.start),
@@ -92,7 +92,7 @@ impl<V: Clone + PartialEq> Ranges<V> {
         Some((Span { start, end }, value))
     }
 
-    /// The ranges within `span`, cut to it.
+    /// The ranges that overlap `span`, clipped to it.
     pub(crate) fn within(&self, span: Span) -> impl Iterator<Item = (Span, &V)> {
         let first = self.at_or_after(span.start).map(|(first, _)| first.start);
         let ranges = self.0.range(first.unwrap_or(span.end)..);
@@ -157,7 +157,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ranges_are_what_each_offset_was_given_last(
+        fn each_offset_has_the_value_that_was_set_last(
             steps in prop::collection::vec((0..40_i64, 0..12_i64, prop::option::of(0..3_u8)), 0..40),
             cut in (0..40_i64, 0..20_i64),
         ) {

@@ -17,7 +17,7 @@ pub const INITIAL: i32 = 0;
 /// Epoch with which a session ends.
 pub const FINAL: i32 = -1;
 
-/// A partition of a topic by its id.
+/// A topic id and a partition index.
 pub type TopicPartition = (Uuid, i32);
 
 /// Group and member.
@@ -34,7 +34,7 @@ struct Session {
     fetches: usize,
 }
 
-/// What a request adds to its session, and removes from it.
+/// The partitions that a request adds to its session and removes from it.
 #[derive(Clone, Debug, Default)]
 pub struct SessionChange {
     /// Partitions to add to the session.
@@ -62,8 +62,8 @@ impl ShareSessions {
         self.sessions.lock().unpoisoned()
     }
 
-    /// Begins a session in place of the member's last one, or goes on with it. Returns its partitions.
-    /// They take turns at the first place, so that none starves.
+    /// Opens a session in place of the member's previous one, or continues it. Returns its
+    /// partitions in rotating order, so that none starves.
     pub fn fetch(
         &self,
         key: &SessionKey,
@@ -111,7 +111,7 @@ impl ShareSessions {
         Ok(partitions)
     }
 
-    /// Goes on with a session in a request that only acknowledges.
+    /// Advances a session for a ShareAcknowledge request.
     pub fn acknowledge(&self, key: &SessionKey, epoch: i32) -> Result<(), ResponseError> {
         match epoch {
             INITIAL => Err(ResponseError::InvalidShareSessionEpoch),
@@ -119,14 +119,14 @@ impl ShareSessions {
         }
     }
 
-    /// Ends a session. Returns its partitions.
+    /// Closes a session. Returns its partitions.
     pub fn end(&self, key: &SessionKey) -> Result<Vec<TopicPartition>, ResponseError> {
         let ended = self.lock().remove(key);
         let ended = ended.ok_or(ResponseError::ShareSessionNotFound)?;
         Ok(ended.partitions.into_iter().collect())
     }
 
-    /// Ends the sessions of a connection that is closed.
+    /// Closes the sessions of a closed connection.
     pub fn disconnect(&self, connection: u64) -> Vec<(SessionKey, Vec<TopicPartition>)> {
         let mut sessions = self.lock();
         let closed = sessions.extract_if(|_, session| session.connection == connection);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_names_its_partitions_once_and_then_what_changes() {
+    fn a_member_lists_its_partitions_once_and_then_only_the_changes() {
         let sessions = ShareSessions::new(SHARE_SESSIONS_MAX);
         let fetch = |epoch, change| {
             let partitions = sessions.fetch(&key("a"), epoch, 7, &change)?;
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_take_turns_when_fetches_and_acknowledgements_alternate() {
+    fn partitions_rotate_when_fetches_and_acknowledgements_alternate() {
         let sessions = ShareSessions::new(1);
         let firsts = [0, 2, 4].map(|epoch| {
             let partitions = sessions.fetch(&key("a"), epoch, 7, &change(&[0, 1], &[]));
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_end_with_their_connection_and_are_bounded() {
+    fn sessions_close_with_their_connection_and_are_bounded() {
         let sessions = ShareSessions::new(SHARE_SESSIONS_MAX);
         for number in 0..SHARE_SESSIONS_MAX {
             let connection = number as u64 % 2;

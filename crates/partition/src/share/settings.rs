@@ -13,7 +13,7 @@ use drave_metadata::state::image::Image;
 use super::undeliverable::DeliveryRules;
 use crate::isolation::Isolation;
 
-/// How records are delivered to a share group.
+/// The delivery settings of a share group.
 #[derive(Clone, Copy, Debug)]
 pub struct ShareSettings {
     /// `share.record.lock.duration.ms`
@@ -31,12 +31,12 @@ pub struct ShareSettings {
 }
 
 impl ShareSettings {
-    /// How long a member has a record to itself, as Kafka's messages say it.
+    /// The acquisition lock duration in ms, as Kafka's responses report it.
     pub fn lock_ms(&self) -> i32 {
         i32::try_from(self.lock.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Those of one group.
+    /// The effective settings of `group`.
     pub(crate) fn of(group: &str, image: &Image, config: &Config) -> ShareSettings {
         let bounds = Bounds::of(config);
         let number = |name| bounds.value(image, group, name);

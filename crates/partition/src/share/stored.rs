@@ -19,13 +19,14 @@ pub enum RecordState {
         /// Number of deliveries so far.
         deliveries: u16,
     },
-    /// It is never delivered again: acknowledged, or archived.
+    /// The record is acknowledged or archived, and never delivered again.
     Settled,
-    /// It is not delivered again, and settled when it is in the dead-letter queue. From feature level 6 on.
+    /// The record is not delivered again, and is settled once it is in the dead-letter queue. From
+    /// feature level 6 on.
     Archiving {
-        /// How often it was delivered.
+        /// Number of deliveries.
         deliveries: u16,
-        /// A consumer has rejected it.
+        /// Whether a consumer has rejected the record.
         is_rejected: bool,
     },
 }
@@ -33,7 +34,7 @@ pub enum RecordState {
 /// State of a partition for one share group, as Kafka's share-partition. Persisted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharePartition {
-    /// Another one each time that the start offset is set: acknowledgements from before don't count.
+    /// Changes whenever the start offset is set, which invalidates earlier acknowledgements.
     pub revision: u64,
     /// All records before it are settled.
     pub start_offset: i64,
@@ -66,7 +67,7 @@ pub enum ShareChange {
         /// The first offset to deliver.
         start_offset: i64,
     },
-    /// Stores what has become of records that were acquired at this revision.
+    /// Stores the new states of records that were acquired at this revision.
     Store {
         /// The [`SharePartition::revision`] at which the records were acquired.
         revision: u64,
@@ -78,7 +79,7 @@ pub enum ShareChange {
         /// The first offset to deliver.
         start_offset: i64,
     },
-    /// Forgets the group.
+    /// Deletes the group's state.
     Delete,
     /// [`ShareChange::Begin`] in partition 0. Written from level 11 on.
     BeginTopic {
@@ -107,12 +108,12 @@ impl SharePartitions {
         self.by_group.iter()
     }
 
-    /// Whether there was never a share group.
+    /// Whether the partition has never had a share group.
     pub(crate) fn is_unused(&self) -> bool {
         self.last_revision == 0
     }
 
-    /// Applies a change; false if it came too late, or there are too many groups.
+    /// Applies a change. Returns `false` if it is outdated, or there are too many groups.
     pub(crate) fn apply(&mut self, update: ShareUpdate, log_start_offset: i64) -> bool {
         let ShareUpdate { group, change } = update;
         let (start_offset, partitions) = match change {
@@ -172,7 +173,7 @@ impl SharePartition {
     fn store(&mut self, records: &Ranges<RecordState>) {
         for (span, state) in records.iter() {
             let known = self.records.within(span);
-            // Whatever order changes come in, a record never becomes available again.
+            // A record never becomes available again, regardless of the order of the changes.
             let kept = known.filter(|(_, before)| match before {
                 RecordState::Available { .. } => false,
                 RecordState::Archiving { .. } => *state != RecordState::Settled,
@@ -198,7 +199,7 @@ impl SharePartition {
         rest.len() - settled.map(|(span, _)| span.len()).sum::<i64>()
     }
 
-    /// Moves the start offset over settled records, and over those that are deleted.
+    /// Advances the start offset past settled and deleted records.
     fn advance(&mut self, log_start_offset: i64) {
         self.start_offset = self.start_offset.max(log_start_offset);
         while let Some((span, RecordState::Settled)) = self.records.at_or_after(self.start_offset)

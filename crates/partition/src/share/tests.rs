@@ -19,7 +19,7 @@ const ACQUIRED_MAX: i64 = 12;
 const LOCK_MS: Millis = 10;
 const END: i64 = 40;
 
-/// What becomes of a record that a member has.
+/// A member's action on an acquired record.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Deed {
     Accept,
@@ -40,7 +40,7 @@ enum Step {
         count: i64,
         deed: Deed,
     },
-    /// The oldest change that waits is committed, by an entry that may be in the log twice.
+    /// Commits the oldest pending change, with an entry that may be in the log twice.
     Commit {
         is_repeated: bool,
     },
@@ -50,22 +50,22 @@ enum Step {
     Leave {
         member: u8,
     },
-    /// Another replica leads, with the first so many of the changes that wait.
+    /// Fails over to another replica, after committing the first `committed` pending changes.
     ChangeLeader {
         committed: usize,
     },
     DeleteRecords {
         offset: i64,
     },
-    /// The first records that wait for the dead-letter queue are written there.
+    /// Writes the first pending dead letters to the dead-letter queue.
     Archive {
         count: usize,
     },
 }
 
-/// A share-partition with its leader, and what its members have seen.
+/// A share-partition with its leader, and the deliveries that its members have seen.
 struct Simulation {
-    /// Batches that exist; false for those that no consumer reads.
+    /// The batches in the log, including those that no consumer reads.
     batches: Vec<FetchedBatch>,
     stored: SharePartitions,
     rules: DeliveryRules,
@@ -73,15 +73,15 @@ struct Simulation {
     leader: Acquisitions,
     now: Millis,
     waiting: VecDeque<(u64, Ranges<RecordState>)>,
-    /// Holder and end of each lock of the present leader.
+    /// Holder and expiry time of each lock on the current leader.
     locks: BTreeMap<i64, (String, Millis)>,
-    /// Accepted or rejected, and committed.
+    /// Offsets whose acceptance or rejection is committed.
     settled: BTreeSet<i64>,
-    /// Those of them that were accepted.
+    /// The settled offsets that were accepted.
     accepted: BTreeSet<i64>,
-    /// Accepted or rejected by the changes that wait.
+    /// Offsets that the pending changes accept or reject.
     settling: VecDeque<(Deed, Vec<i64>)>,
-    /// What is in the dead-letter queue.
+    /// Offsets in the dead-letter queue.
     dead_letters: BTreeSet<i64>,
     deliveries: BTreeMap<i64, u16>,
 }
@@ -196,7 +196,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Acknowledges the first records that a member has.
+    /// Acknowledges the first records that a member holds.
     fn acknowledge(&mut self, member: &str, count: i64, deed: Deed) -> Result<(), TestCaseError> {
         let held = self.locks.iter().filter(|(_, lock)| lock.0 == member);
         let held: Vec<i64> = held
@@ -221,7 +221,7 @@ impl Simulation {
         let group = self.stored.get(GROUP).unwrap();
         let lock = (self.now, LOCK_MS);
         let outcome = (self.leader).acknowledge(group, member, &acknowledgements, self.rules, lock);
-        // Nothing changes for those that are deleted, or out of deliveries.
+        // Records that are deleted or have reached the delivery limit don't change.
         let is_past = held.iter().any(|offset| *offset < group.start_offset);
         prop_assert!(outcome.is_ok() == is_valid || is_past, "{:?}", outcome);
         if let Ok(changes) = outcome {
@@ -352,7 +352,7 @@ fn partition_0_knows_which_partitions_were_added_until_the_group_is_deleted() {
 }
 
 #[test]
-fn records_that_were_not_sent_after_all_were_not_delivered() {
+fn releasing_unsent_records_does_not_count_as_a_delivery() {
     let mut simulation = Simulation::new(&[(5, 9)], false);
     let (group, batches) = (simulation.stored.get(GROUP).unwrap(), &simulation.batches);
     let acquire = |leader: &mut Acquisitions, member: &str| {
@@ -363,7 +363,7 @@ fn records_that_were_not_sent_after_all_were_not_delivered() {
     let leader = &mut simulation.leader;
     let acquired = acquire(leader, "first");
     assert_eq!(acquired.len(), 1);
-    // Another member's records stay with it.
+    // Another member can't release these records.
     leader.take_back("second", &acquired);
     assert_ne!(acquire(leader, "second"), acquired);
     leader.take_back("first", &acquired);
@@ -392,7 +392,7 @@ fn steps() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn a_poison_record_gets_no_other_record_archived(
+    fn a_poison_record_causes_no_other_record_to_be_archived(
         sizes in prop::collection::vec((1..7_i64, Just(9)), 1..4),
         poison in prop::collection::btree_set(0..END, 1..4),
         deliveries_max in 2..=10_u16,
@@ -416,7 +416,7 @@ proptest! {
     }
 
     #[test]
-    fn each_record_is_delivered_until_it_is_accepted_or_out_of_deliveries(
+    fn each_record_is_delivered_until_it_is_accepted_or_reaches_the_delivery_limit(
         sizes in prop::collection::vec((1..7_i64, 0..9_u8), 1..9),
         steps in prop::collection::vec(steps(), 0..120),
         has_dead_letters: bool,
@@ -425,7 +425,7 @@ proptest! {
         for step in steps {
             simulation.step(step)?;
         }
-        // Somebody accepts everything that is left.
+        // A member accepts all remaining records.
         for _ in 0..10 * END {
             simulation.now += LOCK_MS;
             while !simulation.waiting.is_empty() {

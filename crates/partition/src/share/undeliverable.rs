@@ -10,17 +10,17 @@ use std::sync::atomic::AtomicU64;
 use super::ranges::{Ranges, Span};
 use super::stored::{RecordState, SharePartition};
 
-/// What becomes of records that nobody accepts.
+/// The handling of records that no consumer accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeliveryRules {
-    /// How often a record is delivered at most.
+    /// The delivery count limit.
     pub deliveries_max: u16,
     /// Whether undeliverable records go to a dead-letter queue.
     pub has_dead_letters: bool,
 }
 
 impl DeliveryRules {
-    /// State of a record that was released after so many deliveries.
+    /// State of a record that was released after `deliveries` deliveries.
     pub(super) fn released(self, deliveries: u16) -> RecordState {
         if deliveries < self.deliveries_max {
             RecordState::Available { deliveries }
@@ -29,7 +29,7 @@ impl DeliveryRules {
         }
     }
 
-    /// State of a record that a consumer has rejected after so many deliveries.
+    /// State of a record that a consumer rejected after `deliveries` deliveries.
     pub(super) fn rejected(self, deliveries: u16) -> RecordState {
         self.undeliverable(deliveries, true)
     }
@@ -53,16 +53,16 @@ pub struct DeadLetter {
     pub offset: i64,
     /// Number of times that the record was delivered.
     pub deliveries: u16,
-    /// A consumer has rejected it; else its deliveries are used up.
+    /// Whether a consumer rejected the record. Otherwise it reached the delivery limit.
     pub is_rejected: bool,
 }
 
-/// What has become of dead letters on a broker, for metrics.
+/// A broker's dead-letter counters, for metrics.
 #[derive(Debug, Default)]
 pub struct DeadLetterCounts {
     /// Records written to a dead-letter queue.
     pub written: AtomicU64,
-    /// The group's dead-letter queue can't take them.
+    /// Records dropped because the group's dead-letter queue can't accept them.
     pub dropped: AtomicU64,
 }
 

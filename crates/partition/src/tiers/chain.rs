@@ -52,13 +52,13 @@ pub struct Extent {
 pub struct Node {
     /// 0 for a block.
     pub level: u8,
-    /// Never empty. The first batch can begin earlier or later.
+    /// The offsets of the node; never empty. The first batch can begin earlier or later.
     pub offsets: Range<i64>,
     /// The size of all its batches. 0 for a page that was cut while it was unreadable.
     pub bytes: u64,
     /// The greatest timestamp of its records, or -1.
     pub timestamp_max: i64,
-    /// The same, with the time of the upload for batches without timestamps.
+    /// As `timestamp_max`, but with the upload time for batches without timestamps.
     pub retained_since_ms: i64,
     /// The least and greatest [`ObjectId::stamp`] of this node and of those below it.
     pub stamps: (u32, u32),
@@ -69,7 +69,7 @@ pub struct Node {
 /// Nodes with consecutive offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chain {
-    /// Ascending by offset.
+    /// The root nodes, ascending by offset.
     pub nodes: Vec<Node>,
     /// The round of compaction that the log had when the chain was begun.
     pub first_round: u64,

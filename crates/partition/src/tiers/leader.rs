@@ -126,8 +126,8 @@ impl Partition {
 }
 
 impl Partitions {
-    /// The brokers that need uploaded records to leave their disks early. Another broker's reserve
-    /// is taken to be the same share of its disk as this broker's.
+    /// The brokers that need uploaded records evicted early. Another broker's reserve is assumed to
+    /// be the same share of its disk as this broker's.
     pub fn brokers_under_pressure(&self) -> Vec<u32> {
         let share = 2.0 * self.disk.reserve() as f64 / self.disk.room().total.max(1) as f64;
         let disks = self.metadata.capacity.disks.load();

@@ -44,7 +44,7 @@ pub enum ChainKind {
 pub enum Edit {
     /// Adds a node in place of those that it covers.
     Put(ChainKind, Node),
-    /// Begins a chain anew. The stable chain must be empty.
+    /// Restarts a chain. The stable chain must be empty.
     Begin(ChainKind, Synced),
     /// The chain has reached the uncompacted part of the log.
     Sync(ChainKind, Synced),
@@ -87,7 +87,7 @@ pub(crate) enum TierChange {
         start_offset: i64,
         nodes: Vec<Node>,
     },
-    /// Cuts the stable chain down to these of its nodes, so that later records are uploaded again.
+    /// Truncates the stable chain to these nodes, so that later records are uploaded again.
     Rewind {
         after: Option<ObjectId>,
         nodes: Vec<Node>,

@@ -1,6 +1,6 @@
 //! The replicated state of a partition's records in remote storage. `drave-remote` does the I/O.
 //!
-//! The [`manifest`] says which object holds which offsets. A listing of the bucket never does.
+//! Only the [`manifest`] maps offsets to objects; a listing of the bucket is never used for that.
 //!
 //! 1. The leader commits `Prepare` with a random object id. The collector now keeps that object.
 //! 2. It uploads the object, which can hold the blocks of many partitions, and checks it.

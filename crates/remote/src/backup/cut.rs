@@ -34,7 +34,8 @@ enum Commits {
 }
 
 impl PeerRequest for Commits {
-    /// Also whether the coordinator has transactional ids. `None` is a failure.
+    /// The response also reports whether the coordinator has transactional ids. `None` is a
+    /// failure.
     type Response = Option<(Quiescence, bool)>;
     const SERVICE: Service = Service::RemoteCommits;
 
@@ -133,7 +134,7 @@ impl Ends {
 }
 
 pub(super) struct Cut {
-    /// It has all transactions that were acknowledged before this time, in ms since 1970.
+    /// The cut has all transactions that were acknowledged before this time, in ms since 1970.
     pub at_ms: i64,
     pub has_transactional_ids: bool,
     /// Valid only if a quorum later confirms each leader epoch.

@@ -59,7 +59,7 @@ pub(super) fn has_lost_records(
 
 pub(super) struct Times {
     pub begun_ms: i64,
-    /// When the last leader had reported.
+    /// When the last leader's report arrived.
     pub reported_ms: i64,
     pub history_ms: i64,
 }

@@ -1,4 +1,4 @@
-//! The requests with which the controller gathers the manifests from the partitions' leaders.
+//! The requests with which the controller collects the manifests from the partitions' leaders.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ struct Manifests {
 }
 
 impl PeerRequest for Manifests {
-    /// Each with its group and leader epoch.
+    /// The manifests, each with its group and leader epoch.
     type Response = Vec<((u64, i32), Arc<Manifest>)>;
     const SERVICE: Service = Service::RemoteManifests;
 

@@ -49,13 +49,13 @@ use crate::problems::Activity;
 use crate::status::LOST_AT_MS;
 use crate::{Remote, TICK};
 
-/// The previous catalog is given up after it was missing or corrupt in this many rounds.
+/// The previous catalog is abandoned after it was missing or corrupt in this many rounds.
 const DAMAGED_READS_MAX: u32 = 8;
 /// Consecutive incomplete catalogs after which the next round no longer begins early.
 const EARLY_ROUNDS_MAX: u32 = 4;
 /// The longest wait for uploads, and the longest pause after an incomplete round.
 const WAIT_MAX: Duration = Duration::from_secs(15);
-/// The base is read back once in this many rounds. The others check only its size.
+/// The base is read back once in this many rounds. The other rounds check only its size.
 const BASE_READ_ROUNDS: u64 = 16;
 /// A backup that lacks a consistent point for this long is reported as a problem.
 const POINT_WAIT: Duration = Duration::from_secs(60);

@@ -35,7 +35,7 @@ pub(crate) enum Request {
     Committed(u64, Option<Position>),
     /// Reads the share groups of the partitions with these Raft groups.
     Shares(Vec<u64>),
-    /// Stores those offsets that the group lacks.
+    /// Stores the offsets that the group lacks.
     Store(String, TopicCommit),
     /// Creates a share group, unless its id is in use.
     CreateShareGroup(String),

@@ -163,7 +163,7 @@ impl Partitions<'_> {
                     manifest.end(ChainKind::Unstable) < before.end(ChainKind::Unstable);
                 match fit(&point, manifest, *markers) {
                     Fit::Behind | Fit::Overtaken if is_rewound => return None,
-                    // An incomplete manifest would also withhold the records from before the point.
+                    // An incomplete manifest would also omit the records from before the point.
                     Fit::Overtaken if point.manifest.is_none() && is_incomplete => return None,
                     Fit::Overtaken if point.manifest.is_none() => point.manifest = Some(before),
                     _ => {}

@@ -1,4 +1,4 @@
-//! The bytes of a catalog. Pure.
+//! The encoding of a catalog. Pure.
 //!
 //! A *delta* is a whole catalog that is compressed with the record of an earlier one, its *base*,
 //! as the dictionary. Its size therefore follows the changes since the base, and a reader needs at
@@ -22,7 +22,7 @@ use crate::format::{Key, VERSION};
 const FULL_MAGIC: &[u8] = b"DRAVE-C";
 const DELTA_MAGIC: &[u8] = b"DRAVE-P";
 const EXTENDED_VERSION: u8 = 2;
-/// The deltas of one base.
+/// Maximum number of deltas per base.
 const DELTAS_MAX: u64 = scaled!(120, 3);
 /// Stands for the catalog's own time, so that the bytes of an idle partition do not change.
 const CURRENT_MS: i64 = -1;
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_of_a_catalog_of_10_000_partitions_follows_the_changes() {
+    fn the_size_of_a_catalog_of_10_000_partitions_is_proportional_to_its_changes() {
         let mut catalog = catalog(10_000, 0..80);
         let (full, base) = catalog.encode(None);
         for (changed, fraction) in [(0, 1_000), (100, 50)] {

@@ -18,13 +18,13 @@ pub struct History {
     pub(crate) forgotten_at_ms: i64,
     /// When the controller last noticed a round of compaction, in ms since 1970.
     pub(crate) compacted_at_ms: i64,
-    /// Oldest first. Each ends at the start offset of the next one, or of the log.
+    /// The deletions, oldest first. Each ends at the start offset of the next one, or of the log.
     pub(crate) deletions: Vec<Deletion>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Deletion {
-    /// When the controller noticed the last part of it, in ms since 1970.
+    /// When the controller noticed the last part of this deletion, in ms since 1970.
     pub at_ms: i64,
     /// The log start offset before the deletion, and the nodes with the deleted records.
     pub manifest: Arc<Manifest>,

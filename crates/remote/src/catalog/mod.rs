@@ -24,7 +24,7 @@ const GRACE_INTERVALS: u64 = 2;
 /// The contents of the bucket at one time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Catalog {
-    /// Determines its key.
+    /// The id, which determines the catalog's key.
     pub id: CatalogId,
     /// The cluster that wrote it.
     pub cluster_id: Uuid,
@@ -104,7 +104,7 @@ pub struct GroupOffset {
     pub group: String,
     /// The next offset to consume.
     pub offset: i64,
-    /// The client's text.
+    /// The client's commit metadata.
     pub metadata: String,
 }
 
@@ -119,7 +119,7 @@ pub struct TopicBackup {
     pub replication_factor: u16,
     /// When the controller found the topic deleted, in ms since 1970.
     pub deleted_at_ms: Option<i64>,
-    /// By partition index.
+    /// The partitions, by index.
     pub partitions: Vec<PartitionBackup>,
     /// The brokers' defaults of the configs for retention, compaction and tiering.
     pub defaults: Arc<Configs>,
@@ -133,7 +133,7 @@ pub struct TopicBackup {
 /// A partition in the bucket.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PartitionBackup {
-    /// Locates its records.
+    /// The manifest that locates the partition's records.
     pub manifest: Arc<Manifest>,
     /// The manifest has all records that were acknowledged before this time, in ms since 1970.
     /// It is 0 while existing records are first uploaded, or are uploaded again.

@@ -28,13 +28,13 @@ use crate::format::{DATA_FOLDER, Key};
 use crate::waste::{is_sparse, wasted_bytes};
 use crate::{Remote, TICK};
 
-/// Checks that run on a broker.
+/// Maximum number of concurrent checks on a broker.
 const RUNNING_MAX: usize = 2;
-/// Checks whose reports a broker keeps.
+/// Maximum number of reports that a broker keeps.
 const JOBS_MAX: usize = 8;
 /// A job is dropped if no client has polled it for this long.
 const POLL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Orphans that are reported by key.
+/// Maximum number of orphans that are reported by key.
 const ORPHANS_LISTED_MAX: usize = 1000;
 
 struct Job {

@@ -25,7 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// A topic id and a partition index.
 pub(super) type PartitionId = (Uuid, usize);
 
-/// What is wrong with an object.
+/// The reason why an object is unreadable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
     Missing,
@@ -44,7 +44,7 @@ impl Fault {
     }
 }
 
-/// Repeats a failed call, so that a long check survives a brief outage.
+/// Retries a failed call, so that a long check survives a brief outage.
 pub(super) async fn retry<T, F: Future<Output = Result<T, RemoteError>>>(
     attempt: impl Fn() -> F,
 ) -> Result<T, RemoteError> {
@@ -62,7 +62,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, RemoteError>>>(
 #[derive(Default)]
 pub(super) struct References {
     pub topic: String,
-    /// Oldest first.
+    /// The manifests, oldest first.
     pub manifests: Vec<Arc<Manifest>>,
 }
 

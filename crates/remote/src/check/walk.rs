@@ -17,7 +17,7 @@ use crate::error::RemoteError;
 use crate::format::Key;
 use crate::rate::RateLimit;
 
-/// Requests that are in flight.
+/// Maximum number of requests in flight.
 const REQUESTS_MAX: usize = 8;
 /// This many unreadable nodes are rechecked together. As many confirmed ones end the check.
 const FAULTS_MAX: usize = 4096;
@@ -81,7 +81,7 @@ pub(super) struct Walk<'a> {
     is_quick: bool,
     report: &'a Mutex<CheckReport>,
     rate: RateLimit,
-    /// For a quick check. The sizes in a listing can be stale.
+    /// Object sizes for a quick check, because the sizes in a listing can be stale.
     sizes: BTreeMap<ObjectId, OnceCell<u64>>,
     suspects: Vec<(Visit, Fault)>,
     /// The nodes that are referenced and unreadable.

@@ -11,12 +11,12 @@ use crate::bucket::Bucket;
 use crate::error::RemoteError;
 use crate::format::Key;
 
-/// Requests that are in flight.
+/// Maximum number of requests in flight.
 const REQUESTS_MAX: usize = 8;
 /// The marker is checked again after this many deletions.
 const DELETIONS_PER_CHECK: usize = 256;
 
-/// What the last search has found, each with the time since which all searches have found it.
+/// The candidates of the last search, each with the time since which every search has found it.
 pub(super) struct Candidates<T>(Vec<(T, Instant)>);
 
 impl<T> Default for Candidates<T> {
@@ -44,7 +44,7 @@ impl<T: Copy + Ord> Candidates<T> {
     }
 }
 
-/// Deletes objects. One that cannot be deleted does not keep the others.
+/// Deletes objects. A failed deletion does not block the others.
 pub(super) async fn delete(bucket: &Bucket, keys: Vec<Key>) -> Result<(), RemoteError> {
     let (mut deleted, mut count, mut first) = (0, 0, None);
     for some in keys.chunks(DELETIONS_PER_CHECK) {
@@ -91,7 +91,7 @@ mod tests {
     use crate::tree_tests::object;
 
     #[tokio::test]
-    async fn an_undeletable_object_does_not_keep_the_others() {
+    async fn an_undeletable_object_does_not_block_other_deletions() {
         let root = tempfile::tempdir().unwrap();
         let config = Config {
             remote_log_storage_url: Some(format!("file://{}", root.path().display())),

@@ -52,12 +52,12 @@ pub(super) struct Entry {
     pub rank: Rank,
     pub bytes: u32,
     pub usage: Usage,
-    /// In seconds since 1970.
+    /// When the object is due for examination, in seconds since 1970.
     pub due_at: u32,
 }
 
 impl Entry {
-    /// The digest of a segment is the sum of these.
+    /// A segment's digest is the sum of its entries' digests.
     fn digest(&self) -> u64 {
         let (Rank(a, b, c), size) = (self.rank, self.bytes.into());
         let mix = |sum: u64, part: u64| {
@@ -90,9 +90,9 @@ pub(super) struct Window {
 
 /// The objects that a search examines.
 pub(super) struct Batch {
-    /// Ascending. Every listed object in them has an entry.
+    /// The examined ranges, ascending. Every listed object in them has an entry.
     ranges: Vec<Range<Rank>>,
-    /// Ascending.
+    /// The listed objects, ascending by rank.
     pub entries: Vec<Entry>,
     /// The start of the next window.
     pub end: Rank,
@@ -129,7 +129,7 @@ impl Batch {
 }
 
 pub(super) struct Ledger {
-    /// By their first ranks, from [`Rank::FIRST`] on.
+    /// The segments by first rank, from [`Rank::FIRST`] on.
     segments: BTreeMap<Rank, Segment>,
     /// The objects in the last listing.
     listed: usize,

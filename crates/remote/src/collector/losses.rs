@@ -10,7 +10,7 @@ use super::walk::Visit;
 use crate::Remote;
 use crate::error::RemoteError;
 
-/// After this many lost nodes, the listing is believed. The leaders check again.
+/// After this many lost nodes, the listing is trusted. The leaders check again.
 const CONFIRMATIONS_MAX: usize = 64;
 /// With more suspect stamps, the next search examines all objects.
 const STAMPS_MAX: usize = 4_096;
@@ -18,7 +18,7 @@ const STAMPS_MAX: usize = 4_096;
 /// The losses that one search has found.
 #[derive(Default)]
 pub(super) struct Losses {
-    /// Describes the first one.
+    /// The error of the first lost object.
     pub error: Option<RemoteError>,
     /// The offsets among which objects are lost, by group.
     pub offsets: BTreeMap<u64, Range<i64>>,
@@ -83,7 +83,7 @@ impl Losses {
         Ok(())
     }
 
-    /// Has the next search examine the suspects again.
+    /// Marks the suspects as due, so that the next search examines them again.
     pub(super) fn touch(&self, ledger: &mut Ledger) {
         if self.stamps.len() == STAMPS_MAX {
             ledger.touch_stamps((0, u32::MAX));

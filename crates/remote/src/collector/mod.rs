@@ -72,7 +72,7 @@ struct Collector<'a> {
     remote: &'a Remote,
     publisher: &'a Publisher,
     ledger: Ledger,
-    /// Those of the last search.
+    /// The references of the last search.
     references: Option<References>,
     may_repack: bool,
     doomed: Candidates<Rank>,
@@ -202,7 +202,8 @@ impl Collector<'_> {
             .count(references_of(remote, &published), window, now_seconds)
             .await?;
         let (mut unused, mut sparse) = self.judge(&store, &mut batch, now_seconds).await?;
-        // After the verdicts, because this counts the same nodes again. No leader can repair them.
+        // Runs after the verdicts, because it counts the same nodes again. No leader can repair
+        // these losses.
         let repairs = std::mem::take(&mut losses.offsets);
         let earlier = earlier_references(&published);
         losses.search(remote, &earlier, &mut batch).await?;
@@ -379,7 +380,7 @@ fn earlier_references(published: &Published) -> References {
     references
 }
 
-/// Without a readable footer, any waste could be a block.
+/// Whether an object has an unused block. Without a readable footer, any waste could be a block.
 async fn has_unused_block(store: &Store, entry: &Entry) -> Result<bool, StoreError> {
     let (key, end) = (
         Key::Data(entry.rank.object()).to_string(),

@@ -24,11 +24,11 @@ pub(super) struct Owner {
 #[derive(Default)]
 pub(super) struct Versions {
     pub owner: Option<Owner>,
-    /// With an owner, the first is the current one.
+    /// The partition's manifests. If it has an owner, the first is the current one.
     pub manifests: Vec<Arc<Manifest>>,
 }
 
-/// By topic id and partition index.
+/// The references by topic id and partition index.
 #[derive(Default)]
 pub(super) struct References(pub BTreeMap<(Uuid, usize), Versions>);
 
@@ -85,7 +85,8 @@ impl References {
     }
 }
 
-/// Reads only the pages whose stamps include one of the batch.
+/// Counts the references into a batch. Reads only the pages whose stamp range includes one of its
+/// objects.
 pub(super) struct Census<'a> {
     walk: Walk<'a>,
     owners: Vec<Option<&'a Owner>>,

@@ -106,7 +106,7 @@ impl<T> Entry<T> {
 
 struct Entries<T> {
     by_key: BTreeMap<CacheKey, Arc<Entry<T>>>,
-    /// Oldest first, with their sizes.
+    /// The unpinned entries with their sizes, oldest first.
     unpinned: VecDeque<(CacheKey, usize)>,
     unpinned_bytes: usize,
 }

@@ -147,7 +147,7 @@ async fn catalog_of(remote: &Remote, restore: &Restore) -> Result<Arc<Catalog>, 
     Ok(known.insert((restore.id, Arc::new(catalog))).1.clone())
 }
 
-/// Notes the outcome of an attempt, and returns whether it has succeeded.
+/// Records the outcome of an attempt, and returns whether it succeeded.
 fn report(remote: &Remote, group: GroupId, outcome: Result<(), RemoteError>) -> bool {
     // The error names the bucket, and `/health` needs no authentication.
     let summary = outcome.as_ref().map_err(|_| "see the broker's log");
@@ -167,7 +167,7 @@ fn report(remote: &Remote, group: GroupId, outcome: Result<(), RemoteError>) -> 
     outcome.is_ok()
 }
 
-/// An image with everything that was committed before the call.
+/// An image with all changes that were committed before the call.
 async fn current_image(remote: &Remote) -> Result<Arc<Image>, RemoteError> {
     remote.bucket.url()?;
     let metadata = &remote.metadata;
@@ -192,7 +192,7 @@ async fn current_image(remote: &Remote) -> Result<Arc<Image>, RemoteError> {
     }
 }
 
-/// Clients retry only after a failure that can pass.
+/// Clients retry only after a transient failure.
 impl From<RemoteError> for Refusal {
     fn from(error: RemoteError) -> Refusal {
         let code = match &error {
@@ -209,7 +209,7 @@ fn refused(message: impl Into<String>) -> RemoteError {
     Refusal::new(ResponseError::PolicyViolation, message).into()
 }
 
-/// A failure that a later attempt may not have.
+/// A transient failure.
 fn unavailable(cause: impl ToString) -> RemoteError {
     Refusal::new(ResponseError::RequestTimedOut, cause.to_string()).into()
 }

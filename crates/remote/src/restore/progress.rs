@@ -1,4 +1,4 @@
-//! Gathers the progress of a restore from the partitions' leaders and the controller.
+//! Collects the progress of a restore from the partitions' leaders and the controller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

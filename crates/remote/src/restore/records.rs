@@ -226,7 +226,7 @@ impl Task {
                 for part in parts {
                     match part {
                         Ok(block) => {
-                            // A later attempt would take a repaired gap for a skipped one.
+                            // A later attempt would mistake a repaired gap for a skipped one.
                             let last = Batches::of(&block.batches).last();
                             let end = last
                                 .map_or(0, |it| it.base_offset().saturating_add(it.offset_count()));

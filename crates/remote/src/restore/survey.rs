@@ -42,7 +42,7 @@ pub(super) struct Subject<'a> {
     pub until_ms: Option<i64>,
     /// The offset up to which earlier attempts have imported it.
     pub imported_end: i64,
-    /// The gaps that they have found.
+    /// The gaps that earlier attempts have found.
     pub recorded: Vec<Gap>,
 }
 

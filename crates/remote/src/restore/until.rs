@@ -53,7 +53,7 @@ impl Until {
         }
     }
 
-    /// Observes records from before the time.
+    /// Observes records from before the target time.
     pub(super) fn observe_early(&mut self, end: i64) {
         self.omitted = self
             .end()

@@ -15,7 +15,7 @@ pub(super) type Part<T> = Result<T, Gap>;
 
 pub(super) struct Walk<'a> {
     bucket: &'a Bucket,
-    /// Each with the start offset of its manifest. The next node is the last.
+    /// The nodes to visit, each with the start offset of its manifest. The next node is on top.
     stack: Vec<(Node, i64)>,
     /// The offsets that are left.
     offsets: Range<i64>,

@@ -26,11 +26,11 @@ const MERGE_RETENTION_FRACTION: i64 = 32;
 /// Which records a job uploads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// Those that have reached the topic's copy lag.
+    /// Records that have reached the topic's copy lag.
     Lagged,
-    /// Those below the last stable offset.
+    /// Records below the last stable offset.
     Stable,
-    /// Those below the high watermark.
+    /// Records below the high watermark.
     All,
 }
 
@@ -47,9 +47,9 @@ pub(super) enum Turn {
 
 /// A request to copy a log again after the intact beginning of its stable chain.
 pub(crate) struct Rebuild {
-    /// The request is void unless the chain still begins with these.
+    /// The request is ignored unless the chain still begins with these roots.
     pub roots: Vec<Node>,
-    /// The intact nodes among and below them.
+    /// The intact nodes among and below the roots.
     pub kept: Vec<Node>,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Job {
     high_watermark: i64,
     now_ms: i64,
     edits: Vec<Edit>,
-    /// The nodes with which a requested rebuild is still to begin.
+    /// The initial nodes of a requested rebuild that has not begun yet.
     intact: Option<Vec<Node>>,
 }
 
@@ -314,7 +314,7 @@ impl Job {
             || stable.bytes_from(start) > 2 * self.replica.log.bytes_from(start)?)
     }
 
-    /// Returns `false` if the log no longer is as the job expects.
+    /// Returns `false` if the log has changed under the job.
     fn add_block(
         &mut self,
         object: &mut Object,

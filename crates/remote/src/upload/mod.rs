@@ -57,7 +57,7 @@ struct Schedule {
     flushed_at: Instant,
     /// When the tiered partitions on nearly full disks were last uploaded.
     relieved_at: Instant,
-    /// Partitions that are uploaded however little they have.
+    /// Partitions that are uploaded regardless of their amount of new data.
     due: BTreeSet<GroupId>,
     /// Each partition's count of appended bytes at its last pass.
     counted: BTreeMap<GroupId, u64>,
@@ -202,7 +202,7 @@ async fn abort_leftovers(led: &[Led]) {
             aborts.push(replica.abort_uploads());
         }
     }
-    // The next flush repeats those that fail.
+    // The next flush retries failed aborts.
     join_all(aborts).await;
 }
 

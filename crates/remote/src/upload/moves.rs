@@ -37,7 +37,7 @@ impl Sources {
 #[derive(Default)]
 pub(super) struct Moves {
     pub blocks: Vec<Node>,
-    /// With their children. Each follows the pages below it.
+    /// The moved pages with their children. Each follows the pages below it.
     pages: Vec<(Node, Vec<Node>)>,
     /// The roots above all moves.
     pub roots: Vec<Node>,
@@ -65,7 +65,7 @@ impl Search<'_> {
         Ok(moves)
     }
 
-    /// Returns those of the nodes that move.
+    /// Returns the nodes that move.
     fn visit<'a>(
         &'a self,
         nodes: &'a [Node],

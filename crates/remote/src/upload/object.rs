@@ -57,7 +57,7 @@ impl Object {
     }
 
     /// Returns the CRC-32C of the content so far, which must no longer be truncated. A call after
-    /// each block finds that block in the processor's cache.
+    /// each block finds that block in the CPU cache.
     pub(super) fn seal(&mut self) -> u32 {
         let sealed = self.digest.get_amount() as usize;
         self.digest.update(&self.bytes[sealed..]);

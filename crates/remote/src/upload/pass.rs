@@ -104,8 +104,8 @@ impl Pipeline {
         self.remote.guard.check()?;
         let store = self.remote.bucket.owned().await?;
         if self.has_put_failed {
-            // An empty object, so that a store that refuses writes does not fill the Raft logs
-            // with prepared uploads.
+            // Probe with an empty object, so that a store that refuses writes does not fill the
+            // Raft logs with prepared uploads.
             store
                 .put(
                     &Key::Data(self.new_id()).to_string(),
@@ -296,7 +296,7 @@ fn fill(bucket: &Bucket, object: &mut Object, jobs: &mut VecDeque<Job>) -> Vec<G
     let mut outdated = Vec::new();
     while let Some(mut job) = jobs.pop_front() {
         let (topic, lifetime, erasure_ms) = (job.topic.topic.id, job.lifetime, job.erasure_ms);
-        // Short turns if many jobs wait, so that all have had one soon.
+        // Turns are short if many jobs wait, so that every job gets one soon.
         let bytes = (2 * REMOTE_OBJECT_BYTES_MAX / (jobs.len() + 1)).max(REMOTE_BLOCK_BYTES_MAX);
         match job.fill(object, bytes) {
             Ok(Turn::Done) => {}

@@ -44,7 +44,7 @@ impl PeerRequest for Repack {
     fn refuse(_: Option<FormatError>) {}
 }
 
-/// The newest request. The collector repeats what is left undone.
+/// The newest request. The collector requests unfinished repacks again.
 pub(crate) type Requests = std::sync::Mutex<Option<Repack>>;
 
 pub(crate) fn serve(remote: &Arc<Remote>) {

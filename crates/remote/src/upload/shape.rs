@@ -4,7 +4,7 @@ use drave_base::limits::REMOTE_BLOCK_BYTES_MAX;
 use drave_base::scaled;
 use drave_partition::tiers::chain::Node;
 
-/// The children of a page.
+/// The number of children of a page.
 const FANOUT: usize = scaled!(32, 3);
 /// The newest blocks stay out of pages, so that they can be merged.
 const UNFOLDED_BLOCKS: usize = scaled!(16, 4);

@@ -22,7 +22,7 @@ fn end_of_expired(replica: &Replica, cutoff: i64) -> i64 {
 }
 
 #[test]
-fn records_of_a_slow_topic_expire_one_by_one() {
+fn records_of_a_low_volume_topic_expire_one_by_one() {
     let mut replica = Replica::new();
     for day in 0..100 {
         append(&mut replica, day, 9);
@@ -39,7 +39,7 @@ fn records_of_a_slow_topic_expire_one_by_one() {
 }
 
 #[test]
-fn a_record_from_the_future_stops_retention_only_until_it_is_deleted() {
+fn a_future_timestamp_blocks_retention_only_until_its_record_is_deleted() {
     let mut replica = Replica::new();
     append(&mut replica, 1_000_000, 9);
     for time in 1..=10 {
@@ -67,7 +67,7 @@ fn records_without_a_timestamp_expire_by_their_append_time() {
 }
 
 #[test]
-fn a_long_search_is_done_in_parts() {
+fn a_long_search_is_split_into_several_calls() {
     const BODY: usize = 1 << 20;
     let batches_per_part = (EXPIRY_SCAN_BYTES_MAX / BODY) as i64;
     let mut replica = Replica::new();

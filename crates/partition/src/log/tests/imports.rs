@@ -66,7 +66,7 @@ fn imported_offsets_survive_a_trim_at_every_boundary() {
 }
 
 #[test]
-fn an_import_never_touches_a_log_that_has_had_records() {
+fn an_import_cannot_begin_on_a_log_that_has_had_records() {
     let (mut replica, spec) = (Replica::new(), idempotent(7, 0, 0, 1));
     replica.append_one(spec);
     replica.trim(1);
@@ -115,7 +115,7 @@ fn the_end_of_an_import_aborts_exactly_the_open_transactions_and_forgets_produce
 }
 
 #[test]
-fn an_import_that_follows_another_batch_is_refused() {
+fn an_import_with_a_different_preceding_batch_is_refused() {
     let mut replica = begun();
     let batch = with_base_offset(&bytes_of(idempotent(7, 0, 0, 1)), START);
     assert!(!apply(

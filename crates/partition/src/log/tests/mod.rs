@@ -29,7 +29,7 @@ use replica::{PLAIN, Replica, Spec, appended, bytes_of, duplicate, idempotent};
 const OUT_OF_ORDER: BatchOutcome = BatchOutcome::Refused(BatchRefusal::OutOfOrderSequence);
 
 #[test]
-fn entries_of_raft_take_no_offset() {
+fn internal_raft_entries_take_no_offset() {
     let mut replica = Replica::new();
     replica.raft_entry();
     assert_eq!(replica.append_one(Spec { count: 3, ..PLAIN }), appended(0));
@@ -107,7 +107,7 @@ fn a_fetch_from_the_middle_of_a_batch_returns_the_whole_batch() {
 }
 
 #[test]
-fn one_batch_is_returned_even_when_larger_than_the_limit_but_only_if_asked() {
+fn an_oversized_first_batch_is_returned_only_with_at_least_one() {
     let mut replica = Replica::new();
     replica.append_one(Spec {
         body: 5_000,
@@ -186,7 +186,7 @@ fn batches_carry_the_epoch_of_the_leader_that_appended_them() {
 }
 
 #[test]
-fn a_payload_that_cannot_be_walked_is_refused_and_served_to_nobody() {
+fn a_malformed_payload_is_rejected_and_never_served() {
     let mut replica = Replica::new();
     let mut payload = BytesMut::from(&bytes_of(PLAIN)[..]);
     payload.put_slice(b"rubbish");
@@ -202,7 +202,7 @@ fn a_payload_that_cannot_be_walked_is_refused_and_served_to_nobody() {
 }
 
 #[test]
-fn a_cold_reader_is_sent_to_the_store() {
+fn a_cached_read_of_old_records_fails_and_a_disk_read_succeeds() {
     let mut replica = Replica::new();
     for _ in 0..200 {
         replica.append_one(Spec {
@@ -218,7 +218,7 @@ fn a_cold_reader_is_sent_to_the_store() {
 }
 
 #[test]
-fn keys_are_written_as_they_were_first_defined() {
+fn the_encoding_of_index_keys_never_changes() {
     let mut replica = Replica::new();
     replica.append(&[idempotent(7, 0, 0, 1), idempotent(7, 0, 0, 1)]);
     let hex = |bytes: &Bytes| {
@@ -262,7 +262,7 @@ fn a_scan_visits_every_live_batch_once() {
 }
 
 #[test]
-fn the_newest_bytes_begin_at_an_entry_and_are_enough() {
+fn retention_by_size_cuts_at_an_entry_and_keeps_enough_bytes() {
     let mut replica = Replica::new();
     for _ in 0..400 {
         replica.append_one(Spec {
@@ -279,7 +279,7 @@ fn the_newest_bytes_begin_at_an_entry_and_are_enough() {
         let start = replica.log.start_of_newest(bytes_min, u64::MAX);
         let start = start.expect("readable");
         let bytes = replica.log.bytes_from(start).expect("readable");
-        // Far from the end there is a position every 64 KiB only.
+        // Far from the log end, the index has a point only every 64 KiB.
         assert!(
             bytes >= bytes_min && bytes <= bytes_min + 67_000,
             "{bytes_min}: {bytes} from {start}"
@@ -289,7 +289,7 @@ fn the_newest_bytes_begin_at_an_entry_and_are_enough() {
 }
 
 #[test]
-fn duplicates_before_the_newest_bytes_do_not_reduce_them() {
+fn duplicate_batches_do_not_reduce_the_bytes_that_retention_keeps() {
     let mut replica = Replica::new();
     for number in 0..400 {
         let batch = Spec {
@@ -332,7 +332,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_is_read_is_what_a_simple_model_appended(
+    fn reads_match_a_model_of_the_appended_batches(
         steps in steps(),
         at in any::<prop::sample::Index>(),
         bytes_max in 1..20_000usize,

@@ -72,7 +72,7 @@ struct Logged {
     base_offset: i64,
     leader_epoch: i32,
     spec: Spec,
-    /// The time by which it expires.
+    /// The timestamp that retention uses for the batch.
     time: i64,
 }
 
@@ -120,7 +120,7 @@ impl Model {
                 NewBatch::Records { count, age } => {
                     let time = self.replica.clock - age.unwrap_or(0);
                     let base_offset = self.end_offset();
-                    // The sequence number tells which offset a batch must be served at.
+                    // The sequence number identifies the offset at which a batch must be served.
                     let spec = Spec {
                         body: self.body,
                         timestamp: age.map_or(-1, |_| time),

@@ -24,7 +24,7 @@ fn purge_to_checkpoint(replica: &mut Replica, first: RaftIndex, all: &[Checkpoin
     end.map(|end| replica.purge(end)).is_some()
 }
 
-/// Purges what is before the log start offset, as a broker does.
+/// Purges the entries before the log start offset, as a broker does.
 pub(super) fn purge(replica: &mut Replica, checkpoints: &[Checkpoint]) {
     let first = replica.log.first_entry(replica.view.log_start_offset());
     if let Some(first) = first.expect("readable")
@@ -206,7 +206,7 @@ fn a_purge_during_a_read_of_retained_records_does_not_shift_offsets() {
 }
 
 #[test]
-fn a_consumer_that_continues_at_cursors_gets_each_offset_once_beside_purges() {
+fn a_consumer_using_cursors_gets_each_offset_once_during_purges() {
     const BYTES_MAX: usize = 512 << 10;
     // How far the log start offset stays behind the consumer.
     for (distance, is_in_place) in [0, 1, 1_000]

@@ -26,7 +26,7 @@ use crate::machine::{BatchOutcome, PartitionMachine, Reply};
 use crate::transactions;
 use crate::view::PartitionView;
 
-/// A batch's header and a body of its own bytes.
+/// Describes a test batch: its header fields and body size.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spec {
     pub(crate) producer: i64,
@@ -93,13 +93,13 @@ pub(crate) struct Replica {
     pub(crate) clock: i64,
 }
 
-/// What another thread does during a read.
+/// An action of another thread during a read.
 pub(crate) type Interruption = Box<dyn FnOnce() + Send>;
 
 /// A Raft log in memory.
 #[derive(Clone)]
 pub(crate) struct MemoryLog {
-    /// Has the runs and the key-value pairs.
+    /// Holds the runs and the key-value pairs.
     store: SharedLog,
     pub(crate) entries: Vec<Entry>,
     /// Entries before this one are purged.
@@ -300,7 +300,7 @@ impl Replica {
         after
     }
 
-    /// What follows the last entry.
+    /// The position after the last entry.
     pub(crate) fn end_position(&self) -> Position {
         Position {
             index: RaftIndex(self.entry_count() as u64),
@@ -318,7 +318,7 @@ impl Replica {
         self.push(Command::TrimPrefix { offset }.encode());
     }
 
-    /// A checkpoint of the present state, with the position that follows it.
+    /// A checkpoint of the current state, with the position that follows it.
     pub(crate) fn checkpoint(&self) -> (Position, Bytes) {
         (self.end_position(), self.machine.checkpoint())
     }
