@@ -16,7 +16,7 @@ use super::transactions::stored::{self as stored_transactions, StoredTransaction
 
 /// Version of a checkpoint that has plain groups only.
 const GROUPS: u8 = 1;
-/// Version of a list of parts, keys and values.
+/// Version of a checkpoint that lists its parts as key-value pairs.
 const PARTS: u8 = 2;
 
 /// A decoded checkpoint.

@@ -59,12 +59,12 @@ pub(crate) enum GroupCommand {
     DropTopics(DropTopics),
     /// Stores offsets that a group has committed in a transaction. From feature level 3 on.
     CommitPendingOffsets(CommitPendingOffsets),
-    /// Commits or drops them when the transaction has ended. From feature level 3 on.
+    /// Commits or drops pending offsets when their transaction ends. From feature level 3 on.
     EndPendingOffsets(EndPendingOffsets),
     /// Stores the state of a transactional id. From feature level 3 on.
     StoreTransaction(StoreTransaction),
-    /// Stores changes of members that use the consumer protocol, or are in a share group or a streams group. From feature
-    /// level 4 on, or 5.
+    /// Stores member changes of a consumer group (from feature level 4 on), or of a share or
+    /// streams group (from level 5 on).
     ChangeMembers(ChangeMembers),
     /// Deletes expired offsets of topics that no member of their group subscribes to. From feature
     /// level 8 on.
@@ -103,12 +103,12 @@ impl CommitOffsets {
 /// The offsets to commit for one topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TopicCommit {
-    /// A topic that is created again has another id.
+    /// Topic id. A recreated topic has a new id.
     pub id: Uuid,
     /// Name of the topic at the time of the commit.
     pub name: String,
-    /// Index of the metadata that had the topic. An older image that lacks it does not prove that it was
-    /// deleted.
+    /// Metadata index at which the topic existed. An older image that lacks the topic does not
+    /// prove that it was deleted.
     pub metadata_index: u64,
     /// The offsets, by partition.
     pub partitions: Vec<PartitionCommit>,
@@ -123,7 +123,7 @@ pub struct PartitionCommit {
     pub offset: i64,
     /// Leader epoch of the last record read; -1 if unknown.
     pub leader_epoch: i32,
-    /// Text from the client.
+    /// The client's commit metadata.
     pub metadata: String,
 }
 
@@ -133,19 +133,21 @@ pub(crate) struct StoreGroup {
     pub record: GroupRecord,
 }
 
-/// State of a group after its last rebalance, from which a new leader goes on. Joins in progress are not
-/// stored.
+/// A group's state after its last rebalance, from which a new leader resumes. Joins in progress are
+/// not stored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupRecord {
-    /// Grows with every record of the group, so that an older one never replaces a newer one.
+    /// Increases with every record of the group, so that an older record never replaces a newer
+    /// one.
     pub revision: u64,
-    /// Grows with every completed rebalance.
+    /// Increases with every completed rebalance.
     pub generation: i32,
     /// `consumer` for consumers.
     pub protocol_type: String,
     /// Chosen assignment protocol; `None` without members.
     pub protocol: Option<String>,
-    /// Member id; `None` without members, and after a downgrade until the next rebalance.
+    /// The leader's member id; `None` without members, and after a downgrade until the next
+    /// rebalance.
     pub leader: Option<String>,
     /// The members of this generation.
     pub members: Vec<MemberRecord>,
@@ -158,17 +160,17 @@ pub struct MemberRecord {
     pub id: String,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// Client id of its connection.
+    /// Client id from the member's requests.
     pub client_id: String,
-    /// Host of its connection.
+    /// Host of the member's connection.
     pub client_host: String,
     /// Time without heartbeat after which the member is removed.
     pub session_timeout_ms: i32,
-    /// Time to join again in a rebalance.
+    /// Time that the member may take to rejoin in a rebalance.
     pub rebalance_timeout_ms: i32,
     /// Supported protocols with their metadata, preferred first.
     pub protocols: Vec<(String, Bytes)>,
-    /// From the group's leader.
+    /// The member's assignment, as encoded by the group leader.
     pub assignment: Bytes,
 }
 
@@ -253,7 +255,7 @@ pub struct EndPendingOffsets {
     /// The revision at which the outcome was decided. From feature level 11 on.
     #[serde(skip)]
     pub revision: Option<u64>,
-    /// False: aborted.
+    /// Whether the transaction was committed, rather than aborted.
     pub committed: bool,
 }
 

@@ -92,7 +92,7 @@ fn commands() -> Vec<(u8, Bytes)> {
     .into()
 }
 
-/// Members with the consumer protocol, in a group of their own.
+/// A command that adds consumer-protocol members to a separate group.
 fn changes() -> GroupCommand {
     let member = Member {
         client_id: "c".into(),
@@ -110,7 +110,7 @@ fn changes() -> GroupCommand {
     })
 }
 
-/// A streams group.
+/// A command that creates a streams group.
 fn streams() -> GroupCommand {
     let subtopology = Subtopology {
         id: "0".into(),
@@ -144,7 +144,7 @@ fn transaction() -> GroupCommand {
     })
 }
 
-/// After the first commands, with which an open transaction is there or is not.
+/// The checkpoint after the first `commands_applied` commands.
 fn checkpoint(commands_applied: usize) -> Vec<u8> {
     let (mut machine, _) = CoordinatorMachine::new(Arc::default());
     for (tag, payload) in commands().into_iter().take(commands_applied) {
@@ -153,10 +153,10 @@ fn checkpoint(commands_applied: usize) -> Vec<u8> {
     machine.checkpoint().to_vec()
 }
 
-/// Numbers of commands after which no transaction is open, and one is.
+/// Command counts that leave no open transaction and one open transaction, respectively.
 const WITHOUT_AND_WITH_TRANSACTION: [usize; 2] = [2, 3];
 
-/// Restores a checkpoint, if it is valid, and stores it again.
+/// Returns whether the bytes are a valid checkpoint, and checks that a valid one round-trips.
 fn judge(bytes: &[u8]) -> bool {
     let (mut machine, _) = CoordinatorMachine::new(Arc::default());
     let restored = machine.restore(9, bytes).is_ok();
@@ -167,7 +167,7 @@ fn judge(bytes: &[u8]) -> bool {
     restored
 }
 
-/// A group stored by itself, likewise.
+/// As `judge`, for the checkpoint part of one group.
 fn judge_part(key: &[u8], value: &[u8]) -> bool {
     let group = decode_part(key, value);
     if let Ok((id, group)) = &group {
@@ -177,7 +177,7 @@ fn judge_part(key: &[u8], value: &[u8]) -> bool {
     group.is_ok()
 }
 
-/// A transactional id, likewise.
+/// As `judge`, for the checkpoint part of one transactional id.
 fn judge_transaction(key: &[u8], value: &[u8]) -> bool {
     let record = stored_transactions::decode_part(key, value);
     if let Ok((id, record)) = &record {
@@ -193,19 +193,19 @@ fn transaction_part() -> (Bytes, Bytes) {
     (key, value.expect("a value"))
 }
 
-/// The group that [`changes`] makes.
+/// The checkpoint part of the group that [`changes`] creates.
 fn consumer_part() -> (Bytes, Bytes) {
     let (key, value) = parts(commands().len()).remove(1);
     (key, value.expect("a value"))
 }
 
-/// The group that [`streams`] makes.
+/// The checkpoint part of the group that [`streams`] creates.
 fn streams_part() -> (Bytes, Bytes) {
     let (key, value) = parts(commands().len()).remove(2);
     (key, value.expect("a value"))
 }
 
-/// The group.
+/// The checkpoint part of the first group.
 fn part(commands_applied: usize) -> (Bytes, Bytes) {
     let (key, value) = parts(commands_applied).remove(0);
     (key, value.expect("a value"))
@@ -228,7 +228,7 @@ fn judge_command(tag: u8, payload: &[u8]) -> Option<Outcome> {
 }
 
 #[test]
-fn what_did_harm_once_does_none() {
+fn regression_inputs_are_rejected() {
     for (name, bytes) in known("group_command") {
         println!("{name}");
         let outcome = judge_command(bytes[0], &bytes[1..]);
@@ -241,7 +241,7 @@ fn what_did_harm_once_does_none() {
 }
 
 #[test]
-fn what_is_edited_below_is_good_as_it_is() {
+fn unmutated_seed_inputs_are_valid() {
     for (version, commands_applied) in (1..).zip(WITHOUT_AND_WITH_TRANSACTION) {
         let checkpoint = checkpoint(commands_applied);
         assert!(judge(&checkpoint));
@@ -263,7 +263,7 @@ proptest! {
     #![proptest_config(config(3_000))]
 
     #[test]
-    fn noise_is_judged_without_panic(bytes in noise(200), tag in 16u8..32) {
+    fn random_bytes_cause_no_panic(bytes in noise(200), tag in 16u8..32) {
         judge(&bytes);
         for version in [1, 2, 3, 5, 6] {
             judge(&[&[version], &bytes[..]].concat());
@@ -276,7 +276,7 @@ proptest! {
     }
 
     #[test]
-    fn edited_checkpoints_and_commands_are_judged_without_panic(edits in edits()) {
+    fn mutated_checkpoints_and_commands_cause_no_panic(edits in edits()) {
         for commands_applied in WITHOUT_AND_WITH_TRANSACTION {
             judge(&edited(&checkpoint(commands_applied), &edits));
             let (key, value) = part(commands_applied);

@@ -14,7 +14,7 @@ use super::live_group::{Effect, LiveGroup, Millis};
 use super::membership::Membership;
 
 pub(crate) enum Group {
-    /// Also a group that only has offsets.
+    /// A classic group, or a group that only has offsets.
     Classic(Box<ClassicGroup>),
     Assigned(Box<AssignedGroup>),
 }

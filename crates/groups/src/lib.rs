@@ -69,7 +69,7 @@ use self::assigned::AssignmentIntervals;
 use self::coordinator::Coordinator;
 use self::group_type::GroupType;
 
-/// A request waits this long for metadata that this broker has not applied yet.
+/// How long a request waits for metadata that this broker has not applied yet.
 const IMAGE_WAIT: Duration = Duration::from_secs(5);
 
 /// Settings common to all groups. [`Bounds`] has those that a group can override.
@@ -231,8 +231,8 @@ impl Groups {
         i32::try_from(interval_ms).unwrap_or(i32::MAX)
     }
 
-    /// Error for a partition that the image lacks. It may exist until this broker has caught up with the
-    /// metadata.
+    /// The error for a partition that the image lacks. The partition may still exist if this broker
+    /// has not caught up with the metadata.
     pub fn missing_partition(&self) -> ResponseError {
         if has_caught_up(&self.image(), &self.raft) {
             ResponseError::UnknownTopicOrPartition
@@ -340,7 +340,7 @@ fn raft_group(position: usize) -> GroupId {
     GroupId(COORDINATOR_GROUP_MIN + position as u64)
 }
 
-/// For tests, which don't wait for more members.
+/// The settings for tests, without an initial rebalance delay.
 impl Default for GroupsConfig {
     fn default() -> GroupsConfig {
         GroupsConfig::of(&Config {

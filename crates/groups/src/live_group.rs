@@ -9,7 +9,7 @@ use kafka_protocol::ResponseError;
 
 use super::command::GroupCommand;
 
-/// Milliseconds of a monotone clock.
+/// Milliseconds on a monotonic clock.
 pub(crate) type Millis = u64;
 /// Identifies a request that waits for its response.
 pub(crate) type Token = u64;
@@ -33,7 +33,7 @@ pub(crate) trait LiveGroup: Send + 'static {
     /// Returns the effects of the last calls, in order.
     fn take_effects(&mut self) -> Vec<Effect<Self::Answer, Self::OnStored>>;
 
-    /// Called when a proposed command is committed, or could not be.
+    /// Called when a proposed command has been committed or has failed.
     fn stored(&mut self, then: Self::OnStored, outcome: Result<(), ResponseError>, now: Millis);
 
     /// Revision of the last record that the group has proposed or was restored from.

@@ -60,7 +60,7 @@ pub(crate) struct CoordinatorMachine {
     state: StateView,
     /// Every broker of the cluster can read checkpoints in parts, one for each group.
     may_store_parts: Arc<AtomicBool>,
-    /// Checkpoints are in parts, from the first one for which it was allowed.
+    /// Checkpoints are written in parts. Stays set from the first checkpoint that allowed it.
     stores_parts: bool,
 }
 
@@ -165,16 +165,16 @@ impl State {
         self.bytes
     }
 
-    /// Whether there is room for a commit. One that needs no more memory than the offsets that it replaces
-    /// always has room.
+    /// Whether a commit fits in `bytes_max`. A commit always fits if it needs no more memory than
+    /// the offsets that it replaces.
     pub(crate) fn has_room(&self, commit: &CommitOffsets, bytes_max: usize) -> bool {
         let known = self.groups.get(&commit.group);
         self.bytes() < bytes_max
             || known.is_some_and(|group| group.offsets.fits_in_place(&commit.topics))
     }
 
-    /// As [`State::has_room`], for offsets in a transaction. They are stored beside the offsets that they
-    /// replace one day, so those that are there may use twice as much.
+    /// As [`State::has_room`], for pending offsets. They are stored in addition to the offsets that
+    /// they will replace, so partitions with committed offsets may use twice the budget.
     pub(crate) fn has_room_for_pending(&self, commit: &CommitOffsets, bytes_max: usize) -> bool {
         self.bytes < bytes_max * 2 && self.has_room(commit, bytes_max)
     }
@@ -186,7 +186,8 @@ impl State {
             .sum();
     }
 
-    /// Changes one group, and removes it if `change` returns true. False if there is no such group.
+    /// Changes one group, and removes it if `change` returns true. Returns `false` if the group
+    /// does not exist.
     fn shrink(&mut self, id: &str, change: impl FnOnce(&mut GroupState) -> bool) -> bool {
         let Some(group) = self.groups.get_mut(id) else {
             return false;
@@ -202,7 +203,7 @@ impl State {
         true
     }
 
-    /// Counts bytes that were added to the groups, and bytes that were removed.
+    /// Updates the memory estimate of the groups.
     fn resize(&mut self, added: usize, removed: usize) {
         assert!(
             self.bytes + added >= removed,
@@ -283,7 +284,7 @@ impl State {
     }
 
     fn end_pending(&mut self, end: &EndPendingOffsets, stamp: i64) -> Outcome {
-        // It may have ended before: whoever ends it repeats that until there is an answer.
+        // The transaction may have ended already: a marker is retried until it gets a response.
         if let Some(group) = self.groups.get_mut(&end.group) {
             let (added, removed) = group.end_transaction(end, stamp);
             self.resize(added, removed);
@@ -312,7 +313,7 @@ impl State {
 
     fn change_members(&mut self, change: ChangeMembers, stamp: i64) -> Outcome {
         let group = self.get_or_create(change.group);
-        // Only all members together replace those with the classic protocol.
+        // Only a complete member list can replace classic members.
         if !group.classic.is_empty() && !change.changes.is_whole {
             return Outcome::NotEmpty;
         }

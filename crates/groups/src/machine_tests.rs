@@ -25,7 +25,7 @@ use super::transactions::{Participants, Producer, TransactionRecord, Transaction
 const TOPIC: Uuid = Uuid::from_u128(1);
 const RECREATED: Uuid = Uuid::from_u128(2);
 
-/// One whose groups are stored all together.
+/// A machine that checkpoints all groups as a single value.
 fn new_machine() -> (CoordinatorMachine, StateView) {
     CoordinatorMachine::new(Arc::default())
 }
@@ -168,7 +168,7 @@ fn commits_and_groups_survive_checkpoint_and_restore() {
 }
 
 #[test]
-fn a_damaged_checkpoint_is_refused_and_changes_nothing() {
+fn a_corrupt_checkpoint_is_refused_and_changes_nothing() {
     let (mut machine, view) = new_machine();
     run(&mut machine, 1, commit(-1, TOPIC, 42));
     let bytes = machine.checkpoint();
@@ -210,7 +210,7 @@ fn an_older_record_never_replaces_a_newer_one() {
 }
 
 #[test]
-fn commits_of_a_recreated_topic_are_apart_from_those_of_the_old_one() {
+fn a_recreated_topic_has_separate_offsets() {
     let (mut machine, view) = new_machine();
     run(&mut machine, 1, commit(-1, TOPIC, 42));
     assert_eq!(offset(&view, RECREATED), None);
@@ -292,7 +292,7 @@ fn offsets_of_an_unsubscribed_topic_expire_while_the_group_has_members() {
 }
 
 #[test]
-fn deleted_offsets_leave_the_others_alone() {
+fn deleting_offsets_does_not_affect_other_topics() {
     let (mut machine, view) = new_machine();
     run(&mut machine, 0, commit(-1, TOPIC, 1));
     run(&mut machine, 0, commit(-1, RECREATED, 2));
@@ -309,7 +309,7 @@ fn deleted_offsets_leave_the_others_alone() {
 }
 
 #[test]
-fn a_record_replaces_only_the_one_that_it_was_made_from() {
+fn a_record_replaces_only_the_record_that_it_was_derived_from() {
     let (mut machine, view) = new_machine();
     let (open, ends) = (TransactionState::Ongoing, TransactionState::PrepareCommit);
     assert_eq!(run(&mut machine, 1, transaction(1, open)), Outcome::Done);
@@ -340,7 +340,7 @@ const GOLDEN_WITH_TRANSACTION: &[u8] = b"\x02\x02\x02\x01g\x4b\x01\
     \x02\x02x\x12\x01\x01\x01\x0e\x06\0\0\0\x01\x01t\x01\x02\x01\x01g\0\0";
 
 #[test]
-fn a_checkpoint_with_a_transaction_has_these_bytes() {
+fn the_encoding_of_a_checkpoint_with_a_transaction_is_stable() {
     let (mut machine, view) = CoordinatorMachine::new(Arc::new(AtomicBool::new(true)));
     machine.restore(9, GOLDEN).unwrap();
     run(&mut machine, 1, transaction(1, TransactionState::Ongoing));
@@ -362,22 +362,21 @@ fn a_checkpoint_with_a_transaction_has_these_bytes() {
     assert_eq!(restored.take_parts(), Some(vec![]));
 }
 
-/// A checkpoint as it is written as long as groups are stored all together, and
-/// as every snapshot is sent.
+/// A checkpoint in the single-value format, which every snapshot also uses.
 const GOLDEN: &[u8] = b"\x01\x01\x01g\
     \x01\x01\x04\x08consumer\x01\x05range\x01\x01a\
     \x01\x01a\x00\x01c\x01h\x14\x28\x01\x05range\x01p\x01x\x0a\
     \x01\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x02\x01t\xfb\x2c\x01\
     \x01\x02\x54\x01\x01m\x0e";
 
-/// The only group of [`GOLDEN`], stored by itself: everything behind its id.
+/// The only group of [`GOLDEN`] as a checkpoint part: the bytes after its id.
 fn golden_part() -> (Bytes, Bytes) {
     let value = [&[1], &GOLDEN[4..]].concat();
     (Bytes::from_static(b"\x01g"), value.into())
 }
 
 #[test]
-fn a_checkpoint_and_a_group_by_itself_have_these_bytes() {
+fn the_encoding_of_a_checkpoint_and_of_a_group_part_is_stable() {
     let may_store_parts = Arc::new(AtomicBool::new(false));
     let (mut machine, view) = CoordinatorMachine::new(may_store_parts.clone());
     machine.restore(9, GOLDEN).unwrap();
@@ -482,7 +481,7 @@ fn a_restored_offset_does_not_replace_a_committed_offset() {
     }
 }
 
-/// Any command, to one of a few groups.
+/// Generates any command for one of a few groups.
 fn commands() -> impl Strategy<Value = GroupCommand> {
     let id = |group: u8| format!("g{group}");
     let topic = |topic: u8| Uuid::from_u128(u128::from(topic));
@@ -585,9 +584,9 @@ fn put(stored: &mut BTreeMap<Bytes, Bytes>, parts: Parts) {
 }
 
 proptest! {
-    /// Across the level from which on groups are stored apart, snapshots and restarts.
+    /// Covers the switch to checkpoints in parts, snapshots and restarts.
     #[test]
-    fn what_is_stored_apart_is_the_whole_state(
+    fn checkpoint_parts_restore_the_whole_state(
         steps in prop::collection::vec((commands(), 0..20_u8), 1..60), apart_from in 0..60_usize,
     ) {
         let may_store_parts = Arc::new(AtomicBool::new(false));
@@ -597,7 +596,7 @@ proptest! {
             may_store_parts.store(number >= apart_from, Ordering::Relaxed);
             run(&mut machine, number as i64, command);
             match then {
-                // A snapshot of a leader that has forgotten everything but one group.
+                // A snapshot from a leader that has only one group left.
                 0 => machine.restore(9, GOLDEN).unwrap(),
                 1..8 => {}
                 _ => {

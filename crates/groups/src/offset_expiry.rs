@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::Groups;
 
-/// Interval of the search for expired offsets, unless the retention is shorter.
+/// How often to search for expired offsets, unless the retention is shorter.
 const INTERVAL: Duration = Duration::from_secs(600);
 
 /// Runs until the task is aborted.

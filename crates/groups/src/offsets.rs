@@ -14,7 +14,7 @@ const OFFSET_BYTES: usize = 64;
 /// The committed offsets of one group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupOffsets {
-    /// By topic id. A topic that is created again has another id.
+    /// By topic id. A recreated topic has a new id.
     pub topics: BTreeMap<Uuid, TopicOffsets>,
 }
 
@@ -36,7 +36,7 @@ pub struct CommittedOffset {
     pub offset: i64,
     /// Leader epoch of the last record read; -1 if unknown.
     pub leader_epoch: i32,
-    /// Text from the client.
+    /// The client's commit metadata.
     pub metadata: String,
     /// Time of the commit, ms since 1970.
     pub stamp: i64,
@@ -98,7 +98,7 @@ impl GroupOffsets {
         })
     }
 
-    /// Stores offsets; returns the bytes of the new ones and of those that they replace.
+    /// Stores offsets. Returns the sizes of the new offsets and of the replaced ones.
     pub fn commit(
         &mut self,
         topics: Vec<TopicCommit>,

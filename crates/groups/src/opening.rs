@@ -22,11 +22,12 @@ use super::{Groups, Opened, raft_group};
 
 /// From this level on, the checkpoints of coordinators are in parts, one for each group.
 const CHECKPOINT_PARTS: FeatureLevel = FeatureLevel(2);
-/// Pause after a coordinator could not be opened.
+/// Backoff after a coordinator fails to open.
 const OPEN_RETRY: Duration = Duration::from_secs(1);
 
 impl Groups {
-    /// Opens the coordinators that are placed on this broker; false if one can't be opened yet.
+    /// Opens the coordinators that are placed on this broker. Returns `false` if one cannot be
+    /// opened yet.
     async fn open_placed(&self, image: &Image) -> bool {
         let here = self.raft.replica();
         let mut all_open = true;
@@ -40,7 +41,8 @@ impl Groups {
                 }
                 continue;
             }
-            // After a start the image may name a former replica, which must not get the log of its successor.
+            // After a restart the image may name a former replica, which must not open its
+            // successor's log.
             let stored = self.raft.stored_log(raft_group(position), replica).await;
             if stored == StoredLog::OfAnother && !has_caught_up(image, &self.raft) {
                 all_open = false;
@@ -110,12 +112,12 @@ impl Groups {
         coordinators.contains_key(&position)
     }
 
-    /// Closes the coordinators that are placed on other brokers now, or that have left this one and come back as
-    /// another replica. Their data stays, since the new replicas may need it.
+    /// Closes the coordinators that were reassigned to other brokers, or back to this one with a
+    /// new replica id. Their data is kept, because the new replicas may need it.
     async fn close_moved(&self, image: &Image) {
         let here = self.raft.replica();
         let stays = |position: usize| {
-            // Without any coordinators, this broker does not have the metadata yet.
+            // If the image has no coordinators, this broker has not received the metadata yet.
             let placement = image.coordinators.get(position);
             let placed = placement.and_then(|placement| placement.replica_on(here));
             let open = self.raft.group(raft_group(position));

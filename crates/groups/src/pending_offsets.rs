@@ -15,7 +15,7 @@ use super::command::{PartitionCommit, TopicCommit};
 /// Estimated memory of an offset besides its metadata.
 const OFFSET_BYTES: usize = 96;
 
-/// Has no topic without partitions, and no partition without offsets.
+/// A group's pending offsets. Every listed topic has a partition, and every partition an offset.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PendingOffsets {
     /// By topic id.
@@ -24,11 +24,11 @@ pub struct PendingOffsets {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct PendingTopic {
-    /// At the last commit.
+    /// The topic's name at the last commit.
     name: String,
     /// Newest metadata index at which a commit has found the topic.
     metadata_index: u64,
-    /// In the order of their commits, at most one of each producer.
+    /// Offsets by partition, in commit order, at most one per producer.
     partitions: BTreeMap<i32, Vec<PendingOffset>>,
 }
 
@@ -94,8 +94,9 @@ impl PendingOffsets {
         }
     }
 
-    /// Removes and returns the offsets of a producer's transaction. If it is committed, also drops those that
-    /// others have committed before them. Offsets of a greater epoch belong to a later transaction.
+    /// Removes and returns the offsets of a producer's transaction. A commit also drops the earlier
+    /// pending offsets of other producers. Offsets with a greater epoch belong to a later
+    /// transaction.
     pub fn end(
         &mut self,
         producer_id: i64,

@@ -103,7 +103,7 @@ fn commit(offset: i64) -> CommitOffsets {
 }
 
 #[test]
-fn offsets_count_when_their_transaction_is_committed_and_never_if_it_is_aborted() {
+fn pending_offsets_take_effect_on_commit_and_never_on_abort() {
     let mut group = Group::new();
     group.commit(10);
     group.commit_by(7, 20);
@@ -114,13 +114,13 @@ fn offsets_count_when_their_transaction_is_committed_and_never_if_it_is_aborted(
     group.commit_by(7, 21);
     group.end(7, 3, COMMITTED);
     assert_eq!((group.committed(), group.is_pending()), (Some(21), false));
-    // The coordinator of the transaction repeats itself until it is answered.
+    // The transaction coordinator retries the marker until it gets a response.
     group.end(7, 3, COMMITTED);
     assert_eq!(group.committed(), Some(21));
 }
 
 #[test]
-fn of_several_commits_the_last_one_counts_whichever_transaction_ends_last() {
+fn the_latest_offset_commit_wins_whichever_transaction_ends_last() {
     let mut group = Group::new();
     group.commit_by(7, 10);
     group.commit(11);
@@ -156,7 +156,7 @@ fn a_late_marker_does_not_end_a_later_transaction() {
 }
 
 #[test]
-fn a_group_with_an_open_transaction_neither_expires_nor_can_it_be_deleted() {
+fn a_group_with_an_open_transaction_cannot_expire_or_be_deleted() {
     let mut group = Group::new();
     let expire = || {
         GroupCommand::ExpireOffsets(ExpireOffsets {
@@ -177,7 +177,7 @@ fn a_group_with_an_open_transaction_neither_expires_nor_can_it_be_deleted() {
 }
 
 #[test]
-fn offsets_that_are_deleted_do_not_come_back_with_the_end_of_a_transaction() {
+fn ending_a_transaction_does_not_restore_deleted_offsets() {
     let deletions = [
         GroupCommand::DeleteOffsets(DeleteOffsets {
             group: "g".into(),
@@ -197,7 +197,7 @@ fn offsets_that_are_deleted_do_not_come_back_with_the_end_of_a_transaction() {
 }
 
 #[test]
-fn a_member_of_an_older_generation_commits_nothing() {
+fn a_transactional_commit_with_a_stale_generation_is_refused() {
     let mut group = Group::new();
     let record = GroupRecord {
         revision: 1,
@@ -221,20 +221,20 @@ fn a_member_of_an_older_generation_commits_nothing() {
     assert!(!group.is_pending());
 }
 
-/// A group with nothing but an open transaction, stored by itself.
+/// The checkpoint part of a group that has only an open transaction.
 const GOLDEN: &[u8] = b"\x02\0\0\0\
     \x01\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x02\x01t\xfb\x2c\x01\
     \x01\x02\x01\x0e\x06\x02\x14\x01\x01m";
 
 #[test]
-fn an_open_transaction_is_stored_in_these_bytes_and_outlives_a_restart() {
+fn an_open_transaction_has_a_stable_encoding_and_survives_a_restart() {
     let mut group = Group::new();
     group.commit_by(7, 10);
     let key = Bytes::from_static(b"\x01g");
     let stored = (key.clone(), Some(Bytes::from_static(GOLDEN)));
     assert_eq!(group.machine.take_parts(), Some(vec![stored]));
 
-    // From its own disk, and from the leader's snapshot.
+    // One replica restores from its own disk, the other from the leader's snapshot.
     let (mut restarted, mut behind) = (Group::new(), Group::new());
     let parts = vec![(key, Bytes::from_static(GOLDEN))];
     restarted.machine.restore_parts(9, parts).unwrap();
@@ -245,7 +245,7 @@ fn an_open_transaction_is_stored_in_these_bytes_and_outlives_a_restart() {
         assert!(copy.is_pending());
         copy.end(7, 3, COMMITTED);
         assert_eq!(copy.committed(), Some(10));
-        // Programs of earlier levels can read it again.
+        // Versions with a lower feature level can read the checkpoint again.
         assert_eq!(copy.machine.checkpoint()[0], 1);
         let part = copy.machine.take_parts().unwrap().remove(0);
         assert_eq!(part.1.unwrap()[0], 1);

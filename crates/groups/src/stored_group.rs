@@ -16,21 +16,22 @@ use super::offsets::{CommittedOffset, GroupOffsets};
 use super::part_key;
 use super::pending_offsets::PendingOffsets;
 
-/// Tag of the keys of parts that are groups. Persisted.
+/// Key tag of the checkpoint parts that hold groups. Persisted.
 pub(crate) const PART_TAG: u8 = 1;
-/// The fields of a part's value, and the version that each came with. A group has those that it uses, and all before them.
+/// The version that introduced each field of a part. A part contains all fields up to the last one
+/// that its group uses.
 mod version {
     /// Members with the classic protocol, and offsets.
     pub(super) const FIRST: u8 = 1;
     /// Pending offsets.
     pub(super) const PENDING: u8 = 2;
-    /// Members to whom the broker assigns.
+    /// Members with broker-side assignment.
     pub(super) const ASSIGNED: u8 = 3;
-    /// No field: it is a share group.
+    /// Adds no field, and marks a share group.
     pub(super) const SHARE: u8 = 4;
     /// Topology and processes of a streams group.
     pub(super) const STREAMS: u8 = 5;
-    /// Whether it is a share group, the details of its members, and the retentions of its offsets.
+    /// The share group flag, the member details, and the per-offset retentions.
     pub(super) const DETAILS: u8 = 6;
 }
 
@@ -63,12 +64,12 @@ impl GroupState {
         !self.classic.is_empty() || !self.consumer.members.is_empty()
     }
 
-    /// Generation that a member's commit has at least.
+    /// The minimum generation of a member's commit.
     pub(crate) fn generation(&self) -> i32 {
         self.classic.generation().max(self.consumer.generation())
     }
 
-    /// Whether it has neither a record nor offsets.
+    /// Whether the group has neither a record nor offsets.
     pub(crate) fn is_unused(&self) -> bool {
         self.classic.record.is_none()
             && !self.consumer.exists()
@@ -76,7 +77,7 @@ impl GroupState {
             && self.pending.is_empty()
     }
 
-    /// Whether it has neither members nor open transactions.
+    /// Whether the group has neither members nor open transactions.
     pub(crate) fn is_idle(&self) -> bool {
         !self.has_members() && self.pending.is_empty()
     }
@@ -86,7 +87,7 @@ impl GroupState {
         self.classic.stamp.max(self.consumer.stamp)
     }
 
-    /// Whether the first version of a checkpoint has everything of it.
+    /// Whether checkpoint version 1 can represent the group.
     pub(crate) fn is_plain(&self) -> bool {
         self.pending.is_empty()
             && !self.consumer.exists()
@@ -104,7 +105,7 @@ impl GroupState {
         committed.chain(self.pending.topics())
     }
 
-    /// Stores committed offsets. Returns the bytes of the new ones and of those that they replace.
+    /// Stores committed offsets. Returns the sizes of the new offsets and of the replaced ones.
     pub(crate) fn commit(
         &mut self,
         mut topics: Vec<TopicCommit>,
@@ -130,7 +131,8 @@ impl GroupState {
         (added, replaced + pending_before - self.pending.bytes())
     }
 
-    /// Commits or drops the offsets of a producer's transaction. Returns as `commit` does.
+    /// Commits or drops the offsets of a producer's transaction. Returns the same sizes as
+    /// `commit`.
     pub fn end_transaction(&mut self, end: &EndPendingOffsets, stamp: i64) -> (usize, usize) {
         let pending_before = self.pending.bytes();
         let ended = (self.pending).end(end.producer_id, end.producer_epoch, end.committed);
@@ -166,7 +168,7 @@ impl GroupState {
             .expire(|_, offset| is_offset_expired(offset, empty_since, now, retention_ms));
     }
 
-    /// Grows with every stored change of its members.
+    /// A revision that increases with every stored change of the members.
     pub(crate) fn members_revision(&self) -> u64 {
         let classic = self.classic.record.as_ref();
         classic.map_or(self.consumer.revision, |record| record.revision)
@@ -204,8 +206,8 @@ impl GroupState {
         self.offsets.topics.is_empty() && is_old
     }
 
-    /// Whether an `ExpireOffsets` command would change the group. Share groups never expire: their partitions know how far
-    /// they have come.
+    /// Whether an `ExpireOffsets` command would change the group. Share groups never expire,
+    /// because their progress is stored in the partitions.
     pub(crate) fn needs_expiry(&self, now: i64, retention_ms: i64) -> bool {
         if self.consumer.kind.is_share() {
             return false;

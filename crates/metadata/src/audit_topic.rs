@@ -21,7 +21,7 @@ const ALTERABLE: [&str; 4] = [
     "follower.replication.throttled.replicas",
 ];
 
-/// What the topic keeps at least, so that nobody empties it by a short retention.
+/// The minimum retention, so that a client cannot empty the topic with a short retention.
 const RETENTION_MS_MIN: i64 = 24 * 60 * 60 * 1_000;
 const RETENTION_BYTES_MIN: i64 = 64 << 20;
 
@@ -86,7 +86,7 @@ pub fn check_change(config: &Config, topic: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// With Kafka's error for its internal topics.
+/// Builds a refusal with the error code that Kafka uses for its internal topics.
 fn refusal(what: &str) -> Refusal {
     let message = format!("{AUDIT_TOPIC} is the brokers' audit log: {what}.");
     Refusal::new(ResponseError::InvalidTopicException, message)
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_topic_is_protected_where_there_is_an_audit() {
+    fn the_audit_topic_is_protected_only_if_the_audit_log_is_enabled() {
         let off = Config::default();
         assert!(!is_on(&off) && check_change(&off, AUDIT_TOPIC).is_ok());
         let on = Config {

@@ -141,7 +141,7 @@ fn all_registered(count: usize) -> impl Fn(&Arc<Image>) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_broker_forms_a_cluster_alone_and_finds_it_again() {
+async fn a_single_broker_bootstraps_a_cluster_and_keeps_it_across_a_restart() {
     let (nodes, _) = cluster(1).await;
     let node = nodes.into_iter().next().unwrap();
     let image = node.sees("itself", all_registered(1)).await;
@@ -173,7 +173,7 @@ async fn one_broker_forms_a_cluster_alone_and_finds_it_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_brokers_form_one_cluster_that_outlives_its_controller() {
+async fn three_brokers_form_one_cluster_that_survives_a_controller_failure() {
     let (mut nodes, peers) = cluster(3).await;
     for node in &nodes {
         node.sees("three brokers", all_registered(3)).await;
@@ -186,7 +186,7 @@ async fn three_brokers_form_one_cluster_that_outlives_its_controller() {
             .all(|placement| placement.replicas.len() == 3)
     );
 
-    // From every broker, at the same time; placed by the one controller, evenly.
+    // All brokers create topics concurrently, and the controller places them evenly.
     let mut creations = JoinSet::new();
     for (at, node) in nodes.iter().enumerate() {
         for n in 0..4 {
@@ -253,7 +253,7 @@ async fn three_brokers_form_one_cluster_that_outlives_its_controller() {
     let address = peers.iter().find(|(id, _)| *id == controller).unwrap().1;
     let listener = TcpListener::bind(address).await.unwrap();
     let back = Node::start(controller, listener, &peers, store).await;
-    // At first it shows what it knew when it stopped.
+    // The restarted broker first has the image from when it stopped.
     let caught_up = |image: &Arc<Image>| !image.topics.contains_key("t-0-0");
     back.sees("what it missed", caught_up).await;
     back.sees("all brokers", all_registered(3)).await;
@@ -264,13 +264,13 @@ async fn three_brokers_form_one_cluster_that_outlives_its_controller() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_catches_up_sees_all_that_was_committed_before_and_says_so_if_that_can_not_be() {
+async fn a_catch_up_sees_all_earlier_commits_and_fails_without_a_quorum() {
     let (mut nodes, _) = cluster(3).await;
     for node in &nodes {
         node.sees("all brokers", all_registered(3)).await;
     }
     for n in 0..30 {
-        // Nobody waits until other brokers have heard of this one.
+        // This command does not wait for propagation to the other brokers.
         let created = Command::CreateTopics(vec![TopicToCreate {
             name: format!("t-{n}"),
             id: Uuid::new_v4(),
@@ -290,7 +290,7 @@ async fn who_catches_up_sees_all_that_was_committed_before_and_says_so_if_that_c
     }
     let within = Duration::from_secs(2);
     assert!(last.metadata.catch_up(within).await.is_err());
-    // It has this topic in its image, and can't know whether it is there still.
+    // The broker's image has this topic, but the broker cannot know whether it still exists.
     let again = vec![topic("t-0", 1, 1)];
     let asked = last.metadata.create_topics(again, false, within).await;
     assert!(asked.is_err(), "{asked:?}");

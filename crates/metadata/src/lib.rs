@@ -59,7 +59,7 @@ use state::machine::MetadataMachine;
 
 pub use broker::outage::name_brokers;
 
-/// Default time-out of a change.
+/// Default timeout of a change.
 pub const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The part of the configuration that the metadata needs.
@@ -73,7 +73,7 @@ pub struct Settings {
     pub rack: Option<String>,
     /// Brokers in the static configuration, including this one.
     pub peers: Vec<(u32, HostPort)>,
-    /// Coordinator groups of a new cluster.
+    /// Number of coordinator groups in a new cluster.
     pub coordinator_groups: usize,
     /// Default replication factor of a new topic. 0 means 3, or the number of brokers if less.
     pub default_replication_factor: u16,
@@ -302,7 +302,7 @@ impl Metadata {
         .await
     }
 
-    /// Moves replicas to other brokers. Replies with one outcome for each, in order.
+    /// Reassigns replicas. Replies with one outcome for each reassignment, in order.
     pub async fn move_replicas(
         &self,
         moves: Vec<RequestedMove>,
@@ -311,7 +311,7 @@ impl Metadata {
         broker::client::call(self, Request::MoveReplicas(moves), timeout).await
     }
 
-    /// Moves all replicas of a broker to others. Replies as [`Metadata::move_replicas`].
+    /// Reassigns all replicas of a broker. Replies as [`Metadata::move_replicas`] does.
     pub async fn drain(&self, broker: u32, timeout: Duration) -> Result<Reply, SubmitError> {
         broker::client::call(self, Request::Drain { broker }, timeout).await
     }

@@ -16,7 +16,7 @@ use crate::state::mirrors::{Credentials, Phase, Promotion, Settings, TopicState}
 pub enum Action {
     /// Creates the mirror, without connecting to the source.
     Create {
-        /// What to copy, and from where.
+        /// The source, and the selection of data to copy.
         settings: Settings,
         /// The source's TLS and SASL settings.
         credentials: Credentials,
@@ -71,7 +71,7 @@ pub enum Action {
     },
 }
 
-/// A question about a mirror. Needs Describe on the cluster.
+/// A query about a mirror. Needs Describe on the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Query {
@@ -160,7 +160,7 @@ pub enum FindingKind {
     Pending,
     /// Records are not copied yet.
     Lag,
-    /// The operator should know about it.
+    /// The finding needs attention, but does not block a promotion.
     Warning,
 }
 
@@ -169,7 +169,7 @@ pub enum FindingKind {
 pub struct TopicStatus {
     /// Topic name.
     pub name: String,
-    /// How far the migration has come.
+    /// The topic's migration phase.
     pub phase: Phase,
     /// By partition index; `None` if no leader has responded.
     pub partitions: Vec<Option<PartitionStatus>>,
@@ -231,9 +231,9 @@ pub struct OpenTransaction {
 pub struct Problem {
     /// The class of the fault.
     pub kind: ProblemKind,
-    /// What failed, and on which object.
+    /// The error, with the affected object.
     pub message: String,
-    /// What the operator can do.
+    /// The action that the operator can take.
     pub remedy: String,
 }
 

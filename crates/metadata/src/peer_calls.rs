@@ -91,7 +91,7 @@ pub enum Service {
     MirrorPreview = 39,
 }
 
-/// A request of one broker to another. Its fields and variants are sent: never reorder them.
+/// An inter-broker request. Its field and variant order is the wire format: never reorder them.
 pub trait PeerRequest: Serialize + DeserializeOwned + Send + 'static {
     /// The response type, which is also part of the wire format.
     type Response: Serialize + DeserializeOwned + Send;
@@ -166,7 +166,7 @@ pub async fn call<R: PeerRequest>(
     })
 }
 
-/// The same without a response.
+/// As `call`, for a request whose response is empty.
 pub(crate) async fn tell<R: PeerRequest<Response = ()>>(
     raft: &RaftNode,
     broker: u32,

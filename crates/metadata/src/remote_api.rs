@@ -8,26 +8,27 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Needs Alter and AlterConfigs on the cluster. Clients retry, so each action is safe to repeat.
+/// An operation on remote storage. Needs Alter and AlterConfigs on the cluster. Clients retry, so
+/// each action is idempotent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
     /// Starts a check on the receiving broker. The check stops if no client polls it.
     Check {
-        /// Random.
+        /// Random id of the check.
         id: Uuid,
         /// Verifies pages and object sizes, but no blocks.
         quick: bool,
     },
     /// Begins a restore, unless the current or last one has the same request.
     Restore(crate::restore_api::Request),
-    /// The same with options. A release that lacks them refuses the action.
+    /// As `Restore`, with options. A release that lacks them refuses the action.
     RestoreWith(crate::restore_api::Request, crate::restore_api::Options),
     /// Cancels the restore that is in progress.
     CancelRestore,
 }
 
-/// Needs Describe on the cluster; see also [`Query::is_privileged`].
+/// A query about remote storage. Needs Describe on the cluster; see also [`Query::is_privileged`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Query {
@@ -105,9 +106,9 @@ impl Backup {
 pub struct BrokerStatus {
     /// The broker id.
     pub id: u32,
-    /// If not, its problems are unknown.
+    /// Whether the broker has responded. If not, its problems are unknown.
     pub responded: bool,
-    /// Its current failures.
+    /// The broker's current failures.
     pub problems: Vec<Problem>,
 }
 
@@ -149,26 +150,26 @@ impl std::fmt::Display for Mode {
 pub struct TopicStatus {
     /// Topic name.
     pub name: String,
-    /// Its use of the bucket.
+    /// The topic's use of the bucket.
     pub mode: Mode,
     /// The sums over the partitions whose leaders have responded.
     pub sizes: Sizes,
-    /// The number of other partitions.
+    /// The number of partitions whose leaders have not responded.
     pub unknown_partitions: usize,
     /// If requested, by partition index; `None` if no leader has responded.
     pub partitions: Vec<Option<Tiers>>,
 }
 
-/// The amounts of one replica. The tiers overlap: an uploaded record can still be local.
+/// The sizes of one replica. The tiers overlap: an uploaded record can still be local.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Sizes {
-    /// On the leader's disk.
+    /// Bytes on the leader's disk.
     pub local_bytes: u64,
-    /// In remote storage.
+    /// Bytes in remote storage.
     pub remote_bytes: u64,
-    /// Still to be uploaded.
+    /// Bytes that are not uploaded yet.
     pub pending_bytes: u64,
-    /// The offsets that are still to be uploaded.
+    /// The number of offsets that are not uploaded yet.
     pub pending_records: u64,
 }
 
@@ -192,7 +193,7 @@ pub struct Tiers {
     pub remote_end_offset: i64,
     /// The high watermark.
     pub end_offset: i64,
-    /// The amounts.
+    /// The size of each tier.
     pub sizes: Sizes,
 }
 
@@ -203,11 +204,11 @@ pub struct CheckReport {
     pub done: bool,
     /// Why the check has ended without a result.
     pub error: Option<String>,
-    /// The record batches that were checked.
+    /// The size of the record batches that were checked.
     pub checked_bytes: u64,
-    /// An estimate of all record batches.
+    /// The estimated size of all record batches.
     pub total_bytes: u64,
-    /// The data objects that are in use.
+    /// The number of data objects in use.
     pub objects: usize,
     /// Offsets whose objects do not exist.
     pub missing: Vec<Finding>,
@@ -217,12 +218,12 @@ pub struct CheckReport {
     pub orphaned: Vec<String>,
     /// The number of all unreferenced objects.
     pub orphaned_objects: usize,
-    /// Their size.
+    /// The total size of the unreferenced objects.
     pub orphaned_bytes: u64,
     /// The size of the objects in this bucket that are in use; 0 if the check is incomplete.
     #[serde(default)]
     pub stored_bytes: u64,
-    /// The part of them that nothing refers to.
+    /// The unreferenced bytes within the objects in use.
     #[serde(default)]
     pub wasted_bytes: u64,
     /// The objects with enough waste for a repack.
@@ -242,7 +243,7 @@ pub struct Finding {
     /// The affected records; `None` for a catalog.
     #[serde(flatten)]
     pub records: Option<Affected>,
-    /// What the operator can do.
+    /// The action that the operator can take.
     pub remedy: String,
 }
 

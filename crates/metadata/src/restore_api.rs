@@ -75,8 +75,8 @@ pub struct Backup {
     pub url: String,
     /// The cluster that wrote the catalog.
     pub cluster_id: String,
-    /// It has everything from before this time, in ms since 1970. `None` if backup was off, or if
-    /// its first upload had not finished.
+    /// The backup has all data from before this time, in ms since 1970. `None` if backup was off,
+    /// or if its first upload had not finished.
     pub complete_at_ms: Option<i64>,
     /// By name.
     pub topics: Vec<BackupTopic>,

@@ -69,7 +69,7 @@ impl AssignedGroup {
         })
     }
 
-    /// Extends the session of a classic member. REBALANCE_IN_PROGRESS tells it to join again.
+    /// Extends the session of a classic member. Returns REBALANCE_IN_PROGRESS if it must rejoin.
     pub(crate) fn classic_heartbeat(
         &mut self,
         identity: &Identity,
@@ -77,7 +77,7 @@ impl AssignedGroup {
         now: Millis,
     ) -> Result<(), ResponseError> {
         self.find_classic(identity, generation)?;
-        // The group may have no other kind of member whose heartbeat computes the target.
+        // If all members are classic, no other heartbeat computes the target.
         self.advance(true, now);
         let member = self.find_classic(identity, generation)?;
         let missing = member.target.without(&member.assigned);
@@ -128,7 +128,7 @@ impl AssignedGroup {
         })
     }
 
-    /// Checks that the names of all assigned topics are known: classic members use those.
+    /// Checks that the image has all assigned topics, because classic members need their names.
     fn check_image(&self) -> Result<(), ResponseError> {
         if self.image.applied_index < self.state.metadata_index {
             Err(ResponseError::CoordinatorNotAvailable)

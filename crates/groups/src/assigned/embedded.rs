@@ -21,7 +21,7 @@ pub(crate) struct EmbeddedSubscription {
     pub version: i16,
     pub rack: Option<String>,
     pub topics: Vec<String>,
-    /// Partitions that it has not given up, by topic.
+    /// Partitions that the member still owns, by topic.
     pub owned: Vec<(String, Vec<i32>)>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn read_subscription(mut bytes: Bytes) -> Option<EmbeddedSubscription
     })
 }
 
-/// Reads an assignment without data of a client's own assignor; `None` if it has such data, or is malformed.
+/// Parses an assignment. Returns `None` if it is malformed or has assignor user data.
 pub(crate) fn read_assignment(mut bytes: Bytes) -> Option<Vec<(String, Vec<i32>)>> {
     if bytes.is_empty() {
         return Some(Vec::new());
@@ -67,7 +67,7 @@ pub(crate) fn write_assignment(version: i16, partitions: &Partitions, image: &Im
     let mut bytes = BytesMut::new();
     bytes.put_i16(version.clamp(0, RACK));
     write_partitions(&mut bytes, partitions, image);
-    bytes.put_i32(-1); // no data of an assignor
+    bytes.put_i32(-1); // no user data
     bytes.freeze()
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn write_subscription(topics: &[String], owned: &Partitions, image: &
     bytes.put_i16(OWNED_PARTITIONS);
     bytes.put_i32(topics.len() as i32);
     topics.iter().for_each(|name| write_text(&mut bytes, name));
-    bytes.put_i32(-1); // no data of an assignor
+    bytes.put_i32(-1); // no user data
     write_partitions(&mut bytes, owned, image);
     bytes.freeze()
 }
@@ -105,7 +105,7 @@ fn write_partitions(bytes: &mut BytesMut, partitions: &Partitions, image: &Image
     }
 }
 
-/// Partitions of the topics that exist, by their ids.
+/// Resolves topic names to ids, and omits the topics that do not exist.
 pub(crate) fn identified(partitions: &[(String, Vec<i32>)], image: &Image) -> Partitions {
     let topics = partitions.iter();
     let known = topics.filter_map(|(name, partitions)| Some((image.topic(name)?, partitions)));
@@ -132,7 +132,7 @@ fn read_text(bytes: &mut Bytes) -> Option<String> {
     String::from_utf8(text.into()).ok()
 }
 
-/// Reads bytes with their length, which is -1 for none.
+/// Reads length-prefixed bytes. A length of -1 means null.
 fn read_bytes(bytes: &mut Bytes) -> Option<Bytes> {
     let length = usize::try_from(bytes.try_get_i32().ok()?).unwrap_or(0);
     (length <= bytes.len()).then(|| bytes.split_to(length))
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn an_assignment_is_read_as_it_was_written() {
+    fn an_assignment_round_trips() {
         let partitions: Partitions = [(Uuid::from_u128(1), 2), (Uuid::from_u128(1), 0)]
             .into_iter()
             .collect();

@@ -55,7 +55,7 @@ impl AssignedGroup {
         }
         self.streams.assigns_at.take_if(|at| *at <= now);
         let is_due = self.streams.assigns_at.is_none() && now >= self.next_target_at;
-        // An older image may lack topics that members have.
+        // An older image may lack topics that are assigned to members.
         if !self.needs_target || !is_due || !self.knows_topics() {
             return;
         }

@@ -11,9 +11,9 @@ pub enum Kind {
     /// Each partition is assigned to one member.
     #[default]
     Consumer,
-    /// Its members share partitions.
+    /// Members can share a partition.
     Share,
-    /// Its members have tasks of the topology.
+    /// Members are assigned the tasks of this topology.
     Streams(Arc<Topology>),
 }
 

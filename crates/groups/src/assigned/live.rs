@@ -11,7 +11,7 @@ use super::{Accepted, Answer, AssignedGroup, Effect, Heartbeat, Responses, recon
 use crate::command::{ChangeMembers, GroupCommand};
 use crate::live_group::{LiveGroup, Millis, Token};
 
-/// Pause after changes could not be stored.
+/// Backoff after a failed write.
 const RETRY_MS: Millis = 100;
 
 impl AssignedGroup {
@@ -42,7 +42,7 @@ impl AssignedGroup {
         })
     }
 
-    /// Handles a heartbeat. The response is an effect, when what it tells of is stored.
+    /// Handles a heartbeat. The response is emitted as an effect once its changes are stored.
     pub(crate) fn heartbeat(&mut self, heartbeat: Heartbeat, token: Token, now: Millis) {
         self.extend_session(&heartbeat.member_id, now);
         self.queue.push((token, heartbeat));
@@ -56,8 +56,8 @@ impl AssignedGroup {
         }
     }
 
-    /// Handles the heartbeats that wait and stores what has changed, unless changes are being stored.
-    /// `assigns` computes a due target assignment even without a heartbeat.
+    /// Handles the queued heartbeats and stores the changes, unless a write is in flight. `assigns`
+    /// computes a due target assignment even without a heartbeat.
     pub(super) fn advance(&mut self, mut assigns: bool, now: Millis) {
         if self.is_storing || self.retry_at.is_some() {
             return;
@@ -91,7 +91,7 @@ impl AssignedGroup {
         !self.is_storing && !self.is_unsure && self.unsaved.is_empty()
     }
 
-    /// Proposes what has changed. Responses wait until it is stored.
+    /// Proposes the unsaved changes. Responses wait until they are stored.
     fn save(&mut self) {
         let responses = std::mem::take(&mut self.responses);
         if self.is_saved() {
@@ -115,7 +115,7 @@ impl AssignedGroup {
         let kind = match &self.state.kind {
             Kind::Consumer => None,
             Kind::Share => Some(Kind::Share),
-            // Its topology is large, so only the first changes have it.
+            // The topology is large, so only a full record includes it.
             streams @ Kind::Streams(_) => is_whole.then(|| streams.clone()),
         };
         let changes = Changes {
@@ -142,7 +142,7 @@ impl AssignedGroup {
             .extend(responses.map(|(token, answer)| Effect::Answer(token, answer)));
     }
 
-    /// Removes members that were silent for too long, or have not given up their partitions in time.
+    /// Removes members whose session or revocation timeout has expired.
     fn expire_sessions(&mut self, now: Millis) {
         let is_over = |session: &super::Session| {
             session.ends_at <= now || session.revoked_by.is_some_and(|by| by <= now)
@@ -172,7 +172,7 @@ impl LiveGroup for AssignedGroup {
                 self.send(responses);
             }
             Err(error) => {
-                // The members repeat their requests, and are met where they are by now.
+                // The members retry, and their heartbeats are handled against the current state.
                 self.is_unsure = true;
                 self.retry_at = Some(now + RETRY_MS);
                 let refused = responses.into_iter();

@@ -69,7 +69,7 @@ impl AssignedGroup {
             (after.epoch, after.previous_epoch) = (self.state.epoch, 0);
         }
         if heartbeat.streams().is_some() && heartbeat.epoch == 0 {
-            // Its process has no tasks, whatever it had before.
+            // A joining streams member owns no tasks, regardless of its previous assignment.
             (after.assigned, after.revoking) = Default::default();
         }
         let starts_epoch = self.starts_epoch(&before, &after);
@@ -97,8 +97,8 @@ impl AssignedGroup {
         Ok(())
     }
 
-    /// The member that joins, if the group has it. A static member that has restarted comes with another id, and
-    /// replaces the one with the id that is returned.
+    /// Finds the joining member, if it is already in the group. A restarted static member has a new
+    /// id; the id of the member that it replaces is returned too.
     fn find_joining(
         &self,
         heartbeat: &Heartbeat,
@@ -113,7 +113,7 @@ impl AssignedGroup {
             return Ok((None, self.state.members.get(id)));
         };
         let member = &self.state.members[holder];
-        // Classic members don't say that they go.
+        // A static classic member sends no leave request.
         let may_replace = member.classic.is_some() || heartbeat.classic.is_some();
         if member.epoch != AWAY && !may_replace {
             let message = format!(
@@ -129,7 +129,7 @@ impl AssignedGroup {
         Ok((Some(holder.clone()), Some(member)))
     }
 
-    /// The member that sends a heartbeat, if it may go on with its epoch.
+    /// Finds the sender of a heartbeat, and validates its epoch.
     fn find(&self, heartbeat: &Heartbeat) -> Result<&Member, Refused> {
         let member = self.find_by_id(heartbeat)?;
         let knows_previous = || {
@@ -167,13 +167,13 @@ impl AssignedGroup {
         Ok(&self.state.members[id])
     }
 
-    /// Removes a member, or notes that a static one will come back.
+    /// Removes a member, or marks a static member as temporarily away.
     fn leave(&mut self, heartbeat: &Heartbeat) -> Result<(), Refused> {
         let member = self.find_by_id(heartbeat)?;
         if heartbeat.epoch == AWAY {
             let away = Member {
                 epoch: AWAY,
-                // Its process has ended.
+                // The member's process has exited.
                 revoking: Default::default(),
                 ..member.clone()
             };

@@ -61,9 +61,9 @@ use super::live_group::{Millis, Token};
 use super::streams::assignor::STICKY;
 use super::streams::tasks;
 
-/// Epoch with which a member leaves.
+/// The epoch that a member sends to leave the group.
 pub const LEAVE: i32 = -1;
-/// Epoch with which a static member leaves that will come back.
+/// The epoch that a static member sends to leave temporarily.
 pub const AWAY: i32 = -2;
 
 /// Minimum time between two target assignments, by group type.
@@ -83,7 +83,7 @@ pub(crate) struct Settings {
     /// `group.consumer.migration.policy`
     pub migration_policy: MigrationPolicy,
     pub assignment_intervals: AssignmentIntervals,
-    /// Timeouts and intervals, which the group may set of its own.
+    /// Timeouts and intervals that a group can override.
     pub bounds: Bounds,
     /// `group.max.size`
     pub members_max: usize,
@@ -91,25 +91,26 @@ pub(crate) struct Settings {
     pub share_members_max: usize,
     /// `group.streams.max.size`
     pub streams_members_max: usize,
-    /// Subscriptions of all members.
+    /// Maximum total size of the members' subscriptions.
     pub bytes_max: usize,
 }
 
 pub(crate) type Answer = Result<Accepted, Refused>;
-/// Requests and the responses that they get once changes are stored.
+/// Responses that are sent once the changes are stored.
 pub(crate) type Responses = Vec<(Token, Answer)>;
 type Effect = super::live_group::Effect<Answer, Responses>;
 
 /// A member's state that only the leader has.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Session {
-    /// The member is removed unless it sends a heartbeat before.
+    /// Session deadline: the member is removed unless it sends a heartbeat by then.
     ends_at: Millis,
-    /// The member is removed unless it has given up partitions before.
+    /// Revocation deadline: the member is removed unless it has revoked its partitions by then.
     revoked_by: Option<Millis>,
     /// Id of the static member that this member has replaced.
     replaced: Option<String>,
-    /// The member has reported other tasks than its own. It gets them once the target is current.
+    /// The member's reported tasks differ from its assignment, which is resent once the target is
+    /// current.
     lacks_tasks: bool,
 }
 
@@ -121,11 +122,12 @@ pub(crate) struct AssignedGroup {
     sessions: BTreeMap<String, Session>,
     /// Member ids by `group.instance.id`.
     instances: BTreeMap<String, String>,
-    /// Of members with a pattern, from their last heartbeats. A new leader has still to hear them.
+    /// Permissions of members with a pattern subscription, from their last heartbeats. A new leader
+    /// starts without them.
     rights: BTreeMap<String, Permissions>,
     /// The member that may read a partition.
     owners: BTreeMap<(Uuid, i32), String>,
-    /// Of a streams group.
+    /// Used only by streams groups.
     streams: StreamsState,
     /// The newest metadata that the group knows.
     image: Arc<Image>,
@@ -142,16 +144,16 @@ pub(crate) struct AssignedGroup {
     responses: Responses,
     /// Ids of members that have changed since changes were proposed.
     unsaved: BTreeSet<String>,
-    /// Those of them that are new or have another topic list.
+    /// The subset of `unsaved` that is new or has a changed topic list.
     resubscribed: BTreeSet<String>,
     /// The last record had no members, so the group may have been deleted since. The next record
     /// must not depend on the stored state.
     was_empty: bool,
-    /// It is unknown what is stored: all members have to be stored again.
+    /// The stored state is unknown, so all members must be stored again.
     is_unsure: bool,
-    /// Changes are proposed, and nothing changes until they are stored.
+    /// A proposal is in flight. The group does not change until it completes.
     is_storing: bool,
-    /// When to propose changes again that could not be stored.
+    /// When to retry a failed proposal.
     retry_at: Option<Millis>,
     effects: Vec<Effect>,
 }
@@ -184,7 +186,7 @@ impl AssignedGroup {
             owners: BTreeMap::new(),
             streams: StreamsState::default(),
             image,
-            // Topics may have changed while nobody led.
+            // Topics may have changed while the coordinator had no leader.
             needs_target: !stored.members.is_empty(),
             queue: Vec::new(),
             responses: Vec::new(),
@@ -319,7 +321,7 @@ impl AssignedGroup {
         self.state.has_details || self.image.feature_level >= GROUP_DETAILS
     }
 
-    /// Whether the metadata is as new as that which the target was computed for.
+    /// Whether the image is at least as new as the one that the target was computed from.
     fn knows_topics(&self) -> bool {
         self.image.applied_index >= self.state.metadata_index
     }
@@ -386,7 +388,7 @@ impl AssignedGroup {
     }
 }
 
-/// Name of a topic that was created or deleted, or has more partitions.
+/// Returns the topic's name if it was created or deleted, or has gained partitions.
 fn resized(change: TopicChange<'_>) -> Option<&str> {
     let size = |topic: &Arc<Topic>| (topic.id, topic.partitions.len());
     let topic = change.now.or(change.before)?;

@@ -9,7 +9,7 @@ use uuid::Uuid;
 const TOPIC_BYTES: usize = 64;
 const PARTITION_BYTES: usize = 8;
 
-/// Partitions by topic id. No topic is there without partitions.
+/// Partitions by topic id. Every listed topic has at least one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partitions(BTreeMap<Uuid, BTreeSet<i32>>);
 
@@ -36,7 +36,7 @@ impl Partitions {
         topics.flat_map(|(topic, partitions)| partitions.iter().map(|at| (*topic, *at)))
     }
 
-    /// Those of one topic, if there are any.
+    /// The partitions of one topic, if there are any.
     pub fn of(&self, topic: Uuid) -> Option<&BTreeSet<i32>> {
         self.0.get(&topic)
     }
@@ -46,7 +46,7 @@ impl Partitions {
         self.0.iter()
     }
 
-    /// Those that are in the other set too.
+    /// The intersection with `other`.
     pub fn shared_with(&self, other: &Partitions) -> Partitions {
         let shared = self
             .iter()
@@ -54,7 +54,7 @@ impl Partitions {
         shared.collect()
     }
 
-    /// Those that are not in the other set.
+    /// The partitions that are not in `other`.
     pub(crate) fn without(&self, other: &Partitions) -> Partitions {
         let others = self
             .iter()

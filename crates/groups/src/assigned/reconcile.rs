@@ -10,8 +10,8 @@ use uuid::Uuid;
 use super::partitions::Partitions;
 use super::stored::Member;
 
-/// Returns the member after its next step. `owned` has the partitions that it has not given up yet, as far as it
-/// tells; `is_free` says whether no other member may read a partition.
+/// Returns the member's state after its next step. `owned` has the partitions that the member
+/// reports as owned. `is_free` returns whether no other member may read a partition.
 pub(super) fn step(
     member: &Member,
     group_epoch: i32,
@@ -28,7 +28,7 @@ pub(super) fn step(
     let kept = member.assigned.shared_with(&member.target);
     let revoking = member.assigned.without(&member.target);
     if still_owns(&revoking) {
-        // It stays in its epoch until it has given them up.
+        // The member stays in its epoch until it has revoked these partitions.
         return Member {
             assigned: kept,
             revoking,
@@ -63,7 +63,7 @@ pub(super) fn step(
     }
 }
 
-/// Whether the member has everything of its target and nothing else.
+/// Whether the member's assignment has converged to its target.
 pub(super) fn has_followed(member: &Member, group_epoch: i32) -> bool {
     member.epoch == group_epoch && member.revoking.is_empty() && member.assigned == member.target
 }

@@ -27,19 +27,19 @@ pub struct Heartbeat {
     pub client_host: String,
     /// Time that the member may take to revoke partitions.
     pub rebalance_timeout_ms: Option<i32>,
-    /// Names of topics.
+    /// Names of the subscribed topics.
     pub topics: Option<Vec<String>>,
-    /// Regular expression for names of topics.
+    /// Regular expression for the subscribed topics.
     pub pattern: Option<String>,
     /// The member's permissions, which limit the topics that its pattern matches.
     pub rights: Permissions,
     /// Name of the broker-side assignor that the member prefers.
     pub assignor: Option<String>,
-    /// Partitions that the member has not given up.
+    /// Partitions that the member still owns.
     pub owned: Option<Partitions>,
     /// The member uses the classic protocol.
     pub classic: Option<ClassicMember>,
-    /// A classic member joins with the id that it has. It cannot replace a static member.
+    /// A classic member rejoins with its existing id. It cannot replace a static member.
     pub rejoins: bool,
     /// The type of group that the member belongs to.
     pub kind: MemberKind,
@@ -125,9 +125,9 @@ pub struct Accepted {
     pub member_id: String,
     /// The member epoch to send in the next heartbeat.
     pub epoch: i32,
-    /// `None` if the member knows it.
+    /// `None` if the member already has its current assignment.
     pub assignment: Option<Partitions>,
-    /// For members of streams groups.
+    /// Set only for members of streams groups.
     pub streams: Option<StreamsAnswer>,
 }
 

@@ -11,26 +11,28 @@ use super::partitions::Partitions;
 use super::topic_lists::{TopicList, TopicLists};
 use crate::streams::client::StreamsClient;
 
-/// Estimated memory of a member besides its texts and partitions.
+/// Estimated memory of a member, excluding its strings and partitions.
 const MEMBER_BYTES: usize = 512;
 
 /// A group whose partitions the broker assigns: a consumer group, a share group or a streams group. Persisted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StoredAssignedGroup {
-    /// Grows with every change, so that none is applied twice or out of order; 0 if no member has ever joined.
+    /// Increases with every change, so that none is applied twice or out of order; 0 if no member
+    /// has ever joined.
     pub revision: u64,
     /// The assignment epoch: the group epoch for which the target assignment was computed.
     pub epoch: i32,
-    /// Index of the metadata that the target assignment was made for. An older image that lacks a topic does not
-    /// prove that it was deleted.
+    /// Metadata index that the target assignment was computed from. An older image that lacks a
+    /// topic does not prove that the topic was deleted.
     pub metadata_index: u64,
     /// By member id. Changed only through `insert` and `remove`, which keep the totals.
     pub members: BTreeMap<String, Member>,
-    /// Revision of the last change that removed a member. What was allowed before may not be any more.
+    /// Revision of the last change that removed a member. A commit that was validated earlier may
+    /// no longer be valid.
     pub removed_at: u64,
     /// Time of the last change, ms since 1970.
     pub stamp: i64,
-    /// What it is stored with says so.
+    /// The group type. Persisted by the enclosing record.
     #[serde(skip)]
     pub kind: Kind,
     /// The group is persisted with [details](super::stored_details).
@@ -50,29 +52,30 @@ pub struct Member {
     pub instance_id: Option<String>,
     /// The client's `client.rack`.
     pub rack: Option<String>,
-    /// Client id of its connection.
+    /// Client id from the member's requests.
     pub client_id: String,
-    /// Host of its connection.
+    /// Host of the member's connection.
     pub client_host: String,
-    /// Time to give up partitions.
+    /// Time that the member may take to revoke partitions.
     pub rebalance_timeout_ms: i32,
     /// The topics that the member subscribes to.
     pub subscription: Subscription,
-    /// Assignor that the member asks for.
+    /// The member's preferred assignor.
     pub assignor: Option<String>,
-    /// Epoch of the group up to which its assignment has followed; [`AWAY`](super::AWAY) while a static member restarts.
+    /// The member epoch: the group epoch that its assignment has reached. [`AWAY`](super::AWAY)
+    /// while a static member restarts.
     pub epoch: i32,
-    /// The epoch before: the response with the present one may have been lost.
+    /// The previous epoch, kept because the response with the current one may have been lost.
     pub previous_epoch: i32,
-    /// Partitions that it may read.
+    /// Partitions that the member may read.
     pub assigned: Partitions,
-    /// Partitions that it has to give up, and may still read.
+    /// Partitions that the member must revoke, and may still read.
     pub revoking: Partitions,
-    /// Partitions that it will have when all members have followed.
+    /// The member's target assignment.
     pub target: Partitions,
     /// Set while the member uses the classic protocol.
     pub classic: Option<ClassicMember>,
-    /// Set in a streams group, which stores it in a part of its own.
+    /// Set only in a streams group, which persists it separately.
     #[serde(skip)]
     pub streams: Option<StreamsClient>,
     /// `assigned` and `revoking`, by the epoch in which the member received them. Persisted in the
@@ -81,22 +84,22 @@ pub struct Member {
     pub assigned_at: BTreeMap<i32, Partitions>,
 }
 
-/// What is only known of members with the classic protocol. Persisted.
+/// The state specific to members that use the classic protocol. Persisted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClassicMember {
     /// Time without heartbeat after which the member is removed.
     pub session_timeout_ms: i32,
-    /// Names of its assignors, preferred first.
+    /// Names of the member's assignors, preferred first.
     pub protocols: Vec<String>,
     /// Version of its embedded subscription. Persisted in the group's details.
     #[serde(skip)]
     pub embedded_version: i16,
 }
 
-/// What a member wants to read. Persisted.
+/// A member's subscription. Persisted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Subscription {
-    /// Names of topics, ordered.
+    /// Topic names, sorted.
     pub topics: TopicList,
     /// Regular expression for names of topics; empty for none.
     pub pattern: String,
@@ -106,11 +109,11 @@ pub struct Subscription {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Changes {
     pub revision: u64,
-    /// Whether `members` has all members, whatever was stored before.
+    /// Whether `members` is complete, and replaces all stored members.
     pub is_whole: bool,
     pub epoch: i32,
     pub metadata_index: u64,
-    /// By member id; `None` for those that have left.
+    /// By member id; `None` for a member that has left.
     pub members: BTreeMap<String, Option<Member>>,
     /// `None`: the group keeps its type. A new group, or one that `is_whole` replaces, is then a
     /// consumer group. Encoded in the command's tag.
@@ -152,7 +155,7 @@ impl StoredAssignedGroup {
         }
     }
 
-    /// Applies changes that follow on what is stored; false if they don't.
+    /// Applies changes. Returns `false` if they do not follow the stored revision.
     pub(crate) fn apply(&mut self, changes: Changes, stamp: i64) -> bool {
         let follows = if changes.is_whole {
             changes.revision > self.revision
@@ -195,7 +198,7 @@ impl StoredAssignedGroup {
         true
     }
 
-    /// Generation that a commit has at least if no member was removed since it was allowed.
+    /// The minimum generation of a commit that was validated after the last removal of a member.
     pub(crate) fn generation(&self) -> i32 {
         if self.exists() {
             generation(self.removed_at)
@@ -215,7 +218,7 @@ impl StoredAssignedGroup {
     }
 }
 
-/// Generation of a commit that is allowed at this revision.
+/// The generation of a commit that is validated at this revision.
 pub(crate) fn generation(revision: u64) -> i32 {
     i32::try_from(revision).unwrap_or(i32::MAX)
 }

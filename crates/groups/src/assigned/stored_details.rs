@@ -12,7 +12,7 @@ use super::partitions::Partitions;
 use super::stored::{Changes, Member, StoredAssignedGroup};
 use super::topic_lists::TopicList;
 
-/// Persisted.
+/// The topic lists and additional fields of a group's members. Persisted.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Details {
     lists: Vec<TopicList>,
@@ -41,7 +41,7 @@ impl Details {
         Details::take(present(&mut changes.members), &changes.same_topics)
     }
 
-    /// Leaves a group that is only fit for encoding.
+    /// Moves the details out of the group, which may afterwards only be encoded.
     pub(crate) fn take_from_group(group: &mut StoredAssignedGroup) -> Details {
         Details::take(group.members.iter_mut(), &BTreeSet::new())
     }

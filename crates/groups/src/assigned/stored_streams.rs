@@ -11,22 +11,22 @@ use super::stored::{Changes, Member, StoredAssignedGroup};
 use crate::streams::client::StreamsClient;
 use crate::streams::topology::Topology;
 
-/// Follows a group or its changes. Persisted.
+/// The streams state that is persisted after a group or its changes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StreamsPart {
-    /// Changes have it only if it may not be stored yet.
+    /// Changes include the topology only if it may not be stored yet.
     topology: Option<Topology>,
     /// By member id.
     clients: BTreeMap<String, StreamsClient>,
 }
 
 impl StreamsPart {
-    /// `None` unless it is a streams group.
+    /// Returns `None` unless the group is a streams group.
     pub(crate) fn of_group(group: &StoredAssignedGroup) -> Option<StreamsPart> {
         StreamsPart::of(group.kind.topology(), group.members.iter())
     }
 
-    /// `None` unless they are those of a streams group, and say more than who has left.
+    /// Returns `None` unless the changes belong to a streams group and do more than remove members.
     pub(crate) fn of_changes(changes: &Changes) -> Option<StreamsPart> {
         let members = changes.members.iter();
         let members = members.filter_map(|(id, member)| Some((id, member.as_ref()?)));

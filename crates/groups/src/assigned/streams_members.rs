@@ -23,13 +23,13 @@ use crate::streams::tasks;
 /// The leader's in-memory state of a streams group, in addition to the stored state.
 #[derive(Default)]
 pub(super) struct StreamsState {
-    /// What the topology needs, by the newest metadata.
+    /// The topics and tasks that the topology requires, according to the newest metadata.
     plan: Plan,
-    /// There is no new target before: a new group waits for more members.
+    /// No target is computed before this time, so that a new group waits for more members.
     pub(super) assigns_at: Option<Millis>,
-    /// Member that wants the application to end.
+    /// The member that has requested a shutdown of the application.
     ended_by: Option<String>,
-    /// By member id.
+    /// Reported task offsets, by member id.
     offsets: BTreeMap<String, Offsets>,
 }
 
@@ -39,7 +39,7 @@ impl StreamsState {
     }
 }
 
-/// Standby tasks of each task with state, and the tags that tell where to have them.
+/// The number of standby replicas per stateful task, and the tags for rack-aware assignment.
 fn configs<'a>(group: &AssignedGroup, image: &'a Image) -> (usize, Vec<&'a str>) {
     let bounds = &group.settings.bounds;
     let standbys = bounds.value(image, &group.id, STREAMS_STANDBYS) as usize;
@@ -57,7 +57,7 @@ impl AssignedGroup {
         }
     }
 
-    /// Whether topics are missing that the group needs.
+    /// Whether any required topic is missing.
     pub(super) fn lacks_topics(&self) -> bool {
         self.state.kind.topology().is_some() && self.streams.plan.tasks.is_none()
     }
@@ -139,7 +139,7 @@ impl AssignedGroup {
             .collect()
     }
 
-    /// The tasks that each member will have, by its id.
+    /// Computes the target tasks, by member id.
     pub(super) fn assign_tasks(&self) -> BTreeMap<String, Partitions> {
         let ids = self.state.members.keys().cloned();
         let topology = self.state.kind.topology();
@@ -170,7 +170,7 @@ impl AssignedGroup {
         let member = self.state.members.get(&heartbeat.member_id)?;
         let mut clients = self.state.members.values().flat_map(|it| &it.streams);
         let endpoints_epoch = if clients.any(|client| client.endpoint.is_some()) {
-            // Any change of the members gets another revision.
+            // Every change of the members increases the revision.
             stored::generation(self.state.revision + 1)
         } else {
             0

@@ -14,7 +14,8 @@ use super::assignors::{ASSIGNORS, Assignor, SHARE_ASSIGNOR, Subscriber, Task};
 use super::partitions::Partitions;
 use super::stored::{Member, StoredAssignedGroup, Subscription};
 
-/// Returns the partitions of each member by its id. `rights` has members with a pattern that have been heard.
+/// Returns the partitions by member id. `rights` covers the members with a pattern subscription
+/// that have sent a heartbeat to this leader.
 pub(super) fn assign(
     group: &StoredAssignedGroup,
     rights: &BTreeMap<String, Permissions>,
@@ -41,7 +42,8 @@ pub(super) fn assign(
                     None => member.target.topics().any(|(known, _)| *known == topic.id),
                 };
                 let wanted = subscribed(&member.subscription, &matched, is_seen, image).into_iter();
-                // A share group stores how far it is in each partition's log, and coordinators have no room for that.
+                // A share group stores its progress in each partition's log, which coordinators do
+                // not support.
                 let wanted = wanted.filter(|topic| !group.kind.is_share() || !topic.is_internal());
                 let wanted: Vec<(Uuid, i32)> = wanted.map(size).collect();
                 let ids = wanted.iter().map(|(id, _)| *id).collect::<BTreeSet<Uuid>>();
@@ -50,7 +52,8 @@ pub(super) fn assign(
                 subscriptions.len() - 1
             });
     }
-    // A static member that restarts under another id has the same place in the order, and so the same range.
+    // A static member that restarts with a new id keeps its position in the order, and thus its
+    // range.
     let mut ordered: Vec<(&String, &Member)> = members.iter().collect();
     ordered.sort_by_key(|(id, member)| member.instance_id.as_ref().unwrap_or(id));
     let subscribers = ordered.iter().map(|(id, member)| Subscriber {
@@ -67,7 +70,8 @@ pub(super) fn assign(
     ids.zip(assigned).collect()
 }
 
-/// Members for which this is equal have the same topics. Who is not heard yet keeps those of its own.
+/// Members with equal keys have the same topics. A member whose permissions are not known yet keeps
+/// its current topics.
 fn view<'a>(
     id: &'a str,
     member: &'a Member,
@@ -88,7 +92,7 @@ fn size(topic: &Arc<Topic>) -> (Uuid, i32) {
     (topic.id, partitions.unwrap_or(i32::MAX))
 }
 
-/// The topics that a subscription has; of those that match its pattern (`matched`) what the member sees.
+/// A subscription's topics: the named ones, and the pattern's matches that the member may describe.
 fn subscribed<'a>(
     subscription: &Subscription,
     matched: &BTreeMap<&str, Vec<&'a Arc<Topic>>>,
@@ -109,7 +113,7 @@ impl<'a> Patterns<'a> {
     pub(super) fn of(members: impl Iterator<Item = &'a Member>) -> Patterns<'a> {
         let texts = members.map(|member| member.subscription.pattern.as_str());
         let texts: BTreeSet<&str> = texts.filter(|text| !text.is_empty()).collect();
-        // Each was valid when a member sent it.
+        // Each pattern was validated when its member sent it.
         let parsed = texts
             .into_iter()
             .filter_map(|text| Some((text, Pattern::parse(text).ok()?)));
@@ -121,7 +125,7 @@ impl<'a> Patterns<'a> {
     }
 }
 
-/// The assignor that most members ask for. Share groups have only one.
+/// The assignor that most members prefer. Share groups have only one.
 pub(super) fn assignor(group: &StoredAssignedGroup) -> &'static (&'static str, Assignor) {
     if group.kind.is_share() {
         return &SHARE_ASSIGNOR;
@@ -132,7 +136,7 @@ pub(super) fn assignor(group: &StoredAssignedGroup) -> &'static (&'static str, A
             .filter(|member| member.assignor.as_deref() == Some(name))
             .count()
     };
-    // Of several with as many votes `max_by_key` returns the last one.
+    // On a tie, `max_by_key` returns the last item.
     let preferred = ASSIGNORS.iter().rev().max_by_key(|(name, _)| votes(name));
     preferred.expect("there are assignors")
 }

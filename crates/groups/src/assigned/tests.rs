@@ -23,7 +23,7 @@ fn error(world: &mut World, heartbeat: Heartbeat) -> ResponseError {
 }
 
 #[test]
-fn a_second_member_gets_partitions_only_after_the_first_has_given_them_up() {
+fn a_second_member_gets_partitions_only_after_the_first_has_revoked_them() {
     let mut world = World::new(&[4]);
     let (mut one, mut two) = (Client::new("one"), Client::new("two"));
     one.beat(&mut world);
@@ -46,7 +46,7 @@ fn a_second_member_gets_partitions_only_after_the_first_has_given_them_up() {
 }
 
 #[test]
-fn a_member_that_gives_nothing_up_in_time_is_removed() {
+fn a_member_that_misses_the_revocation_deadline_is_removed() {
     let mut world = World::new(&[2]);
     let (mut one, mut two) = (Client::new("one"), Client::new("two"));
     one.beat(&mut world);
@@ -68,7 +68,7 @@ fn a_member_that_gives_nothing_up_in_time_is_removed() {
 }
 
 #[test]
-fn a_static_member_that_was_away_has_nothing_to_give_up() {
+fn a_returning_static_member_has_no_pending_revocation() {
     let mut world = World::new(&[2]);
     let mut one = Client {
         instance_id: Some("fixed".to_owned()),
@@ -89,7 +89,7 @@ fn a_static_member_that_was_away_has_nothing_to_give_up() {
 }
 
 #[test]
-fn a_silent_member_is_removed_also_by_a_new_leader() {
+fn a_new_leader_also_removes_a_member_that_sends_no_heartbeats() {
     let mut world = World::new(&[2]);
     let (mut one, mut two) = (Client::new("one"), Client::new("two"));
     one.beat(&mut world);
@@ -116,7 +116,7 @@ fn a_group_may_have_its_own_session_timeout() {
 }
 
 #[test]
-fn epochs_and_ids_that_are_not_the_members_are_fenced() {
+fn heartbeats_with_a_wrong_epoch_or_member_id_are_rejected() {
     let mut world = World::new(&[2]);
     let mut one = Client::new("one");
     let nobody = Heartbeat {
@@ -138,7 +138,7 @@ fn epochs_and_ids_that_are_not_the_members_are_fenced() {
         one.beat(&mut world);
     }
     assert_eq!((one.epoch, two.epoch), (3, 3));
-    // The response that told of epoch 3 may have been lost.
+    // The response with epoch 3 may have been lost.
     let mut before = Heartbeat {
         epoch: 2,
         owned: Some(one.owned.clone()),
@@ -153,7 +153,7 @@ fn epochs_and_ids_that_are_not_the_members_are_fenced() {
 }
 
 #[test]
-fn a_static_member_has_its_partitions_again_after_a_restart() {
+fn a_static_member_keeps_its_partitions_across_a_restart() {
     let mut world = World::new(&[4]);
     let fixed = |id| Client {
         instance_id: Some("fixed".to_owned()),
@@ -188,7 +188,7 @@ fn a_static_member_has_its_partitions_again_after_a_restart() {
 }
 
 #[test]
-fn a_pattern_takes_in_topics_that_are_created_later() {
+fn a_pattern_matches_topics_that_are_created_later() {
     let mut world = World::new(&[1]);
     let mut one = Client {
         pattern: Some("topic-[0-9]".to_owned()),
@@ -210,7 +210,7 @@ fn a_pattern_takes_in_topics_that_are_created_later() {
 }
 
 #[test]
-fn a_pattern_takes_in_only_what_its_member_may_see() {
+fn a_pattern_matches_only_topics_that_the_member_may_describe() {
     let mut world = World::new(&[1, 2]);
     let (images, known) = watch::channel(Arc::default());
     let config = Config {
@@ -245,7 +245,7 @@ fn a_pattern_takes_in_only_what_its_member_may_see() {
 }
 
 #[test]
-fn an_offset_may_come_with_the_epoch_before_if_its_partition_has_stayed() {
+fn a_commit_may_use_the_previous_epoch_for_a_retained_partition() {
     let mut world = World::new(&[4]);
     let (mut one, mut two) = (Client::new("one"), Client::new("two"));
     one.beat(&mut world);
@@ -278,7 +278,7 @@ fn an_offset_may_come_with_the_epoch_before_if_its_partition_has_stayed() {
 }
 
 #[test]
-fn only_members_in_their_epoch_commit_offsets() {
+fn offset_commits_and_fetches_validate_the_member_epoch() {
     let mut world = World::new(&[2]);
     let mut one = Client::new("one");
     let identity = |id: &str| crate::classic::Identity {

@@ -10,7 +10,8 @@ use crate::live_group::{Millis, Token};
 use crate::membership::Membership;
 
 impl ClassicGroup {
-    /// Handles JoinGroup. The response is an effect, now or when the rebalance is complete.
+    /// Handles JoinGroup. The response is emitted as an effect, now or when the rebalance
+    /// completes.
     pub(crate) fn join(&mut self, join: Join, token: Token, now: Millis) {
         let member_id = join.identity.member_id.clone();
         if let Err(refused) = self.try_join(join, token, now) {
@@ -68,9 +69,9 @@ impl ClassicGroup {
         let rebalance = match self.phase {
             Phase::Empty => return Err(ResponseError::UnknownMemberId.into()),
             Phase::Preparing { .. } => true,
-            // The member repeats its join, since it did not get the response.
+            // The member retries its join, because it did not get the response.
             Phase::Completing { .. } => !unchanged,
-            // The leader joins again to make new assignments.
+            // The leader rejoins to compute new assignments.
             Phase::Stable => leads || !unchanged,
         };
         if rebalance {
@@ -131,8 +132,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Handles a static member that has restarted and gets a new id. The old id is fenced. Without a
-    /// rebalance, if the chosen protocol remains the same.
+    /// Gives a restarted static member a new id, and fences the old id. No rebalance is needed if
+    /// the chosen protocol stays the same.
     fn replace_static_member(&mut self, old: &str, join: Join, token: Token, now: Millis) {
         let Some(member) = self.members.get_mut(old) else {
             return;
@@ -161,7 +162,8 @@ impl ClassicGroup {
             if leads && skip_assignment {
                 joined.skip_assignment = true;
             } else if leads {
-                // Before JoinGroup 9, a client that leads would make new assignments.
+                // Before JoinGroup 9, a client that is reported as leader would compute new
+                // assignments.
                 joined.leader = old.to_string();
                 joined.members.clear();
             }
@@ -174,7 +176,7 @@ impl ClassicGroup {
         self.prepare_rebalance(now);
     }
 
-    /// Response to a member that has joined the present generation.
+    /// The response to a member that has joined the current generation.
     pub(super) fn joined(&self, id: &str) -> Joined {
         let leader = self.leader.clone().unwrap_or_default();
         let members = if leader == id {

@@ -14,13 +14,13 @@ use crate::live_group::{Millis, Token};
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     record: MemberRecord,
-    /// In no generation yet.
+    /// The member is not part of a generation yet.
     pub(super) new: bool,
-    /// End of its session, unless it sends a request before.
+    /// The session deadline, which each request extends.
     pub(super) deadline: Millis,
     pub(super) join_waiter: Option<Token>,
     pub(super) sync_waiter: Option<Token>,
-    /// Has sent SyncGroup in this generation.
+    /// The member has sent SyncGroup in this generation.
     pub(super) synced: bool,
 }
 
@@ -50,9 +50,9 @@ impl Member {
 #[derive(Debug, Default)]
 pub(super) struct Members {
     by_id: BTreeMap<String, Member>,
-    /// Bytes of the records.
+    /// Total size of the member records.
     bytes: usize,
-    /// Those of them that are assignments.
+    /// The part of `bytes` that assignments take.
     assignment_bytes: usize,
     /// Number of members that support a protocol, by its name.
     supporters: BTreeMap<String, usize>,
@@ -67,7 +67,7 @@ impl Deref for Members {
 }
 
 impl Members {
-    /// Adds a member with an id that nobody has.
+    /// Adds a member whose id is not in use.
     pub(super) fn insert(&mut self, member: Member) {
         self.bytes += member.record.bytes();
         self.assignment_bytes += member.record.assignment.len();
@@ -104,7 +104,7 @@ impl Members {
         self.by_id.values_mut()
     }
 
-    /// Changes the record of a member, and its id with it.
+    /// Changes a member's record, which may include its id.
     pub(super) fn change(&mut self, id: &str, change: impl FnOnce(&mut MemberRecord)) {
         if let Some(mut member) = self.remove(id) {
             change(&mut member.record);
@@ -112,7 +112,7 @@ impl Members {
         }
     }
 
-    /// Gives each member its assignment, by member id; those without one get an empty one.
+    /// Sets the assignments by member id. Members that are not listed get an empty assignment.
     pub(super) fn assign(&mut self, mut assignments: BTreeMap<String, Bytes>) {
         for (id, member) in &mut self.by_id {
             let assignment = assignments.remove(id).unwrap_or_default();
@@ -128,7 +128,7 @@ impl Members {
         self.bytes
     }
 
-    /// Bytes of the records of all members but one, without assignments.
+    /// Total size of the other members' records, excluding assignments.
     pub(super) fn bytes_besides(&self, id: &str) -> usize {
         let own = self.by_id.get(id).map(|member| &member.record);
         let own = own.map_or(0, |record| record.bytes() - record.assignment.len());
@@ -140,7 +140,7 @@ impl Members {
         self.supporters.get(protocol).copied().unwrap_or(0) == self.by_id.len()
     }
 
-    /// Whether all members but one support any of some protocols.
+    /// Whether all other members support at least one of these protocols.
     pub(super) fn others_support_any(
         &self,
         protocols: &[(String, Bytes)],

@@ -46,13 +46,13 @@ pub(crate) struct Limits {
     pub initial_rebalance_delay_ms: Millis,
     /// `group.max.size`
     pub members_max: usize,
-    /// Protocol metadata of all members; and, counted apart, their assignments.
+    /// Maximum size of the members' protocol metadata and, separately, of their assignments.
     pub bytes_max: usize,
-    /// Members of all groups of one coordinator; and, counted apart, what it has stored.
+    /// Maximum size of the members of a coordinator's groups and, separately, of its stored state.
     pub coordinator_bytes_max: usize,
 }
 
-/// Continuation after a record is stored, or could not be.
+/// The continuation that runs when a record's proposal succeeds or fails.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum OnStored {
     Nothing,
@@ -75,7 +75,7 @@ pub(crate) enum Phase {
     Preparing {
         /// Members that have not joined by then are removed.
         deadline: Millis,
-        /// Only in the first rebalance of an empty group: how much longer it may wait for more members.
+        /// How much longer the first rebalance of an empty group may wait for more members.
         initial_ms_left: Option<Millis>,
         /// A member has joined since `deadline` was set.
         grew: bool,
@@ -115,7 +115,7 @@ pub(crate) struct ClassicGroup {
     members: Members,
     /// Member ids by `group.instance.id`.
     instances: BTreeMap<String, String>,
-    /// Ids sent with MEMBER_ID_REQUIRED, with which no member has joined yet, and when they expire.
+    /// Ids issued with MEMBER_ID_REQUIRED that no member has used yet, with their expiry times.
     pending: BTreeMap<String, Millis>,
     /// Members that have not sent SyncGroup by then are removed.
     sync_deadline: Option<Millis>,
@@ -131,7 +131,7 @@ impl ClassicGroup {
         ClassicGroup::restore(id, limits, &GroupRecord::default(), 0)
     }
 
-    /// Restores a group from its record. The sessions of its members start anew.
+    /// Restores a group from its record. The members' session timers restart.
     pub(crate) fn restore(
         id: &str,
         limits: Limits,
@@ -213,7 +213,7 @@ impl ClassicGroup {
         self.members.values().map(Member::record)
     }
 
-    /// Removes a member. A tool may name a static one by its instance id alone.
+    /// Removes a member. An admin client may identify a static member by its instance id alone.
     pub(crate) fn leave(&mut self, identity: &Identity, now: Millis) -> Result<(), ResponseError> {
         if identity.instance_id.is_none() && self.pending.remove(&identity.member_id).is_some() {
             self.complete_join_when_ready(now);
@@ -303,7 +303,8 @@ impl Membership for ClassicGroup {
     }
 }
 
-/// Converts a time-out from a request. At least 1, so that no deadline is due at once again and again.
+/// Converts a request's timeout. The result is at least 1, so that a deadline cannot cause a busy
+/// loop.
 fn millis(timeout_ms: i32) -> Millis {
     u64::try_from(timeout_ms).unwrap_or(0).max(1)
 }

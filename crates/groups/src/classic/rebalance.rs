@@ -80,7 +80,8 @@ impl ClassicGroup {
             return;
         }
         if !self.elect_joined_leader() {
-            // All members are static and have not joined yet. They remain members until their sessions end.
+            // All members are static and have not rejoined. They remain members until their
+            // sessions expire.
             let deadline = now + self.rebalance_timeout();
             self.phase = Phase::Preparing {
                 deadline,
@@ -108,7 +109,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Keeps the leader if it has joined, else elects the first member that has; false if none has.
+    /// Keeps the leader if it has rejoined, or else elects the first member that has. Returns
+    /// `false` if none has.
     fn elect_joined_leader(&mut self) -> bool {
         let joined = |id: &String| {
             self.members
@@ -170,7 +172,8 @@ impl ClassicGroup {
         self.complete_join_when_ready(now);
     }
 
-    /// Sends all members that wait away, because the group goes on with another protocol.
+    /// Fails all pending requests with REBALANCE_IN_PROGRESS, because the group changes its
+    /// protocol.
     pub(crate) fn dissolve(&mut self) {
         self.fail_syncs(ResponseError::RebalanceInProgress);
         let members = self.members.values_mut();

@@ -20,7 +20,7 @@ pub struct Join {
     pub client_host: String,
     /// Time without heartbeat after which the member is removed.
     pub session_timeout_ms: i32,
-    /// Time to join again in a rebalance.
+    /// Time that the member may take to rejoin in a rebalance.
     pub rebalance_timeout_ms: i32,
     /// `consumer` for consumers.
     pub protocol_type: String,
@@ -60,7 +60,7 @@ pub struct Joined {
     pub member_id: String,
     /// The leader must not make new assignments.
     pub skip_assignment: bool,
-    /// All members if this one leads, else empty.
+    /// All members in the leader's response; otherwise empty.
     pub members: Vec<JoinedMember>,
 }
 
@@ -71,7 +71,7 @@ pub struct JoinedMember {
     pub member_id: String,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// For the chosen protocol.
+    /// The member's metadata for the chosen protocol.
     pub metadata: Bytes,
 }
 
@@ -80,7 +80,7 @@ pub struct JoinedMember {
 pub struct JoinRefused {
     /// Error code of the response.
     pub error: ResponseError,
-    /// With MEMBER_ID_REQUIRED the new id, else the one in the request, or empty.
+    /// The new id with MEMBER_ID_REQUIRED; otherwise the id from the request, or empty.
     pub member_id: String,
 }
 

@@ -31,7 +31,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Returns when the next session or wait ends.
+    /// Returns the next session or wait deadline.
     pub(super) fn next_session_end(&self) -> Option<Millis> {
         let phase = match self.phase {
             Phase::Preparing { deadline, .. } => Some(deadline),
@@ -46,7 +46,7 @@ impl ClassicGroup {
             .min()
     }
 
-    /// Removes members whose session has ended, and ends waits whose time is up.
+    /// Removes the members whose session has expired, and handles expired waits.
     pub(super) fn expire_sessions(&mut self, now: Millis) {
         let pending = self.pending.len();
         self.pending.retain(|_, deadline| *deadline > now);

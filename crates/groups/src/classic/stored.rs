@@ -16,7 +16,7 @@ pub struct StoredGroup {
 }
 
 impl StoredGroup {
-    /// Stores a record if its revision is newer; false if it is not.
+    /// Stores a record. Returns `false` if its revision is not newer than the stored one.
     pub fn store(&mut self, record: GroupRecord, stamp: i64) -> bool {
         let revision = self.record.as_ref().map(|stored| stored.revision);
         let is_newer = revision < Some(record.revision);

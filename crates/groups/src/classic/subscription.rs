@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subscription_is_read_and_a_damaged_one_counts_as_any() {
+    fn a_subscription_is_parsed_and_a_malformed_one_is_rejected() {
         let metadata = Bytes::from_static(b"\0\x01\0\0\0\x01\0\x06orders\xff\xff\xff\xff");
         assert_eq!(
             subscribed_topics(metadata),

@@ -8,7 +8,8 @@ use crate::live_group::{Millis, Token};
 use crate::membership::Membership;
 
 impl ClassicGroup {
-    /// Handles SyncGroup. The response is an effect, now or when the leader's assignments are stored.
+    /// Handles SyncGroup. The response is emitted as an effect, now or when the leader's
+    /// assignments are stored.
     pub(crate) fn sync(&mut self, sync: Sync, token: Token, now: Millis) {
         if let Err(error) = self.try_sync(sync, token, now) {
             self.answer_sync(token, Err(error));

@@ -17,14 +17,14 @@ const LIMITS: Limits = Limits {
 };
 const SESSION: Millis = 10_000;
 
-/// A group, its clock, and every answer so far.
+/// A group, its clock, and all responses so far.
 struct Story {
     group: ClassicGroup,
     now: Millis,
     last_token: Token,
     answers: BTreeMap<Token, Answer>,
     stores: Vec<(GroupRecord, OnStored)>,
-    /// The newest record that was stored: what a new leader starts from.
+    /// The newest stored record, from which a new leader starts.
     stored: GroupRecord,
 }
 
@@ -96,7 +96,7 @@ impl Story {
         }
     }
 
-    /// The log takes everything that is on its way.
+    /// Commits all pending proposals.
     fn store_all(&mut self) {
         while !self.stores.is_empty() {
             let (record, then) = self.stores.remove(0);
@@ -165,7 +165,7 @@ impl Story {
         }
     }
 
-    /// A stable group of two: generation 2, `fresh-a` leads.
+    /// A stable group of two members in generation 2, with `fresh-a` as leader.
     fn of_two() -> Story {
         let mut story = Story::new();
         let join = |name: &str| Join {
@@ -186,7 +186,7 @@ impl Story {
         story
     }
 
-    /// Both members of [`Story::of_two`] sync.
+    /// Sends SyncGroup for both members of [`Story::of_two`].
     fn settle(&mut self, generation: i32) {
         let b = self.sync("fresh-b", generation, &[]);
         assert!(!self.answers.contains_key(&b), "waits for the leader");
@@ -204,7 +204,7 @@ impl Story {
 }
 
 #[test]
-fn two_members_share_and_one_goes_on_alone_when_the_other_leaves() {
+fn the_remaining_member_rebalances_when_the_other_leaves() {
     let mut story = Story::of_two();
     story.leave("fresh-b");
     assert_eq!(
@@ -218,7 +218,7 @@ fn two_members_share_and_one_goes_on_alone_when_the_other_leaves() {
 }
 
 #[test]
-fn only_the_leader_is_told_of_everybody() {
+fn only_the_leader_receives_the_member_list() {
     let story = Story::of_two();
     let joins: Vec<Joined> = story
         .answers
@@ -240,7 +240,7 @@ fn only_the_leader_is_told_of_everybody() {
 }
 
 #[test]
-fn a_member_learns_its_id_first_when_its_client_knows_how() {
+fn a_new_member_gets_member_id_required_if_its_client_supports_it() {
     let mut story = Story::new();
     let token = story.join(Join {
         knows_member_id_required: true,
@@ -267,10 +267,10 @@ fn a_rebalance_completes_when_the_last_member_has_rejoined() {
 }
 
 #[test]
-fn a_rebalance_goes_on_without_members_that_miss_its_time_out() {
+fn a_rebalance_completes_without_members_that_miss_its_timeout() {
     let mut story = Story::of_two();
     let token = story.join(request("fresh-a"));
-    // The other one is alive all the time, but does not join.
+    // The other member keeps sending heartbeats, but does not rejoin.
     for _ in 0..4 {
         story.wait(9_000);
         let _alive = story.heartbeat("fresh-b", 2);
@@ -292,7 +292,7 @@ fn a_member_that_leaves_completes_the_join_that_waited_for_it() {
 }
 
 #[test]
-fn a_silent_member_is_removed_after_its_session_and_an_emptied_group_is_stored() {
+fn a_session_timeout_removes_the_member_and_the_empty_group_is_stored() {
     let mut story = Story::of_two();
     story.wait(SESSION - 1);
     assert_eq!(story.heartbeat("fresh-a", 2), Ok(()));
@@ -357,7 +357,7 @@ fn a_static_member_that_restarts_keeps_its_assignment_without_a_rebalance() {
 }
 
 #[test]
-fn an_older_client_that_returns_as_static_leader_is_not_told_that_it_leads() {
+fn a_rejoining_static_leader_with_an_old_client_is_not_reported_as_leader() {
     let mut story = Story::new();
     story.join(static_request("i", "first"));
     story.sync("first", 1, &[("first", "all")]);
@@ -407,7 +407,7 @@ fn the_replaced_static_member_is_fenced() {
 }
 
 #[test]
-fn a_new_leader_lets_members_go_on_with_their_generation() {
+fn members_keep_their_generation_after_a_coordinator_failover() {
     let before = Story::of_two();
     let mut after = Story::from(LIMITS, before.stored.clone());
     assert_eq!(after.heartbeat("fresh-a", 2), Ok(()));
@@ -428,7 +428,7 @@ fn a_new_leader_lets_members_go_on_with_their_generation() {
 }
 
 #[test]
-fn a_rebalance_lost_in_a_failover_is_done_again() {
+fn a_rebalance_lost_in_a_failover_is_repeated() {
     let mut before = Story::of_two();
     before.join(request("fresh-a"));
     before.join(request("fresh-b"));
@@ -442,7 +442,7 @@ fn a_rebalance_lost_in_a_failover_is_done_again() {
 }
 
 #[test]
-fn commits_need_the_present_generation_and_a_settled_group() {
+fn commits_need_the_current_generation_and_fail_while_assignments_are_pending() {
     let mut story = Story::of_two();
     let (a, nobody) = (member("fresh-a"), Identity::default());
     assert_eq!(story.group.check_commit(Committer::new(&a, 2), &[]), Ok(()));
@@ -479,7 +479,7 @@ fn commits_need_the_present_generation_and_a_settled_group() {
 }
 
 #[test]
-fn an_assignment_that_can_not_be_stored_starts_the_rebalance_again() {
+fn an_assignment_that_cannot_be_stored_restarts_the_rebalance() {
     let mut story = Story::of_two();
     story.join(request("fresh-a"));
     story.join(request("fresh-b"));
@@ -559,7 +559,7 @@ fn the_protocol_is_the_one_that_most_members_prefer() {
 }
 
 #[test]
-fn a_group_never_grows_above_its_bounds() {
+fn a_group_never_exceeds_its_size_limits() {
     let mut story = Story::new();
     for position in 0..LIMITS.members_max {
         story.join(Join {
@@ -614,7 +614,7 @@ fn acts() -> impl Strategy<Value = Vec<Act>> {
     prop::collection::vec(act, 1..120)
 }
 
-/// Invariants after every step.
+/// Checks the invariants that hold after every step.
 fn check_invariants(story: &Story, generation_before: i32) {
     let group = &story.group;
     assert!(
@@ -662,7 +662,7 @@ fn check_invariants(story: &Story, generation_before: i32) {
     );
 }
 
-/// Protocols of a join, of which all have one.
+/// The protocols of a join. Every list includes `range`.
 fn offered(number: usize) -> Vec<(String, Bytes)> {
     let names: &[&str] = match number % 3 {
         0 => &["range"],
@@ -675,7 +675,7 @@ fn offered(number: usize) -> Vec<(String, Bytes)> {
     named.collect()
 }
 
-/// What is known of all members together is what a look at each of them tells.
+/// Checks the running totals against a scan of all members.
 fn check_sums(members: &Members) {
     let records: Vec<&MemberRecord> = members.values().map(Member::record).collect();
     let bytes: usize = records.iter().map(|record| record.bytes()).sum();
@@ -704,7 +704,7 @@ fn check_sums(members: &Members) {
 
 proptest! {
     #[test]
-    fn no_sequence_of_requests_breaks_a_group(acts in acts(), delay in prop_oneof![Just(0), Just(3_000)]) {
+    fn no_sequence_of_requests_violates_the_group_invariants(acts in acts(), delay in prop_oneof![Just(0), Just(3_000)]) {
         let limits = Limits { initial_rebalance_delay_ms: delay, ..LIMITS };
         let mut story = Story::from(limits, GroupRecord::default());
         let mut fresh = 0;
@@ -770,7 +770,7 @@ proptest! {
             story.collect();
             check_invariants(&story, generation);
         }
-        // With time, everybody who waits gets an answer.
+        // Every pending request eventually gets a response.
         for _ in 0..200 {
             story.store_all();
             story.wait(5_000);

@@ -8,7 +8,7 @@ use crate::streams::client::{Endpoint, StreamsClient};
 use crate::streams::topology::{InternalTopic, Subtopology, Topology};
 use crate::transactions::{Participants, Producer, TransactionState};
 
-/// Checks tag and bytes of a command, and that they are decoded to the same.
+/// Checks a command's tag and bytes, and that they decode to the same command.
 fn check(command: GroupCommand, tag: u8, golden: &[u8]) {
     let (encoded, payload) = command.clone().encode();
     assert_eq!((encoded, &payload[..]), (tag, golden));
@@ -16,7 +16,7 @@ fn check(command: GroupCommand, tag: u8, golden: &[u8]) {
 }
 
 #[test]
-fn a_commit_has_these_bytes_in_a_transaction_and_outside() {
+fn the_encoding_of_plain_and_transactional_commits_is_stable() {
     let commit = CommitOffsets {
         group: "g".into(),
         generation: 3,
@@ -57,7 +57,7 @@ fn a_commit_has_these_bytes_in_a_transaction_and_outside() {
 }
 
 #[test]
-fn the_end_of_a_transaction_has_these_bytes() {
+fn the_encoding_of_a_transaction_end_is_stable() {
     let end = GroupCommand::EndPendingOffsets(EndPendingOffsets {
         revision: None,
         group: "g".into(),
@@ -69,7 +69,7 @@ fn the_end_of_a_transaction_has_these_bytes() {
 }
 
 #[test]
-fn a_group_has_these_bytes() {
+fn the_encoding_of_a_group_record_is_stable() {
     let command = GroupCommand::StoreGroup(StoreGroup {
         group: "g".into(),
         record: GroupRecord {
@@ -100,7 +100,7 @@ fn a_group_has_these_bytes() {
 }
 
 #[test]
-fn a_transaction_has_these_bytes() {
+fn the_encoding_of_a_transaction_record_is_stable() {
     let mut participants = Participants::of_group("g");
     participants.insert_partition("t", 1);
     let command = GroupCommand::StoreTransaction(StoreTransaction {
@@ -126,7 +126,7 @@ fn a_transaction_has_these_bytes() {
 }
 
 #[test]
-fn changes_of_members_have_these_bytes() {
+fn the_encoding_of_member_changes_is_stable() {
     let partitions = |partition| [(Uuid::from_u128(0x0102), partition)].into_iter().collect();
     let member = Member {
         instance_id: None,
@@ -212,7 +212,7 @@ fn changes_with_details_have_each_new_topic_list_once() {
 }
 
 #[test]
-fn changes_of_a_streams_group_have_these_bytes() {
+fn the_encoding_of_streams_group_changes_is_stable() {
     let changelog = InternalTopic {
         name: "c".into(),
         partitions: 0,
@@ -259,7 +259,7 @@ fn changes_of_a_streams_group_have_these_bytes() {
 }
 
 #[test]
-fn an_expiry_of_unsubscribed_topics_has_these_bytes() {
+fn the_encoding_of_an_unsubscribed_topic_expiry_is_stable() {
     let command = GroupCommand::ExpireUnsubscribed(ExpireUnsubscribed {
         retention_ms: 5,
         groups: vec![Unsubscribed {

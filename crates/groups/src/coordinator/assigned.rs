@@ -102,7 +102,7 @@ impl Coordinator {
         let converted =
             || AssignedGroup::replacing(id, settings, &state, image.clone(), self.now());
         if classic.has_members() {
-            // A trial on a copy, so that a refused member does not disturb the group.
+            // Try the join on a copy first, so that a rejected member does not disturb the group.
             converted().admit(joining, self.now())?;
         }
         classic.dissolve();
@@ -111,7 +111,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Creates a share group without members. An error if there is a group of this id.
+    /// Creates an empty share group. Fails if a group with this id exists.
     pub async fn create_share_group(self: &Arc<Self>, group: &str) -> Result<(), ResponseError> {
         let answer = {
             let mut locked = self.lock(group)?;

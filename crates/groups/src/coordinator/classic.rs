@@ -62,7 +62,7 @@ impl Coordinator {
             (GroupType::Share, _) | (GroupType::Streams, true) => {
                 return Err(ResponseError::InconsistentGroupProtocol.into());
             }
-            // The last member has left, and that is not stored yet.
+            // The last member has left, but its departure is not stored yet.
             _ if !live.is_idle() => return Err(refused(ResponseError::CoordinatorLoadInProgress)),
             _ => {
                 let classic = ClassicGroup::new(group, self.limits);

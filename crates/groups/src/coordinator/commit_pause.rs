@@ -20,7 +20,7 @@ const STALLED_MS: i64 = 5_000;
 #[derive(Default)]
 struct State {
     paused_until: Option<Instant>,
-    /// The proposals that begin or complete a commit.
+    /// The number of proposals that begin or complete a commit.
     begun: u64,
     ended: u64,
 }
@@ -28,7 +28,7 @@ struct State {
 #[derive(Default)]
 pub(super) struct CommitGate(watch::Sender<State>);
 
-/// Held during a proposal.
+/// A guard that is held during a proposal.
 pub(super) struct Admitted<'a>(&'a CommitGate);
 
 /// A moment at which none of a coordinator's transactions was committing. Sent between brokers.

@@ -12,7 +12,7 @@ use super::Coordinator;
 use super::term::Term;
 use crate::live_group::LiveGroup;
 
-/// Interval of checks whether a new leader may serve.
+/// How often a new leader checks whether it may serve.
 const LOADING_POLL: Duration = Duration::from_millis(10);
 
 impl Coordinator {
@@ -37,8 +37,8 @@ impl Coordinator {
         }
     }
 
-    /// Begins a term as a new leader, or drops the state of the last term. False if this replica leads but
-    /// may not serve yet.
+    /// Begins a term as the new leader, or drops the state of the last term. Returns `false` if
+    /// this replica leads but may not serve yet.
     fn follow_leadership(&self) -> bool {
         match self.serving() {
             Ok(_) => true,
@@ -91,7 +91,7 @@ impl Coordinator {
     }
 }
 
-/// Never returns without a deadline.
+/// Sleeps forever if there is no deadline.
 async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,

@@ -82,7 +82,7 @@ impl Coordinator {
         Group::Classic(group.into())
     }
 
-    /// Carries out the effects of the last calls of a group, and updates its deadline.
+    /// Executes a group's pending effects, and updates its deadline.
     pub(super) fn flush(self: &Arc<Self>, locked: &mut Locked<'_>) {
         for effect in locked.group().take_effects() {
             match effect {

@@ -50,7 +50,7 @@ use super::command::GroupCommand;
 use super::live_group::Millis;
 use super::machine::{CoordinatorMachine, Outcome, State, StateView};
 
-/// Time-out of a proposal.
+/// Timeout of a proposal.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A replica of a coordinator. It refuses requests while it does not lead.
@@ -62,7 +62,7 @@ pub struct Coordinator {
     image: watch::Receiver<Arc<Image>>,
     clock: Arc<Clock>,
     term: Mutex<Term>,
-    /// Commits in transactions that are being confirmed.
+    /// Transactional offset commits that are being verified.
     confirmations: Confirmations,
     /// Whether this replica leads and may serve.
     serves: watch::Sender<bool>,
@@ -73,7 +73,7 @@ pub struct Coordinator {
     /// The number of [`JoinPause`]s of each share group.
     join_pauses: Mutex<HashMap<String, usize>>,
     commit_gate: commit_pause::CommitGate,
-    /// Zero of [`Millis`].
+    /// The origin of [`Millis`].
     epoch: Instant,
 }
 
@@ -109,7 +109,7 @@ impl Coordinator {
         self.group.id()
     }
 
-    /// Locks the state of the present term, or returns why this replica does not serve.
+    /// Locks the state of the current term, or returns why this replica does not serve.
     fn serving(&self) -> Result<MutexGuard<'_, Term>, ResponseError> {
         let Some(number) = self.group.ready_term() else {
             return Err(self.not_serving());

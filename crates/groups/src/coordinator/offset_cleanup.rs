@@ -202,8 +202,8 @@ fn one_command<T>(items: impl Iterator<Item = T>, bytes_of: impl Fn(&T) -> usize
     taken
 }
 
-/// Whether a group has members, and none of them subscribes to the topic. As in Kafka, that is known
-/// of a classic group only if it is a stable group of consumers.
+/// Whether a group has members, and none of them subscribes to the topic. As in Kafka, a classic
+/// group qualifies only if it is a stable group of consumers.
 fn is_unsubscribed(term: &Term, group: &str, topic: &str) -> bool {
     term.get(group).is_some_and(|live| {
         let is_settled = match &live.group {

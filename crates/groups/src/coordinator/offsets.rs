@@ -25,13 +25,13 @@ pub struct Committed {
     pub topic: Uuid,
     pub partition: i32,
     pub offset: i64,
-    /// Whether a mirror has copied it.
+    /// Whether a mirror has copied the offset.
     pub is_imported: bool,
 }
 
 impl Coordinator {
-    /// Commits offsets of a member, or of a consumer that is no member (generation -1). `knows_epochs` is false for a
-    /// request from before there were member epochs.
+    /// Commits the offsets of a member, or of a standalone consumer (generation -1). `knows_epochs`
+    /// is false for request versions that predate member epochs.
     pub async fn commit(
         &self,
         group: &str,
@@ -166,7 +166,7 @@ impl Coordinator {
         Ok(read(state.groups.get(group)))
     }
 
-    /// Offsets of all groups; none unless this replica leads.
+    /// Returns the offsets of all groups, or nothing unless this replica leads.
     pub fn committed(&self) -> Vec<Committed> {
         if self.serving().is_err() {
             return Vec::new();
@@ -187,7 +187,7 @@ impl Coordinator {
         committed
     }
 
-    /// Deletes a group's offsets of some partitions, by topic id, whatever its members subscribe to.
+    /// Deletes a group's offsets of some partitions, by topic id, regardless of subscriptions.
     pub async fn delete_offsets(
         &self,
         group: &str,
@@ -233,7 +233,8 @@ impl Coordinator {
 }
 
 impl Locked<'_> {
-    /// The result holds for a command that is queued before the lock is released.
+    /// Validates a commit. The result holds for a command that is queued before the lock is
+    /// released.
     pub(super) fn check_commit(
         &mut self,
         committer: Committer<'_>,

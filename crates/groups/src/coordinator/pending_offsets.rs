@@ -23,7 +23,7 @@ use crate::command::{CommitOffsets, CommitPendingOffsets, EndPendingOffsets, Gro
 use crate::machine::Outcome;
 use crate::membership::{Committer, Identity};
 
-/// Commits whose transactions are being confirmed.
+/// Commits whose transactions are being verified.
 #[derive(Default)]
 pub(super) struct Confirmations {
     commits: Mutex<Vec<Weak<Confirmation>>>,
@@ -39,7 +39,7 @@ struct CoordinatorEpochs {
 }
 
 impl CoordinatorEpochs {
-    /// Notes the epoch of a marker. Returns `false` if its coordinator has been replaced.
+    /// Records a marker's coordinator epoch. Returns `false` if that coordinator has been replaced.
     fn admit(&mut self, marker: &Marker) -> bool {
         let id = marker.producer_id;
         let known = self.recent.get(&id).or_else(|| self.older.get(&id));
@@ -57,7 +57,7 @@ impl CoordinatorEpochs {
 struct Confirmation {
     group: String,
     producer_id: i64,
-    /// Another leader may have ended the transaction since.
+    /// The term at registration. In a later term, another leader may have ended the transaction.
     term: Option<u64>,
     /// The transaction has ended.
     is_revoked: AtomicBool,
@@ -88,8 +88,8 @@ impl Confirmations {
 }
 
 impl Coordinator {
-    /// Stores offsets that a group commits in a transaction. `confirmed` asks the transaction's coordinator whether
-    /// the group takes part in it, and returns the transaction's revision.
+    /// Stores a transactional offset commit. `confirmed` verifies with the transaction coordinator
+    /// that the group is a participant, and returns the transaction's revision.
     pub async fn commit_in_transaction(
         &self,
         identity: &Identity,
@@ -137,8 +137,8 @@ impl Coordinator {
         self.outcome(write).await.map(drop)
     }
 
-    /// Ends a producer's transaction in a group: its offsets become the group's committed ones, or are dropped. Can
-    /// be repeated. Refuses the marker of an earlier transaction or of a former transaction coordinator.
+    /// Commits or drops a producer's pending offsets in a group. Idempotent. Refuses the marker of
+    /// an earlier transaction or of a former transaction coordinator.
     pub async fn end_offsets(
         &self,
         group: &str,

@@ -25,14 +25,14 @@ pub(super) struct Queued {
 pub(super) struct Term {
     /// Raft term; `None` while this replica does not lead.
     pub(super) number: Option<u64>,
-    /// In the order of their checks.
+    /// Commands in the order of their checks.
     pub(super) queue: Vec<Queued>,
     groups: HashMap<String, Entry>,
     /// The next deadline of each group that has one.
     deadlines: BTreeSet<(Millis, String)>,
     /// Sum of [`Entry::bytes`].
     bytes: usize,
-    /// Continues across terms.
+    /// Not reset between terms.
     last_serial: u64,
 }
 

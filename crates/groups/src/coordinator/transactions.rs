@@ -20,8 +20,8 @@ impl Coordinator {
         Ok(read(&self.state().transactions))
     }
 
-    /// Stores a record that was made from the stored one. CONCURRENT_TRANSACTIONS if that is another one by now.
-    /// `bytes_max` is the budget of all transactional ids.
+    /// Stores a record that was derived from the stored one. Returns CONCURRENT_TRANSACTIONS if the
+    /// stored record has changed since. `bytes_max` is the budget of all transactional ids.
     pub async fn store_transaction(
         &self,
         id: &str,
@@ -64,7 +64,7 @@ impl Coordinator {
         &self.group
     }
 
-    /// Kafka's coordinator epoch: it grows with each leader.
+    /// Kafka's coordinator epoch, which increases with each leader.
     pub fn epoch(&self) -> Result<i32, ResponseError> {
         let term = self.group.ready_term().ok_or_else(|| self.not_serving())?;
         Ok(i32::try_from(term).unwrap_or(i32::MAX))

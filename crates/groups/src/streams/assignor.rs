@@ -14,16 +14,17 @@ use super::client::StreamsClient;
 use super::tasks::{Role, Task, has, id, is_active, subtopology};
 use crate::assigned::partitions::Partitions;
 
-/// How far a member has the state of tasks on its disk.
+/// The offset that a member's local state has reached, by task.
 pub(crate) type Offsets = BTreeMap<Task, i64>;
 
-/// Tasks and members.
+/// The input of the assignor: tasks and members.
 pub(crate) struct Work<'a> {
-    /// Number of tasks, and whether they have state, by subtopology.
+    /// Each subtopology's number of tasks, and whether they are stateful.
     pub subtopologies: Vec<(i32, bool)>,
-    /// Standby tasks of each task with state.
+    /// Number of standby replicas per stateful task.
     pub standbys: usize,
-    /// Tags in whose values the copies of a task's state shall differ (`streams.rack.aware.assignment.tags`).
+    /// Tags whose values should differ between a task's replicas
+    /// (`streams.rack.aware.assignment.tags`).
     pub tags: Vec<&'a str>,
     pub members: Vec<Worker<'a>>,
 }
@@ -31,12 +32,12 @@ pub(crate) struct Work<'a> {
 /// A member of the group.
 pub(crate) struct Worker<'a> {
     pub client: &'a StreamsClient,
-    /// Its tasks until now.
+    /// The member's previous assignment.
     pub before: &'a Partitions,
     pub offsets: Option<&'a Offsets>,
 }
 
-/// Returns the tasks of each member, in their order.
+/// Returns each member's tasks, in member order.
 pub(crate) fn assign(work: &Work<'_>) -> Vec<Partitions> {
     if work.members.is_empty() {
         return Vec::new();
@@ -49,7 +50,7 @@ pub(crate) fn assign(work: &Work<'_>) -> Vec<Partitions> {
 }
 
 impl Work<'_> {
-    /// Tasks with state, or those without.
+    /// Lists either the stateful or the stateless tasks.
     fn tasks(&self, have_state: bool) -> Vec<Task> {
         let subtopologies = self.subtopologies.iter().enumerate();
         let wanted = subtopologies.filter(|(_, (_, has_state))| *has_state == have_state);
@@ -58,13 +59,13 @@ impl Work<'_> {
     }
 }
 
-/// What a member has of a task's state, the best first.
+/// A member's copy of a task's state, ordered best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
     Active,
-    /// A standby task has it, up to this offset.
+    /// A standby task has the state up to this offset.
     Copied(Reverse<i64>),
-    /// It is left on the disk from earlier.
+    /// An earlier assignment has left the state on disk.
     Left(Reverse<i64>),
     None,
 }
@@ -88,13 +89,13 @@ impl Worker<'_> {
 
 struct Division<'a> {
     work: &'a Work<'a>,
-    /// By member: a number for its process, and its own among those of the process.
+    /// Each member's process index, and its thread index within that process.
     threads: Vec<(usize, usize)>,
-    /// Members with anything of a task's state, the best first.
+    /// The members that have a copy of each task's state, the best first.
     states: BTreeMap<Task, Vec<(State, usize)>>,
-    /// Members with the active tasks.
+    /// The owner of each active task.
     owners: BTreeMap<Task, usize>,
-    /// By member.
+    /// The assignment of each member.
     tasks: Vec<Partitions>,
     loads: Vec<usize>,
 }
@@ -137,7 +138,7 @@ impl<'a> Division<'a> {
         }
     }
 
-    /// Makes these tasks active, so that all members have their share of them and of those before.
+    /// Assigns these tasks as active, balanced together with the tasks assigned earlier.
     fn share_out(&mut self, tasks: Vec<Task>) {
         let count = tasks.len();
         let mut had: Vec<Vec<Task>> = vec![Vec::new(); self.loads.len()];
@@ -152,7 +153,7 @@ impl<'a> Division<'a> {
         for (member, mut tasks) in had.into_iter().enumerate() {
             let room = shares[member] - self.loads[member];
             if tasks.len() > room {
-                // It gives away what others have the state of.
+                // The member first releases the tasks whose state other members have.
                 tasks.sort_by_key(|task| Reverse(self.best_copy(*task)));
                 free.extend(tasks.drain(room..));
             }
@@ -170,8 +171,8 @@ impl<'a> Division<'a> {
         }
     }
 
-    /// Number of active tasks that each member will have when there are so many more. Those that had most have one more than
-    /// others, if they can't have the same.
+    /// Each member's quota of active tasks after `more` are added. Any remainder goes to the
+    /// members that had the most tasks.
     fn shares(&self, more: usize, had: &[Vec<Task>]) -> Vec<usize> {
         let all = self.loads.iter().sum::<usize>() + more;
         let (least, rest) = (all / self.loads.len(), all % self.loads.len());
@@ -189,14 +190,14 @@ impl<'a> Division<'a> {
         shares
     }
 
-    /// The best that members have of a task's state, besides the one that had it active.
+    /// The best copy of a task's state, excluding that of its previous active owner.
     fn best_copy(&self, task: Task) -> State {
         let mut states = self.states(task).iter().map(|(state, _)| *state);
         let copy = states.find(|state| *state != State::Active);
         copy.unwrap_or(State::None)
     }
 
-    /// Adds the standby tasks of active ones.
+    /// Assigns the standby replicas of these active tasks.
     fn copy(&mut self, tasks: &[Task]) {
         let processes = self.threads.iter().filter(|(_, number)| *number == 0);
         let copies = self.work.standbys.min(processes.count() - 1);
@@ -212,7 +213,8 @@ impl<'a> Division<'a> {
         }
     }
 
-    /// The best member for another copy of a task's state: it is where no copy is yet, has room, and has the state already.
+    /// Chooses the member for a standby task. Its process must not have the task. Different tag
+    /// values rank first, then spare capacity, then existing state.
     fn place_for_copy(&self, task: Task, holders: &[usize], share: usize) -> usize {
         let process = |member: usize| self.threads[member].0;
         let is_elsewhere = |member: &usize| {

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 /// The process of a member of a streams group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamsClient {
-    /// Epoch of the topology that it runs.
+    /// Epoch of the topology that the process runs.
     pub topology_epoch: i32,
     /// Members with the same id are threads of one process, which has one copy of a task's state.
     pub process_id: String,
-    /// Where the process answers queries.
+    /// The endpoint for interactive queries.
     pub endpoint: Option<Endpoint>,
     /// `client.tag.*`
     pub tags: BTreeMap<String, String>,
@@ -27,7 +27,7 @@ pub struct Endpoint {
 }
 
 impl StreamsClient {
-    /// Whether assignments treat both alike.
+    /// Whether the assignor treats both clients alike.
     pub(crate) fn is_placed_as(&self, other: &StreamsClient) -> bool {
         (self.topology_epoch, &self.process_id, &self.tags)
             == (other.topology_epoch, &other.process_id, &other.tags)

@@ -18,7 +18,7 @@ pub struct EndpointPartitions {
     pub copied: NamedTasks,
 }
 
-/// The partitions of each member that answers queries.
+/// Lists the partitions of each member that has an endpoint.
 pub(crate) fn partitions<'a>(
     topology: &Topology,
     image: &Image,

@@ -9,7 +9,7 @@ use drave_metadata::state::image::Image;
 use super::status::{Status, StatusCode};
 use super::topology::{InternalTopic, Subtopology, Topology};
 
-/// Names in the detail of a status.
+/// Maximum number of names in a status detail.
 const NAMES_MAX: usize = 10;
 
 /// The topics and tasks that a topology requires.
@@ -17,15 +17,15 @@ const NAMES_MAX: usize = 10;
 pub struct Plan {
     /// Number of tasks by subtopology; `None` unless all topics have the partitions that they need.
     pub tasks: Option<Vec<i32>>,
-    /// All internal topics, with their numbers of partitions; none if those are unknown.
+    /// All internal topics with their partition counts; empty if the counts are unknown.
     pub internal: BTreeMap<String, InternalTopic>,
-    /// Those that are to be created.
+    /// The internal topics that must be created.
     pub missing: Vec<InternalTopic>,
     /// Why there are no tasks.
     pub fault: Option<Status>,
 }
 
-/// Numbers of partitions by topic.
+/// Partition counts by topic.
 type Sizes<'a> = BTreeMap<&'a str, i32>;
 
 /// Validates the topology independently of the cluster: each subtopology must have a source, and
@@ -58,7 +58,7 @@ pub(crate) fn check(topology: &Topology) -> Result<(), String> {
     }
 }
 
-/// Makes the plan for the topics of an image.
+/// Computes the plan for the topics of an image.
 pub fn plan(topology: &Topology, image: &Image) -> Plan {
     let existing = |name: &str| {
         let topic = image.topics.get(name)?;
@@ -71,7 +71,7 @@ pub fn plan(topology: &Topology, image: &Image) -> Plan {
     })
 }
 
-/// Numbers of partitions of all topics that subtopologies read.
+/// Computes the partition counts of all topics that subtopologies read.
 fn sizes(topology: &Topology, existing: impl Fn(&str) -> Option<i32>) -> Result<Sizes<'_>, Status> {
     let mut sizes = fixed(topology);
     let mut missing = BTreeSet::new();
@@ -150,13 +150,13 @@ fn compare(
     Ok(plan)
 }
 
-/// Internal topics between subtopologies.
+/// The repartition topics.
 fn between(topology: &Topology) -> impl Iterator<Item = &InternalTopic> {
     let subtopologies = topology.subtopologies.iter();
     subtopologies.flat_map(|it| &it.repartition_sources)
 }
 
-/// Those of them to which the application gives a number of partitions.
+/// The repartition topics whose partition count the application specifies.
 fn fixed(topology: &Topology) -> Sizes<'_> {
     let fixed = between(topology).filter(|topic| topic.partitions > 0);
     fixed
@@ -164,7 +164,7 @@ fn fixed(topology: &Topology) -> Sizes<'_> {
         .collect()
 }
 
-/// Gives each other topic between subtopologies as many partitions as the largest one has whose records get there.
+/// Gives every other repartition topic the partition count of its largest upstream topic.
 fn derive<'a>(topology: &'a Topology, sizes: &mut Sizes<'a>) {
     let mut readers: BTreeMap<&str, Vec<&Subtopology>> = BTreeMap::new();
     for subtopology in &topology.subtopologies {
@@ -190,7 +190,8 @@ fn derive<'a>(topology: &'a Topology, sizes: &mut Sizes<'a>) {
     }
 }
 
-/// Gives topics that are read together the same number of partitions. Only those that are not `given` may change.
+/// Gives co-partitioned topics the same partition count. The counts of `given` topics cannot
+/// change.
 fn align<'a>(
     together: &'a BTreeSet<String>,
     given: &BTreeSet<&str>,
@@ -223,7 +224,7 @@ fn incorrect(detail: String) -> Status {
     Status::new(StatusCode::IncorrectlyPartitionedTopics, detail)
 }
 
-/// The first names, and how many more there are.
+/// Formats the first names, and the number of remaining ones.
 fn listed(names: &BTreeSet<&str>) -> String {
     let first: Vec<&str> = names.iter().take(NAMES_MAX).copied().collect();
     match names.len() - first.len() {

@@ -9,10 +9,11 @@ use super::status::Status;
 use super::tasks::{NamedTasks, Role};
 use super::topology::{InternalTopic, Topology};
 
-/// Part of a member's heartbeat. What is `None` has not changed since its last one.
+/// The streams fields of a heartbeat. A `None` field is unchanged since the member's last
+/// heartbeat.
 #[derive(Clone, Debug, Default)]
 pub struct StreamsHeartbeat {
-    /// Only from a member that joins.
+    /// Sent only by a joining member.
     pub topology: Option<Arc<Topology>>,
     /// Identifies the application instance that runs the member.
     pub process_id: Option<String>,
@@ -20,20 +21,20 @@ pub struct StreamsHeartbeat {
     pub endpoint: Option<Endpoint>,
     /// Client tags for rack-aware task assignment.
     pub tags: Option<BTreeMap<String, String>>,
-    /// Tasks that the member has not given up.
+    /// Tasks that the member still owns.
     pub owned: Option<Vec<(Role, NamedTasks)>>,
-    /// How far it has the state of tasks on its disk: subtopology, number, offset.
+    /// The positions of the member's local task state, as (subtopology, partition, offset).
     pub offsets: Option<Vec<(String, i32, i64)>>,
     /// The member requests a shutdown of the whole application.
     pub ends_application: bool,
-    /// Epoch of the partitions by endpoint that the member last received.
+    /// Epoch of the endpoint-to-partitions map that the member last received.
     pub endpoints_epoch: i32,
     /// The client supports every status code.
     pub knows_all_codes: bool,
 }
 
 impl StreamsHeartbeat {
-    /// Whether the member only says that it is alive.
+    /// Whether the heartbeat reports no changes.
     pub(crate) fn is_plain(&self) -> bool {
         self.topology.is_none()
             && self.process_id.is_none()
@@ -43,11 +44,11 @@ impl StreamsHeartbeat {
             && !self.ends_application
     }
 
-    /// What is known of the member's process after this heartbeat.
+    /// The member's process metadata after this heartbeat.
     pub fn client(&self, before: Option<&StreamsClient>) -> StreamsClient {
         let before = before.cloned().unwrap_or_default();
         let topology = self.topology.as_ref();
-        // A member that joins without an endpoint has none any more.
+        // A join without an endpoint clears the previous endpoint.
         let endpoint = match topology {
             Some(_) => self.endpoint.clone(),
             None => self.endpoint.clone().or(before.endpoint),
@@ -61,17 +62,17 @@ impl StreamsHeartbeat {
     }
 }
 
-/// Part of the response to a member.
+/// The streams fields of a heartbeat response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsAnswer {
-    /// Names the tasks.
+    /// The group's topology, which provides the subtopology ids of the tasks.
     pub topology: Arc<Topology>,
     /// Conditions to report to the member.
     pub statuses: Vec<Status>,
-    /// Internal topics that are to be created.
+    /// Internal topics that must be created.
     pub missing: Vec<InternalTopic>,
-    /// Current epoch of the partitions by endpoint.
+    /// Current epoch of the endpoint-to-partitions map.
     pub endpoints_epoch: i32,
-    /// `None` if the member knows them.
+    /// The endpoint-to-partitions map; `None` if the member's copy is current.
     pub endpoints: Option<Vec<EndpointPartitions>>,
 }

@@ -8,23 +8,23 @@ use uuid::Uuid;
 use super::topology::Topology;
 use crate::assigned::partitions::Partitions;
 
-/// What a member does with a task. Persisted: never reuse a number.
+/// A member's role for a task. Persisted: never reuse a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// It processes records. One member does.
+    /// The member processes the task's records. A task has one active member.
     Active = 1,
-    /// It keeps a copy of the state.
+    /// The member keeps a copy of the task's state.
     Standby = 2,
-    /// It prepares to take over.
+    /// The member restores the task's state in order to take the task over.
     Warmup = 3,
 }
 
 pub(crate) const ROLES: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
 
-/// Position of the subtopology, and number of the partitions that it reads.
+/// The subtopology's position, and the index of the partitions that the task reads.
 pub(crate) type Task = (usize, i32);
 
-/// Tasks as Kafka names them: ids of subtopologies and numbers.
+/// Tasks in Kafka's format: subtopology ids, each with partition indexes.
 pub type NamedTasks = Vec<(String, Vec<i32>)>;
 
 /// The id that stands for a subtopology in [`Partitions`]. Persisted.
@@ -41,7 +41,7 @@ pub(crate) fn is_active(id: Uuid) -> bool {
     id.as_u64_pair().0 == Role::Active as u64
 }
 
-/// Whether a member has the task, whatever it does with it.
+/// Whether a member has the task, in any role.
 pub(crate) fn has(tasks: &Partitions, (subtopology, partition): Task) -> bool {
     let mut roles = ROLES.iter();
     roles.any(|role| tasks.contains(id(*role, subtopology), partition))

@@ -37,7 +37,8 @@ fn internal(name: &str, partitions: i32) -> InternalTopic {
     }
 }
 
-/// Words of lines are written to another topic, and counted by a second subtopology.
+/// A topology that writes the words of lines to a repartition topic, and counts them in a second
+/// subtopology.
 fn word_count(repartition: i32) -> Topology {
     let split = Subtopology {
         id: "0".to_owned(),
@@ -59,7 +60,7 @@ fn fault(topology: &Topology, topics: &[(&str, usize)]) -> Option<StatusCode> {
 }
 
 #[test]
-fn internal_topics_get_the_partitions_of_what_their_writers_read() {
+fn internal_topics_inherit_the_partition_count_of_their_upstream_topics() {
     let missing = |topology: &Topology| plan(topology, &image(&[("lines", 3)])).missing;
     let follows = missing(&word_count(0));
     assert_eq!(follows, [internal("counts", 3), internal("words", 3)]);
@@ -71,7 +72,7 @@ fn internal_topics_get_the_partitions_of_what_their_writers_read() {
 }
 
 #[test]
-fn members_are_told_which_topics_are_missing_or_wrong() {
+fn the_status_reports_missing_and_incorrectly_partitioned_topics() {
     let topology = word_count(0);
     let missing = Some(StatusCode::MissingSourceTopics);
     assert_eq!(fault(&topology, &[("words", 3)]), missing);
@@ -83,7 +84,7 @@ fn members_are_told_which_topics_are_missing_or_wrong() {
 }
 
 #[test]
-fn there_is_a_limit_to_tasks() {
+fn the_number_of_tasks_is_limited() {
     let copy = |number: usize| Subtopology {
         id: number.to_string(),
         sources: vec!["lines".to_owned()],
@@ -96,7 +97,7 @@ fn there_is_a_limit_to_tasks() {
 }
 
 #[test]
-fn topics_that_are_joined_need_the_same_number_of_partitions() {
+fn copartitioned_topics_need_the_same_partition_count() {
     let joined = |names: &[&str], between: Vec<InternalTopic>| {
         let all: BTreeSet<String> = ["a", "b", "words"].map(str::to_owned).into();
         let join = Subtopology {
@@ -126,7 +127,7 @@ fn topics_that_are_joined_need_the_same_number_of_partitions() {
 }
 
 #[test]
-fn a_topology_without_a_beginning_is_refused() {
+fn a_topology_without_a_source_topic_is_refused() {
     assert_eq!(check(&word_count(0)), Ok(()));
     let mut circle = word_count(0);
     circle.subtopologies.remove(0);
@@ -139,7 +140,7 @@ fn a_topology_without_a_beginning_is_refused() {
 struct Group {
     subtopologies: Vec<(i32, bool)>,
     standbys: usize,
-    /// Their processes. Those with even numbers are in one zone, the others in another.
+    /// Each member's process. Even processes are in one zone, and odd ones in another.
     members: Vec<u8>,
 }
 
@@ -180,7 +181,7 @@ impl Group {
         self.members.iter().copied().collect()
     }
 
-    /// Processes with a copy of each task's state, and the numbers of active tasks of each member.
+    /// Checks the processes that hold each task, and that the active tasks are balanced.
     fn check(&self, assigned: &[Partitions]) -> Result<(), TestCaseError> {
         let mut active = BTreeSet::new();
         let mut holders: BTreeMap<Task, Vec<u8>> = BTreeMap::new();
@@ -216,7 +217,7 @@ impl Group {
 
 proptest! {
     #[test]
-    fn each_task_is_active_once_and_copied_elsewhere(
+    fn each_task_is_active_once_with_standbys_in_other_processes(
         group in groups(), joined in proptest::option::of(0..4u8), left in any::<bool>()
     ) {
         let none = Offsets::new();
@@ -236,7 +237,7 @@ proptest! {
     }
 
     #[test]
-    fn who_stays_keeps_its_tasks_when_another_leaves(count in 0..20i32, members in 2..6u8) {
+    fn remaining_members_keep_their_tasks_when_a_member_leaves(count in 0..20i32, members in 2..6u8) {
         let mut group = Group {
             subtopologies: vec![(count, true)],
             standbys: 1,
@@ -267,7 +268,7 @@ fn a_restarted_member_gets_the_tasks_whose_state_it_has() {
 }
 
 #[test]
-fn copies_are_in_another_zone_if_there_is_one() {
+fn standbys_are_in_another_zone_if_there_is_one() {
     let group = Group {
         subtopologies: vec![(6, true)],
         standbys: 1,

@@ -5,27 +5,28 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// Parts of an application that share no topic but internal ones.
+/// The subtopologies of an application, which share only internal topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topology {
-    /// Chosen by the application.
+    /// The topology epoch, chosen by the application.
     pub epoch: i32,
-    /// Ordered by id. Tasks have the position of their subtopology, so that a group never changes its topology.
+    /// Sorted by id. Tasks refer to subtopologies by position, so a group never changes its
+    /// topology.
     pub subtopologies: Vec<Subtopology>,
 }
 
-/// A part of a topology. All lists are ordered.
+/// A part of a topology. All lists are sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Subtopology {
     /// Identifies the subtopology within its topology.
     pub id: String,
-    /// Topics that it reads and that are there before the application.
+    /// The source topics, which must exist before the application starts.
     pub sources: Vec<String>,
-    /// Internal topics that it reads.
+    /// The repartition topics that the subtopology reads.
     pub repartition_sources: Vec<InternalTopic>,
-    /// Internal topics that it writes for others.
+    /// The repartition topics that the subtopology writes.
     pub repartition_sinks: Vec<String>,
-    /// Internal topics with the state of its tasks.
+    /// The changelog topics that hold the state of its tasks.
     pub changelogs: Vec<InternalTopic>,
     /// Sets of topics that need the same number of partitions.
     pub copartitioned: Vec<BTreeSet<String>>,
@@ -36,7 +37,7 @@ pub struct Subtopology {
 pub struct InternalTopic {
     /// Topic name.
     pub name: String,
-    /// 0 if it follows from other topics.
+    /// The partition count; 0 if it is derived from other topics.
     pub partitions: i32,
     /// 0 for the broker's default.
     pub replication_factor: i16,
@@ -45,7 +46,7 @@ pub struct InternalTopic {
 }
 
 impl Topology {
-    /// Puts everything in order, so that topologies that say the same are equal.
+    /// Sorts all lists, so that equivalent topologies compare equal.
     pub fn new(epoch: i32, mut subtopologies: Vec<Subtopology>) -> Topology {
         for subtopology in &mut subtopologies {
             let internal = subtopology.repartition_sources.iter_mut();
@@ -72,7 +73,7 @@ impl Topology {
         found.ok()
     }
 
-    /// Names of all topics that it reads or needs.
+    /// Names of all topics that the topology reads or needs.
     pub fn topics(&self) -> impl Iterator<Item = &str> {
         self.subtopologies.iter().flat_map(|subtopology| {
             let changelogs = subtopology.changelogs.iter();
@@ -88,14 +89,14 @@ impl Topology {
 }
 
 impl Subtopology {
-    /// Names of the topics that it reads. A task reads the partitions with its number.
+    /// Names of the input topics. A task reads the partition with its index from each.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = &str> {
         let internal = self.repartition_sources.iter();
         let internal = internal.map(|topic| topic.name.as_str());
         self.sources.iter().map(String::as_str).chain(internal)
     }
 
-    /// Whether its tasks have state, which standby tasks copy.
+    /// Whether the subtopology's tasks are stateful, and can therefore have standby tasks.
     pub(crate) fn has_state(&self) -> bool {
         !self.changelogs.is_empty()
     }

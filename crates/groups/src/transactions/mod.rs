@@ -21,14 +21,14 @@ use kafka_protocol::ResponseError;
 
 pub use self::record::{Participants, Producer, TransactionRecord, TransactionState};
 
-/// What a request leads to.
+/// The result of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Store the record, which has the answer.
+    /// Store this record, and respond from it.
     Store(TransactionRecord),
-    /// The stored record has the answer.
+    /// Respond from the stored record.
     Known,
-    /// Ask again with a new producer id.
+    /// Retry with a new producer id.
     NeedsProducerId,
 }
 
@@ -37,7 +37,7 @@ pub enum Step {
 pub struct InitProducer {
     /// The producer's `transaction.timeout.ms`.
     pub timeout_ms: i32,
-    /// The producer's current id and epoch if it recovers from an error; `None` if it starts.
+    /// The producer's current id and epoch if it recovers from an error; `None` for a new producer.
     pub expected: Option<Producer>,
 }
 
@@ -46,14 +46,14 @@ pub struct InitProducer {
 pub struct EndTransaction {
     /// The producer that ends its transaction.
     pub producer: Producer,
-    /// False to abort.
+    /// Whether to commit, rather than abort.
     pub committed: bool,
-    /// The producer gets another epoch with each transaction (transaction version 2).
+    /// Each transaction bumps the producer's epoch (transaction version 2).
     pub bumps_epoch: bool,
 }
 
-/// Gives the transactional id's producer another epoch, which fences the present one. If a transaction is open,
-/// the record aborts it, and the request is to be made again after that.
+/// Bumps the producer epoch, which fences the current producer. If a transaction is open, the
+/// record aborts it, and the request must be retried after the abort.
 pub fn init_producer(
     stored: Option<&TransactionRecord>,
     request: InitProducer,
@@ -101,7 +101,7 @@ pub fn init_producer(
     }))
 }
 
-/// Adds participants to the open transaction; the first ones begin it.
+/// Adds participants to the open transaction, or begins a transaction if none is open.
 pub fn add(
     stored: Option<&TransactionRecord>,
     producer: Producer,
@@ -118,7 +118,7 @@ pub fn add(
     if !is_open {
         record.state = TransactionState::Ongoing;
         record.started_at = Some(now);
-        // Whoever begins a transaction has got its epoch.
+        // A producer that begins a transaction has received its new epoch.
         record.previous = None;
     }
     record.participants.extend(added);
@@ -144,7 +144,8 @@ pub fn verify(
     }
 }
 
-/// Commits or aborts the open transaction. The producer of the next one is [`TransactionRecord::next_producer`].
+/// Commits or aborts the open transaction. The next transaction uses
+/// [`TransactionRecord::next_producer`].
 pub fn end(
     stored: Option<&TransactionRecord>,
     request: EndTransaction,
@@ -178,8 +179,8 @@ pub fn end(
         };
     }
     of_producer(Some(stored), producer)?;
-    // With version 2 the partitions' leaders begin the transaction. A producer whose records they have refused can't
-    // know whether it is open, and aborts it in any case.
+    // In version 2, partition leaders begin the transaction. A producer whose records were refused
+    // cannot know whether the transaction is open, and aborts it regardless.
     let aborts_anyway = bumps_epoch && !committed;
     if stored.state != TransactionState::Ongoing && !aborts_anyway {
         return Err(ResponseError::InvalidTxnState);
@@ -212,8 +213,8 @@ pub fn complete(prepared: &TransactionRecord, now: i64) -> TransactionRecord {
     ended(following(prepared, now))
 }
 
-/// What becomes of a transactional id that its producer leaves alone: an open transaction is aborted after its
-/// timeout, an id without one is deleted after `expiration_ms`. `None` if neither is due.
+/// Aborts an open transaction after its timeout, or deletes an idle transactional id after
+/// `expiration_ms`. Returns `None` if neither is due.
 pub fn expire(
     stored: &TransactionRecord,
     expiration_ms: i64,
@@ -223,7 +224,7 @@ pub fn expire(
     match stored.state {
         TransactionState::Ongoing => {
             let began = stored.started_at.unwrap_or(stored.updated_at);
-            // Its producer may go on with the next epoch: nobody else has asked for it.
+            // The producer may continue with the next epoch, which no other producer has requested.
             let producer = stored.producer;
             let previous = producer.next_epoch().map(|_| producer);
             is_due(began, stored.timeout_ms.into()).then(|| fence(stored, previous, now))
@@ -236,7 +237,7 @@ pub fn expire(
     }
 }
 
-/// Aborts an open transaction under another epoch. Only `previous` may ask for that epoch.
+/// Aborts an open transaction with a bumped epoch. Only `previous` may request that epoch.
 fn fence(stored: &TransactionRecord, previous: Option<Producer>, now: i64) -> TransactionRecord {
     TransactionRecord {
         state: TransactionState::PrepareAbort,
@@ -246,7 +247,7 @@ fn fence(stored: &TransactionRecord, previous: Option<Producer>, now: i64) -> Tr
     }
 }
 
-/// A copy to replace the stored record.
+/// Copies the stored record as the basis of its successor.
 fn following(stored: &TransactionRecord, now: i64) -> TransactionRecord {
     TransactionRecord {
         revision: stored.revision + 1,
@@ -270,7 +271,7 @@ fn ended(prepared: TransactionRecord) -> TransactionRecord {
     }
 }
 
-/// Refuses a request until the transaction before it has ended.
+/// Refuses a request until the previous transaction has completed.
 fn check_ended(stored: &TransactionRecord) -> Result<(), ResponseError> {
     if stored.is_prepared() {
         Err(ResponseError::ConcurrentTransactions)
@@ -279,7 +280,7 @@ fn check_ended(stored: &TransactionRecord) -> Result<(), ResponseError> {
     }
 }
 
-/// Refuses any other producer than the present one.
+/// Refuses every producer other than the current one.
 fn of_producer(
     stored: Option<&TransactionRecord>,
     producer: Producer,

@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 const NAME_BYTES: usize = 64;
 /// Estimated memory of a partition.
 const PARTITION_BYTES: usize = 8;
-/// The highest epoch of a producer, as in Kafka. The one after it is only for markers, which fence the producer.
+/// The highest producer epoch, as in Kafka. The next epoch is reserved for markers that fence the
+/// producer.
 const EPOCH_MAX: i16 = i16::MAX - 1;
 
-/// A producer, as it names itself in record batches. A higher epoch fences the lower ones.
+/// A producer's id and epoch, as in record batches. A higher epoch fences the lower ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Producer {
     /// Producer id from InitProducerId.
@@ -26,12 +27,12 @@ impl Producer {
         self.epoch <= EPOCH_MAX
     }
 
-    /// `None` if the epochs of its id are used up.
+    /// The producer with the next epoch; `None` if the epochs of its id are exhausted.
     pub fn next_epoch(self) -> Option<Producer> {
         Some(self.fencing_epoch()).filter(|next| *next != self && next.is_usable())
     }
 
-    /// The epoch that fences this one, which may be the one for markers only.
+    /// The epoch that fences this one. It may be the epoch that is reserved for markers.
     pub(super) fn fencing_epoch(self) -> Producer {
         Producer {
             epoch: self.epoch.saturating_add(1),
@@ -48,15 +49,15 @@ pub enum TransactionState {
     Empty,
     /// A transaction is open.
     Ongoing,
-    /// To be committed; markers may be missing.
+    /// The commit is decided, but markers may be missing.
     PrepareCommit,
-    /// To be aborted; markers may be missing.
+    /// The abort is decided, but markers may be missing.
     PrepareAbort,
     /// The last transaction was committed, and all markers are written.
     CompleteCommit,
     /// The last transaction was aborted, and all markers are written.
     CompleteAbort,
-    /// Storing it deletes the transactional id.
+    /// Storing this state deletes the transactional id.
     Dead,
 }
 
@@ -86,10 +87,10 @@ impl TransactionState {
     }
 }
 
-/// Everything that gets a marker when a transaction ends.
+/// The partitions and groups that get a marker when a transaction ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Participants {
-    /// By topic name.
+    /// Partition indexes by topic name.
     pub partitions: BTreeMap<String, BTreeSet<i32>>,
     /// Consumer groups with offsets in the transaction.
     pub groups: BTreeSet<String>,
@@ -153,23 +154,24 @@ impl Participants {
 /// The stored state of one transactional id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionRecord {
-    /// One more than that of the record that it replaces: a record made from an outdated one is refused.
+    /// The previous record's revision plus 1, so that a record derived from an outdated one is
+    /// refused.
     pub revision: u64,
     /// State of the current or last transaction.
     pub state: TransactionState,
-    /// Of a transaction that ends, the producer in its markers.
+    /// The current producer. In a prepared transaction, the id and epoch of the markers.
     pub producer: Producer,
-    /// The producer before its last request for another epoch, which it may repeat.
+    /// The producer before its last epoch bump, so that it can retry that request.
     pub previous: Option<Producer>,
-    /// Producer id after this transaction, if the epochs of the present one are used up.
+    /// The producer id after this transaction, if the epochs of the current id are exhausted.
     pub next_producer_id: Option<i64>,
     /// `transaction.timeout.ms`, after which an open transaction is aborted.
     pub timeout_ms: i32,
-    /// Of the transaction that is open or ends.
+    /// The participants of the open or prepared transaction.
     pub participants: Participants,
     /// When the last transaction began, ms since 1970.
     pub started_at: Option<i64>,
-    /// When this record was made, ms since 1970.
+    /// When this record was created, ms since 1970.
     pub updated_at: i64,
 }
 
@@ -180,7 +182,7 @@ impl TransactionRecord {
         (u64::from(coordinator_epoch.unsigned_abs()) >> 16 << 48) + self.revision
     }
 
-    /// Whether the transaction ends: its outcome is certain, and markers may be missing.
+    /// Whether the transaction's outcome is decided, but markers may be missing.
     pub fn is_prepared(&self) -> bool {
         let state = self.state;
         state == TransactionState::PrepareCommit || state == TransactionState::PrepareAbort
@@ -192,7 +194,7 @@ impl TransactionRecord {
         state == TransactionState::PrepareCommit || state == TransactionState::CompleteCommit
     }
 
-    /// The producer from the end of this transaction on.
+    /// The producer id and epoch after this transaction.
     pub fn next_producer(&self) -> Producer {
         match self.next_producer_id {
             Some(id) => Producer { id, epoch: 0 },

@@ -12,18 +12,18 @@ use super::record::{TransactionRecord, TransactionState};
 use crate::part_key;
 use crate::tracked_map::TrackedMap;
 
-/// Tag of the keys of parts that are transactional ids. Persisted.
+/// Key tag of the checkpoint parts that hold transactional ids. Persisted.
 pub(crate) const PART_TAG: u8 = 2;
 /// Version of a part's value.
 const PART_VERSION: u8 = 1;
 
-/// Estimated memory of a transactional id besides itself and its participants.
+/// Estimated memory of a record, excluding its id and participants.
 const RECORD_BYTES: usize = 256;
 
 #[derive(Debug, Default)]
 pub struct StoredTransactions {
     records: TrackedMap<TransactionRecord>,
-    /// Ids whose transaction is open or ends.
+    /// Ids with an open or prepared transaction.
     unfinished: BTreeSet<String>,
     /// Estimated memory of `records`.
     bytes: usize,
@@ -50,14 +50,14 @@ impl StoredTransactions {
         self.records.iter()
     }
 
-    /// Records of open transactions and of those that end.
+    /// Iterates over the records of open and prepared transactions.
     pub fn unfinished(&self) -> impl Iterator<Item = (&String, &TransactionRecord)> {
         let ids = self.unfinished.iter();
         ids.filter_map(|id| Some((id, self.records.get(id)?)))
     }
 
-    /// Ids to delete so that the others take no more than `bytes_max`: those that may go, and have no transaction; the
-    /// ones that are unused for longest first.
+    /// Selects the ids to delete so that the rest fit in `bytes_max`, least recently used first.
+    /// Only idle ids that satisfy `may_go` qualify.
     pub fn superfluous(
         &self,
         bytes_max: usize,
@@ -85,9 +85,9 @@ impl StoredTransactions {
         self.bytes
     }
 
-    /// Whether a record fits into a budget of `bytes_max`. One that needs no more
-    /// memory than the record that it replaces always fits, and those of known ids may use twice as much, so that
-    /// a full coordinator refuses only new ids.
+    /// Whether a record fits in `bytes_max`. A record always fits if it is no larger than the one
+    /// that it replaces. Known ids may use twice the budget, so that a full coordinator refuses
+    /// only new ids.
     pub(crate) fn has_room(&self, id: &str, record: &TransactionRecord, bytes_max: usize) -> bool {
         match self.records.get(id) {
             Some(known) if record.participants.bytes() <= known.participants.bytes() => true,
@@ -96,7 +96,8 @@ impl StoredTransactions {
         }
     }
 
-    /// Stores a record that was made from the stored one; false if another one was stored since.
+    /// Stores a record that was derived from the stored one. Returns `false` if the stored record
+    /// has changed since.
     pub fn store(&mut self, id: String, record: TransactionRecord) -> bool {
         let known = self.records.get(&id);
         if record.revision != known.map_or(0, |known| known.revision) + 1 {
@@ -169,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn idle_ids_go_where_there_is_no_room_for_them_and_the_oldest_go_first() {
+    fn idle_ids_over_the_budget_are_evicted_oldest_first() {
         let mut stored = StoredTransactions::default();
         let states = [
             ("new", TransactionState::Empty, 30),

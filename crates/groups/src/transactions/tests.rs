@@ -10,13 +10,13 @@ const EXPIRATION_MS: i64 = 100_000;
 /// The last epoch that a producer gets.
 const LAST_EPOCH: i16 = i16::MAX - 1;
 
-/// What is stored of the id, and how its coordinator steps.
+/// A transactional id's stored record, and a simulated coordinator.
 #[derive(Default)]
 struct Story {
     stored: Option<TransactionRecord>,
     now: i64,
     last_producer_id: i64,
-    /// Markers that were written: the producer in them, and whether they committed.
+    /// The written markers, each with its producer and whether it commits.
     markers: Vec<(Producer, bool)>,
 }
 
@@ -27,7 +27,7 @@ fn partition(topic: &str, index: i32) -> Participants {
 }
 
 impl Story {
-    /// Takes a step, and returns the record with the answer.
+    /// Runs a step, and returns the record to respond from.
     fn step(
         &mut self,
         decide: impl Fn(Option<&TransactionRecord>, Option<i64>, i64) -> Result<Step, ResponseError>,
@@ -52,7 +52,7 @@ impl Story {
         self.stored = Some(record);
     }
 
-    /// Writes the markers of a transaction that ends.
+    /// Writes the markers of a prepared transaction.
     fn finish(&mut self) {
         let Some(prepared) = self.stored.clone().filter(TransactionRecord::is_prepared) else {
             return;
@@ -82,7 +82,7 @@ impl Story {
             .map(drop)
     }
 
-    /// Ends the transaction; `version` is that of transactions.
+    /// Ends the transaction. `version` is the transaction version.
     fn end(
         &mut self,
         version: u8,
@@ -103,7 +103,7 @@ impl Story {
         self.stored.as_ref().expect("a record").state
     }
 
-    /// Lets time pass; false if nothing is due.
+    /// Advances the clock. Returns `false` if nothing is due.
     fn wait(&mut self, ms: i64) -> bool {
         self.now += ms;
         let stored = self.stored.as_ref();
@@ -149,7 +149,7 @@ fn a_transaction_of_version_1_keeps_its_epoch() {
 }
 
 #[test]
-fn in_version_2_each_transaction_has_an_epoch_of_its_own() {
+fn transaction_version_2_bumps_the_epoch_after_each_transaction() {
     let mut story = Story::default();
     let first = story.init(None).unwrap();
     story.add(first, &partition("orders", 0)).unwrap();
@@ -165,7 +165,8 @@ fn in_version_2_each_transaction_has_an_epoch_of_its_own() {
         story.end(2, first, false),
         Err(ResponseError::InvalidTxnState)
     );
-    // Of no partition it is certain that it has taken a record: there may be nothing to abort.
+    // The producer cannot know whether a partition accepted a record, so it may abort an empty
+    // transaction.
     let third = story.end(2, second, false).unwrap();
     assert_eq!((third.epoch, story.markers.len()), (2, 1));
     assert_eq!(
@@ -182,7 +183,7 @@ fn in_version_2_each_transaction_has_an_epoch_of_its_own() {
 }
 
 #[test]
-fn a_producer_that_starts_aborts_what_the_last_one_has_begun() {
+fn a_new_producer_aborts_the_open_transaction_of_its_predecessor() {
     let mut story = Story::default();
     let zombie = story.init(None).unwrap();
     story.add(zombie, &partition("orders", 0)).unwrap();
@@ -202,7 +203,7 @@ fn a_producer_that_starts_aborts_what_the_last_one_has_begun() {
 }
 
 #[test]
-fn a_producer_that_goes_on_after_an_error_may_ask_twice_for_its_epoch() {
+fn a_recovering_producer_may_retry_its_epoch_bump() {
     let mut story = Story::default();
     let first = story.init(None).unwrap();
     let second = story.init(Some(first)).unwrap();
@@ -214,7 +215,7 @@ fn a_producer_that_goes_on_after_an_error_may_ask_twice_for_its_epoch() {
         "it has got its epoch, and used it"
     );
     assert!(story.markers.is_empty());
-    // Its own open transaction is aborted.
+    // The bump aborts the producer's own open transaction.
     let third = story.init(Some(second)).unwrap();
     assert_eq!(
         (third.epoch, &story.markers[..]),
@@ -227,7 +228,7 @@ fn a_producer_that_goes_on_after_an_error_may_ask_twice_for_its_epoch() {
 }
 
 #[test]
-fn after_the_last_epoch_a_producer_gets_another_id() {
+fn a_producer_gets_a_new_id_when_its_epochs_are_exhausted() {
     let at_last_epoch = || {
         let mut story = Story::default();
         let mut producer = story.init(None).unwrap();
@@ -288,7 +289,7 @@ fn a_transaction_is_aborted_after_its_timeout_and_an_unused_id_is_deleted() {
 }
 
 #[test]
-fn only_what_is_in_the_open_transaction_passes_the_check() {
+fn only_partitions_of_the_open_transaction_pass_verification() {
     let mut story = Story::default();
     let producer = story.init(None).unwrap();
     let check = |story: &Story, producer, index| {
@@ -309,7 +310,7 @@ fn only_what_is_in_the_open_transaction_passes_the_check() {
 }
 
 #[test]
-fn nothing_happens_before_a_transaction_has_ended() {
+fn a_prepared_transaction_blocks_all_requests_and_never_expires() {
     let mut story = Story::default();
     let producer = story.init(None).unwrap();
     story.add(producer, &partition("orders", 0)).unwrap();
@@ -352,9 +353,9 @@ fn deeds() -> impl Strategy<Value = (Deed, usize)> {
 }
 
 proptest! {
-    /// Producers of every age ask for anything. Each deed is done by one of the last of them.
+    /// Each random action is performed by one of the most recent producers, fenced or not.
     #[test]
-    fn only_the_newest_producer_writes_and_no_epoch_is_given_to_two(
+    fn only_the_newest_producer_writes_and_no_epoch_is_issued_twice(
         deeds in prop::collection::vec(deeds(), 1..60),
     ) {
         let mut story = Story::default();

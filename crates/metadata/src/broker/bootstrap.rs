@@ -31,7 +31,8 @@ use crate::{Metadata, PersistClusterId};
 const POLL: Duration = Duration::from_millis(50);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks whether a broker has state of the metadata group, and whether it is configured with the same founders.
+/// Queries whether a broker has metadata state, and whether it is configured with the same initial
+/// voters.
 #[derive(Debug, Serialize, Deserialize)]
 struct InitialVoterRequest {
     founders: Vec<u32>,
@@ -53,7 +54,7 @@ impl PeerRequest for InitialVoterRequest {
         InitialVoterStatus::OtherInitialVoters
     }
 
-    /// Only the ids, big-endian.
+    /// Encodes only the ids, big-endian.
     fn encode(&self) -> Bytes {
         self.founders
             .iter()
@@ -82,8 +83,8 @@ pub(crate) fn founder_ids(peers: impl IntoIterator<Item = u32>) -> Vec<u32> {
     ids.into_iter().take(count).collect()
 }
 
-/// Opens the group, unless the founders have to be connected first: then the returned future waits for them
-/// and opens it.
+/// Opens the group. If the initial voters must connect first, the returned future waits for them
+/// and then opens the group.
 pub(crate) async fn open(
     metadata: &Arc<Metadata>,
     store: SharedStore,
@@ -114,7 +115,7 @@ pub(crate) async fn open(
     })
 }
 
-/// The founders according to this broker's configuration.
+/// The initial voters according to this broker's configuration.
 pub(crate) fn founders(metadata: &Metadata) -> Vec<u32> {
     founder_ids(metadata.settings.peers.iter().map(|(id, _)| *id))
 }
@@ -126,7 +127,7 @@ async fn open_with(
 ) -> anyhow::Result<()> {
     let spec = GroupSpec {
         group: METADATA_GROUP,
-        // Its members never lose their logs: it is never moved.
+        // The metadata group is never reassigned, so its members never lose their logs.
         replica: metadata.raft.replica(),
         voters,
         first_term: 0,
@@ -141,14 +142,15 @@ async fn open_with(
         .sharing(metadata.deleted.clone(), metadata.answered.clone());
     let machine = machine.leaving_behind(move |address| {
         let raft = raft.upgrade();
-        // This broker may have come back to where it was. The others are not left any more once they are met.
+        // This broker may be back at its former address. Another broker stops being left behind
+        // once it has connected.
         *address != own && raft.is_some_and(|raft| raft.is_left_behind(address))
     });
     metadata.raft.open_group(spec, machine).await?;
     Ok(())
 }
 
-/// Registers the service that tells whether this broker has state of the metadata group.
+/// Registers the service that reports whether this broker has metadata state.
 fn serve(metadata: &Arc<Metadata>, empty_at_start: bool) {
     let answer = move |metadata: Arc<Metadata>, _, asked: InitialVoterRequest| async move {
         let status = metadata.quorum();
@@ -164,8 +166,8 @@ fn serve(metadata: &Arc<Metadata>, empty_at_start: bool) {
     peer_calls::serve(&metadata.raft, metadata, answer);
 }
 
-/// Returns the initial voters: all founders once they are connected, without state and configured alike; none
-/// as soon as any broker has state, which means that the cluster exists.
+/// Returns the initial voters once all are connected, have no state and are configured alike.
+/// Returns an empty list as soon as any broker has state, because the cluster then exists.
 async fn wait_for_founders(metadata: &Metadata, founders: &[u32]) -> Vec<ReplicaId> {
     let me = metadata.raft.replica();
     let asked = InitialVoterRequest {
@@ -242,7 +244,7 @@ mod tests {
     use super::founder_ids;
 
     #[test]
-    fn three_of_four_and_five_of_many_vote() {
+    fn four_brokers_have_three_initial_voters_and_more_have_five() {
         assert_eq!(founder_ids([1]), [1]);
         assert_eq!(founder_ids([2, 1]), [1, 2]);
         assert_eq!(founder_ids([3, 1, 2]), [1, 2, 3]);

@@ -16,7 +16,7 @@ use crate::peer_calls::{self, PeerRequest, Service};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Has no content.
+/// Requests the list of registered brokers.
 #[derive(Serialize, Deserialize)]
 struct AskBrokers;
 
@@ -50,7 +50,7 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
     );
 }
 
-/// Asks every connected broker for the cluster's brokers, and passes them to the transport.
+/// Requests the broker list from every connected broker, and passes it to the transport.
 pub(crate) async fn discover(metadata: &Metadata) {
     let me = metadata.raft.replica().broker;
     let peers = metadata.raft.peers().into_iter();

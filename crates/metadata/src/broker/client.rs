@@ -20,8 +20,8 @@ use crate::{Metadata, SubmitError};
 /// Pause between attempts.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(25);
 
-/// Calls the controller, or its successor, until `timeout` has passed. On success this broker's image has the
-/// change; if a client asked for it, so have the images of all live brokers.
+/// Calls the controller, or its successor, until `timeout` has passed. On success, this broker's
+/// image has the change. For a client's request, so have the images of all live brokers.
 pub(crate) fn call(
     metadata: &Metadata,
     request: Request,
@@ -109,7 +109,7 @@ async fn attempt_once(metadata: &Metadata, request: Request, timeout: Duration) 
     }
 }
 
-/// Turns a refusal into success if it only says that an earlier attempt, whose outcome was unknown,
+/// Turns a refusal into success if it only shows that an earlier attempt with an unknown outcome
 /// succeeded.
 fn resolve_retry(
     metadata: &Metadata,

@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use crate::Metadata;
 use crate::state::image::{Image, Place, Placement};
 
-/// Time-out of one catch-up. A decision may have to wait for the end of an earlier one first.
+/// Timeout of one catch-up. A decision may first have to wait for an earlier catch-up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The agreed time can step back by this much without any clock being wrong.
 const CLOCK_JITTER_MS: i64 = 1_000;
@@ -72,10 +72,11 @@ pub enum Unconfirmed {
     Clock,
 }
 
-/// What is known after a catch-up.
+/// The current metadata and time after a catch-up.
 struct Present {
     image: Arc<Image>,
-    /// `None` if no other broker has taken part in the agreement on the time, though one could.
+    /// `None` if no other broker's clock has confirmed the time, unless this broker is the only
+    /// voter.
     agreed_ms: Option<i64>,
 }
 
@@ -171,7 +172,7 @@ impl<A> Confirmed<A> {
 #[derive(Default)]
 pub(crate) struct CatchUps {
     begun: AtomicU64,
-    /// Number of the last catch-up that has ended, and whether it succeeded. Locked while one runs.
+    /// The number of the last completed catch-up, and whether it succeeded. Locked while one runs.
     ended: Mutex<(u64, bool)>,
 }
 
@@ -191,7 +192,7 @@ impl CatchUps {
 impl Metadata {
     /// Catches up with the controller, and checks that the premises of a decision still hold.
     pub async fn confirm<A>(&self, decision: Decision<A>) -> Result<Confirmed<A>, Unconfirmed> {
-        // Boxed: most callers share the catch-up of another one.
+        // Boxed, because most callers share another caller's catch-up.
         let catch_up = async { Box::pin(self.catch_up(CATCH_UP_TIMEOUT)).await.is_ok() };
         if !self.catch_ups.join(catch_up).await {
             return Err(Unconfirmed::NoController);
@@ -206,8 +207,8 @@ impl Metadata {
         Ok(Confirmed(decision.action))
     }
 
-    /// An isolated broker has only its own clock, and still has for a moment after it reconnects.
-    /// Of two clocks the earlier one counts, so a single wrong clock never decides.
+    /// Returns `None` while only this broker's clock is known: during isolation and briefly after
+    /// it. With two clocks the earlier one is used, so a single wrong clock never decides.
     fn agreed_ms(&self) -> Option<i64> {
         let clock = self.raft.clock();
         let is_agreed = clock.skews().len() > 1 || self.voters() == [self.raft.replica().broker];

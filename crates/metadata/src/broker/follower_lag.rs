@@ -5,11 +5,12 @@
 //! until it has caught up.
 //!
 //! A new leader knows nothing about its followers, so each is also out of sync until it has reached
-//! the end that the log had at the election. That alone refuses no producer, or every failover
-//! would: `min.insync.replicas` still delays each acknowledgement until enough replicas have it.
+//! the log end at the election. That alone rejects no produce request, because every failover would
+//! then cause errors. `min.insync.replicas` still delays each acknowledgement until enough replicas
+//! have the records.
 //!
-//! One task checks the groups, and [`crate::broker::in_sync`] publishes the result.
-//! Followers that have all of a log that does not grow stay in sync, so most checks skip those.
+//! One task checks the groups, and [`crate::broker::in_sync`] publishes the result. Caught-up
+//! followers of an idle log stay in sync, so most checks skip them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -24,15 +25,15 @@ use crate::broker::in_sync::{Findings, Teller};
 use crate::broker::stalls::{self, Follower, StallDetector};
 use crate::state::image::{Image, METADATA_GROUP};
 
-/// Checks per `replica.lag.time.max.ms`, so that a lag is noticed at most a tenth of it too late.
+/// Checks per `replica.lag.time.max.ms`, so that lag is detected at most 10% late.
 const CHECKS: u32 = 10;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// While live replicas catch up, so that whoever waits for them does not wait for the check.
+/// Maximum check interval while live replicas catch up, so that they are reported in sync promptly.
 const CATCH_UP_INTERVAL_MAX: Duration = Duration::from_millis(200);
-/// A group is checked this long after this broker has become its leader: elections come in bursts.
+/// Delay between winning an election and checking the group, because elections come in bursts.
 const ELECTION_DELAY: Duration = Duration::from_millis(50);
-/// Groups at rest are checked at this interval, and when brokers or placements have changed.
+/// Idle groups are checked at this interval, and when brokers or placements change.
 const AT_REST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A follower that lacks entries.
@@ -47,9 +48,9 @@ struct Behind {
 /// State of a follower's broker between two checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Presence {
-    /// It is down, or has restarted between the checks.
+    /// The broker is down, or has restarted between the checks.
     Down,
-    /// It was down at the last check.
+    /// The broker was down at the last check.
     Returned,
     Up,
 }
@@ -83,7 +84,7 @@ fn check(
         Some(behind) => {
             let late = now.duration_since(behind.since) >= lag_max;
             let out_of_sync = behind.out_of_sync || !alive || late;
-            // To be in sync again it has to reach the present end.
+            // To rejoin the ISR, the follower must reach the current log end.
             let end = if out_of_sync { log_end } else { behind.end };
             Behind {
                 end,
@@ -99,8 +100,8 @@ fn check(
     })
 }
 
-/// Checks the followers at intervals, after elections, and whenever a broker comes or goes, until
-/// the task is aborted.
+/// Checks the followers periodically, after elections, and whenever a broker connects or
+/// disconnects, until the task is aborted.
 pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
     let pause = (lag_max / CHECKS).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
     let (mut peer_changes, mut images) = (metadata.raft.watch_peers(), metadata.watch());
@@ -190,7 +191,7 @@ fn process_of(nodes: &Nodes, replica: &ReplicaId) -> Option<u64> {
 struct Checked {
     /// Replicas that lag, or are not voters yet.
     lagging: BTreeSet<(u64, ReplicaId)>,
-    /// Those, and the followers that have not reached the end of their new leader.
+    /// The lagging replicas, and the followers that have not reached their new leader's log end.
     out_of_sync: BTreeSet<(u64, ReplicaId)>,
     /// Live followers that lack entries, with the ends of their logs.
     incomplete: Vec<(Follower, u64)>,
@@ -247,7 +248,7 @@ impl Followers {
                 let follower = (id, *replica);
                 let ends @ (stored_end, log_end) = (end(*stored), end(status.last_index));
                 let known = self.behind.get(&follower).copied().or_else(|| {
-                    // What the former leader knew still holds.
+                    // The former leader's findings still apply.
                     let is_inherited =
                         !self.led.contains(&id) && metadata.in_sync.was_behind(id, *replica);
                     is_inherited.then_some(Behind {
@@ -289,7 +290,7 @@ mod tests {
     const MAX: Duration = Duration::from_secs(30);
 
     #[test]
-    fn a_follower_that_keeps_some_way_behind_is_in_sync_and_one_that_stands_is_not() {
+    fn a_steadily_trailing_follower_is_in_sync_and_a_stalled_one_is_not() {
         let start = Instant::now();
         let (mut keeps, mut stands) = (None, None);
         for second in 0..40 {
@@ -301,7 +302,7 @@ mod tests {
             let out = stands.is_some_and(|behind| behind.out_of_sync);
             assert_eq!(out, second >= 30, "after {second} s");
         }
-        // It comes back: in sync once it has reached the end that the log had at the last check.
+        // The follower resumes, and is in sync once it reaches the log end of the last check.
         let now = start + Duration::from_secs(41);
         stands = check(stands, (30_000, 42_000), Up, now, MAX);
         assert!(stands.is_some_and(|behind| behind.out_of_sync));

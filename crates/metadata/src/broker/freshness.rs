@@ -30,8 +30,8 @@ impl LastContact {
     }
 }
 
-/// Whether the image has everything that was committed before this process started, which is so once it has
-/// the registration of this very process.
+/// Whether the image has everything that was committed before this process started. That is the
+/// case once the image has this process's registration.
 pub fn has_caught_up(image: &Image, raft: &RaftNode) -> bool {
     let here = raft.replica();
     let Some(registered) = image.brokers.get(&here.broker) else {
@@ -57,8 +57,8 @@ impl Metadata {
         matches!(timeout(within, caught_up).await, Ok(Ok(_)))
     }
 
-    /// Whether a topic that the image lacks does not exist: the image has caught up, and a controller is
-    /// known, which replicates new topics to it.
+    /// Whether a topic that the image lacks is known not to exist. That requires a caught-up image
+    /// and a known controller, which replicates new topics.
     pub fn is_current(&self) -> bool {
         self.controller().is_some() && self.has_caught_up()
     }

@@ -19,15 +19,15 @@ use tokio::task::JoinSet;
 use crate::Metadata;
 use crate::peer_calls::{self, PeerRequest, Service};
 
-/// A broker that is silent for longer is told again at the next check.
+/// Timeout of a report. A broker that misses it gets the report again at the next check.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Programs up to this feature level don't tell.
+/// Brokers that support only this feature level or lower send no reports.
 const SILENT_LEVEL_MAX: u16 = 6;
 
-/// What a broker found about the replicas of the groups that it leads.
+/// A broker's ISR findings for the groups that it leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Findings {
-    /// Live brokers, each on its directory. A replica on another one has not been looked at.
+    /// The live brokers with their directories. Replicas on other directories were not checked.
     pub nodes: BTreeSet<ReplicaId>,
     /// Replicas that are dead, behind, or not voters yet, by group.
     pub out_of_sync: BTreeSet<(u64, ReplicaId)>,
@@ -40,21 +40,21 @@ impl Findings {
     }
 }
 
-/// Sent between brokers.
+/// A broker's report of its findings. Sent between brokers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Told {
-    /// Counts what a process has told: an older message that arrives late changes nothing.
+    /// Sequence number within the sending process, so that a late, older report is ignored.
     number: u64,
     findings: Findings,
 }
 
-/// What this broker and the others have found.
+/// The findings of this broker and of the other brokers.
 #[derive(Default)]
 pub(crate) struct InSync {
     here: ArcSwap<Findings>,
-    /// The replicas of `here` that are out of sync for more than a recent election.
+    /// The out-of-sync replicas of `here`, excluding those that are only behind a recent election.
     lagging: ArcSwap<BTreeSet<(u64, ReplicaId)>>,
-    /// By broker, with the incarnation of the process that told it.
+    /// The last report of each broker, with the sender's incarnation.
     told: ArcSwap<BTreeMap<u32, (u64, Arc<Told>)>>,
 }
 
@@ -64,8 +64,8 @@ impl InSync {
         self.here.load().out_of_sync.contains(&(group.0, replica))
     }
 
-    /// Whether a follower of a group that is led here is known to lag. One that has not answered
-    /// its new leader yet is out of sync, but does not lag.
+    /// Whether a follower of a group that this broker leads is known to lag. A follower that has
+    /// not responded to its new leader yet is out of sync, but does not lag.
     pub(crate) fn lags(&self, group: GroupId, replica: ReplicaId) -> bool {
         self.lagging.load().contains(&(group.0, replica))
     }
@@ -127,7 +127,7 @@ impl PeerRequest for Told {
     fn refuse(_: Option<FormatError>) {}
 }
 
-/// Registers the service that takes what other brokers have found.
+/// Registers the service that receives the findings of other brokers.
 pub(crate) fn serve(metadata: &Arc<Metadata>) {
     peer_calls::serve(
         &metadata.raft,
@@ -142,11 +142,11 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
     );
 }
 
-/// Publishes what this broker finds, here and to the others.
+/// Publishes this broker's findings locally and to the other brokers.
 #[derive(Default)]
 pub(crate) struct Teller {
     number: u64,
-    /// The last message that each process has answered.
+    /// The last report that each process has acknowledged.
     heard: BTreeMap<(u32, u64), u64>,
 }
 
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_leader_has_looked_at_is_in_sync() {
+    fn a_replica_is_in_sync_only_if_its_leader_has_reported_on_it() {
         let known = InSync::default();
         let follower = replica(2, 1);
         let is_in_sync =
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_of_a_program_that_does_not_tell_are_in_sync() {
+    fn followers_of_an_older_leader_that_sends_no_reports_are_in_sync() {
         let known = InSync::default();
         assert!(known.is_in_sync(&leader(1, 6), GROUP, replica(2, 1)));
     }

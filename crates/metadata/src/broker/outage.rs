@@ -15,7 +15,7 @@ use crate::broker::bootstrap::founders;
 const TICK: Duration = Duration::from_millis(250);
 /// An outage is logged after this time. An election takes less.
 const LOG_AFTER: Duration = Duration::from_secs(2);
-/// An unchanged outage is logged again after this time, then after twice as long, and so on.
+/// Initial interval at which an unchanged outage is logged again. The interval doubles each time.
 const REPEAT_MIN: Duration = Duration::from_secs(10);
 const REPEAT_MAX: Duration = Duration::from_secs(600);
 
@@ -26,17 +26,17 @@ pub fn name_brokers(ids: &[u32]) -> String {
     format!("broker{plural} {}", names.join(", "))
 }
 
-/// What this broker thinks is missing for a controller.
+/// Why there is no controller, in this broker's view.
 #[derive(Debug, PartialEq, Eq)]
 enum Missing {
-    /// The cluster is not formed yet, which needs every founder.
+    /// The cluster is not bootstrapped yet, which requires every initial voter.
     Founders {
         founders: Vec<u32>,
         absent: Vec<u32>,
     },
     /// The controller has not added this broker to the metadata group yet.
     Membership,
-    /// The voters that can be reached are no majority.
+    /// The reachable voters are not a majority.
     Voters { voters: Vec<u32>, absent: Vec<u32> },
     /// A majority of the voters lost their disks.
     Disks { lost: Vec<u32> },
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sentence_names_who_is_waited_for() {
+    fn the_outage_message_names_the_unreachable_brokers() {
         let (all, absent) = (vec![1, 2, 3], vec![2, 3]);
         let voters = Missing::Voters {
             voters: all.clone(),

@@ -6,7 +6,8 @@ use drave_raft::{GroupId, GroupStatus, RaftNode, ReplicaId};
 use crate::broker::freshness::has_caught_up;
 use crate::state::image::{Image, METADATA_GROUP};
 
-/// `None` while the image may be older than this process. Takes time in proportion to all partitions.
+/// Returns `None` while the image may predate this process. Takes time proportional to the number
+/// of partitions.
 pub fn of_this_broker(image: &Image, raft: &RaftNode) -> Option<ReplicaProgress> {
     let here = raft.replica();
     if !has_caught_up(image, raft) {
@@ -24,8 +25,8 @@ pub fn of_this_broker(image: &Image, raft: &RaftNode) -> Option<ReplicaProgress>
     Some(progress)
 }
 
-/// Whether this broker's replica has caught up, which it has when the leader has made it a voter. In the
-/// metadata group it may also be a learner.
+/// Whether this broker's replica has caught up, which means that the leader has made it a voter. In
+/// the metadata group it may also be a learner.
 fn is_ready(raft: &RaftNode, group: GroupId) -> bool {
     let Some(open) = raft.group(group) else {
         return false;
@@ -35,8 +36,8 @@ fn is_ready(raft: &RaftNode, group: GroupId) -> bool {
         && (open.is_full_voter() || group == METADATA_GROUP && learns())
 }
 
-/// While the replica on the lost disk is still a voter, it counts for the majority: the group tolerates one failure less than it
-/// seems.
+/// Whether the replica is a learner that replaces no voter. A voter on a lost disk still counts
+/// towards the majority, so the group tolerates one failure fewer than it appears to.
 fn learns_alone(here: ReplicaId, status: &GroupStatus) -> bool {
     let is_replacing = (status.voters.iter()).any(|voter| voter.broker == here.broker);
     !is_replacing && status.learners.contains(&here)
@@ -48,7 +49,7 @@ mod tests {
     use crate::broker::replacement::tests::replica;
 
     #[test]
-    fn a_learner_has_not_replaced_its_lost_disk_while_that_one_votes() {
+    fn a_learner_is_not_ready_while_the_replica_on_its_lost_disk_is_a_voter() {
         let (old, new, other) = (replica(1, 1), replica(1, 2), replica(2, 1));
         let takes_part = |voters: &[ReplicaId], learners: &[ReplicaId]| {
             let status = GroupStatus {

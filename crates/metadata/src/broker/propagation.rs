@@ -20,7 +20,7 @@ use crate::peer_calls::{self, PeerRequest, Service};
 /// A change waits at most this long for brokers that lag.
 const LAG_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Asks for the response when the broker's image has the entry at this index.
+/// A request that completes when the broker has applied the entry at this index.
 #[derive(Serialize, Deserialize)]
 struct WaitApplied(u64);
 

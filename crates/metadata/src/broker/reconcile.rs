@@ -36,7 +36,7 @@ use crate::state::image::{Image, Place, Placement};
 /// Changes come in bursts, so groups are checked this long after the first one.
 const CHECK_DELAY: Duration = Duration::from_millis(100);
 
-/// Follows placements until the task is aborted.
+/// Reconciles placements until the task is aborted.
 pub(crate) async fn run(metadata: Arc<Metadata>) {
     let mut image = metadata.watch();
     let mut peers = metadata.raft.watch_peers();
@@ -77,21 +77,21 @@ struct Reconciler {
     /// Groups to check at `check_at`.
     due: BTreeSet<GroupId>,
     check_at: Option<Instant>,
-    /// Groups whose members have to change, since they lack some …
+    /// Groups that lack replicas and need a membership change.
     queue: BTreeSet<GroupId>,
-    /// … and those that only move, which come after them.
+    /// Groups that are only being reassigned. They have lower priority than `queue`.
     moves: BTreeSet<GroupId>,
-    /// The last ones that were taken out of the two.
+    /// The groups last taken from the two queues.
     last: GroupId,
     last_moved: GroupId,
-    /// Groups whose turn is running, and whether it follows a placement that has changed since.
+    /// Groups with a running turn, each with a flag that is set if its placement has changed since.
     busy: HashMap<GroupId, Arc<AtomicBool>>,
-    /// Those of them that only move.
+    /// The busy groups that are only being reassigned.
     moving: BTreeSet<GroupId>,
     turns: JoinSet<(GroupId, TurnEnd)>,
-    /// The start of the changes is logged, and their end is not yet.
+    /// The start of the changes has been logged, but their completion has not.
     start_logged: bool,
-    /// Groups completed since then.
+    /// Number of groups completed since the start was logged.
     completed: usize,
     /// Groups that can't have a leader, since a majority of the voters lost their disks.
     lost: BTreeSet<GroupId>,
@@ -118,7 +118,7 @@ impl Reconciler {
         }
     }
 
-    /// Marks the groups as due whose placement has changed.
+    /// Marks the groups whose placement has changed as due.
     fn follow(&mut self, image: Arc<Image>) {
         let before = std::mem::replace(&mut self.image, Arc::clone(&image));
         for change in image.placements_since(&before) {
@@ -144,7 +144,7 @@ impl Reconciler {
         self.set_throttle();
     }
 
-    /// Sets how fast the groups that this broker leads fill new replicas.
+    /// Sets the replication throttles of the groups that this broker leads.
     fn set_throttle(&self) {
         let raft = &self.metadata.raft;
         let moving = self.changed_placements.values();
@@ -174,7 +174,7 @@ impl Reconciler {
         self.check_at = Some(self.check_at.map_or(at, |planned| planned.min(at)));
     }
 
-    /// Queues those of the due groups whose members have to change.
+    /// Queues the due groups that need a membership change.
     fn check(&mut self) {
         self.check_at = None;
         self.set_throttle();
@@ -189,7 +189,8 @@ impl Reconciler {
                 continue;
             };
             if self.busy.contains_key(&group) {
-                // Its turn follows the placement as it was at the start, so it is checked again afterwards.
+                // The running turn uses the placement from its start, so the group is checked again
+                // afterwards.
                 self.due.insert(group);
                 continue;
             }
@@ -205,7 +206,8 @@ impl Reconciler {
                 let leadership = raft.leadership(group);
                 if leadership.is_none() && is_lost(placement, &status, &self.image.brokers) {
                     if !self.metadata.has_caught_up() {
-                        // After a start the image shows former disks, of brokers and of replicas.
+                        // After a restart, a stale image may name former disks of brokers and
+                        // replicas.
                         self.due.insert(group);
                         continue;
                     }
@@ -329,13 +331,14 @@ impl Reconciler {
     }
 }
 
-/// Whether the replicas are moved while all voters are up: nobody waits for it.
+/// Whether the group is being reassigned while all voters are up, so the change is not urgent.
 fn only_moves(placement: &Placement, voters: &[ReplicaId], peers: &[PeerStatus]) -> bool {
     let is_up = |replica: &ReplicaId| peers.iter().any(|peer| peer.has_live(*replica));
     placement.moving.is_some() && voters.iter().all(is_up)
 }
 
-/// Takes the next group out of a queue, in a circle: one that can't go on does not come again before all others.
+/// Takes the next group from a queue in round-robin order, so that a blocked group starves no
+/// others.
 fn take_next(queue: &mut BTreeSet<GroupId>, last: &mut GroupId) -> Option<GroupId> {
     let behind = (Bound::Excluded(*last), Bound::Unbounded);
     let next = queue.range(behind).next().or_else(|| queue.first());
@@ -350,14 +353,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_are_taken_in_a_circle() {
+    fn groups_are_taken_in_round_robin_order() {
         let mut queue: BTreeSet<GroupId> = [1, 2, 5].map(GroupId).into();
         let mut last = GroupId(0);
         let mut taken = Vec::new();
         for _ in 0..4 {
             let next = take_next(&mut queue, &mut last).expect("one of three");
             taken.push(next.0);
-            // It can't go on.
+            // The group is blocked, and is queued again.
             queue.insert(next);
         }
         assert_eq!(taken, [1, 2, 5, 1]);

@@ -32,18 +32,19 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(6);
 /// Time for the voters of one group to respond.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
-/// A broker asks for consent for this long, since the others may have to elect leaders first.
+/// How long a broker retries its request for consent, because the others may have to elect leaders
+/// first.
 const CONSENT_WAIT_MAX: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(250);
-/// After this time, consent is void: other brokers may have failed since.
+/// Consent expires after this time, because other brokers may have failed since.
 const CONSENT_LASTS: Duration = Duration::from_secs(10);
 
 /// Sent between brokers: never reorder the variants.
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    /// Asks for consent to discard the data of this broker.
+    /// Requests consent to discard the data of `broker`.
     DiscardData { broker: u32 },
-    /// Asks a leader which of its groups have a live majority with all entries without this broker.
+    /// Queries a leader for its groups that have a live, up-to-date majority without `broker`.
     GroupsWithout { broker: u32 },
 }
 
@@ -51,7 +52,7 @@ enum Request {
 #[derive(Debug, Serialize, Deserialize)]
 enum Response {
     Granted,
-    /// The data is needed, or may be; with the reason.
+    /// The data may still be needed, for this reason.
     Refused(String),
     /// Ids of groups.
     Groups(Vec<u64>),
@@ -128,7 +129,7 @@ async fn check_discard(metadata: &Metadata, broker: u32) -> Result<(), String> {
     ))
 }
 
-/// Whether this broker, or one that it reaches, hears a process with this broker id.
+/// Whether this broker, or a broker that it reaches, receives heartbeats with this broker id.
 fn is_running(raft: &RaftNode, broker: u32) -> bool {
     let mut peers = raft.peers().into_iter();
     peers.any(|peer| peer.broker == broker && (peer.alive || peer.present))
@@ -141,8 +142,8 @@ fn placed_on(metadata: &Metadata, broker: u32) -> impl Iterator<Item = u64> + us
     placed.into_iter().chain([METADATA_GROUP.0])
 }
 
-/// Of the groups led by this broker with a replica on `broker`, those with a live majority without it that
-/// has all entries.
+/// Lists the groups led by this broker that have a replica on `broker`, and a live, up-to-date
+/// majority without it.
 async fn groups_without(metadata: &Metadata, broker: u32) -> Vec<u64> {
     let raft = &metadata.raft;
     if is_running(raft, broker) {
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_can_go_while_a_live_majority_without_it_has_every_entry() {
+    fn data_can_be_discarded_if_a_live_majority_of_other_voters_has_every_entry() {
         let can_go = |there: &[ReplicaId], stored: &[(ReplicaId, u64)]| {
             has_majority_without(1, Some(9), &peers(there), &status(stored))
         };
@@ -282,7 +283,7 @@ mod tests {
         assert!(!can_go(&[C], &all), "another one is down");
         let renewed = [replica(2, 2), C];
         assert!(!can_go(&renewed, &all), "another one is being rebuilt");
-        // Acknowledged by the broker and one other.
+        // The entry was acknowledged by the broker and one other voter.
         assert!(!can_go(&[B, C], &[(A, 9), (B, 8), (C, 9)]));
         assert!(!can_go(&[B], &[(A, 9), (B, 9)]), "one of two");
         assert!(!can_go(&[], &[(A, 9)]), "the only one");

@@ -20,7 +20,7 @@ use crate::state::image::{BrokerRegistration, Image};
 
 /// Pause after a failed registration.
 const RETRY: Duration = Duration::from_millis(250);
-/// By then, brokers that start together have registered.
+/// Brokers that start together have registered within this time.
 const SETTLED: Duration = Duration::from_secs(10);
 
 /// Registers this broker whenever its registration in the image is missing or outdated.
@@ -45,7 +45,7 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
         if !now.cluster_id.is_nil() {
             metadata.raft.set_level(now.feature_level.0);
         }
-        // `forget_peer` fails while the transport takes the broker for alive: then it is tried again.
+        // `forget_peer` fails while the transport considers the broker alive, and is then retried.
         forgotten.retain(|id| !now.brokers.contains_key(id) && !metadata.raft.forget_peer(*id));
         let processes: Vec<_> = (now.brokers.values())
             .map(|broker| {
@@ -122,11 +122,11 @@ fn compare_peers(metadata: &Metadata, image: &Image, logged: &mut Option<Differe
 /// Differences of `peers` from the registered brokers.
 #[derive(Debug, Default, PartialEq)]
 struct Difference {
-    /// Only registered.
+    /// Registered, but not in `peers`.
     missing: Vec<u32>,
-    /// Only in `peers`.
+    /// In `peers`, but not registered.
     unknown: Vec<u32>,
-    /// Under another address in `peers`.
+    /// Registered with a different address than in `peers`.
     moved: Vec<u32>,
 }
 
@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_difference_names_who_is_missing_who_is_unknown_and_who_has_moved() {
+    fn the_difference_lists_missing_unknown_and_moved_brokers() {
         let between = |configured: &[&str], registered: &[&str]| {
             let parse = |text: &&str| -> (u32, HostPort) {
                 let (id, address) = text.split_once('@').unwrap();

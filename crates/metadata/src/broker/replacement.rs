@@ -13,7 +13,7 @@ const CAUGHT_UP_LAG_ENTRIES: u64 = 100;
 /// Next change of a group's members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// The members are as placed.
+    /// The members match the placement.
     Complete,
     /// Nothing can be done until a replica's broker is alive.
     ReplicaDown,
@@ -21,13 +21,13 @@ pub(crate) enum Step {
     CatchUp,
     AddLearners(Vec<ReplicaId>),
     ChangeVoters(Vec<ReplicaId>),
-    /// This leader is about to leave the group, and lets another replica lead first.
+    /// This leader is being removed from the group, and first transfers its leadership.
     HandOver(ReplicaId),
     RemoveLearners(Vec<ReplicaId>),
 }
 
-/// Returns the next step. `status` and `peers` are those of the group's leader, which is `here`. A learner has caught
-/// up if it has the entries before `recent_end`, where the log ended a moment ago.
+/// Returns the next step. `status` and `peers` belong to the group's leader, `here`. A learner has
+/// caught up if it has the entries before `recent_end`, a recent end of the log.
 pub(crate) fn next_step(
     placement: &Placement,
     here: ReplicaId,
@@ -54,11 +54,11 @@ pub(crate) fn next_step(
     let mut next = next_voters(placement, status, is_ready);
     let leaves = !next.is_empty() && !next.contains(&here);
     if leaves {
-        // A group without a leader takes no records until it has elected another one.
+        // The leader stays a voter, because a group accepts no records during an election.
         next.insert(here);
     }
     let is_set = |of: &[ReplicaId]| next == of.iter().copied().collect();
-    // A change that an earlier leader has begun is finished.
+    // Complete a change that an earlier leader has begun.
     let is_half_done = |to: &Vec<ReplicaId>| is_set(to) || is_set(placed);
     let is_half_done = status.next_voters.as_ref().is_some_and(is_half_done);
     if !next.is_empty() && (is_half_done || !is_set(voters)) {
@@ -88,8 +88,8 @@ pub(crate) fn next_step(
     }
 }
 
-/// The replicas that are placed and, while the group moves, those that take the place of a voter on a disk
-/// that was replaced.
+/// The placed replicas and, during a reassignment, the replacements of leaving voters whose disk
+/// was replaced.
 fn wanted_members(placement: &Placement, voters: &[ReplicaId]) -> Vec<ReplicaId> {
     let leaving = placement.holders().skip(placement.replicas.len());
     let replaces = |it: &&ReplicaId| {
@@ -105,8 +105,8 @@ fn wanted_members(placement: &Placement, voters: &[ReplicaId]) -> Vec<ReplicaId>
         .collect()
 }
 
-/// The voters that the group can have now. The old ones stay until the new ones have caught up, even if they
-/// are dead: with a voter less, a smaller majority could commit.
+/// The voters that the group can have now. Old voters stay, even if dead, until the new ones have
+/// caught up: with one voter fewer, a smaller majority could commit.
 fn next_voters(
     placement: &Placement,
     status: &GroupStatus,
@@ -114,7 +114,8 @@ fn next_voters(
 ) -> BTreeSet<ReplicaId> {
     let placed = &placement.replicas;
     if placement.moving.is_some() && !placed.iter().all(&is_ready) {
-        // To other brokers all go together. Until then, only replaced disks are.
+        // A reassignment changes all voters at once. Until then, only voters on replaced disks
+        // change.
         let present = status.next_voters.as_ref().unwrap_or(&status.voters);
         let successor = |voter: &ReplicaId| {
             let mut holders = placement.holders().filter(|it| is_ready(it));
@@ -141,7 +142,7 @@ pub(crate) fn has_caught_up(replica: &ReplicaId, status: &GroupStatus) -> bool {
     has_reached(replica, status, end)
 }
 
-/// Whether a replica has stored entries, and all of those before `end`.
+/// Whether a replica's log is not empty and has all entries before `end`.
 fn has_reached(replica: &ReplicaId, status: &GroupStatus, end: u64) -> bool {
     let mut matched = status.matched.iter();
     let matched = matched.find(|(known, _)| known == replica);
@@ -153,7 +154,7 @@ pub(crate) fn log_end(status: &GroupStatus) -> u64 {
     status.last_index.map_or(0, |index| index + 1)
 }
 
-/// Whether no majority of the voters kept their disks, so that the group can't elect a leader.
+/// Whether so many voters lost their disks that the group cannot elect a leader.
 pub(crate) fn is_lost(placement: &Placement, status: &GroupStatus, brokers: &Brokers) -> bool {
     let voters = match status.voters.as_slice() {
         // An empty replica does not know the voters.
@@ -222,7 +223,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_new_replica_learns_then_votes_and_the_old_one_goes() {
+    fn a_new_replica_is_added_as_a_learner_and_then_replaces_the_old_voter() {
         let placed = [NEW, B, C];
         let there = peers(&placed);
         let step = |status: &GroupStatus| step_of(&placed, &there, status);
@@ -239,13 +240,13 @@ pub(crate) mod tests {
         assert_eq!(step(&learning), Step::CatchUp);
         let voters = Step::ChangeVoters(vec![NEW, B, C]);
         assert_eq!(step(&status(&[OLD, B, C], &[NEW])), voters);
-        // A leader that died between the two halves of the change.
+        // The previous leader died in the middle of the joint consensus.
         assert_eq!(step(&status(&[OLD, NEW, B, C], &[])), voters);
         assert_eq!(step(&status(&[NEW, B, C], &[])), Step::Complete);
     }
 
     #[test]
-    fn nothing_changes_while_the_new_replica_is_not_there() {
+    fn membership_does_not_change_while_the_new_replica_is_down() {
         let placed = [NEW, B, C];
         for there in [peers(&[B, C]), peers(&[OLD, B, C])] {
             let step = step_of(&placed, &there, &status(&[OLD, B, C], &[]));
@@ -256,7 +257,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_disk_that_was_lost_twice_leaves_no_learner_behind() {
+    fn a_second_disk_loss_removes_the_obsolete_learner() {
         let placed = [replica(1, 3), B, C];
         let there = peers(&placed);
         let step = |status: &GroupStatus| step_of(&placed, &there, status);
@@ -264,7 +265,7 @@ pub(crate) mod tests {
         assert_eq!(step(&learner), Step::AddLearners(vec![placed[0]]));
         let voted = status(&placed, &[NEW]);
         assert_eq!(step(&voted), Step::RemoveLearners(vec![NEW]));
-        // In the middle of the first change: both are kept until the third has caught up.
+        // During the first change, both earlier replicas are kept until the third has caught up.
         let mut both = status(&[OLD, NEW, B, C], &[placed[0]]);
         assert_eq!(step(&both), Step::ChangeVoters(placed.to_vec()));
         both.matched.clear();
@@ -272,7 +273,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_partition_moves_once_all_new_replicas_have_caught_up() {
+    fn a_reassignment_changes_the_voters_once_all_new_replicas_have_caught_up() {
         let [old, new] = [[1, 2, 3], [4, 5, 6]].map(|all| all.map(|broker| replica(broker, 1)));
         let mut placed = Placement::new(1, new.to_vec());
         placed.moving = Some(Move {
@@ -291,7 +292,7 @@ pub(crate) mod tests {
         let dead = peers(&[old.as_slice(), &new[..2]].concat());
         let waits = next_step(&placed, old[0], &dead, &learning, 900);
         assert_eq!(waits, Step::ReplicaDown);
-        // The leader stays until another one has taken over.
+        // The leader stays a voter until it has transferred its leadership.
         let both = [&new[..], &old[..1]].concat();
         let mut sorted = both.clone();
         sorted.sort_unstable();
@@ -310,7 +311,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_cancelled_move_takes_back_voters_only_when_the_old_ones_are_there() {
+    fn a_cancelled_reassignment_restores_the_old_voters_once_they_have_caught_up() {
         let [old, new] = [[1, 2, 3], [4, 5, 6]].map(|all| all.map(|broker| replica(broker, 1)));
         let mut placed = Placement::new(1, old.to_vec());
         placed.moving = Some(Move {

@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 use crate::Metadata;
 use crate::peer_calls::{self, PeerRequest, Service};
 
-/// A leader that is silent for longer is left out.
+/// Timeout of the request to the leader.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Index of the last entry that each replica has stored; `None` if it has none.
 pub(crate) type ReplicaEnds = BTreeMap<ReplicaId, Option<u64>>;
 
-/// Has no content.
+/// Requests the log ends of the metadata replicas.
 #[derive(Serialize, Deserialize)]
 struct AskEnds;
 
@@ -44,7 +44,7 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
     );
 }
 
-/// What this broker knows: of all replicas if it leads, else of its own.
+/// The log ends that this broker knows: all of them if it leads, otherwise only its own.
 fn known(metadata: &Metadata) -> ReplicaEnds {
     let quorum = metadata.quorum();
     let mut ends: ReplicaEnds = quorum.matched.into_iter().collect();

@@ -24,7 +24,7 @@ use crate::state::image::Image;
 /// A follower is stalled after this time without progress, or after twice
 /// `replica.lag.time.max.ms` if that is shorter.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
-/// Groups that one report names.
+/// Maximum number of groups that one report names.
 const NAMES_MAX: usize = 5;
 
 /// A group and one of its followers.
@@ -35,7 +35,7 @@ pub(super) type Follower = (GroupId, ReplicaId);
 struct Stalled {
     /// Sorted.
     groups: Vec<GroupId>,
-    /// When the last of them made progress.
+    /// The most recent progress of any of these replicas.
     since: Instant,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Stalls {
 /// Remembers when each follower that lacks entries last stored one.
 pub(super) struct StallDetector {
     stalled_after: Duration,
-    /// End of each follower's log, and since when it has been there.
+    /// Each follower's log end, and when it last advanced.
     positions: HashMap<Follower, (u64, Instant)>,
 }
 

@@ -20,7 +20,7 @@ const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
-/// Rate of a broker; `None` if it is not limited.
+/// A broker's throttle rate; `None` if it is unlimited.
 fn rate(image: &Image, broker: u32, name: &str) -> Option<u64> {
     let of = |broker: &str| image.broker_configs.get(broker)?.get(name);
     let value = of(&broker.to_string()).or_else(|| of(""))?;
@@ -35,8 +35,8 @@ fn has(topic: &Topic, list: &str, index: u32, broker: u32) -> bool {
     replicas.any(|listed| listed == "*" || listed == replica)
 }
 
-/// The rates for what broker `here` sends. `moving` are the moves that have not ended, `leader` knows who leads a
-/// group.
+/// Computes the throttles for the data that broker `here` sends. `moving` has the reassignments in
+/// progress, and `leader` returns a group's leader.
 pub(crate) fn of<'a>(
     image: &Image,
     here: u32,

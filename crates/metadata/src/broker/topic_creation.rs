@@ -45,7 +45,8 @@ impl Metadata {
             topic_configs::check_topic_config(&name, value)?;
             let checked = topic_configs::check_level(&name, value, image.feature_level);
             if image.coordinators.is_empty() {
-                // A new cluster has no level yet: as without a controller, clients try again.
+                // A new cluster has no feature level yet. Clients retry, as they do without a
+                // controller.
                 checked.map_err(|_| SubmitError::NoController.refusal())?;
             } else {
                 checked?;
@@ -72,7 +73,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// Has the controller create topics. Returns one outcome for each, in order.
+    /// Creates topics through the controller. Returns one outcome for each, in order.
     pub async fn create_each(
         &self,
         topics: Vec<NewTopic>,

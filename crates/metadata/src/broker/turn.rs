@@ -27,28 +27,29 @@ use crate::state::image::{Place, Placement};
 
 /// Pause before a group is checked or changed again.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
-/// Interval of checks whether a replica has caught up.
+/// How often to check whether a replica has caught up.
 const POLL: Duration = Duration::from_millis(50);
-/// A learner that has all that was committed before this time may become a voter: producers may then wait for about so
-/// much longer.
+/// A learner may become a voter if it lags the committed log by at most this time. The promotion
+/// can delay producers by about as much.
 const CAUGHT_UP_LAG: Duration = Duration::from_millis(200);
-/// On slow disks nobody is that close. So it may lag by this part of the time that its turn takes, if that is more.
+/// On slow disks no learner gets that close, so the allowed lag grows to the turn's duration
+/// divided by this number.
 const CAUGHT_UP_LAG_DIVISOR: u32 = 10;
-/// A group whose replica has come no closer for so long lets other groups go first.
+/// A group yields to other groups if its learners' lag has not decreased for this long.
 const TURN_MAX: Duration = Duration::from_secs(30);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Result of a turn.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TurnEnd {
-    /// The members are as placed.
+    /// The members match the placement.
     Complete,
     /// A peer, the image or the leader has to change first, which makes the group due again.
     Blocked,
     Retry,
 }
 
-/// By how many entries the replicas that catch up are behind, the furthest. More than anything if there are none yet.
+/// The largest lag of any learner, in entries; `u64::MAX` if there are no learners yet.
 fn lag(status: &GroupStatus) -> u64 {
     let learners = status.matched.iter();
     let learners = learners.filter(|(replica, _)| status.learners.contains(replica));
@@ -57,13 +58,13 @@ fn lag(status: &GroupStatus) -> u64 {
     has.min().map_or(u64::MAX, |has| end.saturating_sub(has))
 }
 
-/// The changes of one group's members, step by step.
+/// One run of a group's membership changes.
 pub(super) struct Turn {
     pub(super) metadata: Arc<Metadata>,
     pub(super) group: Replica,
     pub(super) place: Place,
     pub(super) placement: Placement,
-    /// The placement has changed since.
+    /// Set if the placement has changed since the turn began.
     pub(super) is_outdated: Arc<AtomicBool>,
 }
 
@@ -90,8 +91,8 @@ impl Turn {
         let began = Instant::now();
         let (mut turn_ends, mut closest) = (began + TURN_MAX, u64::MAX);
         let (group, raft) = (&self.group, &self.metadata.raft);
-        // How much was committed, and when. Entries that no voter may have yet don't count: the busier the disks, the
-        // more of them there are.
+        // Samples of the committed log end, with their times. Uncommitted entries are excluded,
+        // because their number grows with the disk load.
         let mut ends = VecDeque::new();
         loop {
             let Some(status) = tenure.status() else {
@@ -125,7 +126,8 @@ impl Turn {
                 Step::HandOver(to) => {
                     let handed = raft.hand_over_group(group.id(), Some(to), CHANGE_TIMEOUT);
                     handed.await;
-                    // It ends at once if the group has just gone to somebody else, which its status may not tell yet.
+                    // The transfer returns at once if the leader has just changed, which the status
+                    // may not show yet.
                     sleep(POLL).await;
                     Ok(())
                 }
@@ -144,7 +146,7 @@ impl Turn {
         }
     }
 
-    /// Ends the move, after which the old replicas delete their data.
+    /// Completes the reassignment, after which the old replicas delete their data.
     async fn complete(&self, tenure: &LeaderTerm, target: &Confirmed<Placement>) -> TurnEnd {
         let placement = target.action();
         let Some(moving) = &placement.moving else {
@@ -162,7 +164,7 @@ impl Turn {
         };
         match self.metadata.submit(end).await {
             Ok(Reply::Done) => TurnEnd::Complete,
-            // It was replaced by another one, or the partition is gone.
+            // A newer reassignment has replaced this one, or the partition was deleted.
             Ok(_) => TurnEnd::Blocked,
             Err(error) => {
                 warn!(group = %self.group.id(), %error, "cannot complete a reassignment; retrying");

@@ -9,14 +9,14 @@ use drave_raft::{GroupId, PeerStatus, RaftNode, ReplicaId};
 use crate::broker::in_sync::InSync;
 use crate::state::image::{BrokerRegistration, Image, METADATA_GROUP, Placement};
 
-/// Snapshot for one request.
+/// A snapshot of the cluster for one request.
 pub struct ClusterView<'a> {
     raft: &'a RaftNode,
     in_sync: &'a InSync,
     peers: Vec<PeerStatus>,
     /// The metadata image at the time the view was taken.
     pub image: Arc<Image>,
-    /// Live brokers on their directories: a replica on another disk is not alive.
+    /// The live brokers with their directories. A replica on another directory is not alive.
     alive: BTreeMap<u32, ReplicaId>,
 }
 
@@ -25,9 +25,10 @@ pub struct ClusterView<'a> {
 pub struct PartitionInfo {
     /// Broker id and leader epoch; `None` without a live leader.
     pub leader: Option<(u32, i32)>,
-    /// Broker ids, preferred leader first. During a move, also those that it adds, and those that leave.
+    /// Broker ids, preferred leader first. Includes the adding and removing replicas of a
+    /// reassignment.
     pub replicas: Vec<i32>,
-    /// Replicas without those of a move that has not ended.
+    /// The replication factor. During a reassignment, the one from before it.
     pub replication_factor: usize,
     /// Broker ids of the live replicas that are not known to lag (the ISR).
     pub in_sync: Vec<i32>,
@@ -134,8 +135,9 @@ impl<'a> ClusterView<'a> {
                     !shown.in_sync.contains(&(here as i32))
                         || !self.has_reached_leader(GroupId(placement.group))
                 }
-                // An election is running, or this broker has not heard of its result yet. Without
-                // a majority nobody can catch up, and the operator must be able to restart brokers.
+                // An election is running, or this broker does not know its result yet. Without a
+                // majority no replica can catch up, and the operator must be able to restart
+                // brokers.
                 None => self.is_majority_up(voters),
             }
         };
@@ -143,8 +145,8 @@ impl<'a> ClusterView<'a> {
         placed + usize::from(self.is_metadata_behind())
     }
 
-    /// Whether the replica here has applied an entry of the present leader. Unlike the leader's
-    /// findings, which may be from before its election, this is never out of date.
+    /// Whether the local replica has applied an entry from the current leader. Unlike the leader's
+    /// findings, which may predate its election, this is never stale.
     fn has_reached_leader(&self, group: GroupId) -> bool {
         let known = self.raft.group(group).zip(self.raft.leadership(group));
         known.is_some_and(|(replica, leadership)| replica.applied_term() >= leadership.term)
@@ -182,7 +184,8 @@ impl<'a> ClusterView<'a> {
         placement.holders().copied().filter(lags).collect()
     }
 
-    /// The same of a partition that another broker leads, as far as that broker has told.
+    /// The out-of-sync replicas of a partition that another broker leads, as that broker has
+    /// reported.
     fn told_out_of_sync(&self, placement: &Placement, leader: u32) -> Vec<ReplicaId> {
         let mut out_of_sync = not_voting(placement, leader);
         if let Some(leader) = self.peers.iter().find(|peer| peer.broker == leader) {
@@ -194,8 +197,8 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-/// Replicas of a partition that moves which don't vote, as another broker than the leader can tell: the voters
-/// change all at once, and only then one of the new replicas can lead.
+/// Infers the non-voting replicas of a reassignment on a broker other than the leader. The voters
+/// change all at once, and only then can a new replica lead.
 fn not_voting(placement: &Placement, leader: u32) -> Vec<ReplicaId> {
     let has_changed = placement.adding().any(|replica| replica.broker == leader);
     match (placement.origin(), &placement.moving) {

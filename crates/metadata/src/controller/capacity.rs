@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use crate::peer_calls::{self, PeerRequest, Service};
 use crate::placement::Disk;
 
-/// Brokers that support no higher feature level don't know [`DescribeDisk`].
+/// Brokers that support only this feature level or lower lack [`DescribeDisk`].
 const SILENT_LEVEL_MAX: u16 = 7;
-/// Leaves time for the rest of a request to the controller.
+/// Short enough to leave time for the rest of a controller request.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Disks by broker id.
@@ -32,7 +32,7 @@ pub struct Capacity {
     pub disks: ArcSwap<Disks>,
     /// Free bytes of this broker's disk that only a privileged user may write.
     pub privileged_bytes: AtomicU64,
-    /// What the balancer cannot do for lack of capacity. Empty except on the controller.
+    /// The work that the balancer cannot do for lack of capacity. Empty except on the controller.
     pub shortages: ArcSwap<Vec<String>>,
 }
 
@@ -43,7 +43,7 @@ pub struct DescribeDisk {
     pub with_replicas: bool,
 }
 
-/// Sent between brokers.
+/// The response to a disk request. Sent between brokers.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct DiskReport {
     /// Size and usage of the responding broker's disk.
@@ -62,7 +62,8 @@ impl PeerRequest for DescribeDisk {
     }
 }
 
-/// Asks every live broker that reports its disk, this one too. `None` for one that did not respond.
+/// Queries every live broker that supports disk reports, including this one. A broker that does not
+/// respond maps to `None`.
 pub async fn describe_disks(
     raft: &RaftNode,
     with_replicas: bool,
@@ -77,8 +78,8 @@ pub async fn describe_disks(
     reports_of(join_all(calls).await)
 }
 
-/// Keeps every broker that was asked, because the planner applies no limit to a broker that is left
-/// out. [`CallError::UnknownService`] comes from a broker that is still starting.
+/// Keeps every queried broker, because the planner applies no limit to an omitted broker.
+/// [`CallError::UnknownService`] comes from a broker that is still starting.
 fn reports_of(
     responses: Vec<(u32, Result<Option<DiskReport>, CallError>)>,
 ) -> BTreeMap<u32, Option<DiskReport>> {

@@ -28,11 +28,11 @@ use crate::state::tokens::Secret;
 
 /// A new leader waits this long for its peers to connect before it fences any.
 const FENCING_GRACE: Duration = Duration::from_millis(1_000);
-/// Coordinators are placed without the brokers that have not registered by then.
+/// After this time, coordinators are placed without the brokers that have not registered.
 const COORDINATORS_WAIT: Duration = Duration::from_secs(10);
 const TICK: Duration = Duration::from_millis(500);
 
-/// Decides anew when the image or a peer has changed, and every [`TICK`].
+/// Runs the duties whenever the image or a peer changes, and every [`TICK`].
 pub(crate) async fn run(metadata: Arc<Metadata>) {
     let mut image = metadata.watch();
     let mut peers = metadata.raft.watch_peers();
@@ -124,11 +124,12 @@ fn decide(
     let factor = settings.internal_replicas(expected.len());
     let groups = settings.coordinator_groups;
     if let Some(create) = coordinators(image, &expected, groups, factor, late) {
-        // The cluster is new: it has no data in an older format, and no broker that runs an older program.
+        // The cluster is new: it has no data in an older format, and no broker with an older
+        // version.
         let highest = match upgrade::highest(image, peers) {
             Ok(level) => Some(level),
             Err(_) if !late => return commands,
-            // A broker that has stopped counts as little as one that has never started.
+            // A stopped broker is ignored, like a broker that has never started.
             Err(_) => peers
                 .iter()
                 .filter(|it| it.alive)
@@ -148,8 +149,8 @@ fn fencing(image: &Image, peers: &[PeerStatus], may_fence: bool) -> Vec<Command>
     for (&broker, known) in &image.brokers {
         let peer = peers.iter().find(|peer| peer.broker == broker);
         let incarnation = known.incarnation;
-        // A broker that restarted unfences itself by registering again. One that only other brokers reach is
-        // not fenced: it goes on leading its groups with their votes.
+        // A restarted broker unfences itself by registering again. A broker that only other brokers
+        // reach is not fenced, because it keeps leading its groups with their votes.
         let alive = peer.is_some_and(|peer| peer.present && peer.incarnation == incarnation);
         if !alive && !known.fenced && may_fence {
             commands.push(Command::FenceBroker {
@@ -167,8 +168,9 @@ fn fencing(image: &Image, peers: &[PeerStatus], may_fence: bool) -> Vec<Command>
     commands
 }
 
-/// Places the coordinator groups once all expected brokers are registered, or after [`COORDINATORS_WAIT`]
-/// enough of them. Later they follow the cluster ([`crate::controller::internal_groups`]).
+/// Places the coordinator groups once all expected brokers have registered, or enough of them after
+/// [`COORDINATORS_WAIT`]. Later they grow with the cluster
+/// ([`crate::controller::internal_groups`]).
 fn coordinators(
     image: &Image,
     expected: &[u32],

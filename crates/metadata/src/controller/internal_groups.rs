@@ -33,7 +33,7 @@ const TICK: Duration = Duration::from_secs(1);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Settings {
-    /// Replicas of a topic that is created without saying how many.
+    /// The default replication factor of a topic.
     pub(crate) fn default_replicas(&self, brokers: usize) -> usize {
         match usize::from(self.default_replication_factor) {
             0 => replication_factor_default(brokers),
@@ -41,7 +41,8 @@ impl Settings {
         }
     }
 
-    /// Replicas of each coordinator group: as many as topics have by default, and three where there are three brokers.
+    /// The replication factor of coordinator groups: the topic default, but at least 3 if there are
+    /// 3 brokers.
     pub(crate) fn internal_replicas(&self, brokers: usize) -> usize {
         let default = replication_factor_default(brokers);
         self.default_replicas(brokers).max(default)
@@ -57,7 +58,7 @@ impl Image {
     }
 }
 
-/// Adds what is missing, at intervals, until the task is aborted.
+/// Periodically adds missing replicas and voters, until the task is aborted.
 pub(crate) async fn run(metadata: Arc<Metadata>) {
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -139,7 +140,7 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
         return;
     };
     if !wanted.contains(&metadata.raft.replica().broker) {
-        // The next controller goes on.
+        // The next controller continues the change.
         let handed_over = metadata
             .raft
             .hand_over_group(METADATA_GROUP, None, CHANGE_TIMEOUT);
@@ -154,7 +155,7 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
     };
     let new = wanted.iter().filter(|broker| !present.contains(broker));
     let Some(new) = new.map(replica).collect::<Option<Vec<ReplicaId>>>() else {
-        return; // They are learning.
+        return; // The new voters are still catching up.
     };
     info!(voters = ?wanted, "changing the metadata voters to match the cluster");
     let leaving = |voter: &&ReplicaId| !wanted.contains(&voter.broker);
@@ -174,20 +175,20 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
     }
 }
 
-/// Since when the controller has seen each broker up.
+/// Each broker's uptime, as the controller has observed it.
 #[derive(Default)]
 struct Seen(BTreeMap<u32, Sight>);
 
 struct Sight {
     incarnation: u64,
-    /// `None` while it is down.
+    /// `None` while the broker is down.
     up_since: Option<Instant>,
-    /// When it was steady last, or was seen first.
+    /// When the broker was last steady, or first observed.
     steady_at: Instant,
 }
 
 impl Seen {
-    /// Notes which of the registered brokers are up now.
+    /// Records which registered brokers are up now.
     fn look(
         &mut self,
         image: &Image,

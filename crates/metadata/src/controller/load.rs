@@ -9,7 +9,7 @@ use crate::controller::placement::{brokers_of, planner};
 use crate::placement::{self, Planner};
 use crate::state::image::{Image, Topic};
 
-/// Counts over all partitions of one image, which it keeps.
+/// Replica counts over all partitions, with the image that they were computed from.
 #[derive(Default)]
 pub(crate) struct Load {
     image: Image,
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn who_counts_what_has_changed_has_counted_everything() {
+    fn incremental_counts_match_a_full_recount() {
         let mut image = Image::default();
         for broker in 1..=3 {
             register(&mut image, broker);
@@ -177,7 +177,7 @@ mod tests {
         create(&mut image, "b", &[&[3, 1]]);
         load.update(&image);
         assert_eq!(counts(&load), [(1, 1, 2), (2, 1, 2), (3, 1, 2)]);
-        // One is deleted, one is created again with other partitions, one is new.
+        // One topic is deleted, one is recreated with other partitions, and one is new.
         image.topics.remove("b");
         create(&mut image, "a", &[&[1, 2, 3]]);
         create(&mut image, "c", &[&[1], &[1]]);

@@ -20,9 +20,9 @@ use crate::state::command::{Command, Refusal, Reply};
 use crate::state::image::METADATA_GROUP;
 use crate::state::machine::MetadataMachine;
 
-/// Interval of checks whether a future voter has caught up.
+/// How often to check whether a future voter has caught up.
 const POLL: Duration = Duration::from_millis(50);
-/// By then every broker has noticed that another one was stopped.
+/// Within this time, every broker notices that another broker has stopped.
 const STOP_NOTICED: Duration = Duration::from_millis(1_500);
 
 /// Why a change failed.
@@ -41,7 +41,7 @@ impl From<ProposeError> for Fault {
     }
 }
 
-/// Makes a change as the controller. Only one runs at a time.
+/// Executes a membership change as the controller. Only one change runs at a time.
 pub(crate) async fn change(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,
@@ -120,7 +120,7 @@ impl Members<'_> {
         };
         let mut voters = voters(&self.group.status());
         if voters.contains(&replica) && self.metadata.image().voters_follow() {
-            // The controller was faster than the operator.
+            // The controller has already added this voter automatically.
             return Ok(());
         }
         if voters.contains(&replica) {
@@ -155,7 +155,7 @@ impl Members<'_> {
         let Some(voter) = voters.iter().find(matches).copied() else {
             let image = self.metadata.image();
             if image.voters_follow() && image.is_cordoned(broker) {
-                return Ok(()); // Another broker has got its vote.
+                return Ok(()); // Another broker has replaced this voter.
             }
             return refuse(
                 ResponseError::VoterNotFound,
@@ -247,7 +247,7 @@ impl Members<'_> {
         }
         let image = self.metadata.image();
         if image.is_cordoned(broker) || image.fill(broker).is_some() {
-            // Should it come back, it is as any new broker.
+            // If the broker returns, it is treated as a new broker.
             let forget = Command::set_cordon(broker, false);
             propose(self.group, forget, self.time_left()).await;
         }
@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_majority_of_the_voters_that_are_left_has_to_be_alive() {
+    fn a_majority_of_the_remaining_voters_must_be_alive() {
         let voters = |brokers: &[u32]| -> Vec<ReplicaId> {
             let directory = 1;
             let voter = |&broker| ReplicaId { broker, directory };

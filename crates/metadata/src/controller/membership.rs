@@ -71,8 +71,8 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
     }
 }
 
-/// The voters on their brokers' present directories; `None` if nothing is to be changed. Also completes a
-/// change that an earlier leader has begun.
+/// The voters on their brokers' current directories; `None` if no change is needed. Also completes
+/// a change that an earlier leader has begun.
 fn new_voters(peers: &[PeerStatus], status: &GroupStatus) -> Option<Vec<ReplicaId>> {
     let mut wanted = BTreeMap::new();
     for voter in voters(status) {
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_voters_that_was_begun_is_finished() {
+    fn an_interrupted_voter_change_is_completed() {
         let status = GroupStatus {
             voters: vec![replica(1, 1), replica(2, 1), replica(3, 1)],
             next_voters: Some(vec![replica(1, 1), replica(2, 1)]),
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_that_do_not_vote_learn() {
+    fn non_voting_brokers_become_learners() {
         let status = GroupStatus {
             voters: vec![replica(1, 1)],
             learners: vec![replica(5, 1)],
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_with_a_new_disk_leaves_the_old_one_behind() {
+    fn a_learner_with_a_new_disk_replaces_its_old_replica() {
         let status = GroupStatus {
             voters: vec![replica(1, 1)],
             learners: vec![replica(1, 8), replica(4, 1), replica(5, 1), replica(6, 1)],

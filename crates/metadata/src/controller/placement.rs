@@ -23,7 +23,7 @@ pub fn replication_factor_default(brokers: usize) -> usize {
 pub(crate) fn is_ready(image: &Image) -> bool {
     let unfenced = image.brokers.values().filter(|it| !it.fenced).count();
     let factor = replication_factor_default(image.brokers.len());
-    // These are placed as soon as all brokers have registered.
+    // The coordinators are placed as soon as all brokers have registered.
     !image.coordinators.is_empty() && unfenced >= majority(factor)
 }
 

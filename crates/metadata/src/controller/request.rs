@@ -16,7 +16,7 @@ use crate::peer_calls::{PeerRequest, Service};
 use crate::state::command::{Command, Refusal, Reply, RequestId};
 use crate::state::feature_level::FeatureLevel;
 
-/// Time-out of one attempt; then the controller, or its successor, is called again.
+/// Timeout of one attempt, after which the controller or its successor is called again.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sent between brokers: never reorder the variants.
@@ -41,9 +41,9 @@ pub(crate) enum Request {
         level: FeatureLevel,
         validate_only: bool,
     },
-    /// Moves replicas to other brokers. From feature level 5 on.
+    /// Reassigns replicas. From feature level 5 on.
     MoveReplicas(Vec<RequestedMove>),
-    /// Moves all replicas of a broker to others. From feature level 5 on.
+    /// Reassigns all replicas of a broker. From feature level 5 on.
     Drain {
         broker: u32,
     },
@@ -73,8 +73,8 @@ impl PeerRequest for Request {
 }
 
 impl Request {
-    /// Whether a client waits for the change. It may send its next request to any broker, which must have the
-    /// change.
+    /// Whether a client waits for the change. Every broker must then apply the change, because the
+    /// client may send its next request to any of them.
     pub(crate) fn is_from_client(&self) -> bool {
         match self {
             Request::Submit(command) => matches!(
@@ -107,7 +107,7 @@ impl Request {
 /// Sent between brokers: never reorder the variants.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Response {
-    /// `index` is the entry's, or 0 if nothing was proposed.
+    /// `index` is the log index of the proposal, or 0 if nothing was proposed.
     Reply { index: u64, reply: Reply },
     /// Nothing was changed; another broker leads.
     NotLeader,
@@ -122,14 +122,14 @@ pub enum MemberChange {
     AddVoter {
         /// Id of the broker to promote.
         broker: u32,
-        /// Only if the broker is on this directory.
+        /// If set, the broker must be on this directory.
         directory: Option<u128>,
     },
     /// Makes a voter a learner.
     RemoveVoter {
         /// Id of the broker to demote.
         broker: u32,
-        /// Only if the broker is on this directory.
+        /// If set, the broker must be on this directory.
         directory: Option<u128>,
     },
     /// Removes a dead broker from the cluster.

@@ -23,7 +23,7 @@ use crate::state::command::{Command, Planned, Refusal, Reply, RequestId};
 use crate::state::feature_level::MOVES;
 use crate::state::machine::MetadataMachine;
 
-/// Within [`ATTEMPT_TIMEOUT`].
+/// How long placement waits for the brokers of a new cluster. Below [`ATTEMPT_TIMEOUT`].
 const BROKERS_WAIT: Duration = Duration::from_secs(2);
 
 /// Registers the service that other brokers call.
@@ -70,7 +70,7 @@ pub(crate) async fn handle(metadata: &Metadata, request: Request, timeout: Durat
         }
     }
     match Box::pin(execute(metadata, group.clone(), id, request, timeout)).await {
-        // If another attempt was answered meanwhile, this returns that reply.
+        // If another attempt has recorded a reply meanwhile, this returns that reply.
         Response::Reply { reply, .. }
             if recorded.is_some_and(|id| answered(id).as_ref() != Some(&reply)) =>
         {
@@ -185,8 +185,9 @@ async fn execute(
     }
 }
 
-/// Waits until no other request places replicas, and the image has what they have placed. `None` if this broker does not
-/// lead the group. Waits a little for the brokers of a cluster that starts, which can't get replicas before they register.
+/// Takes the placement lock, and waits until the image has all earlier placements. Returns `None`
+/// if this broker is not the controller. Waits briefly for the brokers of a new cluster, which get
+/// no replicas until they register.
 pub(crate) async fn begin_placing<'a>(
     metadata: &'a Metadata,
     group: &Group<MetadataMachine>,
@@ -194,7 +195,7 @@ pub(crate) async fn begin_placing<'a>(
 ) -> Option<MutexGuard<'a, Load>> {
     let (mut images, wait) = (metadata.watch(), BROKERS_WAIT.min(timeout / 2));
     let ready = images.wait_for(|image| placement::is_ready(image));
-    // Without them, whoever wants more replicas than there are brokers is refused.
+    // After the timeout, a replication factor above the number of registered brokers is refused.
     drop(tokio::time::timeout(wait, ready).await);
     let placing = tokio::time::timeout(timeout, metadata.placing.lock()).await;
     let placing = placing.ok()?;
@@ -212,7 +213,8 @@ async fn drain(
     let Some(_placing) = begin_placing(metadata, group, timeout).await else {
         return Response::NotLeader;
     };
-    // Before the disks: a reassignment that ends in between is then counted there.
+    // Read the image before the disks, so that a reassignment that completes in between is still
+    // counted.
     let image = metadata.image();
     let reports = describe_disks(&metadata.raft, true).await.into_iter();
     // A broker is often drained because its disk is slow.

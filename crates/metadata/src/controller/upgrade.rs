@@ -14,8 +14,8 @@ use crate::state::feature_level::{FEATURE, FeatureLevel, KNOWN};
 use crate::state::image::Image;
 use crate::state::machine::MetadataMachine;
 
-/// The highest level that every registered broker supports. The error is the id of a broker that is down, so
-/// that its levels are unknown.
+/// The highest level that every registered broker supports. Fails with the id of a broker that is
+/// down, whose levels are unknown.
 pub(crate) fn highest(image: &Image, peers: &[PeerStatus]) -> Result<FeatureLevel, u32> {
     let mut highest = KNOWN.max;
     for (&broker, registered) in &image.brokers {
@@ -91,7 +91,7 @@ mod tests {
     use crate::state::image::BrokerRegistration;
 
     #[test]
-    fn a_cluster_goes_only_where_every_broker_can_follow() {
+    fn the_feature_level_is_raised_only_if_every_broker_supports_it() {
         let both = [replica(1, 1), replica(2, 1)];
         let registered = |replica| BrokerRegistration {
             replica,

@@ -15,7 +15,8 @@ use crate::state::topic_configs::VOTERS_FOLLOW;
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Number of voters that the metadata should have. An even number bears no more than the odd one below it.
+/// The desired number of metadata voters. An even number tolerates no more failures than the odd
+/// number below it.
 pub(crate) fn voters_wanted(brokers: usize) -> usize {
     match brokers {
         0..=2 => 1,
@@ -24,8 +25,9 @@ pub(crate) fn voters_wanted(brokers: usize) -> usize {
     }
 }
 
-/// Notes whether the voters follow the cluster. They do again once there are as many as the controller would choose; if
-/// an operator `chooses` another number, that stays.
+/// Records whether the controller chooses the voters automatically. An operator who `chooses` a
+/// different number disables that. It is enabled again once the number matches the controller's
+/// choice.
 pub(crate) async fn note_choice(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,

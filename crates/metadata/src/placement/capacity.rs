@@ -1,4 +1,5 @@
-//! Disk capacity: what fits on a broker, and which reassignments in flight cannot finish.
+//! Disk capacity: checks whether replicas fit on a broker, and finds reassignments that cannot
+//! finish.
 
 use std::collections::BTreeMap;
 

@@ -42,10 +42,10 @@ pub struct Broker {
     pub load: Load,
 }
 
-/// What a broker hosts.
+/// The replicas and bytes that a broker hosts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Partitions whose preferred leader it is.
+    /// Number of partitions that have the broker as their preferred leader.
     pub leaders: usize,
     /// Number of replicas, including those that the broker leads.
     pub replicas: usize,
@@ -152,7 +152,7 @@ pub enum FactorError {
 /// Why a replica has no broker to move to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoTarget {
-    /// Every broker that is up and accepts replicas has one of the partition.
+    /// Every broker that is up and accepts replicas already has a replica of the partition.
     NoBroker,
     /// The replica would take every other broker past its disk limit.
     NoCapacity,

@@ -13,7 +13,7 @@ const TOLERANCE: f64 = 0.1;
 /// Every step narrows the gap between two brokers; this bound is only a safeguard.
 const STEPS_PER_PARTITION_MAX: usize = 4;
 
-/// Two brokers, of which `from` has more of something than `to`.
+/// An imbalance between two brokers: `from` has a higher load than `to`.
 #[derive(Clone, Copy)]
 struct Gap {
     size: u64,

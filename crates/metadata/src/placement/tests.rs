@@ -12,7 +12,7 @@ const GIB: u64 = 1 << 30;
 const LOAD_MAX: f64 = 0.8;
 const SEEDS: u64 = 2_000;
 
-/// A mistake in what the planner is told, to show that the properties notice it.
+/// A deliberate error in the planner's input, to show that the properties detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PlantedBug {
     IgnoresDiskLimit,
@@ -67,7 +67,7 @@ fn copying(broker: u32, bytes: u64) -> Reassignment {
 }
 
 impl Model {
-    /// Brokers from 1 on, with disks of these sizes in GiB.
+    /// Brokers with ids from 1, and disks of these sizes in GiB.
     fn with_disks(sizes: &[u64]) -> Model {
         Model {
             brokers: (1..).zip(sizes.iter().map(|it| broker(it * GIB))).collect(),
@@ -302,7 +302,7 @@ fn survivors_that_are_74_percent_full_do_not_take_a_lost_brokers_replicas() {
 }
 
 #[test]
-fn survivors_take_what_fits_and_a_broker_that_returns_gets_replicas_again() {
+fn survivors_take_the_replicas_that_fit_and_a_returning_broker_is_refilled() {
     for (percent, left) in [(50, 0), (63, 3)] {
         let mut model = four_brokers(percent);
         model.broker_mut(4).is_up = false;
@@ -315,7 +315,7 @@ fn survivors_take_what_fits_and_a_broker_that_returns_gets_replicas_again() {
 }
 
 #[test]
-fn a_small_new_broker_gets_only_what_fits() {
+fn a_small_new_broker_gets_only_the_replicas_that_fit() {
     let mut model = Model::with_disks(&[100, 100, 100, 20]);
     (0..12).for_each(|_| model.add(&[1, 2, 3], 4 * GIB));
     let mut busy = model.clone();
@@ -441,7 +441,7 @@ fn new_replicas_are_distinct_spread_over_racks_and_balanced() {
 }
 
 #[test]
-fn new_partitions_even_out_the_existing_load() {
+fn new_partitions_balance_the_existing_load() {
     let mut model = Model::with_disks(&[100; 3]);
     (0..19).for_each(|_| model.add(&[1], 0));
     (0..7).for_each(|_| model.add(&[2], 0));
@@ -461,7 +461,7 @@ fn new_partitions_avoid_a_disk_above_its_limit() {
 }
 
 #[test]
-fn brokers_that_are_down_follow_only_where_others_are_too_few() {
+fn a_broker_that_is_down_gets_followers_only_if_too_few_brokers_are_up() {
     let mut model = Model::with_disks(&[100; 4]);
     model.broker_mut(1).is_up = false;
     model.broker_mut(3).is_up = false;

@@ -21,7 +21,7 @@ pub use self::hosts::AddressRange;
 pub const CLUSTER: &str = "kafka-cluster";
 /// The wildcard for a resource name or a host.
 pub const ANY: &str = "*";
-/// Every user, also one who has not logged in.
+/// Matches every user, including anonymous ones.
 pub(crate) const EVERYONE: &str = "User:*";
 
 /// Declares an enum with Kafka's numbers and names. Persisted by position: never reorder the variants.
@@ -124,7 +124,7 @@ pub struct Acl {
     pub permission: Permission,
 }
 
-/// What an ACL says to its principal.
+/// An ACL without its resource pattern and principal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     host: String,
@@ -133,7 +133,8 @@ struct Entry {
 }
 
 impl Entry {
-    /// Whether it decides on an operation of somebody at an address. What one may read, write, delete or alter one may look at.
+    /// Whether the entry applies to an operation from a host. Allowing Read, Write, Delete or Alter
+    /// implies Describe, and AlterConfigs implies DescribeConfigs.
     fn is_about(&self, host: IpAddr, asked: Operation) -> bool {
         use Operation::*;
         let implied = match asked {
@@ -150,11 +151,11 @@ impl Entry {
 /// ACLs with the same resource pattern, by principal.
 type Entries = HashMap<String, BTreeSet<Entry>>;
 
-/// ACLs with the same kind of pattern, by the name in it.
+/// The ACLs with one pattern type, by resource name.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Names {
     entries: HashMap<String, Arc<Entries>>,
-    /// How many names have so many bytes: one look for each finds all that another name begins with.
+    /// The number of names of each byte length. One lookup per length finds all prefixes of a name.
     lengths: BTreeMap<usize, usize>,
 }
 
@@ -164,7 +165,7 @@ impl Names {
         Some((name, &**entries))
     }
 
-    /// Names that `name` begins with, the longest first.
+    /// The stored prefixes of `name`, the longest first.
     fn prefixes(&self, name: &str) -> impl Iterator<Item = (&str, &Entries)> {
         let lengths = self.lengths.range(..=name.len()).rev();
         lengths.filter_map(|(length, _)| self.get(name.get(..*length)?))
@@ -184,7 +185,7 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// Whom ACLs may name that are about the subject.
+    /// The principals whose ACLs apply to the subject.
     fn names<'a>(&'a self, roles: &'a [String]) -> impl Iterator<Item = &'a str> + Clone {
         let roles = self.roles.iter().chain(roles);
         [&*self.principal, EVERYONE]
@@ -335,7 +336,7 @@ impl Acls {
         all.into_iter()
     }
 
-    /// Names in patterns that are about a resource, with their ACLs.
+    /// The resource patterns that match a resource, with their ACLs.
     fn about<'a>(
         &'a self,
         of: ResourceType,
@@ -391,7 +392,7 @@ impl Acls {
         }
     }
 
-    /// Whether the operation is allowed to every resource of the type, whatever its name.
+    /// Whether the operation is allowed on every resource of the type.
     pub fn allow_every(
         &self,
         subject: &Subject,
@@ -420,7 +421,7 @@ impl Acls {
         is_allowed && !names.flat_map(|it| it.entries.values()).any(is_denied)
     }
 
-    /// Whether there may be a resource of the type to which the operation is allowed.
+    /// Whether the operation may be allowed on at least one resource of the type.
     pub fn allow_any(
         &self,
         subject: &Subject,

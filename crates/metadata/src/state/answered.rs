@@ -33,7 +33,7 @@ pub(crate) struct Answered {
     /// Oldest first.
     answers: Vector<Answer>,
     outcomes: usize,
-    /// Log index of the newest answer that was dropped.
+    /// Log index of the newest reply that was dropped.
     forgotten_index: u64,
 }
 

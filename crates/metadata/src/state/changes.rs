@@ -11,8 +11,7 @@ use uuid::Uuid;
 
 use crate::state::image::{Image, Place, Placement, Topic};
 
-/// A topic that was created, changed or deleted. A topic that is created again under the same name has
-/// another id.
+/// A topic that was created, changed or deleted. A recreated topic has a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicChange<'a> {
     /// In the older image; `None` if it had no topic of this name.
@@ -22,7 +21,7 @@ pub struct TopicChange<'a> {
 }
 
 impl<'a> TopicChange<'a> {
-    /// The topic that was deleted, even if another one of its name was created.
+    /// The deleted topic, even if it was recreated under the same name.
     pub fn deleted(&self) -> Option<&'a Arc<Topic>> {
         let now = self.now.map(|topic| topic.id);
         self.before.filter(|before| Some(before.id) != now)
@@ -30,7 +29,8 @@ impl<'a> TopicChange<'a> {
 }
 
 impl Image {
-    /// Topics that differ from an older image, ordered by name. Takes time in proportion to their number.
+    /// The topics that differ from an older image, ordered by name. Takes time proportional to
+    /// their number.
     pub fn topics_since<'a>(&'a self, before: &'a Image) -> impl Iterator<Item = TopicChange<'a>> {
         let difference = before.topics.diff(&self.topics);
         difference.map(|item| match item {
@@ -78,14 +78,14 @@ impl Image {
 /// Placements of a topic, or of the coordinators, that may have changed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PlacementsChange<'a> {
-    /// `None` for the coordinators, and if there is no topic any more.
+    /// `None` for the coordinators, and for a deleted topic.
     topic: Option<Uuid>,
     pub before: &'a [Placement],
     now: &'a [Placement],
 }
 
 impl<'a> PlacementsChange<'a> {
-    /// The present placements.
+    /// The current placements.
     pub(crate) fn now(self) -> impl Iterator<Item = (Place, &'a Placement)> {
         let place = move |index| match self.topic {
             Some(topic) => Place::Partition { topic, index },
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_is_deleted_when_another_one_has_its_name() {
+    fn a_recreated_topic_is_reported_as_deleted() {
         let (one, other) = (topic("a", 1), topic("a", 2));
         let deleted = |before, now| TopicChange { before, now }.deleted().cloned();
         assert_eq!(deleted(Some(&one), None), Some(one.clone()));
@@ -126,7 +126,7 @@ mod tests {
     proptest! {
         /// Each round creates, replaces or deletes some of 400 topics.
         #[test]
-        fn who_follows_the_changes_has_every_topic_whatever_was_missed(
+        fn applying_the_changes_yields_all_topics_even_if_images_are_skipped(
             rounds in proptest::collection::vec(
                 proptest::collection::vec((0u32..400, proptest::option::of(0u128..3)), 0..60),
                 1..12,

@@ -22,8 +22,8 @@ use crate::state::image::{
 };
 use crate::state::tokens::{Secret, Token};
 
-/// The fields of a checkpoint, and the version that each came with. A checkpoint has those that are used, and all before them.
-/// (The first version is [`format1`].)
+/// The version that introduced each field of a checkpoint. A checkpoint contains all fields up to
+/// the last one in use. The first version is [`format1`].
 mod version {
     /// A [`super::State`].
     pub(super) const STATE: u8 = 2;
@@ -31,7 +31,7 @@ mod version {
     pub(super) const LEVEL: u8 = 3;
     /// Configs of groups.
     pub(super) const GROUP_CONFIGS: u8 = 4;
-    /// Moves that have not ended.
+    /// Reassignments in progress.
     pub(super) const MOVES: u8 = 5;
     /// ACLs.
     pub(super) const ACLS: u8 = 6;
@@ -55,9 +55,9 @@ mod version {
     pub(super) const RESTORE_LOSSES: u8 = 15;
 }
 
-/// Configs by name of their owner.
+/// Configs by resource name.
 type Configs = BTreeMap<String, BTreeMap<String, String>>;
-/// Moves by Raft group.
+/// Reassignments by Raft group.
 type Moves = BTreeMap<GroupNumber, Move>;
 /// Endpoints by broker.
 type Endpoints = BTreeMap<u32, Vec<Endpoint>>;
@@ -199,7 +199,7 @@ fn restore_moves(image: &mut Image, mut moves: Moves) {
     }
 }
 
-/// The first format. It has one list of replicas per placement, the founders, since placements never changed.
+/// The first format. Placements never changed then, so each has only its initial replicas.
 mod format1 {
     use super::*;
 
@@ -401,13 +401,13 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_checkpoint_are_fixed() {
+    fn the_checkpoint_encoding_is_stable() {
         assert_eq!(hex(&encode(&state())), GOLDEN);
         assert_eq!(decode(&encode(&state())).expect("our own bytes"), state());
     }
 
     #[test]
-    fn a_later_feature_level_follows_the_state() {
+    fn a_raised_feature_level_is_encoded_after_the_state() {
         let mut raised = state();
         Arc::make_mut(&mut raised.image).feature_level = FeatureLevel(258);
         assert_eq!(hex(&encode(&raised)), format!("03{}fb0201", &GOLDEN[2..]));
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn configs_of_groups_follow_the_level() {
+    fn group_configs_are_encoded_after_the_feature_level() {
         let mut with_groups = state();
         let image = Arc::make_mut(&mut with_groups.image);
         image.feature_level = FeatureLevel(4);
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn moves_follow_the_configs() {
+    fn reassignments_are_encoded_after_the_group_configs() {
         let mut moving = state();
         let image = Arc::make_mut(&mut moving.image);
         image.feature_level = FeatureLevel(5);
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn acls_follow_the_moves() {
+    fn acls_are_encoded_after_the_reassignments() {
         let mut with_acls = state();
         let image = Arc::make_mut(&mut with_acls.image);
         image.feature_level = FeatureLevel(7);
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn listeners_of_brokers_follow_the_acls() {
+    fn broker_listeners_are_encoded_after_the_acls() {
         let mut several = state();
         let image = Arc::make_mut(&mut several.image);
         image.feature_level = FeatureLevel(7);
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_follow_the_listeners() {
+    fn tokens_are_encoded_after_the_listeners() {
         let mut with_token = state();
         let image = Arc::make_mut(&mut with_token.image);
         image.feature_level = FeatureLevel(7);
@@ -497,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_follow_the_tokens() {
+    fn roles_are_encoded_after_the_tokens() {
         let mut with_role = state();
         let image = Arc::make_mut(&mut with_role.image);
         image.feature_level = FeatureLevel(7);
@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn the_secret_follows_the_roles() {
+    fn the_secret_is_encoded_after_the_roles() {
         let mut with_secret = state();
         let image = Arc::make_mut(&mut with_secret.image);
         image.feature_level = FeatureLevel(7);
@@ -525,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_format_is_read_and_brought_up_to_date() {
+    fn the_first_format_is_read_and_upgraded() {
         let bytes = codec::encode(format1::FORMAT, &old_state());
         assert_eq!(hex(&bytes), GOLDEN_1);
         assert_eq!(decode(&bytes).expect("the first format"), state());

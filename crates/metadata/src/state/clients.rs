@@ -43,7 +43,7 @@ pub struct Clients {
 struct Quota {
     name: &'static str,
     of_ip: bool,
-    /// Largest whole number; `None` if fractions are allowed.
+    /// The maximum of an integer quota; `None` if fractions are allowed.
     whole_max: Option<f64>,
 }
 
@@ -152,12 +152,12 @@ pub fn key(entity: &Entity) -> String {
     serde_json::to_string(entity).expect("an entity serializes to JSON")
 }
 
-/// The entity of a name among the configs of brokers, unless it is a broker's.
+/// Parses a key of the broker configs as an entity. Returns `None` for a broker's own key.
 pub(crate) fn entity_of(key: &str) -> Option<Entity> {
     serde_json::from_str(key).ok()
 }
 
-/// The user who is all that the entity names.
+/// The user's name, if the entity consists of only a user.
 fn user_of(entity: &Entity) -> Option<&String> {
     let user = entity.get(USER).filter(|_| entity.len() == 1);
     user.and_then(Option::as_ref)
@@ -171,7 +171,7 @@ impl Clients {
             || !self.configs_of(entity).is_empty()
     }
 
-    /// All that a command can change for an entity.
+    /// The entity's quotas and credentials, as configs.
     pub(crate) fn configs_of(&self, entity: &Entity) -> Configs {
         let quotas = self.quotas.get(entity).into_iter().flatten();
         let quotas = quotas.map(|(name, value)| ((*name).to_owned(), value.to_string()));
@@ -181,7 +181,7 @@ impl Clients {
         quotas.chain(credentials).collect()
     }
 
-    /// Changes what an entity has. Returns the user who has no credentials any more.
+    /// Changes an entity's configs. Returns the user if the change has removed its last credential.
     pub(crate) fn alter(
         &mut self,
         entity: Entity,
@@ -219,7 +219,7 @@ impl Clients {
         }
     }
 
-    /// Takes them from there.
+    /// Moves the quotas and credentials out of a checkpoint's broker configs.
     pub(crate) fn restore(configs: &mut OrdMap<String, Configs>) -> Clients {
         let mut clients = Clients::default();
         let names = configs.keys();
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_have_is_stored_among_the_configs_of_brokers() {
+    fn quotas_and_credentials_are_stored_in_the_broker_configs() {
         let mut clients = Clients::default();
         let set = |name: &str, value: &str| {
             let (name, value) = (name.to_owned(), value.to_owned());
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_kafka_takes_is_a_quota() {
+    fn quotas_are_validated_as_in_kafka() {
         let (alice, ip) = (user("alice"), entity(&[(IP, Some("10.0.0.1"))]));
         let host = entity(&[(IP, Some("localhost"))]);
         let is_valid = |entity, name, value| check_quota(entity, name, value).is_ok();

@@ -42,7 +42,8 @@ pub enum Command {
     FenceBroker {
         /// Broker id.
         broker: u32,
-        /// Of the dead process. If the broker has registered with another one, the command is refused.
+        /// Identifies the dead process. The command is refused if the broker has registered with
+        /// another incarnation.
         incarnation: u64,
     },
     /// Marks a broker as alive again.
@@ -92,7 +93,8 @@ pub enum Command {
     ForgetBroker {
         /// Broker id.
         broker: u32,
-        /// Of the dead process. If the broker has registered with another one, the command is refused.
+        /// Identifies the dead process. The command is refused if the broker has registered with
+        /// another incarnation.
         incarnation: u64,
     },
     /// As `DeleteTopic`, but succeeds again if the same request is repeated.
@@ -104,10 +106,10 @@ pub enum Command {
     },
     /// Raises the feature level, which every broker supports.
     RaiseFeatureLevel(FeatureLevel),
-    /// Moves the replicas of groups to other brokers, or cancels that; each change is accepted or refused on
-    /// its own. From feature level 5 on.
+    /// Starts or cancels reassignments; each is accepted or refused on its own. From feature level
+    /// 5 on.
     MoveReplicas(Vec<PlacementChange>),
-    /// Ends a move: the group has the members that are placed, and no others. From feature level 5 on.
+    /// Completes a reassignment: the group's members match its placement. From feature level 5 on.
     EndMove {
         /// The partition or coordinator that was reassigned.
         place: Place,
@@ -151,7 +153,7 @@ pub enum Command {
     },
     /// Changes the state of remote storage. From feature level 10 on.
     Remote(Box<RemoteChange>),
-    /// Applies a command unless its request has been answered. From feature level 11 on.
+    /// Applies a command unless its request has a recorded reply. From feature level 11 on.
     Once(RequestId, Box<Command>),
     /// Only returns the reply, which [`Command::Once`] then records. From feature level 11 on.
     Answer(Reply),
@@ -171,7 +173,7 @@ pub enum Command {
 /// Identifies all attempts of one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestId {
-    /// Random.
+    /// Random id of the request.
     pub(crate) id: Uuid,
     /// A log index that was committed before any attempt that may be applied was sent.
     pub(crate) sent_after: u64,
@@ -218,7 +220,7 @@ impl Reply {
 pub struct TopicToCreate {
     /// Topic name.
     pub name: String,
-    /// Random id. A command with the id of an existing topic is a repetition of the one that created it.
+    /// Random id. A command with the id of an existing topic is a retry of its creation.
     pub id: Uuid,
     /// Replicas of each partition, preferred leader first.
     pub placements: Vec<Vec<ReplicaId>>,
@@ -544,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_every_command_are_fixed() {
+    fn the_encoding_of_every_command_is_stable() {
         for (command, bytes) in golden() {
             let bytes = bytes.replace(' ', "");
             assert_eq!(hex(&encode(&command)), bytes, "{command:?}");
@@ -553,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_bytes_are_refused_without_allocating_what_they_claim() {
+    fn oversized_length_fields_are_refused_before_allocation() {
         // CreateTopics with 2^63 topics, in 12 bytes.
         let bytes = [&[FORMAT, 4, 0xfd][..], &(1u64 << 63).to_le_bytes()].concat();
         assert!(matches!(

@@ -28,37 +28,37 @@ use serde::{Deserialize, Serialize};
 
 /// The levels that this version supports.
 pub const KNOWN: Levels = Levels { min: 1, max: 11 };
-/// From this level on there are transactions.
+/// The level that enables transactions.
 pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
-/// From this level on logs are compacted.
+/// The level that enables log compaction.
 pub const COMPACTION: FeatureLevel = FeatureLevel(3);
-/// From this level on there are groups with the consumer protocol.
+/// The level that enables the consumer rebalance protocol.
 pub const CONSUMER_PROTOCOL: FeatureLevel = FeatureLevel(4);
 /// From this level on groups store shared topic lists, the assignment epoch of each partition and
 /// the retention of a commit, and can return to the classic protocol with their members.
 pub const GROUP_DETAILS: FeatureLevel = FeatureLevel(11);
-/// From this level on the replicas of a group can be changed.
+/// The level that enables reassignments.
 pub(crate) const MOVES: FeatureLevel = FeatureLevel(5);
-/// From this level on a replica that is moved to a broker has the id of its arrival
-/// ([`drave_raft::ReplicaId::arrived_at`]). Before it none is moved to another broker by this program: it could return
-/// under the id that it had.
+/// From this level on, a reassigned replica gets a new id ([`drave_raft::ReplicaId::arrived_at`]).
+/// Below it, this version moves no replica to another broker, because the replica could return
+/// under its old id.
 pub const ARRIVALS: FeatureLevel = FeatureLevel(7);
 /// From this level on, a partition's log records which records its leaders hold above the high
 /// watermark.
 pub const NOTED_WITHHELD: FeatureLevel = FeatureLevel(7);
 /// A broker that supports this level is sent the group ids of the partitions in a transaction.
 pub const VERIFIED_GROUP_IDS: FeatureLevel = FeatureLevel(8);
-/// From this level on there are ACLs.
+/// The level that enables ACLs.
 pub const ACLS: FeatureLevel = FeatureLevel(7);
-/// From this level on there are delegation tokens.
+/// The level that enables delegation tokens.
 pub const TOKENS: FeatureLevel = FeatureLevel(7);
 /// From this level on the cluster has a secret.
 pub(crate) const SECRET: FeatureLevel = FeatureLevel(7);
-/// From this level on there are roles.
+/// The level that enables roles.
 pub const ROLES: FeatureLevel = FeatureLevel(7);
 /// From this level on brokers register all their listeners for clients.
 pub const LISTENERS: FeatureLevel = FeatureLevel(7);
-/// From this level on there are share groups.
+/// The level that enables share groups.
 pub const SHARE_GROUPS: FeatureLevel = FeatureLevel(5);
 /// From this level on share groups have dead-letter queues.
 pub const DEAD_LETTERS: FeatureLevel = FeatureLevel(6);
@@ -68,11 +68,11 @@ pub const SHARE_ADDED_PARTITIONS: FeatureLevel = FeatureLevel(11);
 pub const SHARE_TICKETS: FeatureLevel = FeatureLevel(11);
 /// From this level on a share group can disable the renewal of locks.
 pub(crate) const SHARE_RENEWAL_SWITCH: FeatureLevel = FeatureLevel(11);
-/// From this level on there are streams groups.
+/// The level that enables streams groups.
 pub const STREAMS_GROUPS: FeatureLevel = FeatureLevel(5);
 /// From this level on a round of compaction may rewrite less of the log than it reads.
 pub const PARTIAL_ROUNDS: FeatureLevel = FeatureLevel(8);
-/// From this level on offsets expire of topics that their group no longer subscribes to.
+/// From this level on, a group's offsets of unsubscribed topics expire.
 pub const UNSUBSCRIBED_EXPIRY: FeatureLevel = FeatureLevel(8);
 /// From this level on brokers write packs. Their data directories then refuse earlier releases.
 pub const PACKS: FeatureLevel = FeatureLevel(8);
@@ -80,7 +80,7 @@ pub const PACKS: FeatureLevel = FeatureLevel(8);
 pub const PROTOCOL_SWITCHES: FeatureLevel = FeatureLevel(11);
 /// From this level on a streams group can set its acceptable recovery lag.
 pub(crate) const RECOVERY_LAG: FeatureLevel = FeatureLevel(11);
-/// From this level on there are mirrors.
+/// The level that enables mirrors.
 pub const MIRRORS: FeatureLevel = FeatureLevel(9);
 /// From this level on the metadata has the state of each mirrored partition, and the owners of ACLs.
 pub const MIRROR_COPIES: FeatureLevel = FeatureLevel(11);
@@ -90,7 +90,7 @@ pub const CONSISTENT_BACKUPS: FeatureLevel = FeatureLevel(11);
 pub const REMOTE_STORAGE: FeatureLevel = FeatureLevel(10);
 /// From this level on the controller applies a retried request once, and commands can be conditional.
 pub(crate) const REQUESTS_ONCE: FeatureLevel = FeatureLevel(11);
-/// From this level on the controller has leaders repack sparse objects and replace missing ones.
+/// From this level on, the controller makes leaders repack sparse objects and replace missing ones.
 pub const REMOTE_MAINTENANCE: FeatureLevel = FeatureLevel(11);
 /// From this level on a transaction marker names its transaction.
 pub const NAMED_MARKERS: FeatureLevel = FeatureLevel(11);

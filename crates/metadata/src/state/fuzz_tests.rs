@@ -98,7 +98,7 @@ fn checkpoint() -> Vec<u8> {
     machine.checkpoint().to_vec()
 }
 
-/// Restores a checkpoint, if it is valid, and stores it again.
+/// Returns whether the bytes are a valid checkpoint, and re-encodes a valid one.
 fn judge(bytes: &[u8]) -> bool {
     let mut machine = machine();
     let restored = machine.restore(9, bytes).is_ok();
@@ -124,7 +124,7 @@ fn judge_record(bytes: &[u8], restored: &[u8]) {
 }
 
 #[test]
-fn what_did_harm_once_does_none() {
+fn regression_inputs_are_rejected() {
     for (name, bytes) in known("metadata_checkpoint") {
         println!("{name}");
         assert!(!judge(&bytes), "{name}");
@@ -132,7 +132,7 @@ fn what_did_harm_once_does_none() {
 }
 
 #[test]
-fn what_is_edited_below_is_good_as_it_is() {
+fn the_unmutated_seed_checkpoint_is_valid() {
     assert!(judge(&checkpoint()));
 }
 
@@ -140,7 +140,7 @@ proptest! {
     #![proptest_config(config(3_000))]
 
     #[test]
-    fn noise_is_judged_without_panic(bytes in noise(200)) {
+    fn random_bytes_cause_no_panic(bytes in noise(200)) {
         let good = checkpoint();
         judge(&bytes);
         judge(&[&[1], &bytes[..]].concat());
@@ -150,7 +150,7 @@ proptest! {
     }
 
     #[test]
-    fn edited_records_are_judged_without_panic(edits in edits()) {
+    fn mutated_records_cause_no_panic(edits in edits()) {
         let good = checkpoint();
         judge(&edited(&good, &edits));
         for command in commands() {

@@ -63,13 +63,13 @@ pub const READ_COMMITTED: &str = "read_committed";
 /// The source of a config's default value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupDefault {
-    /// A setting of the broker. The values are numbers.
+    /// The value of this numeric broker setting.
     Setting(&'static str),
-    /// This text.
+    /// This string.
     Text(&'static str),
     /// This 64-bit integer.
     Long(i64),
-    /// It is true or false.
+    /// This boolean.
     Switch(bool),
 }
 

@@ -52,25 +52,25 @@ pub struct Image {
     /// Dynamic configs by broker id; `""` has the default of all brokers.
     #[serde(with = "shared_map")]
     pub broker_configs: OrdMap<String, BTreeMap<String, String>>,
-    /// Quotas and users; [`crate::state::clients`] says where they are stored.
+    /// Quotas and users. [`crate::state::clients`] describes how they are stored.
     #[serde(skip)]
     pub clients: Clients,
-    /// Stored beside the image, from level 7 on.
+    /// ACLs. Stored beside the image, from level 7 on.
     #[serde(skip)]
     pub acls: Acls,
     /// Delegation tokens. Stored beside the image, from level 7 on.
     #[serde(skip)]
     pub tokens: Tokens,
-    /// Stored beside the image, from level 7 on.
+    /// Roles. Stored beside the image, from level 7 on.
     #[serde(skip)]
     pub roles: Roles,
     /// The cluster's secret, known only to brokers. Stored beside the image, from level 7 on.
     #[serde(skip)]
     pub secret: Option<Secret>,
-    /// Stored beside the image, from level 9 on.
+    /// Mirrors. Stored beside the image, from level 9 on.
     #[serde(skip)]
     pub mirrors: Mirrors,
-    /// Stored beside the image, from level 10 on.
+    /// The remote storage state. Stored beside the image, from level 10 on.
     #[serde(skip)]
     pub remote: Arc<RemoteState>,
     /// Configs by consumer group. Stored beside the image, from level 4 on.
@@ -84,7 +84,8 @@ pub struct Image {
     /// The coordinators as a topic ([`crate::state::internal_topic`]); only in published images.
     #[serde(skip)]
     pub offsets_topic: Option<Arc<Topic>>,
-    /// Brokers that have registered where this data directory was copied from, and not here since; only in published images.
+    /// Brokers whose last registration was in the cluster that this data directory was copied from.
+    /// Set only in published images.
     #[serde(skip)]
     pub elsewhere: BTreeSet<u32>,
 }
@@ -115,13 +116,13 @@ impl Image {
             .map(|(_, broker)| broker)
     }
 
-    /// The topics of a restore that exist, by name.
+    /// The existing topics of a restore, ordered by name.
     pub fn restored_topics(&self, restore: &Restore) -> Vec<&Arc<Topic>> {
         let named = restore.topics.keys().filter_map(|it| self.topics.get(it));
         named.filter(|it| restore.has(&it.name, it.id)).collect()
     }
 
-    /// Partitions of all topics whose names begin so.
+    /// The total partition count of the topics with this name prefix.
     pub(crate) fn partitions_below(&self, prefix: &str) -> usize {
         let topics = self.topics.range(prefix.to_owned()..);
         let topics = topics.take_while(|(name, _)| name.starts_with(prefix));
@@ -134,7 +135,7 @@ impl Image {
         topic.is_some_and(|topic| topic.has_partition(index))
     }
 
-    /// The same, with what each is the placement of.
+    /// All placements, each with its partition or coordinator.
     pub(crate) fn places(&self) -> impl Iterator<Item = (Place, &Placement)> {
         let topics = self.topics.values().flat_map(|topic| {
             let place = |index| Place::Partition {
@@ -147,7 +148,7 @@ impl Image {
         coordinators.zip(self.coordinators.iter()).chain(topics)
     }
 
-    /// Describes a group for people, for example `orders-0`. Searches all partitions.
+    /// Returns a group's display name, for example `orders-0`. Searches all partitions.
     pub fn describe(&self, group: GroupId) -> String {
         if group == METADATA_GROUP {
             return "the metadata".to_owned();
@@ -161,7 +162,7 @@ impl Image {
         format!("coordinator group {}", group.0)
     }
 
-    /// Explains that the broker still has replicas, and of which partitions; `None` if it has none.
+    /// Returns a message that lists the broker's remaining replicas; `None` if it has none.
     pub fn replicas_fault(&self, broker: u32) -> Option<String> {
         let partitions = self.topics.values().flat_map(|topic| {
             let placements = topic.partitions.iter().enumerate();
@@ -206,7 +207,7 @@ impl Image {
 pub struct BrokerRegistration {
     /// Broker id and directory id.
     pub replica: ReplicaId,
-    /// Identifies the process; every start has another one ([`drave_storage::incarnations`]).
+    /// Identifies the process, and changes with every start ([`drave_storage::incarnations`]).
     pub incarnation: u64,
     /// Host that clients of the first listener connect to.
     pub host: String,
@@ -216,9 +217,11 @@ pub struct BrokerRegistration {
     pub peer_address: HostPort,
     /// The broker's rack; `None` if it is not configured.
     pub rack: Option<String>,
-    /// Dead according to the controller: it gets no new replicas and is not in Metadata responses.
+    /// Whether the controller considers the broker dead. A fenced broker gets no new replicas and
+    /// is not in Metadata responses.
     pub fenced: bool,
-    /// Of each listener for clients, the first one too; none below feature level 7. Stored beside the image.
+    /// The endpoints of all client listeners, including the first; empty below feature level 7.
+    /// Stored beside the image.
     #[serde(skip)]
     pub endpoints: Vec<Endpoint>,
 }
@@ -238,7 +241,7 @@ impl BrokerRegistration {
     }
 }
 
-/// Where clients of a listener connect. Persisted.
+/// The advertised endpoint of a client listener. Persisted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     /// The listener's name in upper case.
@@ -261,7 +264,7 @@ impl Endpoint {
     }
 }
 
-/// A topic. One that is created again under the same name has another id.
+/// A topic. A recreated topic has a new id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
     /// Kafka's topic id.
@@ -281,20 +284,20 @@ impl Topic {
     }
 }
 
-/// Replicas of a partition or a coordinator.
+/// The replicas of a partition or a coordinator.
 ///
-/// A replica is a broker on one data directory, since it was placed there. When the broker comes back on another
-/// directory, which is empty, the new replica takes the old one's place.
+/// A replica is identified by its broker, its data directory and its arrival there. If the broker
+/// returns with a new, empty directory, the new replica replaces the old one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     /// The id of the Raft group.
     pub group: GroupNumber,
     /// Preferred leader first.
     pub replicas: Vec<ReplicaId>,
-    /// The replicas at its creation, if they have changed since. Only founders may write the group's first
-    /// entry, the same one on each.
+    /// The initial replicas, if they have changed since. Only they may write the group's first
+    /// entry, which is identical on each.
     pub founders: Option<Vec<ReplicaId>>,
-    /// A move to other brokers that has not ended. Stored beside the image.
+    /// The reassignment in progress. Stored beside the image.
     #[serde(skip)]
     pub moving: Option<Move>,
 }
@@ -320,7 +323,8 @@ impl Placement {
         self.holders().find(|replica| replica.is_on(node)).copied()
     }
 
-    /// Initial voters if `replica` opens the group while it is empty; none unless it is a founder.
+    /// The initial voters with which `replica` opens an empty group; empty unless it is one of
+    /// them.
     pub fn first_voters(&self, replica: ReplicaId) -> Vec<ReplicaId> {
         match self.founders() {
             founders if founders.contains(&replica) => founders.to_vec(),
@@ -328,7 +332,8 @@ impl Placement {
         }
     }
 
-    /// Whether the broker has a replica, on any directory, or one that is leaving.
+    /// Whether the broker has a replica on any directory, including a replica that is being
+    /// removed.
     pub fn is_on(&self, broker: u32) -> bool {
         self.holders().any(|replica| replica.broker == broker)
     }
@@ -359,7 +364,7 @@ impl Placement {
     }
 }
 
-/// A group whose replicas can be moved. Persisted: never reorder the variants.
+/// A group whose replicas can be reassigned. Persisted: never reorder the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Place {
     /// A partition of the topic with this id.
@@ -373,14 +378,15 @@ pub enum Place {
     Coordinator(u32),
 }
 
-/// A move that has not ended. Persisted.
+/// A reassignment in progress. Persisted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// Index of the entry that began or changed it. A leader can end only the move that it has seen.
+    /// Index of the entry that began or changed the reassignment. A leader can complete only the
+    /// reassignment that it has seen.
     pub since: u64,
-    /// Replicas that go when the move ends. Until then they keep their data, and may vote.
+    /// Replicas that are removed on completion. Until then they keep their data, and may vote.
     pub leaving: Vec<ReplicaId>,
-    /// The replicas before the move; `None` once it was cancelled, and they are placed again.
+    /// The replicas before the reassignment; `None` once a cancellation has restored them.
     pub origin: Option<Vec<ReplicaId>>,
 }
 
@@ -389,7 +395,7 @@ pub struct Move {
 pub struct PlacementChange {
     /// The partition or coordinator to reassign.
     pub place: Place,
-    /// Preferred leader first; `None` cancels the move.
+    /// The target replicas, preferred leader first; `None` cancels the reassignment.
     pub replicas: Option<Vec<ReplicaId>>,
 }
 
@@ -430,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_told_the_listener_that_they_came_in_by() {
+    fn clients_get_the_endpoint_of_the_listener_that_they_connected_to() {
         use SecurityProtocol::{Plaintext, SaslSsl};
         let told = |broker: &BrokerRegistration, name: &str, protocol, is_like_first| {
             let name = name.to_owned();
@@ -450,7 +456,8 @@ mod tests {
         ]);
         assert_eq!(told(&both, "OUTSIDE", SaslSsl, true), at("o:2"));
         assert_eq!(told(&both, "TOOLS", Plaintext, false), at("t:4"));
-        // Names may change while the brokers restart, but nobody is sent where another protocol is spoken.
+        // Listener names may change in a rolling restart, but a client never gets an endpoint with
+        // another protocol.
         assert_eq!(told(&both, "PLAINTEXT", Plaintext, true), at("i:3"));
         assert_eq!(told(&both, "INSIDE", SecurityProtocol::Ssl, true), None);
         let before_levels = broker(&[]);

@@ -25,7 +25,7 @@ impl Image {
         Some(value.eq_ignore_ascii_case("true"))
     }
 
-    /// Whether an operator has emptied the broker, and it has got no partition since.
+    /// Whether an operator has emptied the broker, and no partition was assigned to it since.
     pub fn is_emptied(&self, broker: u32) -> bool {
         self.fill(broker) == Some(false) && !self.is_assigned_partitions(broker)
     }

@@ -15,9 +15,10 @@ use uuid::Uuid;
 use crate::state::command::{ConfigResource, Refusal};
 use crate::state::image::{Image, Place, Topic};
 
-/// Name of the topic.
+/// Name of the internal topic.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// The same in every cluster, so that no broker has to store it. Random ids are never that small.
+/// The topic id, which is the same in every cluster and therefore not stored. Random ids are never
+/// this small.
 pub(crate) const OFFSETS_TOPIC_ID: Uuid = Uuid::from_u128(2);
 
 /// Derives the topic for the image that is published after `before`; `None` while there are no coordinators.
@@ -45,7 +46,7 @@ impl Image {
         (self.topics.get(name)).or_else(|| internal.filter(|topic| topic.name == name))
     }
 
-    /// As [`Image::topic`].
+    /// As [`Image::topic`], by topic id.
     pub fn topic_by_id(&self, id: &Uuid) -> Option<&Arc<Topic>> {
         match self.topic_names.get(id) {
             Some(name) => self.topics.get(name),
@@ -70,7 +71,7 @@ impl Image {
 }
 
 impl Topic {
-    /// Whether its partitions are coordinators, which clients can't write.
+    /// Whether the topic's partitions are coordinators, which clients can't write to.
     pub fn is_internal(&self) -> bool {
         self.id == OFFSETS_TOPIC_ID
     }
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_made_anew_only_when_it_has_changed() {
+    fn the_topic_is_rebuilt_only_when_it_has_changed() {
         let before = image();
         let mut image = before.clone();
         image.applied_index += 1;
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_a_client_has_created_hides_it() {
+    fn a_client_topic_with_the_same_name_hides_the_internal_topic() {
         let mut image = image();
         let own = Topic {
             id: Uuid::from_u128(77),

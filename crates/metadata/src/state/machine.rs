@@ -36,7 +36,7 @@ pub(crate) struct MetadataMachine {
     deleted: RecentDeletions,
     answered: watch::Sender<Answered>,
     published: watch::Sender<Arc<Image>>,
-    /// Whether another cluster is at an address, of which this one is a copy.
+    /// Returns whether an address belongs to the cluster that this one was copied from.
     is_left_behind: Box<dyn Fn(&HostPort) -> bool + Send + Sync>,
 }
 
@@ -480,7 +480,7 @@ impl MetadataMachine {
             ConfigResource::Broker(name) => match clients::entity_of(&name) {
                 Some(client) => {
                     if let Some(user) = image.clients.alter(client, alter) {
-                        // Who can't log in any more can't do it by a token either.
+                        // A deleted user must not be able to authenticate with a token either.
                         let owner = format!("User:{user}");
                         image.tokens.retain(|token| token.owner != owner);
                     }
@@ -524,7 +524,7 @@ impl MetadataMachine {
         !self.state.image.cluster_id.is_nil()
     }
 
-    /// Gives the cluster another id, which no command does.
+    /// Changes the cluster id, which no command can do.
     pub(crate) fn rename_cluster(&mut self, cluster_id: Uuid) {
         self.image().cluster_id = cluster_id;
     }
@@ -544,7 +544,7 @@ impl MetadataMachine {
     }
 }
 
-/// Alters the configs of one name, which has none if they are all at their defaults.
+/// Alters the configs of one resource, and removes its entry if no override is left.
 fn alter_in(
     all: &mut OrdMap<String, BTreeMap<String, String>>,
     name: String,
@@ -561,7 +561,7 @@ fn refuse<T>(error: ResponseError, message: impl Into<String>) -> Result<T, Refu
     Err(Refusal::new(error, message))
 }
 
-/// Each partition needs at least one replica, and a broker can have only one of a partition.
+/// Checks that each partition has at least one replica, and at most one per broker.
 fn check_placements(placements: &[Vec<ReplicaId>]) -> Result<(), Refusal> {
     for replicas in placements {
         let brokers: BTreeSet<u32> = replicas.iter().map(|replica| replica.broker).collect();

@@ -90,7 +90,7 @@ fn refused(reply: Reply) -> i16 {
 }
 
 #[test]
-fn a_topic_exists_once_with_groups_of_its_own() {
+fn a_topic_name_is_unique_and_each_partition_gets_its_own_group() {
     let mut bench = bench();
     bench.create("a", 1, 2).unwrap();
     bench.create("b", 2, 1).unwrap();
@@ -114,7 +114,7 @@ fn a_topic_exists_once_with_groups_of_its_own() {
 }
 
 #[test]
-fn a_broker_is_forgotten_when_it_is_dead_and_holds_nothing() {
+fn only_a_fenced_broker_without_replicas_can_be_unregistered() {
     let mut bench = bench();
     let forget = |broker, incarnation| Command::ForgetBroker {
         broker,
@@ -145,7 +145,7 @@ fn a_broker_is_forgotten_when_it_is_dead_and_holds_nothing() {
 }
 
 #[test]
-fn the_same_creation_twice_is_one_topic() {
+fn a_retried_creation_creates_one_topic() {
     let mut bench = bench();
     let first = bench.create("a", 1, 2).unwrap();
     let before = bench.image();
@@ -154,7 +154,7 @@ fn the_same_creation_twice_is_one_topic() {
 }
 
 #[test]
-fn a_topic_created_again_has_a_new_id_and_new_groups() {
+fn a_recreated_topic_has_a_new_id_and_new_groups() {
     let mut bench = bench();
     bench.create("a", 1, 2).unwrap();
     assert_eq!(
@@ -179,7 +179,7 @@ fn a_topic_created_again_has_a_new_id_and_new_groups() {
 }
 
 #[test]
-fn of_two_who_delete_a_topic_only_one_is_told_that_it_is_done() {
+fn a_retried_deletion_succeeds_but_a_second_request_fails() {
     let mut bench = bench();
     bench.create("a", 1, 2).unwrap();
     let id = Uuid::from_u128(1);
@@ -285,7 +285,7 @@ fn producer_id_blocks_never_overlap_not_even_after_a_restart() {
 }
 
 #[test]
-fn what_is_known_of_one_process_of_a_broker_does_not_fence_another() {
+fn fencing_applies_only_to_the_registered_incarnation() {
     let mut bench = bench();
     for incarnation in [9, 5] {
         let register = Command::RegisterBroker(registration(1, incarnation));
@@ -415,7 +415,7 @@ fn a_broker_on_a_new_disk_takes_the_place_of_its_old_replicas() {
 }
 
 #[test]
-fn what_was_planned_before_a_disk_was_lost_is_placed_on_the_new_one() {
+fn a_placement_planned_before_a_disk_loss_uses_the_new_disk() {
     let mut bench = bench();
     bench.apply(on(20, 2, 5));
     bench.create("a", 1, 1).unwrap();
@@ -488,7 +488,7 @@ fn two_machines_fed_the_same_commands_have_identical_checkpoints() {
 }
 
 #[test]
-fn a_restored_machine_goes_on_as_if_it_had_seen_everything() {
+fn a_restored_machine_behaves_as_if_it_had_applied_every_entry() {
     let commands = history();
     for cut in 0..=commands.len() {
         let (mut whole, mut restored) = (bench(), bench());
@@ -535,7 +535,7 @@ fn a_checkpoint_of_another_format_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn entries_of_raft_itself_only_move_the_index() {
+fn raft_internal_entries_only_advance_the_applied_index() {
     let mut bench = bench();
     bench.machine.pass(entry(7));
     bench.machine.applied_batch();
@@ -549,7 +549,7 @@ fn entries_of_raft_itself_only_move_the_index() {
 }
 
 #[test]
-fn a_replica_that_comes_back_after_a_move_is_another_one() {
+fn a_replica_that_is_reassigned_back_gets_a_new_id() {
     let mut bench = bench();
     for broker in 1..=3 {
         bench.apply(Command::RegisterBroker(registration(broker, 5)));
@@ -559,7 +559,7 @@ fn a_replica_that_comes_back_after_a_move_is_another_one() {
         replicas: vec![replicas(&[1, 2])],
     });
     let nodes = |bench: &Bench| bench.image().coordinators[0].replicas.clone();
-    // Whether the move has ended before the next one.
+    // `ends` completes the reassignment before the next one.
     let move_to = |bench: &mut Bench, brokers: &[u32], ends: bool| {
         let since = bench.next_index;
         let change = PlacementChange {
@@ -575,7 +575,7 @@ fn a_replica_that_comes_back_after_a_move_is_another_one() {
         }
         nodes(bench)
     };
-    // As an earlier program computes it, which may be the leader.
+    // The ids are computed as in an earlier version, which the leader may still run.
     move_to(&mut bench, &[3, 2], true);
     assert_eq!(move_to(&mut bench, &[1, 2], true), replicas(&[1, 2]));
 
@@ -588,7 +588,7 @@ fn a_replica_that_comes_back_after_a_move_is_another_one() {
     // Broker 3 still has its replica, and broker 1 may have one.
     assert_eq!(move_to(&mut bench, &[3, 1], true), [away[0], back[0]]);
 
-    // Another disk, and the former one again.
+    // The broker registers a new disk, and then its former disk again.
     let mut wiped = registration(3, 6);
     wiped.replica.directory = 30;
     bench.apply(Command::RegisterBroker(wiped.clone()));
@@ -599,7 +599,7 @@ fn a_replica_that_comes_back_after_a_move_is_another_one() {
 }
 
 #[test]
-fn a_token_is_gone_when_it_has_ended_or_its_owner_is_deleted() {
+fn a_token_is_removed_when_it_expires_or_its_owner_is_deleted() {
     let mut bench = bench();
     let credential = |value: Option<&str>| Command::AlterConfigs {
         resource: ConfigResource::Broker(clients::key(&clients::user("alice"))),

@@ -17,7 +17,7 @@ use super::mirrors::{
 };
 use super::names::summarize;
 
-/// Persisted: add variants at the end.
+/// A change to a mirror. Persisted: add variants at the end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum MirrorChange {
     /// Creates the mirror.
@@ -42,7 +42,7 @@ pub enum MirrorChange {
     SetAcls(BTreeSet<Acl>),
     /// Sets or resets configs of the topic with this id, unless its promotion is decided.
     Configure(Uuid, Vec<(String, Option<String>)>),
-    /// Records what leaders have observed. This and the following changes need feature level 11.
+    /// Records the leaders' observations. This and the following changes need feature level 11.
     Observe(Vec<(CopyId, CopyEvent)>),
     /// Discards copies of one topic's partitions, so that they are copied again.
     Resync {

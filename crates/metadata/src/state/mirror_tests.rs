@@ -19,7 +19,8 @@ use super::mirrors::{Credentials, Phase, Settings, Stop, TopicFilter};
 const TOPIC: &str = "orders";
 const ID: Uuid = Uuid::from_u128(7);
 
-/// The mirrors 1 and 2. The first has a topic with three partitions, and no source topic id.
+/// A machine with mirrors 1 and 2. Mirror 1 has a topic with three partitions and no source topic
+/// id.
 struct Bench {
     machine: MetadataMachine,
     image: watch::Receiver<Arc<Image>>,
@@ -67,7 +68,7 @@ impl Bench {
         }]));
     }
 
-    /// Also passes the state through a checkpoint.
+    /// Applies a command, and round-trips the state through a checkpoint.
     fn apply(&mut self, command: Command) -> bool {
         let index = self.image().applied_index + 1;
         let reply = self.machine.apply(
@@ -267,7 +268,7 @@ fn the_grants_for_promoted_topics_outlive_the_mirror() {
 }
 
 #[test]
-fn the_name_of_a_deleted_copy_stays_followed() {
+fn the_name_of_a_deleted_copy_stays_reserved_for_the_mirror() {
     let mut bench = Bench::at_level(11);
     let names = ["orders-2", "orders-3", "other"].map(String::from);
     let followed = |bench: &Bench| Vec::from_iter(bench.image().mirrors.followed(names.iter()));
@@ -279,7 +280,7 @@ fn the_name_of_a_deleted_copy_stays_followed() {
 }
 
 #[test]
-fn a_name_with_two_underscores_must_be_spelled_out() {
+fn a_topic_with_two_leading_underscores_must_be_named_literally() {
     for (topics, expected) in [
         ("", false),
         ("__.*", false),

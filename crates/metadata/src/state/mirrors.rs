@@ -148,7 +148,7 @@ pub struct Mirror {
 /// The operator's changes to the ACLs and topics of a mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorState {
-    /// Those of the mirror's ACLs that the operator owns too.
+    /// The mirror's ACLs that the operator owns too.
     pub operator_acls: BTreeSet<Acl>,
     /// ACLs that the operator has deleted, and that are not copied again.
     pub revoked_acls: BTreeSet<Acl>,
@@ -288,7 +288,7 @@ pub struct MirroredTopic {
     pub id: Uuid,
     /// The topic id in the source; nil if the source has no topic ids.
     pub source_id: Uuid,
-    /// How far the migration has come.
+    /// The topic's migration phase.
     pub phase: Phase,
     /// When the topic became writable, in ms since 1970.
     pub promoted_at_ms: Option<i64>,
@@ -341,11 +341,11 @@ impl TopicState {
 pub struct PartitionCopy {
     /// Until it has caught up, a copy restarts when the source's retention overtakes it.
     pub is_first: bool,
-    /// Only a resync ends a stop.
+    /// Why the copy has stopped. Only a resync clears it.
     pub stop: Option<Stop>,
     /// The number of automatic restarts.
     pub restarts: u32,
-    /// The reason for the latest one.
+    /// The reason for the latest restart.
     pub restart_reason: Option<String>,
     /// The leader epochs of this copy are above this term, and those of earlier copies below.
     pub first_term: u64,

@@ -28,32 +28,33 @@ impl Placement {
         self.replicas.iter().chain(leaving)
     }
 
-    /// The replicas before a move that can still be cancelled.
+    /// The replicas before a reassignment that can still be cancelled.
     pub fn origin(&self) -> Option<&[ReplicaId]> {
         self.moving.as_ref()?.origin.as_deref()
     }
 
-    /// Replicas that a move adds.
+    /// The replicas that a reassignment adds.
     pub fn adding(&self) -> impl Iterator<Item = &ReplicaId> {
         let origin = self.origin();
         let is_new = move |it: &&ReplicaId| origin.is_some_and(|origin| !origin.contains(it));
         self.replicas.iter().filter(is_new)
     }
 
-    /// The replicas of a move that begins at `since`: those that the group has on these nodes, else new ones.
+    /// The target replicas of a reassignment that begins at `since`. A node keeps its existing
+    /// replica, or else gets a new one.
     fn arrivals(&self, nodes: &[ReplicaId], since: u64) -> Vec<ReplicaId> {
         let held = |node: &ReplicaId| self.holders().find(|it| it.broker == node.broker);
         let replica = |node: &ReplicaId| held(node).copied().unwrap_or(node.arrived_at(since));
         nodes.iter().map(replica).collect()
     }
 
-    /// Places the replicas on other brokers. A move that has not ended is replaced.
+    /// Starts a reassignment, which replaces any reassignment in progress.
     fn start_move(&mut self, to: Vec<ReplicaId>, since: u64) {
         let is_same = |other: &[ReplicaId]| {
             other.len() == to.len() && other.iter().all(|replica| to.contains(replica))
         };
         if self.moving.is_none() && is_same(&self.replicas) {
-            // Only another order: another preferred leader.
+            // Only the order changes, and with it the preferred leader.
             self.place(to);
             return;
         }
@@ -61,7 +62,7 @@ impl Placement {
         self.replace(to, Some(origin), since);
     }
 
-    /// Places the replicas as they were before the move.
+    /// Restores the replicas from before the reassignment.
     fn cancel_move(&mut self, since: u64) -> Result<(), Refusal> {
         let Some(origin) = self.origin().map(<[ReplicaId]>::to_vec) else {
             return Err(Refusal::new(
@@ -89,12 +90,13 @@ impl Placement {
         self.founders.get_or_insert(before);
     }
 
-    /// Ends the move, if it is still the one that began at `since`.
+    /// Completes the reassignment, if it is still the one that began at `since`.
     fn end_move(&mut self, since: u64) -> Result<(), Refusal> {
         match &self.moving {
             Some(moving) if moving.since == since => {
                 self.moving = None;
-                // The group has a log. A founder that comes back without it must not begin another one.
+                // The group has a log. An initial voter that returns without it must not start a
+                // new one.
                 self.founders = Some(Vec::new());
                 Ok(())
             }
@@ -140,7 +142,7 @@ impl Image {
         })
     }
 
-    /// Moves the replicas of a group, or cancels the move.
+    /// Starts or cancels the reassignment of a group.
     pub(crate) fn change_placement(
         &mut self,
         change: PlacementChange,
@@ -159,7 +161,8 @@ impl Image {
                          different brokers",
                     ));
                 }
-                // Every broker has to compute the same, also one with the program of an earlier level.
+                // All brokers must compute the same replicas, including those with an earlier
+                // version.
                 let to = if level >= ARRIVALS {
                     placement.arrivals(&to, since)
                 } else {
@@ -192,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_old_replicas_stay_until_the_move_has_ended() {
+    fn the_old_replicas_stay_until_the_reassignment_completes() {
         let mut placed = Placement::new(1024, on(&[1, 2, 3]));
         placed.start_move(on(&[4, 2]), 7);
         assert_eq!(holders(&placed), [4, 2, 1, 3]);
@@ -206,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancelled_move_leaves_what_was_before_the_first_one() {
+    fn a_cancellation_restores_the_replicas_from_before_the_first_reassignment() {
         let mut placed = Placement::new(1024, on(&[1, 2, 3]));
         assert!(placed.cancel_move(6).is_err(), "none");
         placed.start_move(on(&[4, 5, 6]), 7);
@@ -214,7 +217,7 @@ mod tests {
         assert_eq!(holders(&placed), [5, 7, 4, 6, 1, 2, 3]);
         assert_eq!(placed.cancel_move(9), Ok(()));
         assert_eq!(placed.replicas, on(&[1, 2, 3]));
-        // The others may have become voters: the group's leader has to remove them first.
+        // The added replicas may have become voters, so the group's leader must remove them first.
         assert_eq!(holders(&placed), [1, 2, 3, 5, 7, 4, 6]);
         assert!(placed.cancel_move(10).is_err(), "it is cancelled");
         assert_eq!(placed.end_move(9), Ok(()));
@@ -222,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn another_order_is_no_move() {
+    fn reordering_replicas_starts_no_reassignment() {
         let mut placed = Placement::new(1024, on(&[1, 2, 3]));
         placed.start_move(on(&[3, 1, 2]), 7);
         assert_eq!((placed.replicas, placed.moving), (on(&[3, 1, 2]), None));

@@ -9,8 +9,9 @@ use uuid::Uuid;
 /// Kafka's name of the metadata log.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Topics in which Kafka's coordinators keep their state, which are never created: the first is derived ([`crate::state::internal_topic`]), and
-/// whoever looks for one of the others must not be given an empty one.
+/// The state topics of Kafka's coordinators, which are never created. The first is derived
+/// ([`crate::state::internal_topic`]). A client that looks up one of the others must not get an
+/// empty topic.
 pub const COORDINATOR_TOPICS: [&str; 3] = [
     "__consumer_offsets",
     "__share_group_state",
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_ids_look_as_kafka_writes_them() {
+    fn cluster_ids_use_kafkas_format() {
         assert_eq!(kafka_uuid(Uuid::nil()), "A".repeat(22));
         let id = Uuid::from_u128(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff);
         assert_eq!(kafka_uuid(id), "ABEiM0RVZneImaq7zN3u_w");

@@ -43,14 +43,14 @@ pub struct CatalogId {
 /// A catalog that is in the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogRef {
-    /// Determines its key.
+    /// Determines the catalog's object key.
     pub id: CatalogId,
     /// The backup has everything that was acknowledged before this time, in ms since 1970. `None`
     /// if backup is off, or until its first upload is complete.
     pub complete_at_ms: Option<i64>,
 }
 
-/// What an operator wants restored. The default is the whole cluster, from its own URL.
+/// An operator's restore request. The default restores the whole cluster from its own URL.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     /// The URL of the source bucket.
@@ -101,7 +101,7 @@ impl Step {
 /// A bucket at the beginning of a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Source {
-    /// Without a final slash.
+    /// The bucket's URL, without a trailing slash.
     pub url: String,
     /// Whether its marker named this cluster.
     pub is_own: bool,
@@ -118,9 +118,9 @@ pub struct Source {
 /// The plan and the step of a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Restore {
-    /// Random.
+    /// Random id of the restore.
     pub id: Uuid,
-    /// Only moves forward.
+    /// The current step, which only moves forward.
     pub step: Step,
     /// The operator's request.
     pub request: Request,
@@ -158,7 +158,7 @@ impl Restore {
     }
 }
 
-/// Each change is safe to repeat.
+/// A change to the remote storage state. Each change is idempotent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum RemoteChange {
     /// The bucket has this cluster's marker.
@@ -277,7 +277,7 @@ impl RemoteState {
         if self.restore_id() != previous || self.active_restore().is_some() {
             return Err(RemoteRefusal::Restoring);
         }
-        // The collector may have doomed the objects of an older catalog.
+        // The collector may have marked the objects of an older catalog for deletion.
         if self.owns(&restore.source) && self.catalog_id() != Some(restore.source.catalog.id) {
             return Err(RemoteRefusal::Outdated);
         }

@@ -63,7 +63,7 @@ impl fmt::Display for Gap {
     }
 }
 
-/// Belongs to the current or last restore.
+/// The options and gaps of the current or last restore.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Losses {
     /// The operator's choices.

@@ -15,7 +15,7 @@ pub const PREFIX: &str = "prefix";
 pub const PARTITIONS_MAX: &str = "partitions.max";
 /// Prefix of the role configs that declare members. The member's principal follows it.
 pub const MEMBER: &str = "member.";
-/// Kafka's type of principals, as there would be one for roles.
+/// The prefix of role principals, in the format of Kafka's principal types.
 const ROLE: &str = "Role:";
 
 type Configs = BTreeMap<String, String>;
@@ -72,7 +72,7 @@ pub fn check(name: &str, value: &str) -> Result<(), InvalidRoleConfig> {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Roles {
     configs: OrdMap<String, Configs>,
-    /// Principals of the roles that a member has, by the member's.
+    /// Role principals by member principal.
     of_members: HashMap<String, Vec<String>>,
 }
 
@@ -95,7 +95,7 @@ impl Roles {
         self.configs.ptr_eq(&earlier.configs)
     }
 
-    /// Changes a role, which is gone when it has no configs any more.
+    /// Changes a role, and removes it if it has no configs left.
     pub(crate) fn alter(&mut self, role: String, change: impl FnOnce(&mut Configs)) {
         let before = self.configs.remove(&role).unwrap_or_default();
         let mut now = before.clone();
@@ -111,7 +111,8 @@ impl Roles {
         for member in members(&now).filter(|it| !before.contains_key(&format!("{MEMBER}{it}"))) {
             let roles = self.of_members.entry(member.to_owned()).or_default();
             roles.push(of_role.clone());
-            // All replicas have them in one order, however they came to be.
+            // Sorted, so that all replicas have the same order regardless of the history of
+            // changes.
             roles.sort_unstable();
         }
         if !now.is_empty() {
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenant_has_no_more_partitions_than_it_may_have() {
+    fn a_tenant_cannot_exceed_its_partition_limit() {
         let roles: Roles = BTreeMap::from([("acme".to_owned(), tenant("8"))]).into();
         let full = |topic, added| roles.full_tenant(topic, added, |prefix| prefix.len());
         assert_eq!(full("acme.c", 3), None);
@@ -197,9 +198,9 @@ mod tests {
     }
 
     proptest! {
-        /// Each change puts a member into a role or takes it out.
+        /// Each change adds a member to a role or removes it.
         #[test]
-        fn members_have_the_roles_that_name_them(changes in proptest::collection::vec((0..4u8, 0..4u8, any::<bool>()), 0..40)) {
+        fn the_member_index_matches_role_configs(changes in proptest::collection::vec((0..4u8, 0..4u8, any::<bool>()), 0..40)) {
             let mut roles = Roles::default();
             for (role, member, is_in) in changes {
                 let key = format!("{MEMBER}User:{member}");

@@ -18,7 +18,7 @@ pub fn read(store: &SharedStore) -> Result<Arc<Image>, RecoveryError> {
     Ok(image.borrow().clone())
 }
 
-/// Gives the cluster of a stopped broker another id.
+/// Changes the cluster id in the store of a stopped broker.
 pub fn rename_cluster(store: &SharedStore, cluster_id: Uuid) -> Result<(), RecoveryError> {
     let (published, _image) = watch::channel(Arc::default());
     rewrite::rewrite(
@@ -30,7 +30,7 @@ pub fn rename_cluster(store: &SharedStore, cluster_id: Uuid) -> Result<(), Recov
     )
 }
 
-/// Every Raft group with a description for people, the metadata group first.
+/// Lists every Raft group with its display name, the metadata group first.
 pub fn groups(image: &Image) -> impl Iterator<Item = (GroupId, String)> {
     let others = image.placements().map(|placed| GroupId(placed.group));
     let groups = std::iter::once(METADATA_GROUP).chain(others);
@@ -50,7 +50,7 @@ pub fn left_with_nothing(
     let replica = placement.and_then(|placed| {
         let replica = placed.replica_on(node)?;
         let is_lost = |it: &ReplicaId| it.broker == node.broker || lost.contains(&it.broker);
-        // A founder begins the group by itself.
+        // An initial voter bootstraps the group automatically.
         let waits = placed.first_voters(replica).is_empty();
         (waits && placed.holders().all(is_lost)).then_some(replica)
     });

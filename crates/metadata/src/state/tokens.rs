@@ -95,7 +95,8 @@ impl Tokens {
         self.0.insert(token.id.clone(), Arc::new(token));
     }
 
-    /// Has a token end at another time, or now. Returns `false` if it is not there.
+    /// Sets a token's expiry time, or removes the token for `None`. Returns `false` if it does not
+    /// exist.
     pub(crate) fn set_end(&mut self, id: &str, expires_at_ms: Option<i64>) -> bool {
         match expires_at_ms {
             None => self.0.remove(id).is_some(),
@@ -131,7 +132,7 @@ impl FromIterator<Token> for Tokens {
 pub(crate) mod tests {
     use super::*;
 
-    /// One of alice, which bob may renew, and which ends at 10 unless he does.
+    /// A token that alice owns and bob may renew. It expires at time 10 unless it is renewed.
     pub(crate) fn token(id: &str) -> Token {
         Token {
             id: id.to_owned(),
@@ -146,7 +147,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_token_lives_until_it_ends_and_never_beyond_its_life() {
+    fn a_renewal_cannot_extend_a_token_beyond_its_maximum_lifetime() {
         let mut tokens: Tokens = [token("a"), token("b")].into_iter().collect();
         assert!(!token("a").is_over(10) && token("a").is_over(11));
         assert!(tokens.set_end("a", Some(99)) && !tokens.set_end("c", Some(99)));
@@ -157,7 +158,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn who_has_to_do_with_a_token_knows_it() {
+    fn only_the_owner_requester_and_renewers_can_describe_a_token() {
         let tokens: Tokens = [token("a")].into_iter().collect();
         let token = tokens.by_secret(&[7, 8]).unwrap();
         assert!(tokens.by_secret(&[7]).is_none() && tokens.by_secret(&[]).is_none());

@@ -29,7 +29,7 @@ use crate::state::command::Refusal;
 use crate::state::feature_level::{COMPACTION, DEAD_LETTERS, FeatureLevel, REMOTE_STORAGE};
 use crate::state::image::{Image, Topic};
 
-/// The word of `cleanup.policy` that has a log compacted.
+/// The `cleanup.policy` value that enables compaction.
 const COMPACT: &str = "compact";
 
 /// Finds a topic config by its name.
@@ -104,7 +104,7 @@ pub fn check_together(
     }
 }
 
-/// The value of a config for a topic with these configs of its own.
+/// The effective value of a config for a topic with these overrides.
 fn effective(
     name: &str,
     own: &BTreeMap<String, String>,
@@ -181,9 +181,9 @@ pub enum Source {
     Cluster = 3,
     /// Configuration of the broker.
     Static = 4,
-    /// Not set.
+    /// The built-in default.
     Default = 5,
-    /// Level of the broker's log.
+    /// A log level of the broker.
     BrokerLogger = 6,
     /// Config of the consumer group.
     Group = 8,
@@ -245,7 +245,7 @@ pub fn config_in_force(image: &Image, config: &Config) -> Config {
         let mut values = broker_values(row, image, config).into_iter();
         let valid = values.find(|(_, value, _)| row.kind.fault(value).is_none());
         if let (Some(setting), Some((_, value, _))) = (setting(row), valid) {
-            // What does not fit changes nothing.
+            // A value that the setting rejects is ignored.
             drop(setting.set(&mut in_force, &value));
         }
     }

@@ -12,23 +12,23 @@ use uuid::Uuid;
 
 use super::partitions::Partitions;
 
-/// Assignors by the name that clients ask for, the default first.
+/// Assignors by the name that clients request, the default first.
 pub const ASSIGNORS: &[(&str, Assignor)] =
     &[("uniform", uniform::assign), ("range", range::assign)];
 
-/// The assignor of share groups. It gives a partition to several members if there are more of them.
+/// The assignor of share groups. Members share a partition if they outnumber the partitions.
 pub(crate) const SHARE_ASSIGNOR: (&str, Assignor) = ("simple", simple::assign);
 
-/// Returns the partitions of each member, in their order. Nobody gets a partition of a topic without a subscription
-/// to it, and [`ASSIGNORS`] give no partition twice.
+/// Returns each member's partitions, in member order. A member gets only partitions of its
+/// subscribed topics, and [`ASSIGNORS`] assign no partition twice.
 pub(crate) type Assignor = fn(&Task<'_>) -> Vec<Partitions>;
 
-/// Topics and members.
+/// The input of an assignor: topics and members.
 #[derive(Debug)]
 pub struct Task<'a> {
     /// Number of partitions by topic.
     pub topics: BTreeMap<Uuid, i32>,
-    /// Sets of topics that members are subscribed to, each once.
+    /// The distinct sets of subscribed topics.
     pub subscriptions: Vec<BTreeSet<Uuid>>,
     /// The members to assign partitions to.
     pub members: Vec<Subscriber<'a>>,
@@ -39,7 +39,7 @@ pub struct Task<'a> {
 pub struct Subscriber<'a> {
     /// Position in [`Task::subscriptions`].
     pub subscription: usize,
-    /// Its partitions until now.
+    /// The member's previous assignment.
     pub before: &'a Partitions,
 }
 
@@ -51,7 +51,7 @@ struct Class {
 }
 
 impl Task<'_> {
-    /// Groups the topics by who is subscribed to them, those with the fewest members first.
+    /// Groups the topics by their subscribers. Classes with the fewest members come first.
     fn classes(&self) -> Vec<Class> {
         let mut subscribed: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
         for (position, topics) in self.subscriptions.iter().enumerate() {

@@ -55,7 +55,7 @@ impl Group {
         assigned
     }
 
-    /// Fails if a partition is not with exactly one of the members that are subscribed to its topic, if there are any.
+    /// Fails unless each partition of a subscribed topic is assigned to exactly one subscriber.
     fn check(&self, assigned: &[Partitions]) -> Result<(), TestCaseError> {
         let mut owners: BTreeMap<(Uuid, i32), usize> = BTreeMap::new();
         for (member, partitions) in assigned.iter().enumerate() {
@@ -97,7 +97,7 @@ fn groups() -> impl Strategy<Value = Group> {
     })
 }
 
-/// What happens to a group between two assignments.
+/// A change to a group between two assignments.
 #[derive(Clone, Debug)]
 enum Event {
     Join(BTreeSet<usize>),
@@ -139,7 +139,7 @@ impl Group {
 
 proptest! {
     #[test]
-    fn every_wanted_partition_has_one_subscribed_owner_whatever_happens(
+    fn every_subscribed_partition_is_assigned_to_exactly_one_subscriber(
         mut group in groups(),
         events in events(),
     ) {
@@ -158,7 +158,7 @@ proptest! {
     }
 
     #[test]
-    fn uniform_leaves_nobody_two_partitions_more_than_who_could_have_them(
+    fn uniform_gives_an_owner_at_most_one_partition_more_than_other_subscribers(
         mut group in groups(),
         events in events(),
     ) {
@@ -179,7 +179,7 @@ proptest! {
     }
 
     #[test]
-    fn uniform_moves_only_what_a_new_member_gets(
+    fn uniform_moves_partitions_only_to_a_joining_or_from_a_leaving_member(
         partitions in 0..60i32,
         members in 1..12usize,
     ) {
@@ -199,7 +199,7 @@ proptest! {
 }
 
 #[test]
-fn range_gives_the_same_numbers_of_all_topics() {
+fn range_gives_a_member_the_same_partition_indexes_in_all_topics() {
     let mut group = Group::alike(&[5, 5], 2);
     let assigned = group.assign(range::assign);
     let ranges: Vec<Vec<i32>> = (assigned.iter())

@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use super::{Class, Partitions, Task};
 
-/// Rounds of moves between members. Members with the same subscription need one; some chains of subscriptions of
-/// which each overlaps the next one could take very many, and are left almost balanced.
+/// Maximum number of balancing rounds. Identical subscriptions need one round. A chain of
+/// overlapping subscriptions could need very many, and is left almost balanced.
 const ROUNDS_MAX: usize = 100;
 
 pub(super) fn assign(task: &Task<'_>) -> Vec<Partitions> {
@@ -43,7 +43,7 @@ pub(super) fn assign(task: &Task<'_>) -> Vec<Partitions> {
     assigned
 }
 
-/// Who has the partitions of a class of topics.
+/// The assignment of one class of topics.
 struct Share {
     class: Class,
     /// Partitions of each member of the class.
@@ -56,7 +56,7 @@ impl Share {
         Share { class, held }
     }
 
-    /// Leaves the members what they have.
+    /// Lets the members keep their current partitions.
     fn keep(&mut self, task: &Task<'_>, loads: &mut [usize]) {
         let topics: BTreeSet<Uuid> = self.class.topics.iter().copied().collect();
         let mut taken = BTreeSet::new();
@@ -77,7 +77,7 @@ impl Share {
         }
     }
 
-    /// Gives partitions that nobody has to the members with the fewest.
+    /// Assigns the unassigned partitions to the least loaded members.
     fn hand_out(&mut self, task: &Task<'_>, loads: &mut [usize]) {
         let taken: BTreeSet<(Uuid, i32)> = self.held.iter().flatten().copied().collect();
         let mut by_load = self.by_load(loads);
@@ -96,7 +96,7 @@ impl Share {
         }
     }
 
-    /// Moves partitions from members with many to members with few; false if there was nothing to move.
+    /// Moves partitions from the most to the least loaded members. Returns `false` if none moved.
     fn balance(&mut self, loads: &mut [usize]) -> bool {
         let mut takers = self.by_load(loads);
         let mut givers = takers.clone();
@@ -125,7 +125,7 @@ impl Share {
         moved
     }
 
-    /// Loads and places of the members, those with the fewest partitions first.
+    /// Each member's load and position, the least loaded first.
     fn by_load(&self, loads: &[usize]) -> BTreeSet<(usize, usize)> {
         let members = self.class.members.iter().enumerate();
         members

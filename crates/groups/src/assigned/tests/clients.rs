@@ -61,7 +61,8 @@ pub(super) fn partitions(range: Range<i32>) -> Partitions {
     range.map(|partition| (topic(0), partition)).collect()
 }
 
-/// Tasks with state read the first topic, whose changelog is the third one. Others read the second.
+/// Stateful tasks read the first topic, with the third as changelog. Stateless tasks read the
+/// second.
 fn topology() -> Arc<Topology> {
     let topic = |number: usize| format!("topic-{number}");
     let stateful = Subtopology {
@@ -153,7 +154,7 @@ impl World {
         self.image = Arc::new(image);
     }
 
-    /// Raises the feature level to that with group details.
+    /// Raises the feature level to the one with group details.
     pub(super) fn finalize(&mut self) {
         let image = Arc::make_mut(&mut self.image);
         image.applied_index += 1;
@@ -178,7 +179,7 @@ impl World {
         self.image.clone()
     }
 
-    /// Carries out what the group wants, up to the next change that has to be stored.
+    /// Executes the group's effects, up to the next proposal.
     fn work(&mut self) {
         for effect in self.group.take_effects() {
             match effect {
@@ -194,7 +195,8 @@ impl World {
         }
     }
 
-    /// Stores what is proposed, if it is not lost; `is_told` is false if nobody learns what became of it.
+    /// Completes the pending proposal. If `is_told` is false, the group sees a failure even if the
+    /// proposal is stored.
     fn store(&mut self, is_stored: bool, is_told: bool) {
         let Some((GroupCommand::ChangeMembers(change), responses)) = self.proposed.take() else {
             return;
@@ -234,7 +236,7 @@ impl World {
         self.answers.remove(&token).expect("a response")
     }
 
-    /// Lets time pass. The group does what is due.
+    /// Advances the clock, and handles the group's deadlines.
     pub(super) fn pass(&mut self, ms: Millis) {
         self.now += ms;
         while self.group.next_deadline().is_some_and(|at| at <= self.now) {
@@ -263,25 +265,25 @@ impl World {
     }
 }
 
-/// A member as Kafka's clients are.
+/// A member that behaves like a Kafka client.
 #[derive(Clone, Debug)]
 pub(super) struct Client {
     pub id: String,
     pub instance_id: Option<String>,
-    /// It uses the classic protocol, and a cooperative assignor.
+    /// The client uses the classic protocol with a cooperative assignor.
     pub is_classic: bool,
     pub pattern: Option<String>,
     pub rights: Permissions,
-    /// It is a thread of this process, and in a streams group.
+    /// The process id, for a member of a streams group.
     pub process: Option<String>,
     pub epoch: i32,
-    /// What it reads.
+    /// The partitions that the client reads.
     pub owned: Partitions,
-    /// It does not give up partitions.
+    /// The client never revokes partitions.
     pub is_stuck: bool,
-    /// The coordinator does not know what it owns.
+    /// The client has not reported its owned partitions yet.
     pub has_changed: bool,
-    /// Its last request has failed.
+    /// The client's last request has failed.
     pub has_failed: bool,
     pub waits_for: Option<Token>,
 }
@@ -344,7 +346,7 @@ impl Client {
         }
     }
 
-    /// Whether a classic member has to join. It hears so from its heartbeats.
+    /// Whether a classic member must rejoin, which it learns from a heartbeat response.
     fn has_to_join(&mut self, world: &mut World) -> bool {
         let identity = Identity {
             member_id: self.id.clone(),
@@ -362,7 +364,7 @@ impl Client {
         if must_give_up {
             self.owned = Partitions::default();
         }
-        // It has given up partitions since it joined.
+        // The client has revoked partitions since it joined.
         answer.is_err() || self.has_changed
     }
 
@@ -401,7 +403,7 @@ impl Client {
     }
 }
 
-/// What happens to a group with three clients and three topics.
+/// An event in a group with three clients and three topics.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
     Send(usize),
@@ -478,7 +480,7 @@ impl Run {
             }
             Event::Store { is_stored, is_told } => world.store(is_stored, is_told),
             Event::ChangeLeader => {
-                // What was proposed may be stored all the same.
+                // The pending proposal may still be committed.
                 if let Some((GroupCommand::ChangeMembers(change), _)) = world.proposed.take()
                     && self.crashes.is_multiple_of(2)
                 {
@@ -505,7 +507,7 @@ impl Run {
         }
     }
 
-    /// Has each client send a heartbeat and receive the response.
+    /// Completes one heartbeat for each client.
     pub(super) fn settle(
         &mut self,
         check: impl Fn(&Run) -> Result<(), TestCaseError>,
@@ -525,7 +527,7 @@ impl Run {
         Ok(())
     }
 
-    /// Partitions that clients read. Fails if two read the same.
+    /// The partitions that the clients read. Fails if two clients read the same partition.
     fn read(&self) -> Result<Partitions, TestCaseError> {
         let mut all = Partitions::default();
         for client in &self.clients {
@@ -538,7 +540,7 @@ impl Run {
 
 proptest! {
     #[test]
-    fn no_partition_is_read_by_two_members_and_in_the_end_each_by_one(
+    fn a_partition_never_has_two_readers_and_eventually_has_one(
         events in events(), interval_ms in prop_oneof![Just(0), 1..300u64],
     ) {
         let mut clients = ["one", "two", "three"].map(Client::new).to_vec();

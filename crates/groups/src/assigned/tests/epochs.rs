@@ -16,7 +16,7 @@ fn epochs(world: &World) -> (i32, i32, &'static str) {
     )
 }
 
-/// Restores the group from a checkpoint, and returns the size of that.
+/// Restores the group from a checkpoint, and returns the checkpoint's size.
 fn restart(world: &mut World) -> usize {
     let group = GroupState {
         consumer: world.stored.clone(),

@@ -21,7 +21,7 @@ fn thread(id: &str, process: &str) -> Client {
     }
 }
 
-/// Numbers of a member's tasks of the subtopology with state.
+/// The partition indexes of a member's tasks in the stateful subtopology.
 fn tasks(client: &Client, role: Role) -> Vec<i32> {
     let found = client.owned.of(id(role, 0)).into_iter().flatten();
     found.copied().collect()
@@ -37,7 +37,7 @@ fn codes(answer: &StreamsAnswer) -> Vec<StatusCode> {
 }
 
 #[test]
-fn standby_tasks_are_in_the_other_process_and_take_over() {
+fn standby_tasks_run_in_another_process_and_become_active_on_failure() {
     let mut world = World::of_application(&[2, 1, 2]);
     let (mut one, mut two) = (thread("one", "a"), thread("two", "b"));
     for _ in 0..4 {
@@ -69,7 +69,7 @@ fn standby_tasks_are_in_the_other_process_and_take_over() {
 }
 
 #[test]
-fn an_offset_may_come_with_the_epoch_before_if_its_task_has_stayed() {
+fn a_commit_may_use_the_previous_epoch_for_a_retained_task() {
     let mut world = World::of_application(&[2, 1, 2]);
     let (mut one, mut two) = (thread("one", "a"), thread("two", "b"));
     for _ in 0..4 {
@@ -145,7 +145,7 @@ fn a_new_group_waits_for_more_members() {
 }
 
 #[test]
-fn tasks_begin_when_all_topics_are_there() {
+fn tasks_are_assigned_once_all_topics_exist() {
     let mut world = World::of_application(&[2, 1]);
     let mut one = thread("one", "a");
     one.beat(&mut world);
@@ -166,7 +166,7 @@ fn tasks_begin_when_all_topics_are_there() {
 }
 
 #[test]
-fn another_topology_is_refused() {
+fn a_member_with_a_different_topology_is_rejected() {
     let mut world = World::of_application(&[2, 1, 2]);
     thread("one", "a").beat(&mut world);
     let mut other = thread("two", "b").heartbeat();
@@ -198,7 +198,7 @@ fn a_static_member_that_restarts_gets_its_tasks_back() {
 }
 
 #[test]
-fn a_member_that_joins_again_has_nothing_to_give_up() {
+fn a_rejoining_member_has_no_pending_revocation() {
     let mut world = World::of_application(&[4, 1, 4]);
     let (mut one, mut two) = (thread("one", "a"), thread("two", "b"));
     one.beat(&mut world);
@@ -215,7 +215,7 @@ fn a_member_that_joins_again_has_nothing_to_give_up() {
     assert_eq!(world.group.state().members.len(), 2);
 }
 
-/// No task is active twice, and no process has one twice.
+/// Checks that no task is active twice, and that no process has a task twice.
 fn check(run: &Run) -> Result<(), TestCaseError> {
     let mut active = Partitions::default();
     let mut by_process = BTreeSet::new();
@@ -233,7 +233,7 @@ fn check(run: &Run) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn no_task_has_two_owners_nor_its_standby_beside_it(events in events()) {
+    fn no_task_is_active_twice_or_shares_a_process_with_its_standby(events in events()) {
         let clients = [("one", "a"), ("two", "a"), ("three", "b")];
         let clients = clients.map(|(id, process)| thread(id, process)).to_vec();
         let world = World::of_application(&[3, 1, 3]);

@@ -14,9 +14,10 @@ use crate::state::image::{Place, Placement};
 
 /// A broker that has been up for this long gets replicas.
 pub(super) const STEADY_AFTER: Duration = Duration::from_secs(10);
-/// Nothing is decided while a broker is away or restarts, until it has done so for this long.
+/// Planning pauses while a broker is down or restarting, for at most this long.
 const MISSED_AFTER: Duration = Duration::from_secs(300);
-/// A majority of two is both. So groups on a single broker come to depend on a second one only if that is there to stay.
+/// A majority of two needs both replicas, so a single-replica group gets a second replica only on a
+/// broker that has been up for this long.
 const PAIR_AFTER: Duration = Duration::from_secs(600);
 
 /// A registered broker, as the controller has seen it.
@@ -25,7 +26,7 @@ pub(super) struct Host {
     pub broker: u32,
     /// A broker without a rack counts as a rack of its own.
     pub rack: Option<String>,
-    /// Gets nothing new: it was drained, or an operator has said so.
+    /// The broker gets no new replicas, because it was drained or an operator has cordoned it.
     pub is_cordoned: bool,
     pub disk: Option<Disk>,
     pub presence: Presence,
@@ -33,14 +34,14 @@ pub(super) struct Host {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Presence {
-    /// Up for so long, without a restart.
+    /// The broker has been up for this long without a restart.
     Steady(Duration),
-    /// Down, or up only since a moment ago. It has not been steady for so long.
+    /// The broker is down or has just started, and has been unsteady for this long.
     Unsteady(Duration),
 }
 
 impl Host {
-    /// Whether it has been up for this long.
+    /// Whether the broker has been up for at least `min`.
     fn is_steady(&self, min: Duration) -> bool {
         matches!(self.presence, Presence::Steady(time) if time >= min)
     }
@@ -50,14 +51,14 @@ impl Host {
     }
 }
 
-/// Whether a broker may be back in a moment, so that nothing should be decided without it.
+/// Whether any broker may return soon, in which case planning must wait.
 pub(super) fn is_unsettled(hosts: &[Host]) -> bool {
     let mut hosts = hosts.iter();
     hosts.any(|host| matches!(host.presence, Presence::Unsteady(_)) && !host.is_missed())
 }
 
-/// Places coordinator groups with fewer than `factor` replicas on more brokers, as long as there are any. A move that has
-/// begun goes on, unless it waits for a broker that does not come back.
+/// Adds replicas to coordinator groups with fewer than `factor`, as far as brokers are available. A
+/// reassignment in progress continues, unless it waits for a broker that stays down.
 pub(super) fn plan_coordinators(
     coordinators: &[Placement],
     hosts: &[Host],
@@ -117,7 +118,8 @@ fn planner(hosts: &[Host]) -> Planner {
     }))
 }
 
-/// The voters that the metadata should have, if others than now. They change all at once: two bear less than one.
+/// The new metadata voters, if they should change. They change all at once, because two voters are
+/// less available than one.
 pub(super) fn plan_voters(voters: &[u32], hosts: &[Host]) -> Option<Vec<u32>> {
     let open = hosts.iter().filter(|host| !host.is_cordoned).count();
     let wanted = voters_wanted(open).max(voters.len());
@@ -127,7 +129,7 @@ pub(super) fn plan_voters(voters: &[u32], hosts: &[Host]) -> Option<Vec<u32>> {
     };
     let (leaving, mut chosen): (Vec<u32>, Vec<u32>) = voters.iter().partition(|it| is_cordoned(it));
     planner(hosts).extend(&mut chosen, wanted);
-    // A vote that no other broker can take over stays until its broker is forgotten.
+    // A voter that no other broker can replace stays until its broker is unregistered.
     chosen.extend(leaving.iter().take(wanted - chosen.len()));
     let is_changed = chosen.iter().any(|broker| !voters.contains(broker));
     (is_changed && chosen.len() == wanted).then_some(chosen)
@@ -145,7 +147,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    /// Brokers from 1 on that have been up for an hour, with their racks.
+    /// Brokers with ids from 1 in these racks, all up for an hour.
     fn hosts<const COUNT: usize>(racks: [&str; COUNT]) -> Vec<Host> {
         let host = |(broker, rack): (u32, &str)| Host {
             broker,
@@ -170,7 +172,7 @@ mod tests {
         (16..).zip(all).map(placement).collect()
     }
 
-    /// Positions of the groups that are moved, and where to.
+    /// The positions of the reassigned groups, with their target brokers.
     fn planned(coordinators: &[Placement], hosts: &[Host]) -> Vec<(u32, Vec<i32>)> {
         let moves = plan_coordinators(coordinators, hosts, 3).into_iter();
         let place = |moved: RequestedMove| match moved.place {
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_of_a_single_broker_spread_over_three_and_so_do_their_leaders() {
+    fn single_replica_groups_and_their_leaders_spread_over_three_brokers() {
         let moves = planned(&placed(&[&[1], &[1], &[1], &[1]]), &hosts([""; 3]));
         let expected = [
             (0, vec![2, 1, 3]),
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn new_replicas_are_in_other_racks_and_on_brokers_with_the_fewest() {
+    fn new_replicas_go_to_other_racks_and_the_least_loaded_brokers() {
         let moves = planned(&placed(&[&[1], &[1]]), &hosts(["a", "a", "b", "c", "c"]));
         let brokers: Vec<BTreeSet<i32>> = (moves.into_iter())
             .map(|(_, brokers)| brokers.into_iter().collect())
@@ -208,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_restarts_changes_nothing_and_one_that_stays_away_is_done_without() {
+    fn planning_waits_for_a_restarting_broker_but_not_for_one_that_stays_down() {
         let mut hosts = hosts([""; 4]);
         assert!(!is_unsettled(&hosts));
         hosts[1].presence = Presence::Unsteady(MINUTE);
@@ -221,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_is_made_only_with_a_broker_that_is_there_to_stay() {
+    fn a_group_grows_to_two_replicas_only_on_a_long_running_broker() {
         let mut hosts = hosts([""; 2]);
         hosts[1].presence = Presence::Steady(MINUTE);
         assert_eq!(planned(&placed(&[&[1]]), &hosts), []);
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drained_broker_gets_nothing() {
+    fn a_drained_broker_gets_no_replicas() {
         let mut hosts = hosts([""; 3]);
         hosts[2].is_cordoned = true;
         assert_eq!(planned(&placed(&[&[1, 2]]), &hosts), []);
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_is_left_alone_unless_its_target_stays_away() {
+    fn a_reassignment_is_replanned_only_if_its_target_stays_down() {
         let mut moving = placed(&[&[1, 2, 3]]);
         moving[0].moving = Some(Move {
             since: 7,
@@ -249,7 +251,7 @@ mod tests {
         assert_eq!(planned(&moving, &hosts), []);
         hosts[2].presence = Presence::Unsteady(MISSED_AFTER);
         assert_eq!(planned(&moving, &hosts), [(0, vec![1, 2, 4])]);
-        // A broker that was there before is waited for.
+        // A broker that had a replica before the reassignment is not replaced.
         moving[0].moving = Some(Move {
             since: 8,
             leaving: vec![],
@@ -259,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn one_three_or_five_vote_in_different_racks() {
+    fn voters_grow_to_three_or_five_in_different_racks() {
         assert_eq!(plan_voters(&[1], &hosts([""; 2])), None);
         assert_eq!(plan_voters(&[1, 2], &hosts([""; 2])), None);
         assert_eq!(plan_voters(&[1], &hosts([""; 3])), Some(vec![1, 2, 3]));
@@ -274,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn the_vote_of_a_drained_broker_goes_to_another_one() {
+    fn a_drained_voter_is_replaced_by_another_broker() {
         let mut hosts = hosts([""; 4]);
         hosts[1].is_cordoned = true;
         assert_eq!(plan_voters(&[1, 2, 3], &hosts), Some(vec![1, 3, 4]));

@@ -75,7 +75,7 @@ fn weak_voters(image: &Image, voters: &[u32]) -> Option<String> {
 }
 
 fn weak_coordinators(image: &Image) -> Option<String> {
-    // A move has not made anything safer before it has ended.
+    // A reassignment adds no redundancy until it is complete.
     let present = |placed: &Placement| -> Vec<u32> {
         let replicas = placed.origin().unwrap_or(&placed.replicas).iter();
         replicas.map(|replica| replica.broker).collect()
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_voters_are_told_with_what_mends_them() {
+    fn too_few_voters_are_reported_with_a_remedy() {
         let mut three = image(3, &[]);
         assert_eq!(weak_voters(&three, &[1, 2, 3]), None);
         let follows = "broker 1 is the only voter: if it fails, the cluster has no controller \
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn coordinators_are_weak_until_they_have_moved() {
+    fn coordinators_are_a_single_point_of_failure_until_their_reassignment_completes() {
         let mut image = image(3, &[&[1], &[1, 2, 3]]);
         let told = |image: &Image| weak_coordinators(image).unwrap_or_default();
         assert!(told(&image).starts_with("1 of 2 coordinator groups have too few"));

@@ -2,7 +2,7 @@
 
 use super::{ANY, Acl, Operation, PatternType, Permission, ResourceType};
 
-/// What the name in a [`Filter`] is compared with.
+/// The patterns that a [`Filter`]'s name is compared with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatternFilter {
     /// Exact names, in patterns of either type.

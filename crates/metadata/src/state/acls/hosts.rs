@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::ANY;
 
-/// Whether an address is meant. Spellings don't matter: Java writes `0:0:0:0:0:0:0:1`.
+/// Whether the pattern matches the address in any notation. Java writes `0:0:0:0:0:0:0:1`.
 pub(super) fn covers(pattern: &str, host: IpAddr) -> bool {
     pattern == ANY
         || pattern.parse() == Ok(host)
@@ -23,7 +23,7 @@ impl AddressRange {
         let (network, bits) = text.split_once('/')?;
         let (network, bits) = (network.parse::<IpAddr>().ok()?, bits.parse().ok()?);
         let bits_max = if network.is_ipv4() { 32 } else { 128 };
-        // A client with an IPv4 address in IPv6 counts as one with IPv4.
+        // An IPv4-mapped IPv6 client address is treated as IPv4.
         let is_valid = bits <= bits_max && network == network.to_canonical();
         is_valid.then_some(AddressRange { network, bits })
     }
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_has_the_addresses_that_begin_alike() {
+    fn a_range_contains_the_addresses_with_its_prefix() {
         for (pattern, covered, others) in [
             ("10.0.0.77/24", "10.0.0.255", "10.0.1.0"),
             ("10.0.0.2/31", "10.0.0.3", "10.0.0.1"),
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_no_ranges() {
+    fn malformed_ranges_are_rejected() {
         let wrong = [
             "10.0.0.0/33",
             "::/129",

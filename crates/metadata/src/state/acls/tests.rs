@@ -14,7 +14,7 @@ fn subject(user: &str) -> Subject {
     }
 }
 
-/// `deny literal orders alice read`, about a topic, from anywhere.
+/// Parses a topic ACL for any host, such as `deny literal orders alice read`.
 fn topic(text: &str) -> Acl {
     let words: Vec<&str> = text.split(' ').collect();
     let [permission, pattern, name, user, operation] = words[..] else {
@@ -52,7 +52,7 @@ fn allows(acls: &Acls, user: &str, operation: Operation, name: &str) -> bool {
 }
 
 #[test]
-fn one_that_denies_is_stronger_than_all_that_allow() {
+fn a_deny_acl_overrides_all_allow_acls() {
     let acls = acls(&[
         "allow literal orders alice read",
         "allow prefixed or * all",
@@ -65,7 +65,7 @@ fn one_that_denies_is_stronger_than_all_that_allow() {
 }
 
 #[test]
-fn who_may_change_something_may_look_at_it() {
+fn allowing_a_change_implies_describe() {
     let allowed = acls(&["allow literal t alice write"]);
     assert!(allows(&allowed, "alice", Operation::Describe, "t"));
     assert!(!allows(&allowed, "alice", Operation::Read, "t"));
@@ -84,7 +84,7 @@ fn who_may_change_something_may_look_at_it() {
 }
 
 #[test]
-fn addresses_are_compared_as_such() {
+fn hosts_are_compared_as_ip_addresses() {
     let at = |host: &str| Acl {
         host: host.to_owned(),
         ..topic("allow literal t alice read")
@@ -100,7 +100,7 @@ fn addresses_are_compared_as_such() {
     };
     assert!(allows("10.0.0.1", [10, 0, 0, 1].into()));
     assert!(!allows("10.0.0.1", [10, 0, 0, 2].into()));
-    // Java's way to write it.
+    // Java's notation for the loopback address.
     assert!(allows(
         "0:0:0:0:0:0:0:1",
         IpAddr::V6(std::net::Ipv6Addr::LOCALHOST)
@@ -108,7 +108,7 @@ fn addresses_are_compared_as_such() {
 }
 
 #[test]
-fn a_role_allows_and_denies_what_it_is_named_for() {
+fn the_acls_of_a_role_apply_to_its_members() {
     let of_role = |line: &str| Acl {
         principal: "Role:team".to_owned(),
         ..topic(line)
@@ -138,7 +138,7 @@ fn a_role_allows_and_denies_what_it_is_named_for() {
 }
 
 #[test]
-fn every_resource_takes_the_wildcard_and_no_denial() {
+fn allow_every_needs_a_wildcard_grant_and_no_denial() {
     let every = |lines: &[&str]| {
         let (describe, topic) = (Operation::Describe, ResourceType::Topic);
         acls(lines).allow_every(&subject("alice"), &[], describe, topic)
@@ -163,7 +163,7 @@ fn every_resource_takes_the_wildcard_and_no_denial() {
 }
 
 #[test]
-fn any_resource_will_do_unless_a_denial_covers_it() {
+fn allow_any_needs_a_grant_that_no_denial_covers() {
     let any = |lines: &[&str]| {
         acls(lines).allow_any(
             &subject("alice"),
@@ -193,7 +193,7 @@ fn any_resource_will_do_unless_a_denial_covers_it() {
     ]));
 }
 
-/// A decision takes a microsecond in a release build, if the machine does nothing else.
+/// A decision takes about 1 µs in a release build on an idle machine.
 #[test]
 fn ten_thousand_acls_cost_no_more_than_a_few() {
     let of_teams = (0..10_000).map(|team| {
@@ -238,7 +238,7 @@ fn ten_thousand_acls_cost_no_more_than_a_few() {
     assert!(each <= Duration::from_micros(micros_max), "{each:?}");
 }
 
-/// One after the other, with no index.
+/// The reference implementation: a linear search without an index.
 fn slow(all: &BTreeSet<Acl>, subject: &Subject, operation: Operation, name: &str) -> (bool, bool) {
     let about: Vec<&Acl> = (all.iter())
         .filter(|acl| match acl.pattern {
@@ -285,7 +285,7 @@ fn any_acl() -> impl Strategy<Value = Acl> {
 
 proptest! {
     #[test]
-    fn decisions_are_those_of_a_search_through_all(
+    fn decisions_match_a_linear_search(
         all in prop::collection::btree_set(any_acl(), 0..30),
         gone in prop::collection::btree_set(any_acl(), 0..30),
         names in prop::collection::vec("[abé]{1,5}", 20),

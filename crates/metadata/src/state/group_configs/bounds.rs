@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_range_is_that_of_a_group_config() {
+    fn every_range_belongs_to_a_group_config() {
         for (name, _) in GROUP_RANGES {
             let mut configs = GROUP_CONFIGS.iter();
             assert!(configs.any(|config| config.name == name), "{name}");
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_group_may_set_is_as_in_kafka() {
+    fn the_default_bounds_match_kafka() {
         let bounds = Bounds::default();
         for (name, min, max) in [
             (SESSION_TIMEOUT_MS, 45_000, 60_000),
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_group_has_set_before_is_brought_within_the_bounds() {
+    fn existing_group_configs_are_clamped_to_the_bounds() {
         let mut image = Image::default();
         let set = [(SESSION_TIMEOUT_MS, "10000"), (SHARE_LOCKS_MAX, "900000")];
         let set = set.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_longer_than_the_pause_between_two_heartbeats() {
+    fn the_session_timeout_must_exceed_the_heartbeat_interval() {
         let config = Config {
             group_share_min_session_timeout_ms: 1,
             ..Config::default()

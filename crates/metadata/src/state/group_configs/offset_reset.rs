@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_as_iso_8601_has_them() {
+    fn durations_are_parsed_as_iso_8601() {
         let read = |text: &str| OffsetReset::parse(text);
         assert_eq!(read("earliest"), Some(OffsetReset::Earliest));
         assert_eq!(read("latest"), Some(OffsetReset::Latest));

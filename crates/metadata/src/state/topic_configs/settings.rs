@@ -104,9 +104,9 @@ pub struct TopicSettings {
     pub compression: Option<Compression>,
     /// `message.timestamp.type`
     pub timestamp_type: TimestampType,
-    /// Greatest difference of a record's timestamp before the broker's clock, ms.
+    /// How far a record's timestamp may be behind the broker's clock, in ms.
     pub timestamp_before_max_ms: i64,
-    /// Greatest difference of a record's timestamp after the broker's clock, ms.
+    /// How far a record's timestamp may be ahead of the broker's clock, in ms.
     pub timestamp_after_max_ms: i64,
     /// How the log is compacted, if it is.
     pub compaction: Option<Compaction>,
@@ -123,12 +123,14 @@ pub struct TopicSettings {
 }
 
 impl TopicSettings {
-    /// How many replicas of a partition must be alive for acks=all: `min.insync.replicas`, but never more than there are.
+    /// The number of live replicas that acks=all requires: `min.insync.replicas`, capped at
+    /// `replicas`.
     pub fn replicas_needed(&self, replicas: usize) -> usize {
         self.min_insync_replicas.min(replicas)
     }
 
-    /// How many replicas have to sync a record before it is shown; 0 where a majority is enough, which Raft waits for.
+    /// The number of replicas that must sync a record before consumers see it; 0 if Raft's majority
+    /// is enough.
     pub fn replicas_awaited(&self, replicas: usize) -> usize {
         let needed = self.replicas_needed(replicas);
         if needed > replicas / 2 + 1 { needed } else { 0 }

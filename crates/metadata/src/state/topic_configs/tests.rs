@@ -22,7 +22,7 @@ fn topic(configs: &[(&str, &str)]) -> Topic {
 }
 
 #[test]
-fn every_default_is_a_value_that_is_accepted_and_names_are_sorted_and_unique() {
+fn all_defaults_are_valid_and_names_are_sorted_and_unique() {
     for row in TOPIC_CONFIGS {
         assert_eq!(
             check_topic_config(row.name, row.default),
@@ -40,7 +40,7 @@ fn every_default_is_a_value_that_is_accepted_and_names_are_sorted_and_unique() {
 }
 
 #[test]
-fn what_can_be_altered_at_run_time_has_the_default_of_the_setting() {
+fn dynamic_configs_have_the_same_defaults_as_their_settings() {
     let config = Config::default();
     for row in TOPIC_CONFIGS.iter().chain(&*BROKER_CONFIGS) {
         assert_eq!(check_broker_config(row.broker_name, row.default), Ok(()));
@@ -52,7 +52,7 @@ fn what_can_be_altered_at_run_time_has_the_default_of_the_setting() {
 }
 
 #[test]
-fn what_drave_does_not_do_is_refused_by_name() {
+fn invalid_and_unsupported_values_are_refused_with_the_config_name() {
     for (name, value) in [
         ("cleanup.policy", "burn"),
         ("cleanup.policy", "delete,"),
@@ -90,7 +90,7 @@ fn what_drave_does_not_do_is_refused_by_name() {
 }
 
 #[test]
-fn no_record_has_to_be_cleaned_before_it_may_be() {
+fn the_minimum_compaction_lag_must_not_exceed_the_maximum() {
     let mut image = Image::default();
     let check = |configs: &[(&str, &str)], image: &Image| {
         check_together(&topic(configs).configs, image, &Config::default())
@@ -112,7 +112,7 @@ fn no_record_has_to_be_cleaned_before_it_may_be() {
 }
 
 #[test]
-fn brokers_take_only_dynamic_configs() {
+fn only_dynamic_broker_configs_can_be_altered() {
     assert_eq!(check_broker_config("log.retention.ms", "5"), Ok(()));
     let read_only = check_broker_config("num.partitions", "5").unwrap_err();
     assert!(read_only.message.contains("dynamically"));
@@ -130,7 +130,7 @@ fn brokers_take_only_dynamic_configs() {
 }
 
 #[test]
-fn a_configuration_has_defaults_of_topics() {
+fn the_static_configuration_provides_topic_defaults() {
     let mut config = Config::default();
     let set = config.topic_defaults.set("min.insync.replicas", "2");
     assert_eq!(set, Some(Ok(())));
@@ -143,7 +143,7 @@ fn a_configuration_has_defaults_of_topics() {
 }
 
 #[test]
-fn a_topic_overrides_its_broker_overrides_the_cluster_overrides_the_file() {
+fn config_precedence_is_topic_then_broker_then_cluster_then_file() {
     let mut config = Config {
         node_id: 1,
         ..Config::default()
@@ -188,7 +188,7 @@ fn a_topic_overrides_its_broker_overrides_the_cluster_overrides_the_file() {
 }
 
 #[test]
-fn a_compression_has_the_level_of_its_config() {
+fn each_codec_uses_its_configured_compression_level() {
     let of = |configs: &[(&str, &str)]| {
         TopicSettings::of(&topic(configs), &Image::default(), &Config::default()).compression
     };
@@ -212,7 +212,7 @@ fn a_compression_has_the_level_of_its_config() {
 }
 
 #[test]
-fn only_logs_with_the_policy_delete_have_a_retention() {
+fn retention_applies_only_with_the_delete_cleanup_policy() {
     let of = |configs: &[(&str, &str)]| {
         TopicSettings::of(&topic(configs), &Image::default(), &Config::default())
     };
@@ -240,7 +240,7 @@ fn only_logs_with_the_policy_delete_have_a_retention() {
 }
 
 #[test]
-fn a_cluster_that_is_being_upgraded_compacts_nothing_and_has_no_dead_letters() {
+fn compaction_and_dead_letter_configs_require_their_feature_levels() {
     let check = |name, value, level| check_level(name, value, FeatureLevel(level)).is_ok();
     assert!(!check("cleanup.policy", "delete,compact", 2));
     assert!(!check("log.cleanup.policy", "compact", 2));
@@ -252,7 +252,7 @@ fn a_cluster_that_is_being_upgraded_compacts_nothing_and_has_no_dead_letters() {
 }
 
 #[test]
-fn of_the_internal_topic_only_what_holds_for_coordinators_is_altered() {
+fn the_internal_topic_accepts_only_configs_that_do_not_affect_records() {
     let now = topic(&[("cleanup.policy", "compact")]).configs;
     let is_taken = |name, value| check_internal(&now, name, value).is_ok();
     assert!(is_taken("follower.replication.throttled.replicas", "0:1"));

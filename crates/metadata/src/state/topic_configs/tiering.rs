@@ -19,7 +19,7 @@ fn is_set(own: &Configs, name: &str) -> bool {
         .is_some_and(|it| it.eq_ignore_ascii_case("true"))
 }
 
-/// Whether a topic with these configs of its own has tiered storage enabled.
+/// Whether a topic with these overrides has tiered storage enabled.
 pub fn is_tiered(own: &Configs) -> bool {
     is_set(own, REMOTE_STORAGE_ENABLE)
 }
