@@ -22,15 +22,15 @@ use crate::scram::Hashing;
 
 /// The built-in user that bootstraps the other accounts. It can always authenticate.
 pub const ADMIN: &str = "admin";
-/// Of the admin's credential, and of those who are unknown. Kafka's default.
+/// PBKDF2 iterations for the admin's credential and for decoys. Kafka's default.
 const ITERATIONS: u32 = 4_096;
-/// Of the number that a salt is.
+/// Size of the number that a salt encodes.
 const SALT_BITS: u32 = 130;
 const PASSWORD_LENGTH_MIN: usize = 8;
 
 /// Looks up the credentials of the admin user, SCRAM users and delegation tokens.
 pub struct Accounts {
-    /// By mechanism; none without logins.
+    /// The admin's credential for each mechanism; empty if SASL is disabled.
     admin: Vec<(Mechanism, Credential)>,
     /// Recent authentication failures by client address.
     pub failures: Failures,
@@ -41,7 +41,7 @@ pub struct Accounts {
 impl Accounts {
     /// Reads the admin password from a file that other users must not be able to read.
     pub fn load(file: Option<&str>) -> anyhow::Result<Accounts> {
-        // Whoever guesses passwords is not to have every core.
+        // Password guessing must not occupy every core.
         let cores = available_parallelism().map_or(1, NonZero::get);
         let checking = Arc::new(Semaphore::new((cores / 2).max(1)));
         let Some(file) = file else {
@@ -123,8 +123,9 @@ pub fn of_token(image: &Image, id: &str, mechanism: Mechanism) -> Credential {
     Credential::of_password(mechanism, ITERATIONS, &salt, password.as_bytes())
 }
 
-/// The salt of a name that has none of its own. Before [`drave_metadata::state::feature_level::SECRET`] it follows from the
-/// cluster's id, which only those learn who have logged in.
+/// Derives the salt for a name that has no stored salt. Below
+/// [`drave_metadata::state::feature_level::SECRET`] it is derived from the cluster id, which only
+/// authenticated clients can read.
 fn salt_of(image: &Image, name: &str, mechanism: Mechanism) -> Vec<u8> {
     let secret = image.secret.as_ref().map(|secret| &*secret.0);
     let key = secret.unwrap_or(image.cluster_id.as_bytes());
@@ -136,7 +137,7 @@ fn random() -> Result<[u8; 32], Unspecified> {
     rand::fill(&mut bytes).map(|()| bytes)
 }
 
-/// A salt as Kafka's tools make it: a number of [`SALT_BITS`], with the digits 0 to z.
+/// Encodes a salt as Kafka's tools do: a number of [`SALT_BITS`] bits in base 36.
 fn salt(bytes: &[u8]) -> Vec<u8> {
     let mut number: Vec<u32> = bytes[..SALT_BITS.div_ceil(8) as usize]
         .iter()
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn salts_are_numbers_as_kafka_writes_them() {
+    fn salts_are_base_36_numbers_as_in_kafka() {
         let mut number = [0; 32];
         number[16] = 71;
         assert_eq!(salt(&number), b"1z");
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_admin_is_known_by_a_file_that_only_its_owner_reads() {
+    fn the_admin_password_is_loaded_only_from_a_private_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "a secret word\n").unwrap();
         let load = || Accounts::load(file.path().to_str());

@@ -25,7 +25,7 @@ pub struct CertificateAuthority {
 impl CertificateAuthority {
     /// Generates a CA with the display name `name`.
     pub fn new(name: &str, days: u32) -> anyhow::Result<CertificateAuthority> {
-        // Authorities are told apart by their names.
+        // CAs are identified by name, so the name must be unique.
         let mut params = params(&format!("{name} {:08x}", rand::random::<u32>()), days)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -56,8 +56,9 @@ impl CertificateAuthority {
         self.issuer.key().serialize_pem()
     }
 
-    /// Makes a key and a certificate for a broker, both in PEM, with the host names and addresses that clients connect to
-    /// and the URI by which the other brokers know it ([`super::peers::uri`]).
+    /// Issues a broker's key and certificate, both in PEM. The certificate has the host names and
+    /// addresses that clients connect to, and the URI that identifies the broker to its peers
+    /// ([`super::peers::uri`]).
     pub fn issue(
         &self,
         hosts: &[String],
@@ -181,7 +182,7 @@ impl CertificateAuthority {
     }
 }
 
-/// Serial numbers in a list of revoked certificates.
+/// Returns the serial numbers in a CRL.
 fn serials_in(list: Option<&str>) -> anyhow::Result<BTreeSet<Vec<u8>>> {
     let Some(list) = list else {
         return Ok(BTreeSet::new());
@@ -202,7 +203,7 @@ fn address(bytes: &[u8]) -> anyhow::Result<IpAddr> {
         .into())
 }
 
-/// Small, fast, and known to every client.
+/// Generates a key of a type that is small, fast, and supported by every client.
 fn new_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
@@ -210,7 +211,7 @@ fn new_key() -> Result<KeyPair, rcgen::Error> {
 fn params(name: &str, days: u32) -> anyhow::Result<CertificateParams> {
     let mut params = CertificateParams::new([])?;
     params.distinguished_name.push(DnType::CommonName, name);
-    // Clocks that are behind take it, too.
+    // Backdated, so that hosts whose clocks are behind accept the certificate.
     let (year, month, day) = date(-1)?;
     params.not_before = date_time_ymd(year, month, day);
     let (year, month, day) = date(days.into())?;
@@ -218,7 +219,7 @@ fn params(name: &str, days: u32) -> anyhow::Result<CertificateParams> {
     Ok(params)
 }
 
-/// Year, month and day in so many days.
+/// The year, month and day that is `days` from today.
 fn date(days: i64) -> anyhow::Result<(i32, u8, u8)> {
     let now = DateTime::from_timestamp(UnixTime::now().as_secs() as i64, 0);
     let end = now.and_then(|now| now.checked_add_signed(TimeDelta::try_days(days)?));

@@ -20,9 +20,9 @@ use super::accounts::ADMIN;
 use super::login::Roles;
 use crate::audit::recorder::Recorder;
 
-/// The type of principal that brokers have.
+/// The principal type of brokers.
 const BROKER: &str = "Broker:";
-/// The same denial is logged once in this time.
+/// An identical denial is logged at most once per this interval.
 const DENIAL_LOGGED_AGAIN: Duration = Duration::from_secs(60);
 
 /// A resource that ACLs protect.
@@ -36,7 +36,7 @@ pub enum Resource<'a> {
     TransactionalId(&'a str),
     /// A delegation token, by id.
     DelegationToken(&'a str),
-    /// Type and name, as `User:alice`.
+    /// A user, by principal, such as `User:alice`.
     User(&'a str),
     /// The cluster, for administrative operations.
     Cluster,
@@ -66,9 +66,9 @@ pub struct Authorizer {
     is_configured: bool,
     caught_up: Once,
     announced: Once,
-    /// Type and name, as `User:alice`.
+    /// Principals, such as `User:alice`.
     super_users: BTreeSet<String>,
-    /// Whether everybody may do everything to resources without ACLs.
+    /// Whether all operations are allowed on resources without ACLs.
     allows_without_acls: bool,
     /// Whether topics are created when they are first used.
     creates_topics: bool,
@@ -123,8 +123,8 @@ impl Authorizer {
         self.is_configured || !self.is_open()
     }
 
-    /// Whether requests need no checks at all. `has_caught_up` tells whether the image has all ACLs
-    /// from before this broker started, and is called only until it does.
+    /// Whether requests need no checks at all. `has_caught_up` returns whether the image has all
+    /// ACLs from before this broker started, and is called only until it does.
     pub fn allows_everything(&self, has_caught_up: impl FnOnce() -> bool) -> bool {
         if self.mode == AuthorizerMode::Auto && !self.caught_up.is_completed() {
             if !has_caught_up() {
@@ -139,7 +139,7 @@ impl Authorizer {
         self.mode() == AuthorizerMode::Off
     }
 
-    /// Requests that were denied, or would have been.
+    /// Number of requests that were denied, or would have been outside audit mode.
     pub fn denied(&self) -> u64 {
         self.denials.count.load(Ordering::Relaxed)
     }
@@ -172,7 +172,7 @@ impl Authorizer {
         }))
     }
 
-    /// Denials that a client has asked for are noted.
+    /// Authorizes an operation. A denial is logged and audited only if `is_asked` is set.
     fn allows(
         &self,
         subject: &Subject,
@@ -204,7 +204,7 @@ impl Authorizer {
         false
     }
 
-    /// Whether an ACL allows it in so many words.
+    /// Whether an ACL explicitly allows the operation.
     fn has_acl(&self, subject: &Subject, operation: Operation, resource: Resource<'_>) -> bool {
         let image = self.image.borrow();
         let roles = image.roles.of(&subject.principal);
@@ -212,9 +212,9 @@ impl Authorizer {
         matches!(answer, Answer::Allowed(_))
     }
 
-    /// Whether there may be a topic to which the operation is allowed.
+    /// Whether the operation may be allowed on at least one topic.
     fn allows_any_topic(&self, subject: &Subject, operation: Operation) -> bool {
-        // Kafka asks for a name that nobody has.
+        // Like Kafka, first check a placeholder name that has no ACLs of its own.
         self.allows(subject, operation, Resource::Topic("hardcode"), false) || {
             let image = self.image.borrow();
             let roles = image.roles.of(&subject.principal);
@@ -368,7 +368,7 @@ impl Permissions {
     }
 }
 
-/// Counts and logs denials, each once in [`DENIAL_LOGGED_AGAIN`].
+/// Counts denials, and logs each at most once per [`DENIAL_LOGGED_AGAIN`].
 #[derive(Default)]
 struct Denials {
     count: AtomicU64,
@@ -379,7 +379,7 @@ struct Denials {
 struct Logged {
     since: Option<Instant>,
     denials: HashSet<String>,
-    /// Others in the same time.
+    /// Number of denials whose log lines were suppressed in this interval.
     withheld: u64,
 }
 
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_acl_allows_is_denied_to_all_but_super_users() {
+    fn operations_without_an_allow_acl_are_denied_except_to_super_users() {
         let authorizer = authorizer(AuthorizerMode::On, |config| {
             config.super_users = Some("User:root; User:bob".to_owned());
         });
@@ -499,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn acls_count_where_clients_have_to_prove_who_they_are() {
+    fn acls_are_enforced_by_default_if_client_certificates_are_required() {
         let mode = |client_auth| {
             mode_of(&Config {
                 listener_security_protocol: SecurityProtocol::Ssl,
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn an_audit_denies_nothing_and_counts() {
+    fn audit_mode_counts_denials_without_enforcing_them() {
         let audit = authorizer(AuthorizerMode::Audit, |_| ());
         assert!(rights(&audit, "eve").may(Operation::Read, ORDERS));
         assert_eq!(audit.denied(), 1);
@@ -524,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_without_acls_can_be_open() {
+    fn allow_everyone_if_no_acl_found_opens_only_resources_without_acls() {
         let open = authorizer(AuthorizerMode::On, |config| {
             config.allow_everyone_if_no_acl_found = true;
         });

@@ -41,7 +41,8 @@ impl Expiry {
     }
 }
 
-/// Days until the certificate of each keystore expires. Of listeners that share one, the earliest.
+/// Days until the certificate of each keystore expires. If listeners share a keystore, the earliest
+/// expiry applies.
 pub fn days_left(expiries: &[Arc<Expiry>]) -> BTreeMap<String, f64> {
     let mut all = BTreeMap::new();
     for expiry in expiries {

@@ -12,7 +12,7 @@ use drave_storage::Unpoisoned;
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// An address begins anew after this time without a failure.
+/// The backoff of an address is reset after this time without a failure.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 
 /// Authentication failures by address. Two addresses can share a slot, and thus a delay.
@@ -46,7 +46,7 @@ impl Failures {
     }
 }
 
-/// What belongs to one client: an IPv4 address, or the 64 bits of an IPv6 network.
+/// Identifies a client by its IPv4 address, or by its IPv6 /64 prefix.
 fn network(address: IpAddr) -> u64 {
     match address.to_canonical() {
         IpAddr::V4(address) => u32::from(address).into(),
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_waits_longer_each_time_until_it_stops() {
+    fn the_delay_doubles_with_each_failure_and_resets_when_idle() {
         let (failures, mut now) = (Failures::default(), Instant::now());
         let address: IpAddr = [192, 0, 2, 1].into();
         let ms = |ms| Duration::from_millis(ms);
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_with_many_addresses_of_its_network_is_one() {
+    fn addresses_in_one_ipv6_prefix_count_as_one_client() {
         let network = |address: &str| network(address.parse().unwrap());
         assert_eq!(network("2001:db8::1"), network("2001:db8::ffff:1"));
         assert_ne!(network("2001:db8::1"), network("2001:db8:0:1::1"));

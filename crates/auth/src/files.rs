@@ -129,7 +129,7 @@ fn stamp(metadata: &fs::Metadata) -> (i64, i64, u64) {
     (metadata.ctime(), metadata.ctime_nsec(), metadata.ino())
 }
 
-/// Follows files from their present state on.
+/// Watches files for changes from their current state.
 pub(crate) async fn follow(
     files: Vec<PathBuf>,
     interval: Duration,

@@ -24,7 +24,7 @@ fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn messages_of_scram() {
+fn arbitrary_scram_messages_cause_no_panic() {
     let salted = ScramHash::Sha256.salted("pencil", b"salt", 4_096);
     let credential = Credential::of_salted(Mechanism::Sha256, 4_096, b"salt", &salted);
     let good = texts(&[
@@ -51,8 +51,8 @@ fn messages_of_scram() {
 }
 
 #[test]
-fn messages_and_tokens_of_oauth() {
-    // An example of RFC 8037: anybody can sign with it.
+fn arbitrary_oauth_messages_and_tokens_cause_no_panic() {
+    // The example key of RFC 8037, whose private part is public.
     let (secret, public) = (
         "302e020100300506032b6570042204209d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60",
         "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo",
@@ -96,7 +96,7 @@ fn messages_and_tokens_of_oauth() {
 }
 
 #[test]
-fn rules_for_names_and_what_they_are_applied_to() {
+fn arbitrary_principal_mapping_rules_and_names_cause_no_panic() {
     let good = texts(&[
         "RULE:^CN=(.*?),OU=(.*?),O=(.*?),C=(.*?)$/$1@$2/L,DEFAULT",
         r"RULE:^CN=(.*?),.*$/\$1\a\\/U, RULE:.*/x/",
@@ -104,7 +104,7 @@ fn rules_for_names_and_what_they_are_applied_to() {
     ]);
     let rules = |text| PrincipalRules::parse(text).unwrap();
     let known = rules("RULE:^CN=([^,]*),OU=(é|.)*,.*$/$1$2/L,RULE:.*/x$0y/U");
-    // Compiling a pattern takes long.
+    // Fewer cases, because compiling a pattern is slow.
     hunt("principal rules", &good, CASES / 20, |text| {
         let text = String::from_utf8_lossy(text);
         known.apply(&text);
@@ -116,7 +116,7 @@ fn rules_for_names_and_what_they_are_applied_to() {
 }
 
 #[test]
-fn subjects_of_certificates() {
+fn arbitrary_certificate_subjects_cause_no_panic() {
     let names = ["alice", "kafka-1.example.com"];
     let good = names.map(|name| {
         let issued = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
@@ -130,7 +130,7 @@ fn subjects_of_certificates() {
 }
 
 #[test]
-fn names_and_hosts_in_acls() {
+fn arbitrary_acl_names_and_hosts_cause_no_panic() {
     let good = texts(&[
         "orders",
         "ordersé😀",

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::scram;
 
-/// A client may log in again after this time, as in Kafka.
+/// Minimum time before a client may re-authenticate, as in Kafka.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether an API is available before authentication.
@@ -35,7 +35,7 @@ pub enum Rule {
     Private,
     /// The connection is not private, so only mechanisms that don't reveal a secret are accepted.
     Readable,
-    /// By the mechanisms of `sasl.enabled.mechanisms`, whether or not the connection is private.
+    /// Only the mechanisms in `sasl.enabled.mechanisms`, whether or not the connection is private.
     Only([Option<Mechanism>; Mechanism::ALL.len()]),
 }
 
@@ -73,7 +73,7 @@ pub struct Proof {
     pub roles: Roles,
 }
 
-/// Principals of roles, as `Role:billing`.
+/// Role principals, such as `Role:billing`.
 pub(crate) type Roles = Arc<[String]>;
 
 impl Proof {
@@ -102,21 +102,21 @@ pub enum Basis {
     Token(Arc<str>),
 }
 
-/// Somebody who has logged in.
+/// The session of an authenticated client.
 struct Session {
     proof: Proof,
-    /// With Kafka's type, as ACLs name it.
+    /// The principal including its type, as ACLs name it.
     principal: Arc<str>,
     mechanism: Option<Mechanism>,
     since: Instant,
-    /// When the client has to prove it again (KIP-368).
+    /// The deadline for re-authentication (KIP-368).
     until: Option<Instant>,
 }
 
 /// The authentication state of one connection.
 pub struct Login {
     rule: Rule,
-    /// Who the client is by its certificate.
+    /// The principal from the client's certificate.
     certified: Option<Arc<str>>,
     progress: Mutex<Progress>,
     proven: Notify,
@@ -124,15 +124,15 @@ pub struct Login {
 
 struct Progress {
     step: Step,
-    /// What the client has chosen last.
+    /// The mechanism that the client chose last.
     mechanism: Option<Mechanism>,
-    /// Whether its messages come without Kafka's headers.
+    /// Whether the client sends raw SASL tokens, without Kafka's request headers.
     is_bare: bool,
     session: Option<Session>,
 }
 
 impl Progress {
-    /// Whether the client has logged in, is not about to do so again, and needs not.
+    /// Whether the client is authenticated, is not re-authenticating, and has an unexpired session.
     fn is_current(&self, now: Instant) -> bool {
         let session = self.session.as_ref();
         let is_over = session
@@ -183,7 +183,7 @@ impl Login {
 
     /// Whether the client must still authenticate or re-authenticate.
     pub fn is_missing(&self) -> bool {
-        // The clock is only asked where somebody logs in: this is on the way of every request.
+        // This runs for every request, so read the clock only if SASL is enabled.
         self.rule != Rule::Nobody && !(self.progress.lock().unpoisoned()).is_current(Instant::now())
     }
 
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn before_a_login_only_the_login_is_handled() {
+    fn only_authentication_apis_are_allowed_before_authentication() {
         let login = Login::new(Rule::Private);
         let allowed = |api: ApiKey| login.refuses(api as i16).is_none();
         assert!(allowed(ApiKey::ApiVersions) && allowed(ApiKey::SaslAuthenticate));
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_that_ends_can_be_renewed_by_the_same_user() {
+    fn an_expiring_session_can_be_renewed_only_by_the_same_user() {
         let login = Login::new(Rule::Private);
         assert!(login.choose(Mechanism::Plain));
         let minute = Duration::from_secs(60);
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn no_password_is_asked_for_where_others_can_read_it() {
+    fn only_scram_is_offered_on_a_connection_that_is_not_private() {
         let names = |rule| {
             Login::new(rule)
                 .mechanisms()

@@ -82,7 +82,7 @@ impl Provider {
         let claims = token.claims()?;
         let lifetime = self.expected.check(&claims, get_current_timestamp())?;
         let name = claims.get(&self.name_claim).and_then(Value::as_str);
-        // As Java trims. Trimming Unicode spaces too would give two users one principal.
+        // Trim as Java does. Trimming Unicode spaces too would give two users one principal.
         let name = name.map(|name| name.trim_matches(|it: char| it <= ' '));
         let name = name.filter(|name| !name.trim().is_empty());
         let name = name.ok_or_else(|| Refused::Claim(self.name_claim.clone()))?;

@@ -31,7 +31,7 @@ use super::expiry::Expiry;
 use super::files::{self, Watched};
 use crate::audit::recorder::Recorder;
 
-/// The URI that a broker's certificate has to have. `cluster` is the id as clients see it.
+/// The URI that a broker's certificate must contain. `cluster` is the id as clients see it.
 pub fn uri(broker: u32, cluster: Option<&str>) -> String {
     match cluster {
         Some(cluster) => format!("drave:cluster/{cluster}/broker/{broker}"),
@@ -97,7 +97,7 @@ impl Stores {
     }
 }
 
-/// What new connections use, on both ends.
+/// The TLS state for new inbound and outbound connections.
 struct Keys {
     identity: Identity,
     trust: Arc<Trust>,
@@ -122,8 +122,8 @@ impl Keys {
         })
     }
 
-    /// Whether `trust` drops the CA of a certificate that works, which is taken for a mistake. A
-    /// revocation is deliberate.
+    /// Whether `trust` drops the CA of a working certificate, which is treated as a mistake. A
+    /// revocation is treated as deliberate.
     fn is_locked_out_by(&self, trust: &Trust) -> bool {
         let verify = |trust| self.identity.verify(trust, Purpose::Client);
         let is_refused = verify(trust).is_err_and(|it| !matches!(it.reason, Reason::Revoked(_)));
@@ -131,7 +131,7 @@ impl Keys {
     }
 }
 
-/// Refused peers that wait for the audit task.
+/// Maximum number of rejected peers queued for the audit task.
 const REFUSALS_QUEUED_MAX: usize = 1_024;
 
 /// Secures the connections between this broker and the others.

@@ -16,7 +16,7 @@ thread_local! {
     pub(crate) static PARSED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// The functions of a mechanism.
+/// The cryptographic functions of a mechanism.
 pub trait Hashing {
     /// Computes the digest.
     fn hash(self, bytes: &[u8]) -> Vec<u8>;
@@ -145,9 +145,9 @@ pub enum Refused {
 pub struct First<'a> {
     /// The unescaped user name.
     pub user: String,
-    /// Whether `user` is the id of a delegation token, as Kafka's clients say it (`tokenauth`).
+    /// Whether `user` is the id of a delegation token (Kafka's `tokenauth` extension).
     pub by_token: bool,
-    /// What the client will repeat, encoded, in its last message.
+    /// The GS2 header, which the client repeats in base64 in its final message.
     header: &'a str,
     bare: &'a str,
     nonce: &'a str,
@@ -161,7 +161,7 @@ impl<'a> First<'a> {
         let (binding, authorized, bare) = (parts.next(), parts.next(), parts.next());
         let bare = bare.ok_or(Refused::Malformed)?;
         let authorized = authorized.unwrap_or_default();
-        // No channel is bound (`p=…`), and nobody acts as another user.
+        // Channel binding (`p=…`) and acting as another user are not supported.
         if !matches!(binding, Some("n" | "y"))
             || !(authorized.is_empty() || authorized.starts_with("a="))
         {
@@ -176,7 +176,7 @@ impl<'a> First<'a> {
         let acts_as_other = authorized
             .strip_prefix("a=")
             .is_some_and(|name| unescape(name).as_ref() != Some(&user));
-        // Another extension would be one that the client relies on.
+        // Reject other extensions, because the client may rely on them.
         let by_token = match fields.next() {
             None | Some("tokenauth=false") => false,
             Some("tokenauth=true") => true,
@@ -221,7 +221,7 @@ impl<'a> First<'a> {
     }
 }
 
-/// Names have `,` and `=` escaped.
+/// Decodes the escapes for `,` and `=` in a name.
 pub(crate) fn unescape(name: &str) -> Option<String> {
     let mut parts = name.split('=');
     let mut plain = parts.next()?.to_owned();
@@ -252,14 +252,15 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// Checks the client's last message. Returns the user, and the message that proves the server to the client.
+    /// Verifies the client's final message. Returns the user, and the message that authenticates
+    /// the server to the client.
     pub fn finish(self, message: &[u8]) -> Result<(String, String), Refused> {
         let text = std::str::from_utf8(message).map_err(|_| Refused::Malformed)?;
         let (signed, proof) = text.rsplit_once(",p=").ok_or(Refused::Malformed)?;
         let mut fields = signed.split(',');
         let header = fields.next().and_then(|field| field.strip_prefix("c="));
         let nonce = fields.next().and_then(|field| field.strip_prefix("r="));
-        // librdkafka before 2.6.1 sends its own part twice, and the whole of the server's all the same.
+        // librdkafka before 2.6.1 sends its own nonce again before the combined nonce.
         let is_ours = nonce.is_some_and(|nonce| {
             nonce == self.nonce || nonce.strip_prefix(&*self.client_nonce) == Some(&*self.nonce)
         });
@@ -314,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn the_example_of_the_standard_is_answered_as_it_says() {
+    fn the_server_reproduces_the_example_of_rfc_7677() {
         let (exchange, answer) = begin(FIRST);
         let expected = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
         assert_eq!(answer, expected);
@@ -326,10 +327,10 @@ mod tests {
     }
 
     #[test]
-    fn another_password_nonce_or_header_is_refused() {
+    fn a_wrong_password_nonce_or_header_is_rejected() {
         let finish = |last: String| begin(FIRST).0.finish(last.as_bytes()).map(|_| ());
         assert_eq!(finish(LAST.replace("p=dH", "p=dG")), Err(Refused::Wrong));
-        // Another nonce of the client's, or none of the server's.
+        // The client's nonce is wrong, or the server's nonce is missing.
         assert_eq!(
             finish(LAST.replace("r=rO", "r=xO")),
             Err(Refused::Malformed)
@@ -345,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_server_understands_is_a_first_message() {
+    fn a_malformed_or_unsupported_first_message_is_rejected() {
         let user = |first: &str| First::parse(first.as_bytes()).map(|first| first.user);
         assert_eq!(user("y,a=a=2Cb,n=a=2Cb,r=x"), Ok("a,b".to_owned()));
         assert_eq!(user("n,,n=a=3D,r=x"), Ok("a=".to_owned()));

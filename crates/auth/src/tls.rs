@@ -31,7 +31,7 @@ use super::files::{self, Watched};
 /// Time for a client to complete the handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// What new connections use.
+/// The TLS state for new connections.
 struct Served {
     identity: Identity,
     trust: Option<Arc<Trust>>,
@@ -67,7 +67,7 @@ impl Served {
 /// Accepts TLS connections.
 pub struct Tls {
     settings: TlsSettings,
-    /// The host that clients are told to connect to.
+    /// The advertised host name.
     advertised: String,
     watched: Watched,
     served: ArcSwap<Served>,
@@ -180,8 +180,8 @@ impl Tls {
         accepted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// The response to the ClientHello costs the most. Another thread computes it, so that many
-    /// handshakes do not delay requests. A silent client holds no turn.
+    /// Responding to the ClientHello is the most expensive step. It runs on another thread, so that
+    /// many handshakes do not delay requests. A silent client holds no permit.
     async fn shake_hands(
         &self,
         stream: TcpStream,

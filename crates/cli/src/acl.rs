@@ -21,7 +21,7 @@ use serde_json::json;
 use super::Connect;
 use super::output::{OutputArgs, print_done, print_list};
 
-/// Kafka's numbers in filters.
+/// Kafka's codes for the fields of ACL filters.
 const ANYTHING: i8 = 1;
 const MATCH: i8 = 2;
 
@@ -174,7 +174,7 @@ impl FromStr for Pattern {
         if name.is_empty() {
             return Err(expected.to_owned());
         }
-        // ACLs have users with their type, as principals.
+        // ACLs name users as principals, including the type.
         let name = match of {
             ResourceType::User if name != ANY => user(name)?,
             _ => name.to_owned(),
@@ -379,7 +379,7 @@ async fn remove(rule: Rule) -> anyhow::Result<()> {
     print_done(rule.output, &format!("removed {removed} ACLs"), done)
 }
 
-/// All ACLs, or those about a resource.
+/// Lists all ACLs, or the ACLs of one resource.
 async fn describe(cluster: &Cluster, about: Option<&Pattern>) -> anyhow::Result<Vec<Acl>> {
     let of = about.map_or(ANYTHING, |resource| resource.of.number());
     let request = DescribeAclsRequest::default()
@@ -427,7 +427,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resources_are_read_as_they_are_shown() {
+    fn resource_patterns_round_trip_through_text() {
         for text in [
             "topic:orders",
             "group:team.*",

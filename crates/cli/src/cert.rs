@@ -136,7 +136,7 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
         CertCommand::Ca { out, days, output } => {
             let authority = CertificateAuthority::new("drave", days)?;
             fs::create_dir_all(&out).with_context(|| out.display().to_string())?;
-            // First the key, which is never replaced.
+            // Write the key first, because an existing key is never replaced.
             let key = out.join(KEY);
             create(&key, &authority.key())?;
             let certificate = out.join(CERTIFICATE);
@@ -193,7 +193,7 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
                 let renewed = authority.renew(&text::read_file(file)?, list.as_deref(), days);
                 renewed.with_context(|| file.display().to_string())
             };
-            // All or none.
+            // Renew all files or none.
             let renewed = files
                 .iter()
                 .map(renew)
@@ -232,7 +232,7 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
     }
 }
 
-/// Reads the files that `drave cert ca` has made.
+/// Reads the files that `drave cert ca` created.
 fn authority(folder: &Path) -> anyhow::Result<CertificateAuthority> {
     let read = |name| {
         let file = folder.join(name);
@@ -242,7 +242,7 @@ fn authority(folder: &Path) -> anyhow::Result<CertificateAuthority> {
     authority.with_context(|| folder.display().to_string())
 }
 
-/// Writes a file that only its owner reads, unless there is one.
+/// Creates a file that only its owner can read. Fails if the file exists.
 fn create(path: &Path, text: &str) -> anyhow::Result<()> {
     let mut options = OpenOptions::new();
     let file = options.write(true).create_new(true).mode(0o600).open(path);
@@ -250,12 +250,12 @@ fn create(path: &Path, text: &str) -> anyhow::Result<()> {
     written.with_context(|| path.display().to_string())
 }
 
-/// Writes a file that may be there already, and that brokers may read at any time.
+/// Creates or replaces a file atomically, because brokers may read it at any time.
 fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
     let new = path.with_extension("new");
     fs::remove_file(&new).ok();
     create(&new, text)?;
-    // Whoever could read it goes on reading it.
+    // Preserve the owner and the permissions.
     if let Ok(before) = fs::metadata(path) {
         let owner = (Some(before.uid()), Some(before.gid()));
         chown(&new, owner.0, owner.1).with_context(|| path.display().to_string())?;

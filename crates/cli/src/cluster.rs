@@ -183,7 +183,7 @@ async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `drave cluster health`. An error while asking counts as not available.
+/// Runs `drave cluster health`. A failed request counts as not available.
 async fn health(connect: &Connect, output: OutputArgs) -> anyhow::Result<ExitCode> {
     let asked = connect.run(async |cluster| overview(cluster).await).await;
     let (health, reasons) = match asked {

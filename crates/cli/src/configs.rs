@@ -35,7 +35,7 @@ pub struct ConfigArgs {
     output: OutputArgs,
 }
 
-/// Shows the configs of brokers that are not at their defaults, or changes some.
+/// Shows the broker configs that differ from their defaults, or alters configs.
 pub(crate) async fn run(args: ConfigArgs) -> anyhow::Result<()> {
     let owner = args.broker.map_or(Owner::Brokers, Owner::Broker);
     let connect = args.connect.clone();

@@ -46,9 +46,10 @@ pub struct Connect {
 
 impl FromArgMatches for Connect {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Connect, clap::Error> {
-        // It can be given before the subcommand, too.
+        // `--profile` can also precede the subcommand.
         let profile: Option<&Profile> = matches.get_one("profile");
-        // An option is stronger than a profile, and a variable is if the profile comes from a variable as well.
+        // A flag overrides the profile. An environment variable overrides it only if the profile
+        // also comes from a variable.
         let profile_source = matches.value_source("profile");
         let is_stronger = |id| match matches.value_source(id) {
             None | Some(ValueSource::DefaultValue) => false,
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_counts_wherever_it_is_given_and_options_are_stronger() {
+    fn a_profile_applies_in_any_position_and_flags_override_it() {
         let file = tempfile::NamedTempFile::with_suffix(".toml").unwrap();
         std::fs::write(&file, "bootstrap = \"kafka:1\"\n").unwrap();
         let file = file.path().to_str().unwrap();

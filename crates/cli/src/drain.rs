@@ -23,7 +23,7 @@ use super::{unsafe_change, waiting};
 
 const POLL: Duration = Duration::from_millis(500);
 
-/// Kafka's config that keeps new replicas from a broker.
+/// Kafka's config that excludes a broker from new replica placements.
 const CORDONED: &str = "cordoned.log.dirs";
 const BROKER_RESOURCE: i8 = 4;
 const DELETE: i8 = 1;
@@ -102,14 +102,14 @@ pub(crate) async fn begin(cluster: &Cluster, broker: i32) -> anyhow::Result<()> 
         .map_err(unsafe_change::or_other)
 }
 
-/// Waits until the broker has no replicas. Returns how many have left it.
+/// Waits until the broker has no replicas. Returns how many were moved away.
 pub(crate) async fn follow(cluster: &Cluster, broker: i32) -> anyhow::Result<usize> {
     let (mut moved, mut most) = (0, 0);
     loop {
         let mut leaving = moving::leaving(cluster, broker).await?;
         if leaving == 0 {
             moved += std::mem::take(&mut most);
-            // Meanwhile somebody may have cancelled a move, or begun one to this broker.
+            // An operator may have cancelled a reassignment, or started one to this broker.
             begin(cluster, broker).await?;
             leaving = moving::leaving(cluster, broker).await?;
         }

@@ -12,7 +12,7 @@ use super::output::{OutputArgs, print_list};
 #[derive(Default, Serialize)]
 struct Feature {
     name: String,
-    /// Levels that the broker which was asked supports.
+    /// Levels that the responding broker supports.
     supported: Option<(i16, i16)>,
     /// Level of the cluster; `None` if the feature is not in use.
     level: Option<i16>,

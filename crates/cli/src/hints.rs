@@ -15,7 +15,7 @@ use super::doctor;
 use super::explained::client_error;
 use super::output::print_message;
 
-/// For the list of topics.
+/// Timeout for listing the topics.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints a hint for the error, at most once per process, because one fault may fail several steps

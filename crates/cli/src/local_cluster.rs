@@ -21,12 +21,12 @@ use serde::{Deserialize, Serialize};
 use super::local_bucket;
 use super::secrets::Secrets;
 
-/// Says in the directory of a cluster that brokers are to be started.
+/// A file in the cluster's directory that requests a restart of exited brokers.
 const START_FILE: &str = "start";
 /// Distance between the ports of two brokers.
 const PORTS_PER_NODE: u16 = 10;
 
-/// Of this program's own requests.
+/// Retry timeout for this command's own requests.
 const CLIENT_RETRY: Duration = Duration::from_secs(30);
 
 /// A process that was killed holds its ports for a moment.
@@ -81,12 +81,12 @@ impl Process {
         start_time(self.pid) == Some(self.started)
     }
 
-    /// Sends a signal, unless the process has ended.
+    /// Sends a signal, unless the process has exited.
     pub(crate) fn signal(&self, signal: Signal) {
         if self.is_alive()
             && let Some(pid) = i32::try_from(self.pid).ok().and_then(Pid::from_raw)
         {
-            // Fails if the process has ended meanwhile.
+            // Fails if the process has exited in the meantime.
             kill_process(pid, signal).ok();
         }
     }
@@ -133,7 +133,7 @@ impl Directory {
         (1..).take_while(has_data).count() as u32
     }
 
-    /// Reads `cluster.json`. The processes may have ended.
+    /// Reads `cluster.json`. The processes may have exited.
     pub(crate) fn running(&self) -> anyhow::Result<Option<Running>> {
         match std::fs::read(self.file()) {
             Ok(bytes) => {
@@ -169,7 +169,7 @@ pub(crate) struct Plan {
     pub(crate) base_port: u16,
     /// Keys and passwords, if the cluster requires authentication.
     pub(crate) secrets: Option<Secrets>,
-    /// Whether the brokers continue to run after this process has ended.
+    /// Whether the brokers continue to run after this process has exited.
     pub(crate) detach: bool,
 }
 
@@ -243,7 +243,7 @@ impl Plan {
         }
         let (missing, patience) = match &partial {
             None => ((1..=self.nodes).collect(), Duration::ZERO),
-            // Who looks after them starts them.
+            // The supervisor starts the missing brokers.
             Some(partial) if partial.running.is_supervised() => (Vec::new(), Duration::ZERO),
             Some(partial) => (partial.missing.clone(), PORTS_FREED_AFTER),
         };
@@ -258,7 +258,7 @@ impl Plan {
         Ok(partial)
     }
 
-    /// The cluster if a part of it runs. Fails if all of it does.
+    /// Returns the cluster if only some brokers are running. Fails if all are.
     fn partial(&self) -> anyhow::Result<Option<Partial>> {
         let Some(mut running) = self.directory.running()? else {
             return Ok(None);
@@ -390,7 +390,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pid_that_is_used_again_is_not_taken_for_ours() {
+    fn a_reused_pid_is_not_mistaken_for_a_broker() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let process = Process::new(1, child.id()).unwrap();
         assert!(process.is_alive());
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_another_size_is_refused() {
+    fn a_directory_with_a_different_broker_count_is_rejected() {
         let data = tempfile::tempdir().unwrap();
         for node in 1..=3 {
             std::fs::create_dir_all(data.path().join(format!("node-{node}/data"))).unwrap();
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_in_use_is_refused_by_number() {
+    fn the_error_for_a_port_in_use_names_the_port() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
         let data = tempfile::tempdir().unwrap();

@@ -122,7 +122,7 @@ pub(crate) fn ascii_controls(json: &str) -> Cow<'_, str> {
     json.chars().map(escape).collect::<String>().into()
 }
 
-/// Prints what a command has done: a sentence, or a JSON value.
+/// Prints the result of a command, as a sentence or as a JSON value.
 pub(crate) fn print_done(output: OutputArgs, sentence: &str, value: Value) -> anyhow::Result<()> {
     match output.output {
         Output::Table => print_line(sentence),
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_terminal_obeys_no_name() {
+    fn control_characters_in_names_are_escaped() {
         assert_eq!(printable("a\u{1b}[2Jb\nc"), "a\\u{1b}[2Jb\\nc");
         assert_eq!(printable("Grüße"), "Grüße");
         let shown = table(&["GROUP"], [vec!["x\u{1b}]0;\u{7}".to_owned()]]).trim_fmt();
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cause_is_told_once() {
+    fn a_cause_is_printed_only_once() {
         let missing = std::io::Error::other("no such file");
         let error = anyhow::Error::new(missing).context("config: no such file");
         assert_eq!(
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn one_is_not_many() {
+    fn count_uses_the_singular_only_for_1() {
         assert_eq!(
             [count(0, "topic"), count(1, "topic")],
             ["0 topics", "1 topic"]

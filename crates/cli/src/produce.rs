@@ -208,7 +208,7 @@ async fn copy_input(
     Ok(())
 }
 
-/// Shows a progress bar if the input is not typed and standard error is a terminal.
+/// Shows a progress bar if the input is not interactive and standard error is a terminal.
 fn progress_bar(args: &ProduceArgs) -> ProgressBar {
     let typed = args.file.is_none() && std::io::stdin().is_terminal();
     if typed || !std::io::stderr().is_terminal() {

@@ -33,7 +33,7 @@ struct ProducerLine {
     epoch: i32,
     last_sequence: i32,
     last_write_ms: i64,
-    /// First offset of its open transaction.
+    /// First offset of the producer's open transaction.
     transaction_from: Option<i64>,
 }
 
@@ -46,7 +46,7 @@ pub async fn run(args: ProducersArgs) -> anyhow::Result<()> {
 }
 
 async fn print(cluster: &Cluster, args: &ProducersArgs) -> anyhow::Result<()> {
-    // A topic that does not exist is no reason to wait.
+    // Fail immediately if the topic does not exist.
     cluster.leaders_with_retry(&args.topic).await?;
     let attempt = || producers(cluster, &args.topic);
     let mut lines = cluster.retry(cluster.retry_timeout(), attempt).await?;
@@ -72,7 +72,7 @@ async fn print(cluster: &Cluster, args: &ProducersArgs) -> anyhow::Result<()> {
     })
 }
 
-/// Asks the leaders of all partitions.
+/// Requests the producers from the leaders of all partitions.
 async fn producers(cluster: &Cluster, topic: &str) -> Result<Vec<ProducerLine>, ClientError> {
     let mut by_leader: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
     for (partition, leader) in (0..).zip(cluster.all_leaders(topic, false).await?) {

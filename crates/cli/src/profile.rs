@@ -14,9 +14,9 @@ use drave_config::HostPort;
 
 use super::command_config;
 
-/// Where the brokers are, by our name and by Kafka's.
+/// The key for the bootstrap brokers, in drave and in Kafka.
 const BOOTSTRAP: [&str; 2] = ["bootstrap", "bootstrap.servers"];
-/// What else a profile can have. Another word may be a slip that has passwords sent in the clear.
+/// The other allowed keys. An unknown key may be a typo that would send passwords in plaintext.
 const KEYS: [&str; 24] = [
     "security.protocol",
     "ssl.endpoint.identification.algorithm",
@@ -121,7 +121,7 @@ fn find(profile: &str) -> Result<PathBuf, String> {
     }
 }
 
-/// TOML takes `sasl.mechanism` for a key of a nested table: joins such keys again.
+/// TOML parses `sasl.mechanism` as a key in a nested table; this restores the dotted keys.
 fn flatten(prefix: &str, table: &toml::Table, settings: &mut BTreeMap<String, String>) {
     for (key, value) in table {
         let key = format!("{prefix}{key}");
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_are_given_with_their_ports() {
+    fn broker_addresses_require_a_port() {
         for good in ["kafka:9092", "[::1]:9092, 10.0.0.2:9092,"] {
             assert_eq!(addresses(good).as_deref(), Ok(good));
         }
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_has_the_brokers_and_the_login() {
+    fn a_profile_provides_the_bootstrap_brokers_and_credentials() {
         let text = "bootstrap = \"kafka:9092\"\nsecurity.protocol = \"SASL_PLAINTEXT\"\n\
                     sasl.mechanism = \"PLAIN\"\nsasl.username = \"alice\"\nsasl.password = \"a=b # c\"\n";
         let read = profile(text).unwrap();
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_is_named_and_nothing_is_sent_in_the_clear() {
+    fn an_invalid_profile_is_rejected_and_the_error_names_the_mistake() {
         let refused = |text: &str| profile(text).unwrap_err();
         assert!(refused("securty.protocol = \"SASL_SSL\"").contains("`securty.protocol`"));
         assert!(refused("a = 1\nb = = 2").contains("line 2"));

@@ -55,7 +55,7 @@ pub enum QuotaCommand {
     },
 }
 
-/// Words for Kafka's entity types.
+/// Command-line names of Kafka's entity types.
 const TYPES: [(&str, &str); 4] = [
     ("user", "user"),
     ("role", "role"),
@@ -68,7 +68,7 @@ const TYPES: [(&str, &str); 4] = [
 pub struct Who(Vec<(String, Option<String>)>);
 
 impl Who {
-    /// The members of a role.
+    /// The entity that the members of a role share.
     pub(crate) fn role(name: &str) -> Who {
         Who(vec![("role".to_owned(), Some(name.to_owned()))])
     }
@@ -78,7 +78,7 @@ impl FromStr for Who {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Who, String> {
-        // A name can have a slash.
+        // A name can contain a slash.
         let (first, second) = match text.split_once("/client:") {
             Some((user, client)) if user.starts_with("user:") => (user, Some(client)),
             _ => (text, None),
@@ -218,7 +218,7 @@ pub(crate) async fn list(cluster: &Cluster) -> anyhow::Result<Vec<QuotaLine>> {
             (part.entity_type.to_string(), name)
         });
         let mut who = Who(parts.collect());
-        // The user first.
+        // Sort the user first.
         who.0.sort_by(|(one, _), (other, _)| other.cmp(one));
         quotas.extend(entry.values.iter().map(|value| QuotaLine {
             who: who.to_string(),
@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_as_they_are_shown() {
+    fn entities_round_trip_through_text() {
         for text in [
             "user:alice",
             "user:*",

@@ -19,7 +19,7 @@ use super::output::{OutputArgs, commas, count, print_done, print_line, print_lis
 use super::spread::spread;
 use super::waiting;
 
-/// Time between two looks at a move.
+/// Interval for polling the progress of reassignments.
 const POLL: Duration = Duration::from_millis(500);
 
 /// Arguments of `drave topic reassign`.
@@ -135,7 +135,8 @@ pub(crate) async fn reassign(args: ReassignArgs) -> anyhow::Result<()> {
     print_done(args.output, &done, value)
 }
 
-/// Begins the moves. Returns the new replicas of each partition, none if the moves are cancelled.
+/// Starts or cancels the reassignments. Returns the new replicas of each partition, which are empty
+/// after a cancellation.
 async fn begin(cluster: &Cluster, args: &ReassignArgs) -> anyhow::Result<BTreeMap<i32, Vec<i32>>> {
     let wanted = if args.cancel {
         let moving = moving::of_topic(cluster, &args.topic).await?;
@@ -171,7 +172,7 @@ async fn begin(cluster: &Cluster, args: &ReassignArgs) -> anyhow::Result<BTreeMa
     Ok(wanted)
 }
 
-/// The brokers that the arguments ask for, for each partition of the topic.
+/// Computes the requested replicas for each partition of the topic.
 async fn placement(
     cluster: &Cluster,
     args: &ReassignArgs,
@@ -198,7 +199,7 @@ async fn placement(
     Ok(present.into_keys().zip(spread).collect())
 }
 
-/// Waits until the moves have ended, and shows how far they are.
+/// Waits until the reassignments have finished, and shows their progress.
 async fn follow(
     cluster: &Cluster,
     topic: &str,
@@ -315,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_are_given_as_ranges() {
+    fn partition_lists_accept_ranges() {
         let list = partitions("0-2, 7").expect("valid");
         let found: Vec<i32> = (0..10).filter(|it| list.contains(*it)).collect();
         assert_eq!(found, [0, 1, 2, 7]);

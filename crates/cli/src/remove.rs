@@ -59,7 +59,7 @@ pub(crate) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Refuses to take out a voter without whom the others that are up are no majority.
+/// Refuses to remove a voter if the remaining live voters would not be a majority.
 fn check_majority(overview: &Overview, broker: i32) -> Result<(), UnsafeChange> {
     let is_it = |voter: &u32| i64::from(*voter) == i64::from(broker);
     let is_up = |voter: &u32| {
@@ -80,7 +80,7 @@ fn check_majority(overview: &Overview, broker: i32) -> Result<(), UnsafeChange> 
     )))
 }
 
-/// Whether the controller takes the broker to be alive.
+/// Whether the controller considers the broker alive.
 async fn is_up(cluster: &Cluster, broker: i32) -> anyhow::Result<bool> {
     let overview = visible_overview(cluster).await?;
     let mut brokers = overview.brokers.iter();

@@ -16,10 +16,10 @@ use drave_client::{Security, random_text};
 
 use super::command_config;
 
-/// Under which clients on this machine connect.
+/// The names and addresses that local clients connect to.
 const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// A local cluster is nobody's to renew.
+/// A local cluster's certificates are never renewed.
 const DAYS: u32 = 36_500;
 
 /// The security files in a local cluster's directory.
@@ -80,7 +80,7 @@ impl Secrets {
             format!("--sasl-admin-password-file={}", self.password().display()),
         ];
         let (key, trusted) = (self.peer_key(node), self.peer_authority());
-        // They are missing while brokers run that were started without them.
+        // The files are missing while brokers that were started without them are still running.
         if key.exists() && trusted.exists() {
             flags.push(format!("--peer-ssl-keystore-location={}", key.display()));
             flags.push(format!(
@@ -94,7 +94,7 @@ impl Secrets {
     /// Creates a CA, one certificate for all brokers, and a password for `admin`. The CA's key is
     /// discarded, because it could be used to impersonate a broker.
     pub(crate) fn create(&self) -> anyhow::Result<()> {
-        // The brokers' data has what passwords are checked with.
+        // The data directory is private too, because it contains credentials.
         for folder in ["", "security", "clients"] {
             let folder = self.0.join(folder);
             fs::create_dir_all(&folder)?;
@@ -104,7 +104,7 @@ impl Secrets {
         let names = NAMES.map(str::to_owned);
         write(&self.key(), &authority.issue(&names, None, DAYS)?)?;
         write(&self.authority(), authority.certificate())?;
-        // The last one: with it the cluster counts as secured.
+        // Write the password last, because its file marks the cluster as secured.
         write(&self.password(), &format!("{}\n", random_text()))
     }
 
@@ -151,7 +151,7 @@ impl Secrets {
     }
 }
 
-/// Writes a file that only its owner reads.
+/// Writes a file that only its owner can read.
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     let mut options = OpenOptions::new();
     let file = options

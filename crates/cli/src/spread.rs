@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_broker_gets_its_share_and_the_rest_stays() {
+    fn a_new_broker_gets_its_share_and_other_replicas_stay() {
         let present = vec![vec![1, 2, 3]; 4];
         let racks = BTreeMap::new();
         let spread = spread(&present, None, &[1, 2, 3, 4], &racks);
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_of_one_broker_get_more_replicas_and_other_leaders() {
+    fn raising_the_replication_factor_also_spreads_the_leaders() {
         let present = vec![vec![1]; 3];
         let spread = spread(&present, Some(3), &[1, 2, 3], &BTreeMap::new());
         assert!(spread.iter().all(|replicas| replicas.len() == 3));
@@ -82,7 +82,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_broker_has_two_replicas_more_than_another(
+        fn replica_counts_of_brokers_differ_by_at_most_1(
             factor in 1usize..5,
             partitions in 1usize..40,
             count in 1i32..8,

@@ -19,7 +19,7 @@ use serde_json::json;
 use super::output::{OutputArgs, print_done, print_list};
 use super::{Connect, acl, quota, roles};
 
-/// What a tenant has all rights to.
+/// The resource types on which a tenant gets all permissions.
 const OWN: [ResourceType; 3] = [
     ResourceType::Topic,
     ResourceType::Group,
@@ -91,7 +91,8 @@ pub struct Members {
     output: OutputArgs,
 }
 
-/// With a dot the names of one tenant could begin with those of another, and `_` is the same as a dot to Kafka.
+/// Validates a tenant name. A dot could make one tenant's prefix match another tenant's resources,
+/// and Kafka treats `_` like a dot.
 fn tenant(text: &str) -> Result<String, String> {
     let is_valid = |it: char| it.is_ascii_alphanumeric() || it == '-';
     if text.is_empty() || !text.chars().all(is_valid) {
@@ -146,7 +147,7 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
                 .chain(member.iter().map(|it| (key(it), String::new())));
             let configs: Vec<_> = configs.collect();
             let add = async |cluster: &Cluster| -> anyhow::Result<()> {
-                // The rights come last, so that nobody has them without the limits.
+                // Create the ACLs last, so that no member has permissions without the limits.
                 operate::configs::alter(cluster, Owner::Role(&name), &configs, &[]).await?;
                 if !quota.is_empty() {
                     quota::set(cluster, &quota::Who::role(&name), &quota).await?;
@@ -185,7 +186,7 @@ fn key(user: &str) -> String {
     format!("{MEMBER}{user}")
 }
 
-/// All rights to what begins with a tenant's name.
+/// An ACL that allows all operations on resources with the tenant's prefix.
 fn rights(tenant: &str, of: ResourceType) -> AclCreation {
     AclCreation::default()
         .with_resource_type(of.number())
@@ -264,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_tenants_names_begin_with_those_of_another() {
+    fn tenant_prefixes_cannot_overlap() {
         for good in ["acme", "team-7", "A"] {
             assert_eq!(tenant(good).as_deref(), Ok(good));
         }

@@ -247,7 +247,7 @@ async fn list(cluster: &Cluster, names: &[String], output: OutputArgs) -> anyhow
     let metadata = cluster.metadata_with_retry(None).await?;
     warn_if_outdated(cluster, *metadata.controller_id).await;
     let mut lines = topics::list(&metadata);
-    // An internal topic shows when it is named, as patterns don't match it.
+    // An internal topic is listed only if it is named, because patterns don't match it.
     lines.retain(|line| match &wanted {
         Some(wanted) => wanted.contains(&line.name),
         None => !line.internal,

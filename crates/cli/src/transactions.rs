@@ -155,7 +155,7 @@ async fn list(
     listed.check_complete()
 }
 
-/// Asks the transaction's coordinator, and again if it changes.
+/// Requests the state from the transaction coordinator, and retries if the coordinator changes.
 async fn ask_state(cluster: &Cluster, id: &str) -> anyhow::Result<TransactionState> {
     let request = DescribeTransactionsRequest::default()
         .with_transactional_ids(vec![TransactionalId(str_bytes(id))]);
@@ -208,7 +208,7 @@ async fn describe(cluster: &Cluster, id: &str, output: OutputArgs) -> anyhow::Re
     print_line(&table(&["TOPIC", "PARTITION"], rows).trim_fmt())
 }
 
-/// Takes the place of the producer, as another one with its transactional id would.
+/// Aborts the transaction by fencing its producer, as a new producer with the same id would.
 async fn abort(cluster: &Cluster, id: &str, output: OutputArgs) -> anyhow::Result<()> {
     let state = ask_state(cluster, id).await?;
     if state.transaction_state.as_str() != ONGOING {
@@ -219,7 +219,7 @@ async fn abort(cluster: &Cluster, id: &str, output: OutputArgs) -> anyhow::Resul
         let timeout = Duration::from_millis(timeout_ms);
         TransactionManager::init(cluster.clone(), id, timeout, cluster.retry_timeout())
     };
-    // It stays the timeout of the id until its producer starts again.
+    // Keep the timeout, which applies to the id until its producer restarts.
     let timeout_ms = u64::try_from(state.transaction_timeout_ms).unwrap_or(0);
     match init(timeout_ms.max(1)).await {
         // The brokers' maximum is lower now than when the producer started.

@@ -23,7 +23,7 @@ use super::secrets::Secrets;
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit for the brokers to transfer leadership and stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// A broker that ends sooner after its start is not restarted.
+/// A broker that exits sooner after its start is not restarted.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 const RESTART_AFTER: Duration = Duration::from_secs(5);
 const REFRESH: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ struct Node {
 
 enum State {
     Running,
-    /// When to restart it; `None`: never.
+    /// The process has exited. Holds the time of its restart; `None` means never.
     Ended(Option<Instant>),
 }
 
@@ -176,7 +176,7 @@ pub async fn up(args: UpArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts the brokers that are missing in a cluster that runs.
+/// Starts the missing brokers of a running cluster.
 async fn complete(mut plan: Plan, partial: Partial, data: &Path) -> anyhow::Result<()> {
     let Partial {
         mut running,
@@ -189,7 +189,7 @@ async fn complete(mut plan: Plan, partial: Partial, data: &Path) -> anyhow::Resu
     if was_supervised {
         plan.directory.ask_to_start()?;
     } else {
-        // In the background, as those that run.
+        // Detach the new brokers, like the running ones.
         plan.detach = true;
         for node in missing {
             let node = start(&plan, node)?;
@@ -230,7 +230,7 @@ async fn run(
         () = signals.any() => return Ok(()),
     }
     if plan.detach {
-        // The cluster is up, whoever reads this: `grep -q` stops at the first match.
+        // Ignore a closed pipe, because the cluster is up: `grep -q` stops at the first match.
         drop(print_detached(plan, data, &cluster).await);
         return Ok(());
     }
@@ -337,7 +337,7 @@ async fn wait_until_ready(
     }
 }
 
-/// Restarts brokers that have ended. Returns whether a message was printed.
+/// Restarts brokers that have exited. Returns whether a message was printed.
 fn supervise(plan: &Plan, nodes: &mut [Node]) -> anyhow::Result<bool> {
     let mut said = false;
     for node in nodes.iter_mut() {
@@ -390,7 +390,7 @@ fn print_welcome(plan: &Plan, data: &Path) -> anyhow::Result<()> {
     let mut kcat = format!("-b {first}");
     if plan.secrets.is_some() {
         let clients = data.join("clients");
-        // It has the address, too.
+        // The profile includes the bootstrap address.
         option = format!(" --profile {}", clients.join("drave.toml").display());
         kcat = format!("-F {}", clients.join("librdkafka.conf").display());
     }
@@ -440,7 +440,7 @@ pub async fn down(args: DownArgs) -> anyhow::Result<()> {
         .into_iter()
         .filter(Process::is_alive)
         .collect();
-    // The supervisor stops its brokers itself. It has to go first, or it would restart them.
+    // The supervisor stops its brokers itself. It must stop first, or it would restart them.
     if let Some(supervisor) = running.supervisor.filter(Process::is_alive) {
         stop(&[supervisor], STOP_TIMEOUT + Duration::from_secs(5)).await;
     } else if alive.is_empty() {

@@ -114,8 +114,7 @@ impl Status {
         Ok(Status::new(answers.await.into_iter().collect()))
     }
 
-    /// `answers` has for each broker the levels that it supports, and the cluster's level as it
-    /// knows it.
+    /// `answers` has each broker's supported levels, and its view of the cluster's level.
     fn new(answers: BTreeMap<i32, Option<(Supported, i16)>>) -> Status {
         let supported = |answer: &Option<(Supported, i16)>| answer.map(|(levels, _)| levels);
         let highest = answers.values().map(|answer| Some(supported(answer)?.max));
@@ -194,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_goes_where_its_oldest_broker_can_follow() {
+    fn the_highest_feature_level_is_limited_by_the_oldest_broker() {
         let knows = |max, level| Some((Supported { min: 1, max }, level));
         let status = |answers: [_; 2]| Status::new([1, 2].into_iter().zip(answers).collect());
         let mixed = status([knows(2, 1), knows(1, 1)]);

@@ -20,7 +20,7 @@ use serde_json::json;
 use super::Connect;
 use super::output::{OutputArgs, print_done, print_list};
 
-/// Kafka's numbers of the mechanisms.
+/// Kafka's codes for the SCRAM mechanisms.
 const HASHES: [(i8, ScramHash); 2] = [(1, ScramHash::Sha256), (2, ScramHash::Sha512)];
 const ITERATIONS: u32 = 4_096;
 
@@ -126,7 +126,7 @@ fn password(file: Option<PathBuf>) -> anyhow::Result<String> {
     Ok(password.to_owned())
 }
 
-/// Asks for a line that the terminal does not show.
+/// Prompts for a line without echoing it.
 fn typed() -> anyhow::Result<String> {
     let terminal = std::io::stdin();
     let shown = tcgetattr(&terminal)?;
@@ -142,7 +142,7 @@ fn typed() -> anyhow::Result<String> {
 }
 
 async fn add(cluster: &Cluster, name: &str, password: &str) -> anyhow::Result<()> {
-    // A user can be changed once in a request.
+    // A request can alter a user only once.
     for (mechanism, hash) in HASHES {
         let salt = random_text().into_bytes();
         let salted = hash.salted(password, &salt, ITERATIONS);

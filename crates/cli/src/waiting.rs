@@ -18,7 +18,7 @@ use super::output::{causes, print_message};
 
 /// Time without progress before a message.
 const MESSAGE_AFTER: Duration = Duration::from_secs(2);
-/// Time limit for finding out why, within that time.
+/// Time limit for finding the cause of a delay; part of `MESSAGE_AFTER`.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Minimum time between two messages.
@@ -142,7 +142,7 @@ async fn explain_wait(cluster: &Cluster, reason: &WaitReason) -> String {
     explain(cluster, reason.to_string(), reason.error()).await
 }
 
-/// Adds to a reason why there is no controller, if that is the case.
+/// If the cluster has no controller, appends the cause of that to `reason`.
 async fn explain(cluster: &Cluster, reason: String, cause: Option<&ClientError>) -> String {
     // The reason already names the missing brokers.
     if cause.is_some_and(ClientError::names_offline_replicas) {

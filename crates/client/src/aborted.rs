@@ -10,7 +10,7 @@ use kafka_protocol::messages::fetch_response::AbortedTransaction;
 
 use super::batch::Batch;
 
-/// Removes the aborted batches from what was fetched of one partition.
+/// Removes the aborted batches from the fetched batches of one partition.
 pub fn remove_aborted(batches: &mut Vec<Batch>, mut aborted: Vec<AbortedTransaction>) {
     // Descending, so that `pop_if` takes the transaction that begins first.
     aborted.sort_by_key(|it| std::cmp::Reverse(it.first_offset));
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn an_aborted_transaction_is_left_out_up_to_its_marker_and_no_other() {
+    fn only_aborted_batches_up_to_their_marker_are_removed() {
         let wrote = [
             (1, Records),        // 0: committed
             (2, Records),        // 2: aborted
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_began_before_the_fetch_is_left_out_too() {
+    fn an_aborted_transaction_that_began_before_the_fetch_is_removed() {
         let wrote = [
             (1, Records),
             (1, Marker(ABORT)),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_reads_as_what_it_is() {
+    fn commit_and_abort_markers_are_distinguished_from_data() {
         let read = log(&[(1, Marker(COMMIT)), (1, Marker(ABORT)), (1, Records)]);
         let said: Vec<_> = read
             .iter()

@@ -2,33 +2,33 @@
 
 use std::collections::BTreeMap;
 
-/// What a member of a share group has done with a record, numbered as in requests.
+/// A share consumer's acknowledgement of a record, numbered as in requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum AcknowledgeType {
     /// There is no record at the offset.
     Gap = 0,
-    /// It was processed.
+    /// The record was processed.
     Accept = 1,
-    /// Another member may process it.
+    /// The record may be delivered again.
     Release = 2,
-    /// Nobody can process it.
+    /// The record cannot be processed, and is not delivered again.
     Reject = 3,
 }
 
 /// Acknowledgements of one partition, by offset.
 pub type Acknowledgements = BTreeMap<i64, AcknowledgeType>;
 
-/// Offsets that follow each other, as a request has them.
+/// A range of consecutive offsets, as encoded in a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AcknowledgedRange {
     pub(super) first_offset: i64,
     pub(super) last_offset: i64,
-    /// One for all offsets, or one for each.
+    /// One acknowledgement type for all offsets, or one for each offset.
     pub(super) types: Vec<i8>,
 }
 
-/// Joins offsets that follow each other.
+/// Merges consecutive offsets into ranges.
 pub(super) fn ranges(acknowledgements: &Acknowledgements) -> Vec<AcknowledgedRange> {
     let mut ranges: Vec<AcknowledgedRange> = Vec::new();
     for (offset, kind) in acknowledgements {
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_that_follow_each_other_are_one_range() {
+    fn consecutive_offsets_form_one_range() {
         use AcknowledgeType::{Accept, Gap, Release};
         let given = [
             (3, Accept),

@@ -62,7 +62,7 @@ impl BatchBuilder {
         self.attributes |= TRANSACTIONAL;
     }
 
-    /// Makes it a control batch, which only brokers write.
+    /// Marks the batch as a control batch, which only brokers write.
     #[cfg(test)]
     pub(super) fn set_control(&mut self) {
         self.attributes |= CONTROL;
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn another_decoder_reads_the_batches_made_here() {
+    fn an_independent_decoder_reads_the_encoded_batches() {
         for compression in ALL {
             let set = RecordBatchDecoder::decode(&mut built(compression)).unwrap();
             assert_eq!(set.records.len(), 301);
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_reads_back_as_it_was_made_and_a_cut_off_one_is_left_out() {
+    fn a_batch_round_trips_and_a_truncated_batch_is_ignored() {
         for compression in ALL {
             let whole = built(compression);
             let mut fetched = BytesMut::from(&whole[..]);
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn another_decoder_sees_that_a_batch_is_part_of_a_transaction() {
+    fn an_independent_decoder_sees_the_transactional_flag() {
         for transactional in [false, true] {
             let mut builder = BatchBuilder::with_capacity(0);
             builder.push(0, None, Some(b"record"));
@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_read_back_here_and_by_another_decoder() {
+    fn headers_are_read_by_this_decoder_and_an_independent_one() {
         let header = |name: &str, value: Option<&'static [u8]>| {
             (name.to_owned(), value.map(Bytes::from_static))
         };
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_noticed() {
+    fn a_flipped_bit_is_detected() {
         let mut bytes = BytesMut::from(&built(Compression::None)[..]);
         bytes[100] ^= 1;
         assert!(batches(bytes.freeze()).is_err());

@@ -25,11 +25,12 @@ use super::waits::{Wait, Waits};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Default of [`Cluster::retry_timeout`].
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Metadata requests are answered from memory; a broker that takes longer is skipped.
+/// Brokers serve Metadata requests from memory; a broker that takes longer is skipped.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Tag of an empty field in MetadataRequest: this client knows that a response without brokers is that of a drave broker
-/// that has just started. Other brokers skip it.
+/// Tag of an empty field in MetadataRequest. It signals that this client understands a response
+/// without brokers, which a drave broker returns just after it has started. Other brokers ignore
+/// the tag.
 const KNOWS_STARTING_BROKERS: i32 = 7_287;
 
 /// A Metadata request to which a drave broker responds immediately, even if it has just started and
@@ -107,12 +108,12 @@ impl Cluster {
         self.0.retry_timeout
     }
 
-    /// What requests of this cluster are waiting for at the moment.
+    /// The reasons for which this client's requests are currently waiting.
     pub fn waits(&self) -> &Arc<Waits> {
         &self.0.waits
     }
 
-    /// How connections are secured.
+    /// The TLS and SASL settings of the connections.
     pub fn security(&self) -> &Security {
         &self.0.security
     }
@@ -236,7 +237,7 @@ impl Cluster {
         for address in &addresses {
             match self.connection(address).await {
                 Ok(connection) => return Ok(connection),
-                // Another broker may already know a new user, but each one delays its refusal.
+                // Another broker may already know a new user, but each broker delays its rejection.
                 Err(error) if error.code() == Some(AUTHENTICATION_FAILED) => {
                     failure = Some(error);
                     if started.elapsed() > CONNECT_TIMEOUT {

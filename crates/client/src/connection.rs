@@ -54,7 +54,7 @@ struct Inner {
     waiting: Arc<InFlight>,
     supported: Supported,
     waits: Arc<Waits>,
-    /// Shortly before the SASL session expires.
+    /// When to replace the connection: shortly before the SASL session expires.
     replace_at: Mutex<Option<Instant>>,
 }
 
@@ -64,7 +64,7 @@ impl Drop for Inner {
     }
 }
 
-/// What a broker supports.
+/// The API versions and features that a broker supports.
 #[derive(Default)]
 struct Supported {
     /// Lowest and highest version by API key.
@@ -222,12 +222,12 @@ impl Connection {
         range.is_some_and(|(min, max)| (*min..=*max).contains(&version))
     }
 
-    /// Whether the broker has a request.
+    /// Whether the broker supports any version of a request.
     pub(super) fn has<R: Request>(&self) -> bool {
         self.version::<R>().is_ok()
     }
 
-    /// Level of a feature that the cluster has finalized; 0 if it does not say.
+    /// The finalized level of a feature; 0 if the broker does not report it.
     pub(super) fn feature(&self, name: &str) -> i16 {
         let level = self.0.supported.features.get(name);
         level.copied().unwrap_or(0)
@@ -287,7 +287,7 @@ impl Connection {
         self.0.correlation_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Client id for the header of such a request.
+    /// Client id for the header of a request that the caller encodes.
     pub(super) fn client_id(&self) -> &str {
         self.0.client_id.as_str()
     }

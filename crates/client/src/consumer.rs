@@ -33,9 +33,9 @@ const KAFKA_STORAGE_ERROR: i16 = 56;
 pub struct ConsumerConfig {
     /// `fetch.max.wait.ms`: how long a broker holds a Fetch when there are no new records.
     pub wait: Duration,
-    /// `fetch.max.bytes`: most bytes in one response.
+    /// `fetch.max.bytes`: maximum bytes in one response.
     pub bytes_max: i32,
-    /// `max.partition.fetch.bytes`: most bytes of one partition in a response.
+    /// `max.partition.fetch.bytes`: maximum bytes of one partition in a response.
     pub partition_bytes_max: i32,
     /// `isolation.level=read_committed`: skips the records of aborted transactions and stops at
     /// the last stable offset.
@@ -63,12 +63,12 @@ pub struct Fetched {
     pub partition: i32,
     /// Requested offset. The first batch may begin before it.
     pub from_offset: i64,
-    /// End of what can be read at the moment: the high watermark, or the last stable offset
-    /// with `read_committed`.
+    /// End of the readable records: the high watermark, or the last stable offset with
+    /// `read_committed`.
     pub high_watermark: i64,
     /// Size of the fetched batches, including those of aborted transactions.
     pub bytes: usize,
-    /// Without those of aborted transactions if `read_committed` is set.
+    /// The batches, without those of aborted transactions if `read_committed` is set.
     pub batches: Vec<Batch>,
     /// Where to continue: the offset after the last fetched batch.
     pub next_offset: i64,
@@ -146,7 +146,7 @@ impl Consumer {
         self.queue.recv().await
     }
 
-    /// A partition that is not known to be read to its end, because of more records or because its
+    /// Returns a partition that is not known to be fully read, because it has more records or its
     /// broker does not respond.
     pub fn unfinished(&self) -> Option<i32> {
         let positions = self.shared.positions.lock();
@@ -171,8 +171,7 @@ impl Shared {
         Box::pin(self.run(queue))
     }
 
-    /// Runs one fetch task for each leader and refreshes the leaders when one of the tasks
-    /// ends.
+    /// Runs one fetch task for each leader, and refreshes the leaders when a task exits.
     async fn run(self: Arc<Self>, queue: mpsc::Sender<Result<Fetched, ClientError>>) {
         let mut fetchers: JoinSet<i32> = JoinSet::new();
         let mut running: HashMap<i32, tokio::task::AbortHandle> = HashMap::new();

@@ -20,10 +20,11 @@ use super::group::{ByTopic, MemberState};
 use super::group_coordinator::GroupCoordinator;
 use super::offsets::{Committer, check_commit, commit_request};
 
-/// `max.poll.interval.ms`: the coordinator removes a member that has not given up partitions after this time.
+/// `max.poll.interval.ms`: the coordinator removes a member that has not revoked its partitions
+/// within this time.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Epoch with which a member joins, and the one with which it leaves.
+/// The member epochs for joining and leaving.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 
@@ -62,8 +63,8 @@ impl ConsumerMember {
         }
     }
 
-    /// Joins the group, or follows its assignment. Returns the partitions that the member owns; there may be more as soon
-    /// as others have given them up.
+    /// Joins the group, or adopts the new assignment. Returns the partitions that the member owns;
+    /// more may follow once other members have revoked them.
     pub(super) async fn join(&mut self) -> Result<ByTopic<Vec<i32>>, ClientError> {
         let looking = format!("joining group {}", self.group);
         let wait = self.cluster.waits().begin(looking);
@@ -89,7 +90,7 @@ impl ConsumerMember {
         Ok(named.collect())
     }
 
-    /// Sends a heartbeat and returns whether the assignment is still what the member owns.
+    /// Sends a heartbeat and returns whether the assignment still matches the owned partitions.
     pub(super) async fn heartbeat(&mut self) -> Result<MemberState, ClientError> {
         let outcome = self.beat(false).await;
         self.state_after(outcome)
@@ -142,7 +143,8 @@ impl ConsumerMember {
         }
     }
 
-    /// Sends a heartbeat, with what the member owns if it `tells`, and takes over the response.
+    /// Sends a heartbeat and applies the response. With `tells`, the request lists the owned
+    /// partitions.
     async fn beat(&mut self, tells: bool) -> Result<(), ClientError> {
         let mut request = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(GroupId(str_bytes(&self.group)))
@@ -206,7 +208,8 @@ impl ConsumerMember {
         }
     }
 
-    /// Whether the coordinator has removed the member, which owns nothing then and has to join anew.
+    /// Whether the coordinator has removed the member, which then owns no partitions and must
+    /// rejoin.
     fn is_removed(&mut self, error: &ClientError) -> bool {
         let is_removed = matches!(error.code(), Some(UNKNOWN_MEMBER_ID | FENCED_MEMBER_EPOCH));
         if is_removed {
@@ -217,7 +220,7 @@ impl ConsumerMember {
     }
 }
 
-/// Whether the coordinator knows a newer epoch of the member, which the next heartbeat tells.
+/// Whether the coordinator has a newer member epoch, which the next heartbeat returns.
 fn is_stale(error: &ClientError) -> bool {
     error.code() == Some(STALE_MEMBER_EPOCH)
 }

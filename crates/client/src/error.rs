@@ -71,8 +71,7 @@ pub enum ClientError {
         /// Offline replicas of the partition.
         down: Vec<i32>,
     },
-    /// The producer gave up a batch, after the delivery timeout or a fatal error; holds the
-    /// reason.
+    /// The producer failed a batch, after the delivery timeout or a fatal error; holds the reason.
     #[error("not delivered: {0}")]
     Undelivered(String),
 }
@@ -218,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_reads_as_kafka_names_it() {
+    fn an_error_code_is_shown_with_its_kafka_name() {
         let refused = check(3, || "orders".to_owned(), None).unwrap_err();
         assert_eq!(
             refused.to_string(),

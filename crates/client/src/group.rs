@@ -46,7 +46,7 @@ const PROTOCOL_TYPE: &str = "consumer";
 const RANGE: &str = "range";
 /// Version of subscriptions and assignments; version 0 is understood by all clients.
 const PROTOCOL_VERSION: i16 = 0;
-/// Version of OffsetCommit whose errors are those of the classic protocol.
+/// Highest OffsetCommit version that returns the errors of the classic protocol.
 const COMMIT_VERSION_MAX: i16 = 8;
 
 const ILLEGAL_GENERATION: i16 = 22;
@@ -98,7 +98,7 @@ impl Member {
         self
     }
 
-    /// Identity of this member in its current generation, with which others commit offsets for it.
+    /// The identity of this member in its current generation, for committing offsets on its behalf.
     pub fn committer(&self) -> Committer {
         Committer {
             generation: self.generation,
@@ -268,7 +268,7 @@ impl Member {
         &mut self,
         offsets: &ByTopic<BTreeMap<i32, i64>>,
     ) -> Result<MemberState, ClientError> {
-        // By then the partitions are assigned to another member.
+        // After this deadline, the partitions are assigned to another member.
         let deadline =
             tokio::time::Instant::now() + SESSION_TIMEOUT.min(self.cluster.retry_timeout());
         loop {
@@ -403,7 +403,7 @@ mod tests {
     use crate::topic_name;
 
     #[test]
-    fn partitions_are_shared_in_ranges_as_kafkas_clients_do() {
+    fn the_range_assignor_matches_kafkas_clients() {
         let shared = |partitions, members| -> Vec<std::ops::Range<usize>> {
             ranges(partitions, members).collect()
         };

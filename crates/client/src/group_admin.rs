@@ -10,7 +10,7 @@ use kafka_protocol::messages::{DeleteGroupsRequest, GroupId, IncrementalAlterCon
 use super::cluster::{Cluster, str_bytes};
 use super::error::{ClientError, check};
 
-/// Type of groups in requests about configs.
+/// The resource type of groups in config requests.
 const GROUP_RESOURCE: i8 = 32;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -41,7 +41,8 @@ pub async fn set_group_config(
     cluster.retry(cluster.retry_timeout(), attempt).await
 }
 
-/// Deletes a group if there is one. Waits for the sessions of members that have crashed, for at most `within`.
+/// Deletes a group if it exists. Waits up to `within` for the sessions of crashed members to
+/// expire.
 pub async fn delete_group(
     cluster: &Cluster,
     group: &str,

@@ -27,7 +27,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Connects to the coordinator, unless that is done.
+    /// Connects to the coordinator, unless already connected.
     pub(super) async fn connection(&mut self) -> Result<Connection, ClientError> {
         let known = self.known.take().filter(|known| !known.is_lost());
         let coordinator = match known {
@@ -37,7 +37,7 @@ impl GroupCoordinator {
         Ok(self.known.insert(coordinator).clone())
     }
 
-    /// Has the coordinator looked up again: the group may have another one.
+    /// Forces a new lookup, because the coordinator may have changed.
     pub(super) fn forget(&mut self) {
         self.known = None;
     }

@@ -61,7 +61,7 @@ impl GroupMember {
                 joined => return joined,
             },
         };
-        // The group's members speak the classic protocol, and the cluster does not convert them.
+        // The group's members use the classic protocol, and the cluster does not convert the group.
         let mut classic = Member::new(&self.cluster, &self.group, &self.topics);
         let joined = classic.join().await.map_err(|_| refused)?;
         self.protocol = Protocol::Classic(Box::new(classic));
@@ -76,8 +76,8 @@ impl GroupMember {
         }
     }
 
-    /// Whether the member has to rejoin because topics have more partitions: with the consumer protocol the coordinator
-    /// sees to that.
+    /// Whether the member must rejoin because partitions were added. With the consumer protocol,
+    /// the coordinator handles that.
     pub async fn needs_rejoin(&self) -> bool {
         match &self.protocol {
             Protocol::Classic(member) => member.needs_rejoin().await,

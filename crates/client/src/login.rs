@@ -70,7 +70,7 @@ impl Login<'_> {
         }
     }
 
-    /// RFC 7628.
+    /// Authenticates with SASL OAUTHBEARER (RFC 7628).
     async fn by_bearer(&self, bearer: &Bearer) -> Result<(), ClientError> {
         self.handshake("OAUTHBEARER").await?;
         let mut message = format!("n,,\x01auth=Bearer {}\x01", bearer.tokens.token().await?);

@@ -93,7 +93,7 @@ async fn ask_offsets(
     connection.call(&request, REQUEST_TIMEOUT).await
 }
 
-/// Epoch in which a broker leads each of these partitions; those that it does not lead are left out.
+/// Returns the leader epoch of each of these partitions that the broker leads.
 pub async fn leader_epochs(
     broker: &Connection,
     topic: &str,
@@ -182,8 +182,9 @@ async fn list_offsets_once(
     Ok(offsets)
 }
 
-/// Returns the group's committed offsets; partitions without one are left out. Waits while a transaction that commits
-/// offsets for the group is open: who began with the older ones would read records again that it has processed.
+/// Returns the group's committed offsets, omitting partitions without one. Waits while an open
+/// transaction has pending offsets for the group, because starting from the older offsets would
+/// process its records again.
 pub async fn stable_offsets(
     cluster: &Cluster,
     group: &str,

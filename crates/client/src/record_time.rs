@@ -11,8 +11,8 @@ use super::error::{ClientError, check};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the timestamp of the first record from `offset` on, in milliseconds since 1970. `None` if the batch there has
-/// none, as transaction markers have.
+/// Returns the timestamp of the first record at or after `offset`, in milliseconds since 1970.
+/// `None` if the batch there has no data record, such as a transaction marker.
 pub async fn record_time(
     cluster: &Cluster,
     leader: i32,
@@ -26,7 +26,7 @@ pub async fn record_time(
         .with_fetch_offset(offset)
         .with_last_fetched_epoch(-1)
         .with_log_start_offset(-1)
-        // A broker sends a whole batch all the same.
+        // The broker still returns one whole batch.
         .with_partition_max_bytes(1);
     let topics = FetchTopic::default()
         .with_topic(topic_name(topic))

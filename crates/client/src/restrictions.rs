@@ -12,7 +12,7 @@ const DECODED_BYTES_PER_INTEGER: usize = 32;
 
 /// The addresses and the memory that some clients may use together.
 pub struct Restrictions {
-    /// Decides on every `HOST:PORT`, including those that the cluster advertises.
+    /// Checks every `HOST:PORT`, including those that the cluster advertises.
     pub(super) check_address: Box<CheckAddress>,
     bytes_max: usize,
     free_bytes: Arc<Semaphore>,

@@ -4,7 +4,7 @@ use aws_lc_rs::{digest, hmac, pbkdf2, rand};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
-/// What a broker may ask for.
+/// The iteration counts that the client accepts from a broker.
 const ITERATIONS: std::ops::RangeInclusive<u32> = 4_096..=1_000_000;
 
 /// The hash of a SCRAM mechanism.
@@ -34,7 +34,7 @@ impl ScramHash {
         hmac::sign(&key, text.as_bytes()).as_ref().to_vec()
     }
 
-    /// The password as it is signed with, which servers get when it is set.
+    /// Derives the salted password, which is sent to the broker when a password is set.
     pub fn salted(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
         let (algorithm, length) = match self {
             ScramHash::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, 32),
@@ -53,7 +53,7 @@ impl ScramHash {
     }
 }
 
-/// Random text that nobody guesses: a number of 130 bits with the digits 0 to z, as the salts of Kafka's tools are.
+/// Generates unguessable text: a 130-bit number in base 36, like the salts of Kafka's tools.
 pub fn random_text() -> String {
     let mut bytes = [0; 17];
     rand::fill(&mut bytes).expect("the system's random number generator works");
@@ -71,7 +71,7 @@ pub fn random_text() -> String {
     digits.iter().rev().collect()
 }
 
-/// A login that has begun.
+/// A SCRAM exchange in progress.
 pub(super) struct Exchange<'a> {
     hash: ScramHash,
     password: &'a str,
@@ -80,7 +80,7 @@ pub(super) struct Exchange<'a> {
 }
 
 impl<'a> Exchange<'a> {
-    /// Returns the first message, too.
+    /// Starts an exchange, and also returns the client's first message.
     pub(super) fn begin(
         hash: ScramHash,
         user: &str,
@@ -110,7 +110,8 @@ impl<'a> Exchange<'a> {
         (exchange, first)
     }
 
-    /// Answers the server's first message. Returns the last message, and what the server has to say then.
+    /// Processes the server's first message. Returns the client's final message, and the expected
+    /// final message of the server.
     pub(super) fn answer(self, server_first: &[u8]) -> Option<(String, String)> {
         let server_first = std::str::from_utf8(server_first).ok()?;
         let mut fields = server_first.split(',');
@@ -119,7 +120,7 @@ impl<'a> Exchange<'a> {
             .decode(fields.next()?.strip_prefix("s=")?)
             .ok()?;
         let iterations = fields.next()?.strip_prefix("i=")?.parse().ok()?;
-        // Fewer would let a false broker guess the password, more would keep this client busy for it.
+        // Fewer iterations would help a fake broker guess the password; more would waste CPU time.
         if !ITERATIONS.contains(&iterations) {
             return None;
         }
@@ -149,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_example_of_the_standard_is_spoken_as_it_says() {
+    fn the_client_reproduces_the_example_of_the_rfc() {
         let nonce = "rOprNGfwEbeRWgbNEkqO".to_owned();
         let (exchange, first) =
             Exchange::with_nonce(ScramHash::Sha256, ("user", "pencil"), nonce, "");
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_does_not_add_to_the_nonce_is_not_answered() {
+    fn an_invalid_server_first_message_is_rejected() {
         for server in [
             "r=x,s=W22Z,i=4096",
             "r=y1,s=W22Z,i=4096",

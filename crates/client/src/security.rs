@@ -18,11 +18,11 @@ use super::tls_fault::TlsFault;
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaslMechanism {
-    /// By the password itself.
+    /// PLAIN, which sends the password.
     Plain,
-    /// Without showing the password.
+    /// SCRAM, which does not reveal the password.
     Scram(ScramHash),
-    /// The same with a delegation token: its id is the name, and its HMAC in base64 the password.
+    /// SCRAM with a delegation token: its id is the user name, and its HMAC in base64 the password.
     Token(ScramHash),
 }
 
@@ -166,7 +166,7 @@ impl Security {
         self.sasl.as_deref().map(Sasl::user)
     }
 
-    /// Speaks TLS with the broker at `HOST:PORT`, if that is wanted.
+    /// Performs the TLS handshake with the broker at `HOST:PORT`, if TLS is configured.
     pub(super) async fn secure(
         &self,
         address: &str,

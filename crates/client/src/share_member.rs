@@ -18,7 +18,7 @@ use super::share_session::ShareSession;
 
 /// Finalized feature: the version of share groups.
 const SHARE_VERSION: &str = "share.version";
-/// Epoch with which a member joins, and the one with which it leaves.
+/// The member epochs for joining and leaving.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 
@@ -62,7 +62,8 @@ impl ShareMember {
         &self.partitions
     }
 
-    /// Sends a heartbeat, whose response may change the assignment. Joins anew if the coordinator has removed the member.
+    /// Sends a heartbeat, whose response may change the assignment. Rejoins if the coordinator has
+    /// removed the member.
     pub async fn heartbeat(&mut self) -> Result<(), ClientError> {
         match self.beat().await {
             Err(error) if self.epoch != JOIN && is_removed(&error) => {
@@ -74,7 +75,8 @@ impl ShareMember {
         }
     }
 
-    /// Leaves the group. End the sessions before, so that others get the member's records at once.
+    /// Leaves the group. Close the sessions first, so that the member's records are released
+    /// immediately.
     pub async fn leave(mut self) -> Result<(), ClientError> {
         self.epoch = LEAVE;
         match self.beat().await {

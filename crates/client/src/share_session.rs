@@ -24,7 +24,7 @@ use super::cluster::str_bytes;
 use super::connection::Connection;
 use super::error::{ClientError, check};
 
-/// Epochs with which a session begins and ends.
+/// The session epochs for opening and closing.
 const INITIAL: i32 = 0;
 const FINAL: i32 = -1;
 
@@ -33,7 +33,7 @@ const FINAL: i32 = -1;
 pub struct ShareFetchConfig {
     /// `fetch.max.wait.ms`: how long the broker holds a fetch when there are no records.
     pub wait: Duration,
-    /// How much longer the response may take.
+    /// Request timeout, in addition to `wait`.
     pub timeout: Duration,
     /// `fetch.max.bytes`
     pub bytes_max: i32,
@@ -46,14 +46,14 @@ pub struct ShareFetchConfig {
 pub struct AcquiredRecord {
     /// The record.
     pub record: Record,
-    /// How often it was delivered, this time included.
+    /// Number of deliveries, including this one.
     pub delivery_count: u16,
 }
 
-/// What the member has acquired of one partition.
+/// The records that the member has acquired from one partition.
 #[derive(Clone, Debug, Default)]
 pub struct Acquired {
-    /// In order of their offsets.
+    /// The records, in offset order.
     pub records: Vec<AcquiredRecord>,
     /// Acquired offsets without a record, which have to be acknowledged too.
     pub gaps: Vec<i64>,
@@ -64,7 +64,7 @@ pub struct Acquired {
 pub struct ShareFetched {
     /// How long the records are locked for the member.
     pub lock: Duration,
-    /// By partition; those without news are left out.
+    /// The result for each partition; partitions with nothing to report are omitted.
     pub acquired: BTreeMap<i32, Result<Acquired, ClientError>>,
     /// Partitions whose acknowledgements were refused.
     pub refused: BTreeMap<i32, ClientError>,
@@ -103,8 +103,8 @@ impl ShareSession {
         &self.leader
     }
 
-    /// Acquires records of these partitions, and acknowledges others of the session in the same request. After an error
-    /// the session is over.
+    /// Acquires records from these partitions, and acknowledges earlier records in the same
+    /// request. An error closes the session.
     pub async fn fetch(
         &mut self,
         partitions: &BTreeSet<i32>,
@@ -143,7 +143,8 @@ impl ShareSession {
         Ok(fetched)
     }
 
-    /// Acknowledges records; the result of each partition. After an error of the request the session is over.
+    /// Acknowledges records, and returns the result for each partition. A request-level error
+    /// closes the session.
     pub async fn acknowledge(
         &mut self,
         acknowledgements: &BTreeMap<i32, Acknowledgements>,
@@ -163,7 +164,7 @@ impl ShareSession {
         Ok(results.collect())
     }
 
-    /// Ends the session. Others get the records that the member has not acknowledged.
+    /// Closes the session, which releases the unacknowledged records to other members.
     pub async fn end(self, timeout: Duration) -> Result<(), ClientError> {
         if self.epoch == INITIAL {
             return Ok(());
@@ -256,7 +257,7 @@ impl ShareSession {
     }
 }
 
-/// Finds the acquired records among the batches, which may have others too.
+/// Selects the acquired records from the batches, which may also contain other records.
 fn acquired(data: PartitionData) -> anyhow::Result<Acquired> {
     let ranges = data.acquired_records.iter().flat_map(|range| {
         let delivery_count = u16::try_from(range.delivery_count).unwrap_or(0);
@@ -287,7 +288,7 @@ mod tests {
     use crate::BatchBuilder;
 
     #[test]
-    fn only_acquired_records_count_and_offsets_without_one_are_gaps() {
+    fn only_acquired_records_are_returned_and_missing_offsets_are_gaps() {
         let mut batch = BatchBuilder::with_capacity(100);
         for value in [b"a", b"b", b"c"] {
             batch.push(0, None, Some(value));

@@ -21,9 +21,9 @@ const RESPONSE_BYTES_MAX: usize = 512 << 20;
 /// broker.
 const LINGER: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 10_000 });
 
-/// Buffers with less room are not kept …
+/// Smaller buffers are not reused.
 const KEPT_BYTES_MIN: usize = 256 << 10;
-/// … and no more than these: a consumer works through one response while the next ones arrive.
+/// Maximum number of buffers kept. A consumer processes one response while the next ones arrive.
 const KEPT_MAX: usize = 4;
 
 /// A request on its way to the socket.
@@ -130,7 +130,7 @@ async fn write_requests(
             return;
         }
     }
-    // TLS tells the broker, who else waits for more.
+    // Send the TLS close alert, or the broker would wait for more data.
     drop(socket.shutdown().await);
 }
 
@@ -158,7 +158,7 @@ async fn write_vectored(
             chunks.pop_front();
         }
     }
-    // TLS may keep the end until it is told that nothing follows.
+    // TLS may buffer the last bytes until they are flushed.
     socket.flush().await
 }
 
@@ -194,7 +194,8 @@ async fn read_responses(mut socket: impl AsyncRead + Unpin, waiting: &InFlight, 
     }
 }
 
-/// Buffers of former responses. Used again when nobody has the response any more: new memory costs more than it takes to fill it.
+/// Buffers of earlier responses, reused once the response is dropped. Allocating new memory costs
+/// more than filling it.
 #[derive(Default)]
 struct Buffers(Vec<BytesMut>);
 
@@ -329,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_is_used_again_when_its_response_is_gone() {
+    fn a_buffer_is_reused_after_its_response_is_dropped() {
         let mut buffers = Buffers::default();
         let mut respond = || {
             let mut buffer = buffers.take(KEPT_BYTES_MIN);

@@ -29,7 +29,7 @@ use super::connection::Connection;
 use super::error::{ClientError, check};
 use super::offsets::Committer;
 
-/// For one request to the coordinator.
+/// Timeout for one request to the coordinator.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Highest version of EndTxn and TxnOffsetCommit that belongs to version 1 of the protocol.
@@ -64,7 +64,7 @@ impl ProducerIdentity {
         self.state.lock().current
     }
 
-    /// Returns the epoch for something that becomes part of the transaction.
+    /// Marks the transaction as begun, and returns the epoch for its records or offsets.
     pub(super) fn begin(&self) -> ProducerEpoch {
         let mut state = self.state.lock();
         state.has_begun = true;
@@ -75,7 +75,7 @@ impl ProducerIdentity {
         self.state.lock().has_begun
     }
 
-    /// Ends the transaction. `next` is for the following one.
+    /// Ends the transaction. `next` is the epoch for the next transaction.
     fn end(&self, next: ProducerEpoch) {
         *self.state.lock() = IdentityState {
             current: next,
@@ -134,13 +134,13 @@ impl TransactionManager {
         })
     }
 
-    /// For [`super::ProducerConfig::transactional`].
+    /// The identity for [`super::ProducerConfig::transactional`].
     pub fn identity(&self) -> &ProducerIdentity {
         &self.identity
     }
 
-    /// Adds partitions to the transaction, and begins it if none is open. Required before
-    /// records are sent to them. With version 2 of the protocol the broker does it by itself.
+    /// Adds partitions to the transaction, and begins it if none is open. Required before records
+    /// are sent to them. With version 2 of the protocol, the broker adds them implicitly.
     pub async fn add_partitions(
         &self,
         topic: &str,
@@ -171,8 +171,8 @@ impl TransactionManager {
         added.await
     }
 
-    /// Adds offsets of a consumer group to the transaction: they are committed if and when it is. Refused if the
-    /// member `by` does not belong to the group's current generation.
+    /// Adds a consumer group's offsets to the transaction, so that they are committed with it.
+    /// Fails if the member `by` does not belong to the group's current generation.
     pub async fn commit_offsets(
         &self,
         group: &str,
@@ -261,7 +261,7 @@ impl TransactionManager {
         Ok(())
     }
 
-    /// Of the requests whose version tells the broker which protocol is used.
+    /// Highest version of the requests whose version selects the transaction protocol.
     fn version_max(&self) -> i16 {
         if self.identity.is_protocol_2 {
             i16::MAX

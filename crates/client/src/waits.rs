@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_wait_is_told_with_its_newest_reason() {
+    fn the_oldest_wait_is_reported_with_its_latest_reason() {
         let waits = Arc::new(Waits::default());
         assert!(waits.longest(Duration::ZERO).is_none());
         let first = waits.begin("a".to_owned());

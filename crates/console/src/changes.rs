@@ -45,7 +45,8 @@ pub(crate) fn routes() -> Router<Console> {
         .layer(DefaultBodyLimit::max(CONSOLE_CHANGE_BYTES_MAX))
 }
 
-/// The body of a request. Browsers send JSON for another page only if this one allows it, which it never does.
+/// The JSON body of a request. Browsers send cross-origin JSON only if the server allows it, which
+/// the console never does.
 struct Body<T>(T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
@@ -62,7 +63,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
 }
 
 impl Console {
-    /// Refuses what `console.allow` does not name.
+    /// Rejects a change that `console.allow` does not list.
     fn check(&self, change: ConsoleChange) -> Result<(), Failure> {
         if self.broker.config.console_allow.0.contains(&change) {
             return Ok(());
@@ -121,7 +122,7 @@ type Configs = BTreeMap<String, Option<String>>;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TopicChange {
-    /// How many there are to be.
+    /// The new partition count.
     partitions: Option<i32>,
     #[serde(default)]
     configs: Configs,
@@ -142,7 +143,7 @@ async fn alter_topic(
     }
     if let Some(partitions) = change.partitions {
         console.check(ConsoleChange::Topics)?;
-        // All of it is done, or nothing.
+        // Validate the configs first, so that the change is not applied partially.
         if has_configs {
             configs::check_alter(&cluster, owner(), &set, &reset).await?;
         }
@@ -154,7 +155,7 @@ async fn alter_topic(
     Ok(Fresh(json!({ "topic": topic })))
 }
 
-/// Those that get a value, and those that go back to their defaults.
+/// Splits the configs into those to set and those to reset.
 fn split(wanted: Configs) -> (Vec<(String, String)>, Vec<String>) {
     let (mut set, mut reset) = (Vec::new(), Vec::new());
     for (name, value) in wanted {
@@ -210,7 +211,7 @@ async fn write_record(
     Body(record): Body<JsonFields>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Produce)?;
-    // Between brokers a record goes as a whole, with what is around it.
+    // The record and its request overhead must fit in one inter-broker envelope.
     if record.bytes() > ENVELOPE_BYTES_MAX - ENVELOPE_BYTES_MAX / 8 {
         return Err(Failure {
             status: StatusCode::PAYLOAD_TOO_LARGE,
@@ -228,9 +229,9 @@ async fn write_record(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Reset {
-    /// Only this one; else all with offsets.
+    /// The topic to reset; by default, all topics with committed offsets.
     topic: Option<String>,
-    /// As `drave consume --from`.
+    /// The position, in the syntax of `drave consume --from`.
     to: String,
     #[serde(default)]
     dry_run: bool,

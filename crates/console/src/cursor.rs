@@ -2,23 +2,24 @@
 
 use std::collections::BTreeMap;
 
-/// Offsets of each partition that are still to be searched: from the first one, up to but without the second.
+/// The offsets that remain to be searched in each partition, as a half-open range.
 pub(crate) type Ranges = BTreeMap<i32, (i64, i64)>;
 
-/// Of a partition whose leader has not said where its records are.
+/// The range of a partition whose leader has not returned its offsets.
 pub(crate) const UNAVAILABLE: (i64, i64) = (i64::MAX, i64::MAX);
 
-/// In which order records are searched, and what is left.
+/// The direction of a search, and the remaining ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cursor {
     pub newest_first: bool,
-    /// Offsets that the last request has read at a time from the end, so that the next one need not begin with few.
+    /// Number of offsets per backward read in the last request, so that the next request need not
+    /// start with a small window.
     pub window: i64,
     pub ranges: Ranges,
 }
 
 impl Cursor {
-    /// As in the address of a request: `up,0.17.40,2.0.5` or `down.800,0.17.40`.
+    /// Encodes the cursor for a URL: `up,0.17.40,2.0.5` or `down.800,0.17.40`.
     pub(crate) fn text(&self) -> String {
         let mut text = match (self.newest_first, self.window) {
             (true, 0) => "down".to_owned(),
@@ -66,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_is_read_back_and_nothing_else_is() {
+    fn a_cursor_round_trips_and_invalid_text_is_rejected() {
         for (newest_first, window) in [(true, 0), (true, 800), (false, 0)] {
             let ranges = Ranges::from([(0, (17, 40)), (12, (0, i64::MAX))]);
             let cursor = Cursor {

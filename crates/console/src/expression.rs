@@ -16,7 +16,7 @@ use cel::{Context, Env, ExecutionError, Program, Value};
 use drave_base::limits::{CONSOLE_EXPRESSION_BYTES_MAX, CONSOLE_EXPRESSION_VALUE_BYTES_MAX};
 use drave_client::Record;
 
-/// What an expression can name.
+/// The variables that an expression can use.
 const NAMES: [&str; 6] = [
     "key",
     "value",
@@ -29,13 +29,13 @@ const NAMES: [&str; 6] = [
 pub(crate) struct Expression {
     env: Arc<Env>,
     program: Program,
-    /// Those that it names.
+    /// The variables that this expression uses.
     names: Vec<&'static str>,
 }
 
-/// Of an error, which may repeat what is in a record.
+/// Maximum length of an error, which may quote a record.
 const REASON_CHARS_MAX: usize = 200;
-/// Time for one record.
+/// Time limit for evaluating one record.
 const EACH: Duration = Duration::from_millis(200);
 
 /// The variables of one record.
@@ -70,7 +70,7 @@ impl Expression {
         check(program.expression(), None)?;
         let named = program.references();
         let named = named.variables();
-        // Loops have variables of their own, beginning with @.
+        // Loops have internal variables, whose names begin with @.
         let own = own_names(program.expression());
         let is_known = |name: &&&str| {
             NAMES.contains(name) || name.starts_with('@') || own.iter().any(|own| own == *name)
@@ -141,7 +141,8 @@ impl Expression {
         match outcome {
             Ok(Value::Bool(fits)) => Ok(fits),
             Ok(_) => Err("the expression does not return a boolean: add a comparison".to_owned()),
-            // Without a word, a mistyped function or pattern would look like a search that has found nothing.
+            // Without an error, a mistyped function or pattern would look like a search with no
+            // matches.
             Err(
                 error @ (ExecutionError::UndeclaredReference(_)
                 | ExecutionError::FunctionError { .. }
@@ -152,7 +153,7 @@ impl Expression {
     }
 }
 
-/// A key or header: as [`content`], but `12` and `true` are the texts that they look like.
+/// Converts a key or header like [`content`], except that `12` and `true` remain strings.
 fn label(bytes: Option<&Bytes>) -> Value {
     let text = bytes.and_then(|bytes| std::str::from_utf8(bytes).ok());
     match text {
@@ -161,7 +162,7 @@ fn label(bytes: Option<&Bytes>) -> Value {
     }
 }
 
-/// JSON as what it has, text as text, and others as bytes.
+/// Converts JSON to its value, other text to a string, and anything else to bytes.
 fn content(bytes: Option<&Bytes>) -> Value {
     let Some(bytes) = bytes else {
         return Value::Null;
@@ -194,7 +195,7 @@ fn of_json(json: serde_json::Value) -> Value {
     }
 }
 
-/// The parts of an expression, but for those of a loop that run once for each item.
+/// The subexpressions, except those that a loop evaluates for each item.
 fn parts(expression: &IdedExpr) -> Vec<&IdedExpr> {
     match &expression.expr {
         Expr::Call(call) => call
@@ -218,8 +219,8 @@ fn parts(expression: &IdedExpr) -> Vec<&IdedExpr> {
     }
 }
 
-/// Refuses what could take long or much memory: loops in loops, patterns that are built anew for each item, and lists of copies.
-/// `item` is the variable of the loop around it.
+/// Rejects constructs that could use much time or memory: nested loops, patterns that are compiled
+/// for each item, and lists of copies. `item` is the variable of the enclosing loop.
 fn check(expression: &IdedExpr, item: Option<&str>) -> Result<(), String> {
     match &expression.expr {
         Expr::Comprehension(it) => {
@@ -287,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn expressions_see_json_text_headers_and_places() {
+    fn expressions_can_access_json_text_headers_and_record_positions() {
         let order = r#"{"total":120,"price":1.5,"items":[{"name":"tea"},{"name":"cup"}]}"#;
         for fits in [
             "value.total > 100",
@@ -310,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_digits_is_text_and_a_mistake_is_not_taken_for_no_match() {
+    fn a_numeric_key_is_a_string_and_evaluation_errors_are_reported() {
         let record = Record {
             key: Some("12".into()),
             headers: vec![("trace".to_owned(), Some("1e3".into()))],
@@ -337,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_asked_is_refused_with_a_reason() {
+    fn invalid_or_expensive_expressions_are_rejected_with_a_reason() {
         for (expression, reason) in [
             (
                 "valeu.total > 1",
@@ -373,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_over_all_that_fits_ends_in_time() {
+    fn a_loop_over_the_largest_allowed_value_takes_bounded_time() {
         let many = format!(
             "[{}1]",
             "1,".repeat(CONSOLE_EXPRESSION_VALUE_BYTES_MAX / 2 - 2)

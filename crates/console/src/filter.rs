@@ -13,7 +13,8 @@ use super::expression::Expression;
 use super::schemas::Schemas;
 use super::shown::{Contents, Shown};
 
-/// Texts that a record has in its key, its value, and the name or value of a header, and an expression that it fits.
+/// Substrings that a record's key, value and headers must contain, and an expression that the
+/// record must match.
 pub(crate) struct Filter {
     key: Option<Finder<'static>>,
     value: Option<Finder<'static>>,
@@ -23,7 +24,7 @@ pub(crate) struct Filter {
     unread: Mutex<Unread>,
 }
 
-/// Records of which nobody knows whether they fit the expression.
+/// Records for which the expression could not be evaluated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Unread {
     pub(crate) count: usize,
@@ -32,7 +33,7 @@ pub(crate) struct Unread {
 }
 
 impl Filter {
-    /// An empty text is in every record, and an empty expression fits each.
+    /// An empty substring or expression matches every record.
     pub(crate) fn of(
         [key, value, header]: [&str; 3],
         expression: &str,
@@ -53,7 +54,7 @@ impl Filter {
         })
     }
 
-    /// The record as it is shown, if it passes. Only where a thread may wait.
+    /// Returns the record for display if it matches. May block.
     pub(crate) fn show(&self, partition: i32, record: &Record) -> Option<Shown> {
         if !self.has_texts(record) {
             return None;
@@ -114,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_passes_if_each_text_is_where_it_should_be() {
+    fn a_record_matches_if_each_field_contains_its_substring() {
         let record = Record {
             offset: 1,
             timestamp: 0,

@@ -16,7 +16,7 @@ fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn addresses_of_searches() {
+fn arbitrary_search_parameters_cause_no_panic() {
     let good = texts(&[
         "/api/v1/topics/orders/records?from=newest&count=50&key=a%20b&value=%F0%9F%98%80",
         "/api/v1/topics/a.b/records?next=up,0.17.40,2.0.5&expression=value.total%3E1",
@@ -37,7 +37,7 @@ fn addresses_of_searches() {
 }
 
 #[test]
-fn expressions() {
+fn arbitrary_expressions_cause_no_panic() {
     let good = texts(&[
         "value.total > 100 && key.startsWith(\"eu-\")",
         "value.items.exists(item, item.name == 'cup') || headers[\"trace\"].contains(\"b\")",
@@ -51,7 +51,7 @@ fn expressions() {
         value: Some(r#"{"total":120,"items":[{"name":"cup","price":2.5}]}"#.into()),
         headers: vec![("trace".to_owned(), Some("abc".into()))],
     };
-    // The parser takes about as long as a request does.
+    // Fewer cases, because parsing takes about as long as a request.
     hunt("expressions", &good, CASES / 20, |bytes| {
         if let Ok(expression) = Expression::parse(&String::from_utf8_lossy(bytes)) {
             let contents = (record.key.as_ref(), record.value.as_ref());

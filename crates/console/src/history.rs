@@ -16,23 +16,23 @@ use serde::{Deserialize, Serialize};
 
 /// Time between two samples.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
-/// Samples that are kept.
+/// Maximum number of samples kept.
 pub(crate) const SAMPLES_MAX: usize = 180;
 
-/// What a broker did from one moment to the next. Sent between brokers: never reorder the fields.
+/// A broker's metrics for one interval. Sent between brokers: never reorder the fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Sample {
     /// End of the interval, in milliseconds since 1970.
     pub at_ms: i64,
-    /// Bytes of Produce requests a second.
+    /// Bytes of Produce requests per second.
     pub received: f64,
-    /// Bytes of Fetch responses a second.
+    /// Bytes of Fetch responses per second.
     pub sent: f64,
-    /// Produce requests a second.
+    /// Produce requests per second.
     pub produced: f64,
-    /// Within this many milliseconds 99 of 100 of them were answered; `None` without any.
+    /// Produce latency (p99) in milliseconds; `None` without Produce requests.
     pub produce_p99_ms: Option<f64>,
-    /// Processor cores in use.
+    /// CPU cores in use.
     pub cores: f64,
     pub memory_bytes: u64,
 }
@@ -88,7 +88,7 @@ impl Totals {
     }
 }
 
-/// Upper bound of the durations since `before`, but for one in a hundred.
+/// The upper bound of the p99 bucket of the durations recorded since `before`.
 fn p99_ms(now: &DurationCounts, before: &DurationCounts) -> Option<f64> {
     let pairs = now.buckets.iter().zip(&before.buckets);
     let new = pairs.map(|((bound, now), (_, before))| (*bound, now.saturating_sub(*before)));
@@ -128,7 +128,7 @@ impl History {
     }
 }
 
-/// Asks a broker for its samples.
+/// Requests a broker's samples.
 #[derive(Serialize, Deserialize)]
 struct Samples;
 
@@ -154,7 +154,7 @@ pub(crate) fn serve(raft: &RaftNode, history: &Arc<History>) {
     });
 }
 
-/// The samples of a broker; none of one that does not answer, or does not know what is asked.
+/// Returns a broker's samples; empty if it does not respond or does not support the request.
 pub(crate) async fn of_broker(raft: &RaftNode, broker: u32) -> Vec<Sample> {
     let timeout = Duration::from_secs(2);
     let asked = peer_calls::call(raft, broker, &Samples, timeout).await;
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_percentile_is_that_of_the_interval() {
+    fn the_percentile_covers_only_the_last_interval() {
         let histogram = DurationHistogram::default();
         histogram.observe(Duration::from_secs(2));
         let before = histogram.counts();

@@ -21,7 +21,7 @@ use drave_broker::http_server::Caller;
 
 use super::Console;
 
-/// What the page may load: its own files, and nothing in line.
+/// The Content Security Policy: the page may load only its own files, and no inline code.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -107,7 +107,7 @@ fn is_name_of(broker: &Broker, name: &str) -> bool {
     own.any(|own| own.eq_ignore_ascii_case(name)) || is_added(broker, name)
 }
 
-/// Whether `console.hosts` has the name: that of a proxy, say, which puts another one into Host.
+/// Whether `console.hosts` lists the name, such as that of a proxy which rewrites `Host`.
 fn is_added(broker: &Broker, name: &str) -> bool {
     let mut added = (broker.config.console_hosts.iter()).flat_map(|names| names.split(','));
     added.any(|added| added.trim().eq_ignore_ascii_case(name))
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_is_no_part_of_a_name() {
+    fn the_port_is_stripped_from_a_host_name() {
         for (host, name) in [
             ("localhost:9644", "localhost"),
             ("[::1]:9644", "::1"),

@@ -21,10 +21,10 @@ use serde::{Deserialize, Serialize};
 use super::history::{INTERVAL, SAMPLES_MAX};
 
 const INTERVAL_MS: i64 = INTERVAL.as_millis() as i64;
-/// A broker that is silent for longer is left out.
+/// A broker that does not respond within this time is omitted.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Times in milliseconds since 1970, and what a group had not read then in all its partitions.
+/// A group's total lag over all its partitions, by time in milliseconds since 1970.
 pub(crate) type LagSeries = BTreeMap<i64, Unread>;
 
 /// Samples of this broker.
@@ -35,14 +35,14 @@ pub(crate) struct LagHistory(Mutex<Samples>);
 struct Samples {
     /// Time of the last round.
     newest_ms: i64,
-    /// The newest last.
+    /// The samples of each group, oldest first.
     groups: HashMap<Arc<str>, VecDeque<(i64, Unread)>>,
 }
 
 impl Samples {
     fn add(&mut self, at_ms: i64, groups: HashMap<Arc<str>, Unread>) {
         self.newest_ms = at_ms;
-        // A clock may go back.
+        // The clock may jump backwards.
         let kept = at_ms - INTERVAL_MS * (SAMPLES_MAX as i64 - 1)..at_ms;
         self.groups.retain(|group, samples| {
             samples.retain(|(at_ms, _)| kept.contains(at_ms));
@@ -78,7 +78,7 @@ impl Samples {
 }
 
 impl LagHistory {
-    /// Samples at each multiple of the interval; less often where groups have very many offsets.
+    /// Samples at each multiple of the interval, or less often if groups have very many offsets.
     pub(crate) async fn sample(self: Arc<Self>, broker: Arc<Broker>) {
         let clock = broker.raft.clock();
         let mut interval_ms = INTERVAL_MS;
@@ -110,16 +110,16 @@ fn sums(parts: impl Iterator<Item = (Arc<str>, Unread)>) -> HashMap<Arc<str>, Un
     sums
 }
 
-/// Asks a broker for its samples.
+/// Requests a broker's samples.
 #[derive(Serialize, Deserialize)]
 enum AskSamples {
-    /// The last one of each group.
+    /// The newest sample of each group.
     Newest,
     AllOf(Vec<Arc<str>>),
 }
 
 impl PeerRequest for AskSamples {
-    /// Each with its group and time.
+    /// The samples, each with its group and time.
     type Response = Vec<(Arc<str>, i64, Unread)>;
     const SERVICE: Service = Service::LagHistory;
 
@@ -135,7 +135,7 @@ pub(crate) fn serve(raft: &RaftNode, history: &Arc<LagHistory>) {
     });
 }
 
-/// Without those of brokers that don't answer.
+/// Collects the samples of all brokers that respond.
 async fn ask_all(
     broker: &Broker,
     asked: AskSamples,
@@ -146,7 +146,7 @@ async fn ask_all(
     join_all(calls).await.into_iter().flatten().flatten()
 }
 
-/// How far each group with offsets was behind some seconds ago.
+/// Returns the newest lag sample, a few seconds old, of each group with offsets.
 pub(crate) async fn newest(broker: &Broker) -> HashMap<Arc<str>, Unread> {
     let samples = ask_all(broker, AskSamples::Newest).await;
     sums(samples.map(|(group, _, unread)| (group, unread)))
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_has_gone_elsewhere_keeps_its_past_here_for_a_quarter_of_an_hour() {
+    fn samples_of_a_group_that_moved_to_another_broker_are_kept_for_15_minutes() {
         let (mut samples, of_a) = (Samples::default(), AskSamples::AllOf(vec!["a".into()]));
         for number in 1..=3 {
             round(&mut samples, number, ["a".to_owned()]);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn very_many_groups_have_shorter_series() {
+    fn series_are_shortened_when_there_are_many_groups() {
         let mut samples = Samples::default();
         for number in 1..=4 {
             let groups = (0..CONSOLE_LAG_SAMPLES_MAX / 2).map(|at| at.to_string());

@@ -15,7 +15,7 @@ use flate2::write::GzEncoder;
 
 use super::Console;
 
-/// A file, packed when it is first asked for.
+/// A static file, compressed on its first request.
 struct File {
     path: &'static str,
     content_type: &'static str,
@@ -101,13 +101,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_is_small_and_asks_nobody_else() {
+    fn the_page_is_small_and_references_no_other_server() {
         let packed: usize = FILES.iter().map(|file| pack(file.bytes).len()).sum();
         assert!(packed < 150 << 10, "{packed} bytes");
         for file in FILES.iter().filter(|file| !file.path.ends_with("uplot.js")) {
             let text = std::str::from_utf8(file.bytes).unwrap();
             let mut others = text.split("://").skip(1);
-            // The names of SVG and MathML lead nowhere.
+            // The namespace URLs of SVG and MathML are never fetched.
             let other = others.find(|rest| !rest.starts_with("www.w3.org/"));
             assert_eq!(other, None, "{}", file.path);
         }

@@ -3,32 +3,32 @@
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// Lines of a list that are sent unless the request says how many, and at most.
+/// The default and maximum number of rows per page.
 const PAGE: usize = 100;
 const PAGE_MAX: usize = 1_000;
 
-/// Which lines of a list are wanted, in which order.
+/// The filter, sort order and page of a list request.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Page {
-    /// A part of the name, in small or capital letters.
+    /// A case-insensitive substring of the name.
     contains: String,
-    /// A field of the lines.
+    /// The field to sort by.
     sort: String,
     descending: bool,
-    /// From 0 on.
+    /// Zero-based page number.
     page: usize,
     per_page: Option<usize>,
 }
 
 impl Page {
-    /// An answer with a part of the lines in its field `list`, which are found by their field `name`. `all` says how many lines there
-    /// are, and `found` how many fit.
+    /// Returns the response with one page of the rows in its field `list`, filtered by their field
+    /// `name`. Adds `all`, the total number of rows, and `found`, the number of matches.
     pub(crate) fn of(&self, answer: &Value, list: &str, name: &str) -> Value {
         self.cut(answer, list, name, PAGE)
     }
 
-    /// The same for a list that is whole unless `per_page` is given, as a command prints it.
+    /// Like `of`, but returns all matching rows, as a command does, unless `per_page` is given.
     pub(crate) fn or_all_of(&self, answer: &Value, list: &str, name: &str) -> Value {
         self.cut(answer, list, name, usize::MAX)
     }
@@ -57,7 +57,7 @@ impl Page {
     }
 }
 
-/// In small letters.
+/// Converts a value to lowercase text.
 fn text(value: &Value) -> String {
     match value {
         Value::String(text) => text.to_lowercase(),
@@ -65,7 +65,7 @@ fn text(value: &Value) -> String {
     }
 }
 
-/// What a list is sorted by: what is unknown, numbers, text.
+/// A sort key. Unknown values sort first, then numbers, then text.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
     Unknown,
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_a_part_of_what_fits() {
+    fn a_page_is_a_slice_of_the_matching_rows() {
         let lines = [
             ("b", json!(9.5)),
             ("A1", json!(9)),

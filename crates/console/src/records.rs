@@ -25,13 +25,14 @@ use super::filter::{Filter, Unread};
 use super::schemas::Schemas;
 use super::shown::{Contents, Shown};
 
-/// Time for a request.
+/// Time budget of a request.
 const TIME: Duration = Duration::from_millis(1_500);
 /// Additional time for a single record that is within the log, and may be in remote storage.
 const REMOTE_TIME: Duration = Duration::from_secs(3);
-/// Records that a request gets unless it says how many.
+/// Default number of records per request.
 const COUNT: usize = 50;
-/// The newest records, newest first. Other places are those of `drave consume --from`.
+/// The position for the newest records, newest first. Other positions are as in `drave consume
+/// --from`.
 const NEWEST: &str = "newest";
 
 /// The parameters of a search. Unknown fields are rejected, because a misspelled filter would
@@ -39,17 +40,17 @@ const NEWEST: &str = "newest";
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Wanted {
-    /// Only of this one.
+    /// Restricts the search to this partition.
     partition: Option<i32>,
     from: Option<String>,
     /// The cursor from the previous response.
     pub(crate) next: Option<String>,
     count: Option<usize>,
-    /// Texts that a record has in its key, its value, and the name or value of a header.
+    /// Substrings that a record's key, value and headers must contain.
     key: String,
     value: String,
     header: String,
-    /// What it fits: see [`super::expression`].
+    /// The expression that a record must match; see [`super::expression`].
     expression: String,
 }
 
@@ -58,16 +59,16 @@ pub(crate) struct Wanted {
 pub(crate) struct Found {
     records: Vec<Shown>,
     next: String,
-    /// Whether there are no others, for now.
+    /// Whether the search has no more records at present.
     done: bool,
-    /// Offsets that were searched.
+    /// Number of offsets searched.
     searched: i64,
-    /// Offsets that are left.
+    /// Number of offsets remaining.
     left: i64,
-    /// Partitions that are left out, since they have no leader that answers.
+    /// Partitions that are skipped because they have no reachable leader.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unavailable: Vec<i32>,
-    /// What an expression could not be asked about.
+    /// Records for which the expression could not be evaluated.
     #[serde(skip_serializing_if = "Option::is_none")]
     unread: Option<Unread>,
 }
@@ -204,7 +205,7 @@ async fn begin(cluster: &Cluster, topic: &str, wanted: &Wanted) -> Result<Cursor
     })
 }
 
-/// Says why the leader of a partition has not answered, unless it has.
+/// Unless the partition's leader has responded, returns an error with the cause.
 async fn check_available(
     cluster: &Cluster,
     topic: &str,
@@ -224,7 +225,8 @@ async fn check_available(
     Err(Failure { status, reason })
 }
 
-/// Whoever has come to the end goes on with what was written since then, also to partitions that are new, or are back.
+/// Updates a cursor's ranges. A forward search that has reached the end continues with new records,
+/// including those of new or recovered partitions.
 async fn follow(
     cluster: &Cluster,
     topic: &str,
@@ -243,7 +245,7 @@ async fn follow(
             }
         }
     } else if cursor.newest_first {
-        // Meanwhile retention may have deleted some.
+        // Retention may have deleted records since the last request.
         let firsts = available_offsets(cluster, topic, EARLIEST).await?;
         for (partition, (from, to)) in &mut cursor.ranges {
             *from = firsts.get(partition).map_or(*from, |it| (*it).max(*from));
@@ -262,8 +264,9 @@ fn config() -> ConsumerConfig {
     }
 }
 
-/// Reads on until everything is read, or the time is over, or `add`, which gets the records that pass, wants no more. What is read
-/// leaves `ranges`. Returns the timestamp of the first record that was read in each partition.
+/// Passes matching records to `add` until all are read, the time is up, or `add` declines more.
+/// Removes the offsets that were read from `ranges`. Returns the timestamp of the first record read
+/// in each partition.
 async fn read(
     cluster: &Cluster,
     topic: &str,
@@ -288,7 +291,7 @@ async fn read(
         let Some(range) = ranges.get_mut(&fetched.partition) else {
             continue;
         };
-        // Unpacking megabytes takes a while, in which others need this thread.
+        // Decompressing megabytes is slow, and other tasks need this thread.
         let mut look_at = |record: &Record| {
             first_times
                 .entry(fetched.partition)
@@ -304,7 +307,7 @@ async fn read(
     Ok(first_times)
 }
 
-/// Looks at the records in the range, and moves its start behind them. Returns whether more are wanted.
+/// Visits the records in the range, and advances its start past them. Returns whether to continue.
 fn take(
     fetched: &Fetched,
     range: &mut (i64, i64),
@@ -317,12 +320,12 @@ fn take(
                 continue;
             }
             if record.offset >= range.1 {
-                // The last offsets of the range can have no records.
+                // The last offsets of the range may have no records.
                 range.0 = range.1;
                 return Ok(true);
             }
             if Instant::now() > until {
-                // What is left is for the next request.
+                // The next request reads the rest.
                 return Ok(false);
             }
             range.0 = record.offset + 1;
@@ -331,7 +334,7 @@ fn take(
             }
         }
     }
-    // Offsets without a record are behind it too: those of markers, and what compaction has taken out.
+    // Also skip offsets without a record: transaction markers and compacted records.
     range.0 = fetched.next_offset.clamp(range.0, range.1);
     Ok(true)
 }
@@ -339,7 +342,7 @@ fn take(
 /// Records of each partition, the newest last.
 type ByPartition = BTreeMap<i32, VecDeque<Shown>>;
 
-/// Reads the ends of the ranges, each time more of them, until the newest `count` records are found that pass.
+/// Reads the ends of the ranges in growing windows, until the newest `count` matches are found.
 async fn newest(
     cluster: &Cluster,
     topic: &str,
@@ -388,7 +391,7 @@ async fn newest(
         let mut is_behind = false;
         for (partition, (from, to)) in rest {
             if from < to {
-                // Not read to its end: what was found would leave a gap, and is found again.
+                // The window was not fully read. Its matches would leave a gap, so read it again.
                 is_behind = true;
                 continue;
             }
@@ -396,7 +399,7 @@ async fn newest(
             let older = caught.remove(&partition).unwrap_or_default();
             if let Some(range) = ranges.get_mut(&partition) {
                 let first = older.front().filter(|_| older.len() == kept_max);
-                // There may be others before the first that was kept.
+                // There may be more matches before the first one that was kept.
                 range.1 = first.map_or(ends[&partition].0, |first| first.offset);
             }
             let records = found.entry(partition).or_default();
@@ -409,7 +412,7 @@ async fn newest(
             window = (window / 8).max(1);
         }
         *last_window = window;
-        // A busy partition may have newer ones than those that were found in a quiet one.
+        // A busy partition may still have newer records than those found in a quiet partition.
         let is_open = |it: &i32| found.get(it).is_none_or(|records| records.len() < kept_max);
         let open = (ranges.iter()).filter(|(it, (from, to))| from < to && is_open(it));
         let unsure_before = open
@@ -428,7 +431,8 @@ async fn newest(
     }
 }
 
-/// The newest of all partitions, newest first. What is not among them goes back into the ranges.
+/// Merges the newest records of all partitions, newest first. The offsets of the remaining records
+/// are returned to the ranges.
 fn merge(mut found: ByPartition, ranges: &mut Ranges, count: usize) -> Vec<Shown> {
     let mut newest = Vec::new();
     while newest.len() < count {
@@ -470,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_of_all_partitions_come_first_and_none_is_lost() {
+    fn merge_returns_the_newest_records_first_and_skips_none() {
         let found = ByPartition::from([
             (0, [record(0, 5, 50), record(0, 6, 90)].into()),
             (1, [record(1, 7, 60), record(1, 8, 70)].into()),

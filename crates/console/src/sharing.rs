@@ -20,15 +20,16 @@ use tokio::sync::OnceCell;
 use super::Console;
 use super::failure::Failure;
 
-/// An answer is shared for so long for each partition of the cluster, since that is what it costs …
+/// Cache time per partition in the cluster, because the cost of a response grows with partitions.
 const SHARED_PER_PARTITION: Duration = Duration::from_micros(500);
-/// … within these bounds. Pages ask every five seconds.
+/// Bounds of the cache time. The page polls every 5 s.
 const SHARED_MIN: Duration = Duration::from_secs(1);
 const SHARED_MAX: Duration = Duration::from_secs(5);
-/// Answers about all partitions are shared so many times as long while nothing happens to the cluster.
+/// Cache time multiplier for responses about all partitions, while the cluster is healthy and its
+/// metadata is unchanged.
 const CALM_TIMES: u32 = 3;
 
-/// What is asked.
+/// A query whose response can be cached.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Question {
     Cluster,
@@ -44,7 +45,7 @@ pub(crate) enum Question {
 }
 
 impl Question {
-    /// Whether brokers hide nothing of the answer from somebody.
+    /// Whether these permissions allow seeing the entire response.
     fn is_all_seen_with(&self, rights: &Permissions) -> bool {
         let has_own_right = match self {
             Question::Topic(name) => rights.have(Operation::DescribeConfigs, Resource::Topic(name)),
@@ -57,33 +58,34 @@ impl Question {
     }
 }
 
-/// Who shares an answer.
+/// The users who share a cached response.
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum Viewers {
-    /// All from whom ACLs hide nothing of it.
+    /// All users who are authorized to see the entire response.
     Unrestricted,
-    /// Permissions depend on both.
+    /// One principal at one address, because permissions depend on both.
     Person(Arc<str>, IpAddr),
 }
 
 struct Shared {
     asked: Instant,
-    /// The metadata then, if the cluster was calm and the answer is about all partitions.
+    /// The metadata at the time of the query, if the cluster was healthy and the response covers
+    /// all partitions.
     calm_with: Option<Arc<Image>>,
     answer: OnceCell<Result<Arc<Value>, Failure>>,
 }
 
-/// The answers of the last moments, by what was asked.
+/// Recent responses, by viewers and query.
 #[derive(Default)]
 pub(crate) struct Answers(Mutex<HashMap<(Viewers, Question), Arc<Shared>>>);
 
 impl Console {
-    /// What the brokers allow somebody, also who has not logged in.
+    /// The permissions of a caller, who may be unauthenticated.
     pub(crate) fn rights(&self, caller: &Caller) -> Permissions {
         (self.broker.authorizer).rights_of(caller.principal.clone(), caller.address)
     }
 
-    /// What `ask` answers, or has answered a moment ago.
+    /// Returns a recent cached response, or runs `ask` and caches its result.
     pub(crate) async fn shared(
         &self,
         caller: &Caller,
@@ -128,7 +130,8 @@ impl Console {
         time.min(SHARED_MAX)
     }
 
-    /// The metadata, if there is a controller, all brokers are alive, and no leader has found a replica out of sync.
+    /// Returns the metadata if there is a controller, all brokers are alive, and no leader has
+    /// reported an out-of-sync replica.
     fn calm_image(&self) -> Option<Arc<Image>> {
         let metadata = &self.broker.metadata;
         let is_calm = metadata.controller().is_some()
@@ -138,7 +141,7 @@ impl Console {
     }
 }
 
-/// Whoever has changed something sees it in the next answer.
+/// Clears the cache after a change, so that the next response reflects the change.
 pub(crate) async fn renew(
     State(console): State<Console>,
     request: Request,

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::schemas::{Read, Schemas, WrittenBy};
 
-/// A record as far as it is shown.
+/// A record, truncated for display.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Shown {
     pub partition: i32,
@@ -16,21 +16,21 @@ pub(crate) struct Shown {
     pub key: Option<Content>,
     pub value: Option<Content>,
     pub headers: Vec<(String, Option<Content>)>,
-    /// Of the whole key …
+    /// Size of the key before truncation.
     pub key_bytes: usize,
-    /// … and value.
+    /// Size of the value before truncation.
     pub value_bytes: usize,
-    /// Whether something is left out, which the record by itself may have.
+    /// Whether anything was truncated. A request for the single record may return more.
     pub cut: bool,
-    /// Where the key has one, the schema by which it was written: it is shown as JSON then …
+    /// The key's schema, if any. A key with a schema is shown as JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_schema: Option<WrittenBy>,
-    /// … and so with the value.
+    /// The value's schema, if any. A value with a schema is shown as JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_schema: Option<WrittenBy>,
 }
 
-/// Key and value as people read them: what has a schema as JSON.
+/// A record's key and value, decoded to JSON if they have a schema.
 pub(crate) struct Contents<'a> {
     record: &'a Record,
     key: Option<Read>,
@@ -38,7 +38,7 @@ pub(crate) struct Contents<'a> {
 }
 
 impl<'a> Contents<'a> {
-    /// Only where a thread may wait.
+    /// Decodes the key and the value. May block.
     pub(crate) fn of(record: &'a Record, schemas: &Schemas) -> Contents<'a> {
         let read = |header_name: &str, bytes: &Option<Bytes>| {
             let header = record.headers.iter().rfind(|(name, _)| name == header_name);
@@ -51,7 +51,7 @@ impl<'a> Contents<'a> {
         }
     }
 
-    /// Why `key` or `value` has a schema and can't be read, if it `is_needed`.
+    /// Returns why `key` or `value` cannot be decoded with its schema, if that field `is_needed`.
     pub(crate) fn problem(&self, is_needed: impl Fn(&str) -> bool) -> Option<&str> {
         let both = [("key", &self.key), ("value", &self.value)].into_iter();
         let mut needed = both.filter(|(name, _)| is_needed(name));
@@ -80,7 +80,7 @@ impl Shown {
         let is_long = |bytes: Option<&Bytes>| bytes.is_some_and(|it| it.len() > bytes_max);
         let by = |read: &Option<Read>| read.as_ref().map(|read| read.by.clone());
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        // All headers together have as much room as a value.
+        // All headers together have the same size limit as a value.
         let mut room = bytes_max;
         let mut headers = Vec::new();
         for (name, value) in &record.headers {
@@ -108,10 +108,10 @@ impl Shown {
     }
 }
 
-/// The first bytes, as text if all of them are. Copied, since the others are to be forgotten.
+/// The first bytes, as text if they are valid UTF-8. Copied, so that the rest can be freed.
 fn content(bytes: &Bytes, bytes_max: usize) -> Content {
     let mut shown = &bytes[..bytes.len().min(bytes_max)];
-    // Half a letter is none.
+    // Drop a partial character at the end.
     if let Err(error) = std::str::from_utf8(shown)
         && error.error_len().is_none()
         && shown.len() < bytes.len()
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_cut_is_still_text() {
+    fn truncated_text_remains_valid_utf_8() {
         let shown = |text: &'static str, max| {
             let shown = content(&Bytes::from_static(text.as_bytes()), max);
             serde_json::to_string(&shown).unwrap()

@@ -1,6 +1,6 @@
 //! Reads the configs of source topics, and selects those that a mirrored topic follows.
 //!
-//! A topic inherits the defaults of the broker that is asked, so only its leaders are asked.
+//! A topic inherits the defaults of the responding broker, so only its leaders are queried.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -23,7 +23,7 @@ use crate::stored_offsets::Key;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Sent between brokers.
+/// An inter-broker request to store a group's copied offsets.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GroupOffsets {
     pub mirror: String,
@@ -43,7 +43,7 @@ impl PeerRequest for GroupOffsets {
     }
 }
 
-/// Also deletes copied offsets.
+/// A request that also deletes copied offsets.
 #[derive(Serialize, Deserialize)]
 struct WithDeletions(GroupOffsets, BTreeSet<Key>);
 

@@ -72,7 +72,7 @@ pub struct Mirroring {
     authorizer: Arc<Authorizer>,
     audit: Arc<Recorder>,
     restrictions: Arc<Restrictions>,
-    /// By mirror id.
+    /// The progress of each mirror, by mirror id.
     progress: Mutex<BTreeMap<Uuid, Arc<Progress>>>,
     budget: records::pace::Budget,
     /// Limits the memory of decompressed messages in old formats.

@@ -1,4 +1,4 @@
-//! Asks partition leaders what a promotion would find in their logs.
+//! Queries partition leaders for the effect that a promotion would have on their logs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::{Mirroring, Place};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Sent between brokers.
+/// The effect of a promotion on one partition. Sent between brokers.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Preview {
     pub log_start_offset: i64,

@@ -1,4 +1,4 @@
-//! What one broker's tasks have observed about a mirror. Not persisted.
+//! The progress of a mirror, as observed by one broker's tasks. Not persisted.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;

@@ -42,7 +42,7 @@ pub struct LocalStatus {
 pub struct Led {
     group: u64,
     leader_epoch: i32,
-    /// Its progress.
+    /// The partition's progress.
     pub status: PartitionStatus,
 }
 
@@ -174,7 +174,7 @@ impl Mirroring {
         })
     }
 
-    /// Omits the readiness.
+    /// Collects a mirror's description, without the readiness.
     pub(crate) async fn gather(&self, name: &str) -> Result<Description, MirrorError> {
         let image = self.metadata.image();
         let mirror = image

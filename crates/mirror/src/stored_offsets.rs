@@ -14,11 +14,11 @@ use crate::Mirroring;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Sent between brokers.
+/// A group's offset in this cluster. Sent between brokers.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Stored {
     pub offset: i64,
-    /// Otherwise a client has committed it here.
+    /// Whether the mirror copied the offset. Otherwise a client committed it here.
     pub is_imported: bool,
 }
 

@@ -8,9 +8,9 @@
 use crate::certificate::Certificate;
 use crate::refusal::{Reason, Refusal, printable};
 
-/// Certificates in a path, without the trusted CA.
+/// Maximum number of certificates in a path, without the trusted CA.
 const PATH_LENGTH_MAX: usize = 10;
-/// Issuers that are tried for one chain.
+/// Maximum number of issuers tried for one chain.
 const ATTEMPTS_MAX: usize = 64;
 
 type Validate<'a> = &'a dyn Fn(&[&Certificate]) -> Result<(), Refusal>;

@@ -33,7 +33,7 @@ pub struct Certificate {
     extensions: BTreeMap<String, Extension>,
 }
 
-/// Seconds since 1970.
+/// Converts to seconds since 1970.
 pub(crate) fn seconds(time: UnixTime) -> i64 {
     i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }

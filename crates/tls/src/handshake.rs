@@ -47,10 +47,10 @@ fn reject(refusal: Refusal) -> Error {
     error
 }
 
-/// Whether a server asks for client certificates.
+/// Whether a server requests client certificates.
 #[derive(Clone, Debug)]
 pub enum ClientAuth {
-    /// It does not ask.
+    /// The server does not request a certificate.
     None,
     /// A client may send no certificate, but not an invalid one.
     Requested(Arc<Trust>),
@@ -88,14 +88,15 @@ pub fn server_config(
     Ok(Arc::new(config))
 }
 
-/// What a client requires of a server's certificate, besides a path to the truststore.
+/// The client's requirements for a server's certificate, besides a path to the truststore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerCheck {
-    /// It is a server certificate for the host that the client connects to.
+    /// A server certificate for the host that the client connects to.
     Host,
-    /// It is a server certificate for any host.
+    /// A server certificate for any host.
     AnyHost,
-    /// It would be accepted from a client. Between brokers, both ends apply the same rules.
+    /// A certificate that would be accepted from a client. Between brokers, both ends apply the
+    /// same rules.
     Peer,
 }
 
@@ -104,7 +105,7 @@ pub enum ServerCheck {
 pub struct Connector(TlsConnector);
 
 impl Connector {
-    /// `identity` is sent to servers that ask for a certificate.
+    /// `identity` is sent to servers that request a certificate.
     pub fn new(
         trust: Arc<Trust>,
         check: ServerCheck,

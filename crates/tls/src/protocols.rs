@@ -18,13 +18,13 @@ pub enum ProtocolsError {
     /// A name that Java does not know either.
     #[error("ssl.enabled.protocols has the unknown protocol `{0}`: use TLSv1.3 or TLSv1.2")]
     UnknownVersion(String),
-    /// Only obsolete versions.
+    /// The list has only obsolete versions.
     #[error("ssl.enabled.protocols has no supported protocol: add TLSv1.3 or TLSv1.2")]
     NoVersion,
-    /// With the suites that would work.
+    /// No listed suite is usable; holds the suites that would work.
     #[error("ssl.cipher.suites has no supported suite for the enabled protocols: add one of {0}")]
     NoSuite(String),
-    /// Only TLS 1.2 suites for another type of key.
+    /// The list has only TLS 1.2 suites for another type of key.
     #[error(
         "ssl.cipher.suites has no suite for the key in the keystore: add a TLS 1.3 suite, or a \
          TLS_ECDHE_RSA suite for an RSA key, or a TLS_ECDHE_ECDSA suite for other keys"
@@ -144,7 +144,7 @@ fn name(suite: &SupportedCipherSuite) -> String {
     name.replace("TLS13_", "TLS_")
 }
 
-/// What the IANA name and the OpenSSL name of a suite have in common.
+/// Normalizes a suite's name, so that its IANA and OpenSSL names compare equal.
 fn essence(name: &str) -> String {
     let name = name.to_ascii_uppercase().replace(['_', '-'], "");
     let name = name.trim_start_matches("TLS").replace("WITH", "");

@@ -4,7 +4,7 @@ use chrono::DateTime;
 use drave_x509::Purpose;
 use rustls::CertificateError;
 
-/// Characters of a name that a message shows.
+/// Maximum number of characters of a name in a message.
 const NAME_LENGTH_MAX: usize = 256;
 
 /// A rejected certificate.
@@ -13,20 +13,20 @@ const NAME_LENGTH_MAX: usize = 256;
 pub struct Refusal {
     /// The subject of the certificate at fault, which may be a CA of the chain.
     pub subject: String,
-    /// What is wrong with it.
+    /// The certificate's defect.
     pub reason: Reason,
 }
 
-/// What is wrong with a certificate. Each message continues a sentence about it.
+/// The defect of a certificate. Each message continues a sentence about the certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
-    /// It cannot be parsed.
+    /// The certificate cannot be parsed.
     #[error("is not a well-formed X.509 certificate: reissue it")]
     Malformed,
-    /// With the end of its validity, in seconds since 1970.
+    /// The certificate has expired; holds the end of its validity, in seconds since 1970.
     #[error("expired on {}: renew it", date(*.0))]
     Expired(i64),
-    /// With the start of its validity, in seconds since 1970.
+    /// The certificate is not valid yet; holds the start of its validity, in seconds since 1970.
     #[error("is not valid before {}: wait until then, or correct the clock", date(*.0))]
     NotYetValid(i64),
     /// No trusted or presented certificate has the name of its issuer.
@@ -47,7 +47,7 @@ pub enum Reason {
          basicConstraints=CA:TRUE, and keyCertSign if it has a keyUsage"
     )]
     IssuerNotCa(String),
-    /// It has more CAs below it than it allows.
+    /// The CA has more CAs below it than its path length allows.
     #[error("has a pathlen that allows fewer intermediate CAs than follow it: shorten the chain")]
     PathLength,
     /// Path building exceeded its budget.
@@ -77,13 +77,13 @@ pub enum Reason {
          authorityKeyIdentifier=keyid"
     )]
     KeyIdentifier(String),
-    /// With the validator's description of a rare defect.
+    /// A rare defect; holds the validator's description.
     #[error("is invalid ({0}): reissue it")]
     Invalid(&'static str),
     /// Its key usage excludes signatures.
     #[error("lacks digitalSignature in its keyUsage: reissue it with digitalSignature")]
     NoDigitalSignature,
-    /// With the OID of the extension.
+    /// The certificate has an unsupported critical extension; holds its OID.
     #[error("has the unsupported critical extension {0}: reissue it without that extension")]
     CriticalExtension(String),
     /// Its own key is too weak or unknown.
@@ -101,7 +101,7 @@ pub enum Reason {
     /// The peer did not prove that it has the private key.
     #[error("does not match the key that signed the handshake: check the keystore that holds it")]
     WrongKey,
-    /// With its serial number in hexadecimal.
+    /// The certificate is revoked; holds its serial number in hexadecimal.
     #[error("(serial number {0}) is revoked: replace it")]
     Revoked(String),
     /// The CRL of this CA is corrupt or forged.
@@ -110,7 +110,7 @@ pub enum Reason {
          or unsupported: replace the CRL"
     )]
     InvalidCrl(String),
-    /// It is for other hosts.
+    /// The certificate is for other hosts.
     #[error(
         "is not valid for name {host}, but for {certified}: connect by a name that it has, or \
          reissue it with {host} as a subject alternative name"
@@ -118,7 +118,7 @@ pub enum Reason {
     WrongHost {
         /// The name that was expected.
         host: String,
-        /// The names that it has.
+        /// The names in the certificate.
         certified: String,
     },
 }

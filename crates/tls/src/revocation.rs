@@ -203,8 +203,8 @@ impl Crls {
         self.0.iter().filter(applies).map(|it| &it.x509).collect()
     }
 
-    /// Refuses a certificate that any CRL lists, unless `ca`, which signed it, says otherwise. The
-    /// operator supplied the CRLs, so a listing needs no verified signature.
+    /// Rejects a certificate that any CRL lists, unless a CRL of its issuer `ca` overrules the
+    /// listing. The operator supplied the CRLs, so a listing needs no verified signature.
     pub(crate) fn check(
         &self,
         certificate: &Certificate,

@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(name(bytes_of_root), "CN=#1e04726f6f74");
     }
 
-    /// What `X500Principal.getName()` of Java 17 says.
+    /// The expected values are those of `X500Principal.getName()` in Java 17.
     #[test]
     fn subjects_are_written_as_java_writes_them() {
         for (encoded, expected) in [

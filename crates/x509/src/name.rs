@@ -19,7 +19,7 @@ pub struct Attribute {
     pub oid: Vec<u8>,
     /// The value with its tag and length.
     pub der: Vec<u8>,
-    /// The value without them.
+    /// The value without its tag and length.
     pub content: Vec<u8>,
     /// The value as the validator reads it, if it is a string.
     pub text: Option<String>,

@@ -67,7 +67,7 @@ pub enum Fault {
     CrlKeyUsage,
     CrlCriticalExtension,
     CrlSignature,
-    /// With AWS-LC's description.
+    /// Any other code, with AWS-LC's description.
     Other(&'static str),
 }
 
@@ -107,7 +107,7 @@ impl Fault {
 /// An objection of the validator.
 #[derive(Clone, Copy, Debug)]
 pub struct Finding {
-    /// What is wrong.
+    /// The kind of defect.
     pub fault: Fault,
     /// The certificate's position in the path; 0 if the finding is about the whole path.
     pub depth: usize,
@@ -119,7 +119,7 @@ pub struct Validation<'a> {
     pub path: &'a [&'a Certificate],
     /// Of equally suitable CRLs, the first applies.
     pub crls: &'a [&'a Crl],
-    /// What the leaf is used for.
+    /// The purpose of the leaf certificate.
     pub purpose: Purpose,
     /// Whether DNS name constraints apply to the common names of a leaf without DNS names.
     pub constrains_common_name: bool,

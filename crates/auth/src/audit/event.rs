@@ -82,7 +82,7 @@ pub enum Repeated {
     },
 }
 
-/// For serde.
+/// Predicate for serde's `skip_serializing_if`.
 #[expect(
     clippy::trivially_copy_pass_by_ref,
     reason = "serde passes a reference"
@@ -116,7 +116,7 @@ pub struct Change {
     pub resource_type: &'static str,
     /// Name of the changed resource.
     pub resource: String,
-    /// The ACL that allows it, or why none is needed.
+    /// The ACL that allows the change, or why none is needed.
     pub allowed_by: String,
     /// The previous value; omitted from the record if null.
     #[serde(skip_serializing_if = "Value::is_null")]
@@ -162,7 +162,7 @@ pub enum Event {
         /// The event that recurs.
         #[serde(flatten)]
         first: Repeated,
-        /// How often it has happened since `since`, the time of an earlier record.
+        /// Number of occurrences after `since`, the time of an earlier record.
         #[serde(skip_serializing_if = "Option::is_none")]
         count: Option<u64>,
         /// Time of the earlier record; set only in a summary.
@@ -171,14 +171,14 @@ pub enum Event {
     },
 }
 
-/// Milliseconds since 1970, as in records.
+/// Formats milliseconds since 1970 as a timestamp for audit records.
 pub(super) fn time(ms: i64) -> String {
     let time = DateTime::from_timestamp_millis(ms).unwrap_or_default();
     time.to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
 impl Event {
-    /// The value of its record.
+    /// Encodes the event as the value of an audit record.
     pub(super) fn to_json(&self, broker: u32, now_ms: i64) -> Vec<u8> {
         #[derive(Serialize)]
         struct Record<'a> {
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_choose_has_a_bound() {
+    fn client_supplied_text_is_truncated() {
         assert_eq!(text("short"), "short");
         let long = text(&"ü".repeat(AUDIT_TEXT_BYTES_MAX));
         assert!(long.ends_with("ü…") && long.len() < AUDIT_TEXT_BYTES_MAX + 4);

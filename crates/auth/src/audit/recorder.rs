@@ -19,25 +19,25 @@ use tokio::time::timeout;
 use super::event::{Event, Repeated, text};
 use super::repeats::Repeats;
 
-/// Time for a record without which nothing may be changed.
+/// Timeout for writing a record that must precede a change.
 const WRITE_MAX: Duration = Duration::from_secs(10);
 
-/// Milliseconds since 1970.
+/// A clock that returns milliseconds since 1970.
 pub(crate) type Now = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// An audit record that waits to be written.
 pub struct Queued {
     /// The event, encoded as JSON.
     pub value: Vec<u8>,
-    /// Who waits for it.
+    /// Notifies the caller that waits for the write, if any.
     written: Option<oneshot::Sender<()>>,
 }
 
 impl Queued {
-    /// Tells who waits that it is written.
+    /// Notifies the waiting caller that the record is written.
     pub(super) fn confirm(self) {
         if let Some(written) = self.written {
-            // Who waited may have given up.
+            // The caller may have timed out.
             written.send(()).ok();
         }
     }
@@ -47,7 +47,7 @@ impl Queued {
 struct Queue {
     records: VecDeque<Queued>,
     bytes: usize,
-    /// Records that are missing behind the last one.
+    /// Number of records dropped since the last queued record.
     gap: u64,
     repeats: Repeats,
 }
@@ -55,9 +55,9 @@ struct Queue {
 /// This broker's queue of audit records.
 pub struct Recorder {
     broker: u32,
-    /// Whether it records anything.
+    /// Whether the audit log is enabled.
     is_on: bool,
-    /// Whether nothing may be changed without a record.
+    /// Whether a change must be recorded before it is made.
     is_strict: bool,
     now: Now,
     queue: Mutex<Queue>,
@@ -126,7 +126,7 @@ impl Recorder {
         });
     }
 
-    /// Notes that somebody who passes for a broker is refused.
+    /// Records a rejected inter-broker connection.
     pub(crate) fn peer_refused(&self, client: IpAddr, reason: &str) {
         if self.is_on {
             self.repeated(Repeated::PeerRefused {
@@ -158,7 +158,7 @@ impl Recorder {
         }
     }
 
-    /// Notes what can happen again and again.
+    /// Records an event whose repetitions are aggregated.
     fn repeated(&self, event: Repeated) {
         let now_ms = (self.now)();
         let mut queue = self.queue.lock().unpoisoned();
@@ -196,7 +196,7 @@ impl Recorder {
         matches!(timeout(WRITE_MAX, wait).await, Ok(Ok(())))
     }
 
-    /// Returns whether there is room for it.
+    /// Queues a record. Returns `false` if the queue is full.
     fn push(
         &self,
         queue: &mut Queue,
@@ -259,7 +259,7 @@ impl Recorder {
         taken
     }
 
-    /// Whether anything waits to be written.
+    /// Whether any record waits to be written.
     #[cfg(test)]
     pub(crate) fn has_any(&self) -> bool {
         !self.queue.lock().unpoisoned().records.is_empty()
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn what_finds_no_room_is_a_gap_with_its_number() {
+    fn records_dropped_by_a_full_queue_are_counted_in_a_gap_event() {
         let recorder = recorder(true);
         let mut accepted = 0;
         for _ in 0..200_000 {
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_needs_a_record_waits_until_it_is_written() {
+    async fn write_waits_until_the_records_are_confirmed() {
         let recorder = recorder(true);
         let events = [Event::Start, Event::Stop];
         let writing = recorder.write(&events);
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_where_nothing_is_recorded() {
+    fn a_disabled_recorder_queues_nothing() {
         let recorder = recorder(false);
         recorder.add(&Event::Start);
         recorder.login(Some("User:a"), [10, 0, 0, 1].into(), "PLAIN", None);

@@ -7,28 +7,28 @@ use std::collections::HashMap;
 
 use super::event::{Event, Repeated, time};
 
-/// For how long equal events are summed up.
+/// The interval over which identical events are aggregated.
 const SUM_MS: i64 = 60_000;
-/// Different logins that are told apart in this time: as many clients as there may be users.
+/// Maximum number of distinct authentication events tracked per interval.
 const LOGINS_MAX: usize = 4_096;
-/// The same of what is refused or denied: there anybody can make up names.
+/// Maximum distinct failures or denials per interval. Lower, because any client can invent names.
 const REFUSALS_MAX: usize = 500;
 
-/// How often something has happened since then.
+/// The number of occurrences of an event since `since_ms`.
 #[derive(Debug)]
 struct Sum {
     since_ms: i64,
-    /// Without what is recorded.
+    /// Excludes the occurrences that are already recorded.
     count: u64,
 }
 
-/// Equal events of one kind.
+/// The aggregated events of one type.
 #[derive(Debug)]
 struct Kind {
     name: &'static str,
     known_max: usize,
     known: HashMap<Repeated, Sum>,
-    /// Others than those that are known.
+    /// The count of events that did not fit in `known`.
     others: Option<Sum>,
 }
 
@@ -43,7 +43,7 @@ impl Kind {
     }
 }
 
-/// See above.
+/// The aggregation state of all event types.
 #[derive(Debug)]
 pub(super) struct Repeats {
     logins: Kind,
@@ -64,7 +64,7 @@ impl Default for Repeats {
 }
 
 impl Repeats {
-    /// Notes an event. Returns it if it has to be recorded now.
+    /// Counts an event. Returns the event if it must be recorded now.
     pub(super) fn note(&mut self, event: Repeated, now_ms: i64) -> Option<Event> {
         let kind = match &event {
             Repeated::Login { .. } => &mut self.logins,
@@ -92,12 +92,12 @@ impl Repeats {
         })
     }
 
-    /// Sums that are due. What has not happened again is forgotten.
+    /// Returns the summaries that are due, and forgets events that have not recurred.
     pub(super) fn due(&mut self, now_ms: i64) -> Vec<Event> {
         self.sums(|sum| now_ms - sum.since_ms >= SUM_MS, now_ms)
     }
 
-    /// All sums, for the end.
+    /// Returns all summaries, for shutdown.
     pub(super) fn all(&mut self, now_ms: i64) -> Vec<Event> {
         self.sums(|_| true, now_ms)
     }
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_is_told_at_once_and_the_rest_as_a_number() {
+    fn the_first_event_is_recorded_immediately_and_repeats_as_a_count() {
         let mut repeats = Repeats::default();
         assert!(repeats.note(refused([1; 4]), 0).is_some());
         for _ in 0..1_000 {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_different_ones_is_bounded_and_loses_no_number() {
+    fn a_flood_of_distinct_events_is_bounded_and_fully_counted() {
         let mut repeats = Repeats::default();
         let (mut told, mut counted) = (0, 0);
         let floods = 3;

@@ -27,7 +27,7 @@ const HOSTS: &[&str] = &[
     "2001:db8::1",
     "::ffff:10.0.0.1",
 ];
-/// In ACLs, with IPv6 as Java writes it.
+/// Host patterns for ACLs, with IPv6 in Java's format.
 const PATTERNS_OF_HOSTS: &[&str] = &[
     ANY,
     ANY,
@@ -45,7 +45,8 @@ const PATTERNS_OF_HOSTS: &[&str] = &[
     "2001:db8:0:0:0:0:0:1",
 ];
 
-/// A name that often begins like others. Kafka asks for `hardcode` to learn what holds for names without ACLs.
+/// Generates a name that often shares a prefix with other names. Kafka checks the name `hardcode`
+/// to get the decision for resources without ACLs.
 fn name(random: &mut SmallRng) -> String {
     if random.random_ratio(1, 12) {
         return ["h", "hard", "hardcode"]
@@ -95,7 +96,7 @@ fn acl(random: &mut SmallRng) -> Acl {
     }
 }
 
-/// What one may do to a resource, or to any topic.
+/// An authorization query for one resource, or for any topic.
 struct Question {
     user: &'static str,
     host: &'static str,
@@ -155,7 +156,7 @@ impl Question {
     }
 }
 
-/// The program that asks Kafka's authorizer.
+/// The Java process that runs Kafka's authorizer.
 struct Kafka {
     process: Child,
     questions: ChildStdin,
@@ -163,7 +164,7 @@ struct Kafka {
 }
 
 impl Kafka {
-    /// `None` if Java is not there yet, unless it is asked for.
+    /// Returns `None` if Java is not installed yet, unless `is_asked_for` is set.
     fn start(is_asked_for: bool) -> Option<Kafka> {
         let compat = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compat");
         let cache = || {
@@ -195,7 +196,7 @@ impl Kafka {
         })
     }
 
-    /// Whether each question is allowed.
+    /// Returns Kafka's decision for each query.
     fn decide(
         &mut self,
         acls: &BTreeSet<Acl>,
@@ -243,7 +244,7 @@ fn variable(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn every_decision_is_the_one_of_kafkas_authorizer() {
+fn every_decision_matches_kafkas_authorizer() {
     let sets = variable("DRAVE_ACL_SETS");
     let Some(mut kafka) = Kafka::start(sets.is_some()) else {
         let line = "\nskipped test: decisions of Kafka's authorizer: tests/compat/install java\n";

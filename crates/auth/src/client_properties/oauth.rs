@@ -12,7 +12,7 @@ use super::token_endpoint::{TokenEndpoint, form_encoded};
 
 pub(super) const MECHANISM: &str = "OAUTHBEARER";
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
-/// Kafka's name since 4.1, and librdkafka's.
+/// The property's name in Kafka 4.1 and later, and in librdkafka.
 const CLIENT_ID: [&str; 2] = [
     "sasl.oauthbearer.client.credentials.client.id",
     "sasl.oauthbearer.client.id",
@@ -32,7 +32,7 @@ pub(super) struct OAuth {
     scope: String,
     encodes_header: bool,
     extensions: Properties,
-    /// For the token endpoint, not for the brokers.
+    /// Verifies the token endpoint, not the brokers.
     truststore: Option<Truststore>,
 }
 

@@ -94,7 +94,7 @@ impl TokenSource for TokenCache {
 
 #[cfg(test)]
 impl TokenCache {
-    /// Pretends that time has passed.
+    /// Simulates the passage of time.
     pub(super) async fn advance(&self, time: Duration) {
         let mut state = self.state.lock().await;
         if let Some(token) = &mut state.token {

@@ -19,7 +19,7 @@ use kafka_protocol::ResponseError;
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// For a token whose lifetime is unknown.
+/// The lifetime that is assumed for a token whose lifetime is unknown.
 const LIFETIME_DEFAULT_S: u64 = 60;
 const LIFETIME_MAX_S: u64 = 24 * 60 * 60;
 

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::token::Refused;
 
-/// What the broker requires of every token.
+/// The claims that the broker requires of every token.
 pub(super) struct Expected {
     /// `None` only if the operator has opted out of the check.
     issuer: Option<String>,

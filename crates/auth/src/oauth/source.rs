@@ -1,4 +1,4 @@
-//! Where an identity provider publishes its public keys: a file or an HTTPS URL.
+//! The source of an identity provider's public keys: a file or an HTTPS URL.
 
 use std::path::PathBuf;
 

@@ -20,7 +20,7 @@ use super::key::{Key, Unusable};
 use super::keys::FETCH_PAUSE;
 use super::*;
 
-/// Before what `from_rsa_der` takes.
+/// Size of the PKCS#8 header before the key that `from_rsa_der` takes.
 const PKCS8_HEADER_BYTES: usize = 26;
 
 /// A provider's private key.
@@ -80,7 +80,7 @@ fn unsigned(header: &Value) -> String {
     parts.join(".")
 }
 
-/// A JSON object with other fields; null removes one.
+/// Applies `changes` to the fields of a JSON object; null removes a field.
 fn changed(mut object: Value, changes: &Value) -> Value {
     let fields = object.as_object_mut().unwrap();
     fields.extend(changes.as_object().unwrap().clone());
@@ -88,7 +88,7 @@ fn changed(mut object: Value, changes: &Value) -> Value {
     object
 }
 
-/// What a token says that is good for a minute.
+/// The claims of a token that is valid for 1 minute.
 fn good() -> Value {
     json!({
         "iss": "https://id.example",
@@ -98,7 +98,7 @@ fn good() -> Value {
     })
 }
 
-/// [`good`] with another claim, or without it.
+/// [`good`] with one claim changed or removed.
 fn with(name: &str, value: Value) -> Value {
     changed(good(), &json!({ name: value }))
 }
@@ -143,7 +143,7 @@ async fn a_signed_token_authenticates_its_user_until_it_expires() {
         assert!(user.roles.is_empty());
         assert!((3..=60).contains(&lifetime.as_secs()), "{lifetime:?}");
     }
-    // Clocks differ.
+    // Clock skew is tolerated.
     let ended = with("exp", json!(get_current_timestamp() - 10));
     let (_, lifetime) = provider.check_token(&ec.sign(&ended)).await.unwrap();
     assert_eq!(lifetime, LIFETIME_MIN);
@@ -444,7 +444,7 @@ async fn the_authorization_id_must_be_the_tokens_user() {
 }
 
 #[test]
-fn a_message_has_a_token_among_other_things() {
+fn the_token_is_parsed_from_the_key_value_pairs_of_a_message() {
     let token = |message: &'static str| parse(message.as_bytes());
     let java = "n,,\x01auth=Bearer a.b.c\x01traceId=7\x01\x01";
     assert_eq!(token(java), Some((None, "a.b.c")));

@@ -51,8 +51,8 @@ pub(super) struct KeyName {
 }
 
 impl KeyName {
-    /// Whether a token with this header can mean `key`. Without a `kid`, as AD FS issues tokens,
-    /// that is every key whose certificate thumbprint does not contradict the header.
+    /// Whether a token with this header can refer to `key`. Without a `kid`, as AD FS issues
+    /// tokens, that is every key whose certificate thumbprint does not contradict the header.
     pub(super) fn selects(&self, key: &KeyName) -> bool {
         if self.kid.is_some() {
             return self.kid == key.kid;

@@ -19,7 +19,7 @@ use crate::authority::CertificateAuthority;
 const SOON: Duration = Duration::from_secs(20);
 const SERVICE: u8 = 200;
 
-/// The files of some brokers.
+/// The key and certificate files of the test brokers.
 struct Keys {
     folder: tempfile::TempDir,
     authority: CertificateAuthority,
@@ -98,13 +98,13 @@ async fn start(
     RaftNode::start(config, store).await.unwrap()
 }
 
-/// Broker 1, alone.
+/// Starts broker 1 without peers.
 async fn one(security: Option<Arc<dyn Security>>) -> (Arc<RaftNode>, SocketAddr) {
     let (listener, address) = bind().await;
     (start(1, listener, &[(1, address)], security).await, address)
 }
 
-/// What broker 2 hears when it asks broker 1 something.
+/// Sends a request from broker 2 to broker 1, and returns the error.
 async fn ask(address: SocketAddr, security: Option<Arc<dyn Security>>) -> String {
     let guest = Guest {
         broker: 2,
@@ -117,11 +117,11 @@ async fn ask(address: SocketAddr, security: Option<Arc<dyn Security>>) -> String
     answer.map_or_else(|error| error.to_string(), |_| "answered".to_owned())
 }
 
-/// Nobody has the service, but only a peer learns that.
+/// The requested service does not exist, but only an authenticated peer gets this error.
 const LET_IN: &str = "the peer refused the request";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_certificate_of_a_broker_speaks_for_it() {
+async fn a_peer_needs_a_valid_certificate_for_its_broker_id_and_cluster() {
     let (keys, foreign) = (Keys::new(), Keys::new());
     let (_node, address) = one(tls(&keys.good(1))).await;
     assert_eq!(ask(address, tls(&keys.good(2))).await, LET_IN);
@@ -141,7 +141,7 @@ async fn only_the_certificate_of_a_broker_speaks_for_it() {
     let plaintext = ask(address, None).await;
     assert_ne!(plaintext, LET_IN);
 
-    // One that has expired since its broker started.
+    // A certificate that expired after its broker started.
     let config = keys.good(2);
     let expired = keys.write(
         "expired.pem",
@@ -154,7 +154,7 @@ async fn only_the_certificate_of_a_broker_speaks_for_it() {
     let expired = ask(address, Some(expired)).await;
     assert!(expired.contains("CertificateExpired"), "{expired}");
 
-    // Each side finds out by itself.
+    // Each side verifies the other independently.
     let stranger = ask(address, tls(&foreign.good(2))).await;
     assert!(stranger.contains("unknown issuer"), "{stranger}");
     let trusting = foreign.good(2);
@@ -171,7 +171,7 @@ async fn only_the_certificate_of_a_broker_speaks_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn brokers_with_and_without_certificates_go_together_until_plaintext_is_refused() {
+async fn tls_and_plaintext_brokers_interoperate_until_plaintext_is_refused() {
     let keys = Keys::new();
     let optional = |broker| Config {
         peer_ssl_optional: true,
@@ -197,11 +197,11 @@ async fn brokers_with_and_without_certificates_go_together_until_plaintext_is_re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn peers_talk_over_tls_and_not_a_word_is_readable() {
+async fn inter_broker_traffic_is_encrypted() {
     let keys = Keys::new();
     let ((one, at_one), (two, at_two)) = (bind().await, bind().await);
     let (relay, at_relay) = bind().await;
-    // Broker 1 finds broker 2 behind a wire that is listened to.
+    // Broker 1 connects to broker 2 through a proxy that records the traffic.
     let heard = tokio::spawn(async move {
         let (mut near, _) = relay.accept().await.unwrap();
         let mut far = TcpStream::connect(at_two).await.unwrap();
@@ -239,7 +239,7 @@ async fn peers_talk_over_tls_and_not_a_word_is_readable() {
 }
 
 #[test]
-fn a_changed_keystore_is_used_and_a_bad_one_is_not() {
+fn a_changed_keystore_is_reloaded_unless_it_is_invalid() {
     let keys = Keys::new();
     let tls = PeerTls::of(&keys.good(1)).unwrap().unwrap();
     let used = || tls.keys.load().identity.chain()[0].clone();
@@ -260,7 +260,7 @@ fn a_changed_keystore_is_used_and_a_bad_one_is_not() {
 }
 
 #[test]
-fn a_revocation_applies_despite_a_bad_keystore_and_a_truststore_without_the_own_ca_does_not() {
+fn reload_applies_a_crl_despite_a_bad_keystore_and_rejects_dropping_the_own_ca() {
     let keys = Keys::new();
     let crl =
         |revoked: &[&str]| keys.write("crl.pem", &keys.authority.revoke(None, revoked, 1).unwrap());
@@ -311,7 +311,7 @@ async fn a_broker_certificate_in_the_truststore_cannot_vouch_for_another_broker(
 }
 
 #[test]
-fn files_that_the_others_would_refuse_are_refused_at_the_start() {
+fn stores_that_peers_would_reject_fail_at_startup() {
     let keys = Keys::new();
     let refused =
         |config: &Config| format!("{:#}", PeerTls::of(config).map(drop).expect_err("refused"));
@@ -332,7 +332,7 @@ fn files_that_the_others_would_refuse_are_refused_at_the_start() {
 }
 
 #[test]
-fn a_uri_names_a_broker_and_perhaps_its_cluster() {
+fn a_uri_names_a_broker_and_optionally_its_cluster() {
     let cluster = BASE64_URL_SAFE_NO_PAD.encode(7u128.to_be_bytes());
     for cluster_id in [None, Some(7)] {
         let written = uri(12, cluster_id.map(|_| cluster.as_str()));
@@ -353,7 +353,7 @@ fn a_uri_names_a_broker_and_perhaps_its_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_whose_certificate_is_revoked_is_refused_and_noted() {
+async fn a_broker_with_a_revoked_certificate_is_rejected_and_audited() {
     let keys = Keys::new();
     let two = keys.good(2);
     let revoked = fs::read_to_string(two.peer_ssl_keystore_location.as_ref().unwrap()).unwrap();
@@ -372,7 +372,7 @@ async fn a_broker_whose_certificate_is_revoked_is_refused_and_noted() {
     assert!(futures_util::FutureExt::now_or_never(&mut auditing).is_none());
     assert!(audit.has_any(), "it is recorded");
 
-    // It could not even start where it knows that.
+    // With the same CRL, the revoked broker cannot even start.
     let knows = Config {
         peer_ssl_crl_location: one.peer_ssl_crl_location,
         ..keys.config(2, &revoked)

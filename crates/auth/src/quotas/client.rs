@@ -9,7 +9,7 @@ use drave_storage::Unpoisoned;
 use super::quota;
 use super::rate::{BURST_SECONDS, Bucket, Rate};
 
-/// Kafka has nobody wait longer for the time that its requests took.
+/// Maximum throttle time for the request quota, as in Kafka.
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The throttle time that a quota imposes on a client.
@@ -28,7 +28,7 @@ impl Delay {
     }
 }
 
-/// A quota, and what is used of it by all who share it.
+/// A quota, and the combined usage of all clients that share it.
 #[derive(Debug)]
 pub(super) struct Limited<U> {
     pub quota: f64,
@@ -51,8 +51,8 @@ pub struct Client {
     pub(super) fetched: Option<Limited<Rate>>,
     pub(super) worked: Option<Limited<Rate>>,
     pub(super) changed: Option<Limited<Bucket>>,
-    /// What the handler of the connection's present request has decided. Only Produce requests run side by side, whose handler
-    /// decides nothing.
+    /// The delay imposed by the handler of the connection's current request. Only Produce requests
+    /// run concurrently, and their handler sets no delay.
     pub(super) decided: Mutex<Delay>,
 }
 
@@ -118,7 +118,7 @@ impl Client {
         };
         let (mut usage, bytes) = (usage.lock().unpoisoned(), bytes as f64);
         let time = usage.add(bytes, *quota, now);
-        // One batch can be more than the quota ever allows at once. Its turn is when nothing else was sent.
+        // One batch can exceed the quota's burst. It is sent once the window has no other usage.
         if time.is_zero() || usage.total() <= bytes {
             return true;
         }
@@ -157,7 +157,7 @@ impl Client {
     }
 }
 
-/// The client of a connection's last request, until its quotas change.
+/// Caches the client of a connection's last request, until its quotas change.
 #[derive(Debug, Default)]
 pub struct Cached {
     is_limited: AtomicBool,
@@ -181,7 +181,8 @@ impl Cached {
         found.as_ref().map(|found| found.client.clone())
     }
 
-    /// The same, after it was looked up if anything differs.
+    /// Returns the cached client, after looking it up again if the version or the names have
+    /// changed.
     pub(super) fn client_of(
         &self,
         version: u64,

@@ -6,16 +6,16 @@ use std::net::IpAddr;
 use drave_metadata::state::clients::{CLIENT_ID, Entity, IP, Quotas, ROLE, USER};
 use imbl::OrdMap;
 
-/// A quota, and for whom it is.
+/// A resolved quota and its entities.
 pub(super) struct Found {
     pub quota: f64,
-    /// As the quota was set: with `None` for all that have none of their own.
+    /// The entity as configured, with `None` for a default.
     pub set_for: Entity,
-    /// The same with names: those who share the quota.
+    /// The entity with defaults replaced by names; its clients share the quota.
     pub used_by: Entity,
 }
 
-/// Levels that name the user.
+/// Number of levels that name the user.
 const OWN_LEVELS: usize = 3;
 
 /// The names by which quotas are looked up, most specific first.
@@ -25,8 +25,8 @@ pub(super) struct Levels<'a> {
 }
 
 impl<'a> Levels<'a> {
-    /// Users come before client ids, and names before defaults. Between a user's own quotas and those of all users are those of the
-    /// user's roles, which Kafka does not have.
+    /// Users precede client ids, and names precede defaults. Role quotas, which Kafka lacks, rank
+    /// between a user's own quotas and the default user's.
     pub(super) fn of_client(user: &'a str, roles: &[&'a str], client_id: &'a str) -> Levels<'a> {
         let (alice, app) = (Some(Some(user)), Some(Some(client_id)));
         let (default, any) = (Some(None), None);
@@ -60,7 +60,7 @@ impl<'a> Levels<'a> {
         Levels { names, levels }
     }
 
-    /// The address itself, then the default of all.
+    /// The address precedes the default for all addresses.
     pub(super) fn of_address(address: &'a str) -> Levels<'a> {
         let levels = [Some(address.to_owned()), None];
         Levels {
@@ -69,7 +69,7 @@ impl<'a> Levels<'a> {
         }
     }
 
-    /// The quota with this name that holds.
+    /// Returns the most specific quota with this name.
     pub(super) fn find(&self, quotas: &OrdMap<Entity, Quotas>, name: &str) -> Option<Found> {
         let set = |level: &Entity| Some((level.clone(), *quotas.get(level)?.get(name)?));
         let (set_for, quota) = self.levels.iter().find_map(set)?;
@@ -87,7 +87,7 @@ impl<'a> Levels<'a> {
     }
 }
 
-/// An address as quotas name it.
+/// Formats an address as a quota entity name.
 pub(super) fn name(address: IpAddr) -> String {
     address.to_canonical().to_string()
 }
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn users_come_before_client_ids_and_names_before_defaults() {
+    fn users_take_precedence_over_client_ids_and_names_over_defaults() {
         let ordered = [
             entity(&[(USER, Some("alice")), (CLIENT_ID, Some("app"))]),
             entity(&[(USER, Some("alice")), (CLIENT_ID, None)]),
@@ -119,7 +119,7 @@ mod tests {
         quotas.insert(others, [("producer_byte_rate", 9.0)].into());
         let levels = Levels::of_client("alice", &[], "app");
         assert!(levels.find(&quotas, "producer_byte_rate").is_none());
-        // From the last one up, each takes the place of the one before.
+        // Add the levels in reverse order; each overrides the previous one.
         for (quota, entity) in ordered.iter().enumerate().rev() {
             let quota = quota as f64;
             quotas.insert(entity.clone(), [("producer_byte_rate", quota)].into());
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_its_own_quota_or_that_of_all() {
+    fn an_address_uses_its_own_quota_or_the_default() {
         let rate = "connection_creation_rate";
         let mut quotas = OrdMap::unit(entity(&[(IP, None)]), [(rate, 5.0)].into());
         quotas.insert(entity(&[(IP, Some("10.0.0.1"))]), [(rate, 9.0)].into());

@@ -33,9 +33,9 @@ use self::levels::Levels;
 use self::rate::{Bucket, Rate, Usage};
 pub use self::throttled::{Throttled, ThrottledUser};
 
-/// How often usages are looked through for those that can be forgotten.
+/// How often expired usages are removed.
 const FORGET_INTERVAL: Duration = Duration::from_secs(10);
-/// The longest that an address waits before it may connect.
+/// Maximum delay before an address may connect.
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Kafka's names of the quotas.
@@ -49,10 +49,10 @@ pub mod quota {
     pub const CONNECTION: &str = "connection_creation_rate";
 }
 
-/// The quotas of the cluster, and what this broker's clients use of them.
+/// The cluster's quotas, and their usage by this broker's clients.
 #[derive(Debug, Default)]
 pub struct ClientQuotas {
-    /// Number of [`Known::changes`]; 0 while there are no quotas.
+    /// The value of [`Known::changes`]; 0 while there are no quotas.
     version: AtomicU64,
     known: Mutex<Known>,
     produced: Usages<Rate>,
@@ -188,7 +188,7 @@ impl ClientQuotas {
     }
 }
 
-/// What is used of one quota, by those who share it.
+/// The usage of one type of quota, by entity.
 #[derive(Debug, Default)]
 struct Usages<U>(Mutex<HashMap<Entity, Tracked<U>>>);
 
@@ -242,7 +242,7 @@ impl<U: Usage> Usages<U> {
         });
     }
 
-    /// Forgets those that no connection has any more and that would count for nothing.
+    /// Removes the usages that have expired and that no connection references.
     fn forget(&self, now: Instant) {
         let mut usages = self.0.lock().unpoisoned();
         usages.retain(|_, Tracked { usage, .. }| {

@@ -8,23 +8,24 @@ use std::time::{Duration, Instant};
 
 const SAMPLES: u32 = 11;
 const SAMPLE: Duration = Duration::from_secs(1);
-/// What was used before this is forgotten.
+/// Usage older than this is discarded.
 const WINDOW: Duration = SAMPLE.saturating_mul(SAMPLES);
 
-/// Seconds for which a client may use its quota at once.
+/// Seconds of quota that a client may use in one burst.
 pub(super) const BURST_SECONDS: f64 = SAMPLES as f64 - 1.0;
 
-/// Forgets what is older than [`WINDOW`], and is forgotten itself then.
+/// Usage within the last [`WINDOW`]. The tracker can be dropped once all its usage has expired.
 pub(super) trait Usage: Default {
     fn is_over(&self, now: Instant) -> bool;
 }
 
-/// Whole milliseconds, as clients are told them.
+/// Converts to whole milliseconds, as in the throttle time of a response.
 fn milliseconds(seconds: f64) -> Duration {
     Duration::from_millis((seconds * 1_000.0).round().min(i32::MAX.into()) as u64)
 }
 
-/// Kafka's `Rate`: a client may begin with [`BURST_SECONDS`] of its quota, and then waits until its average is back at the quota.
+/// Kafka's `Rate`: a client may burst [`BURST_SECONDS`] of its quota, and is then throttled until
+/// its average is back at the quota.
 #[derive(Debug, Default)]
 pub(crate) struct Rate {
     /// Oldest first; each begins at least [`SAMPLE`] after the one before.
@@ -39,7 +40,7 @@ struct Sample {
 }
 
 impl Rate {
-    /// Notes that so much is used, and returns how long it takes until no more than `quota` was used per second.
+    /// Records usage, and returns the time until the average rate drops to `quota` per second.
     pub(super) fn add(&mut self, used: f64, quota: f64, now: Instant) -> Duration {
         let is_past = |sample: &Sample| now.duration_since(sample.last) >= WINDOW;
         self.samples.retain(|sample| !is_past(sample));
@@ -57,7 +58,7 @@ impl Rate {
         milliseconds(self.total() / quota - self.seconds(now))
     }
 
-    /// Takes back what was noted last.
+    /// Undoes the last recorded usage.
     pub(super) fn take_back(&mut self, used: f64) {
         if let Some(newest) = self.samples.back_mut() {
             newest.used -= used;
@@ -68,7 +69,7 @@ impl Rate {
         self.samples.iter().map(|sample| sample.used).sum()
     }
 
-    /// The time over which the total counts. Before there are enough samples it is as if there were.
+    /// The duration over which the total is averaged. Missing samples count as full seconds.
     fn seconds(&self, now: Instant) -> f64 {
         let oldest = self.samples.front().map_or(now, |oldest| oldest.begun);
         let elapsed = now.duration_since(oldest).as_secs_f64();
@@ -83,13 +84,13 @@ impl Usage for Rate {
     }
 }
 
-/// Kafka's `TokenBucket`: holds what a quota allows in [`WINDOW`], and is full at first.
+/// Kafka's `TokenBucket`: its capacity is the quota for one [`WINDOW`], and it starts full.
 #[derive(Debug, Default)]
 pub(crate) struct Bucket(Option<Level>);
 
 #[derive(Debug)]
 struct Level {
-    /// Can be below 0.
+    /// Can be negative.
     tokens: f64,
     quota: f64,
     at: Instant,
@@ -107,7 +108,7 @@ impl Level {
 }
 
 impl Bucket {
-    /// How long until the bucket is not below 0.
+    /// Returns the time until the token count is no longer negative.
     pub(super) fn wait(&mut self, quota: f64, now: Instant) -> Duration {
         let full = Level::full(quota);
         let tokens = self.0.as_ref().map_or(full, |level| level.tokens(now));
@@ -120,7 +121,7 @@ impl Bucket {
         milliseconds(-tokens / quota)
     }
 
-    /// Follows a call of [`Bucket::wait`].
+    /// Consumes tokens. Call [`Bucket::wait`] first.
     pub(super) fn take(&mut self, used: f64) {
         if let Some(level) = &mut self.0 {
             level.tokens -= used;
@@ -144,13 +145,13 @@ mod tests {
     }
 
     #[test]
-    fn a_client_begins_with_ten_seconds_of_its_quota_and_then_keeps_it() {
+    fn a_client_may_burst_10_seconds_of_quota_and_is_then_throttled() {
         let start = Instant::now();
         let mut rate = Rate::default();
         assert_eq!(rate.add(1_000.0, 100.0, start), ms(0));
         assert_eq!(rate.add(50.0, 100.0, start), ms(500));
         assert_eq!(rate.add(0.0, 100.0, start + ms(200)), ms(300));
-        // Whoever keeps to what it is told gets its quota.
+        // A client that obeys the throttle times achieves its quota.
         let (mut rate, mut now, mut used) = (Rate::default(), start, 0.0);
         while now < start + ms(600_000) {
             used += 10.0;
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_taken_back_or_is_past_does_not_count() {
+    fn undone_and_expired_usage_does_not_count() {
         let start = Instant::now();
         let mut rate = Rate::default();
         assert_eq!(rate.add(2_000.0, 100.0, start), ms(10_000));
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn tiny_quotas_have_no_endless_times() {
+    fn throttle_times_are_capped_for_tiny_quotas() {
         let now = Instant::now();
         let longest = ms(i32::MAX as u64);
         assert_eq!(Rate::default().add(1e9, 1e-300, now), longest);
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_gives_more_than_it_has_once_and_fills_up_again() {
+    fn a_token_bucket_can_be_overdrawn_once_and_refills() {
         let start = Instant::now();
         let mut bucket = Bucket::default();
         assert_eq!(bucket.wait(2.0, start), ms(0));

@@ -10,7 +10,7 @@ fn entity(parts: &[(&str, Option<&str>)]) -> Entity {
     parts.collect()
 }
 
-/// Names by type, a quota and its value.
+/// An entity as pairs of type and name, a quota name, and the quota's value.
 type Rule<'a> = (&'a [(&'a str, Option<&'a str>)], &'static str, f64);
 
 fn set(quotas: &ClientQuotas, all: &[Rule]) {
@@ -28,7 +28,7 @@ const fn seconds(seconds: u64) -> Duration {
 }
 
 #[test]
-fn those_who_share_a_quota_wait_for_each_other_and_nobody_else_does() {
+fn only_clients_that_share_a_quota_are_throttled_together() {
     let quotas = ClientQuotas::default();
     set(&quotas, &[(&[(USER, None)], quota::PRODUCER, 100.0)]);
     let now = Instant::now();
@@ -42,7 +42,7 @@ fn those_who_share_a_quota_wait_for_each_other_and_nobody_else_does() {
 }
 
 #[test]
-fn a_change_holds_for_the_next_request_of_an_open_connection() {
+fn a_quota_change_applies_to_the_next_request_of_an_open_connection() {
     let quotas = ClientQuotas::default();
     let (connection, now) = (Cached::default(), Instant::now());
     let produce = || {
@@ -80,7 +80,7 @@ fn a_change_holds_for_the_next_request_of_an_open_connection() {
 }
 
 #[test]
-fn a_fetch_gets_its_records_or_waits_and_one_large_batch_has_its_turn() {
+fn a_fetch_over_quota_is_throttled_but_an_oversized_batch_is_eventually_sent() {
     let quotas = ClientQuotas::default();
     set(
         &quotas,
@@ -105,7 +105,7 @@ fn a_fetch_gets_its_records_or_waits_and_one_large_batch_has_its_turn() {
 }
 
 #[test]
-fn partitions_are_changed_until_the_quota_is_used_up() {
+fn partition_mutations_are_allowed_until_the_quota_is_exhausted() {
     let quotas = ClientQuotas::default();
     set(&quotas, &[(&[(USER, None)], quota::MUTATION, 1.0)]);
     let (alice, now) = (client(&quotas, "alice", "").unwrap(), Instant::now());
@@ -119,7 +119,7 @@ fn partitions_are_changed_until_the_quota_is_used_up() {
 }
 
 #[test]
-fn time_of_threads_is_a_percentage_and_has_nobody_wait_for_long() {
+fn the_request_quota_is_a_percentage_and_throttles_for_at_most_1_second() {
     let quotas = ClientQuotas::default();
     set(&quotas, &[(&[(USER, None)], quota::REQUEST, 10.0)]);
     let (alice, now) = (client(&quotas, "alice", "").unwrap(), Instant::now());
@@ -130,7 +130,7 @@ fn time_of_threads_is_a_percentage_and_has_nobody_wait_for_long() {
 }
 
 #[test]
-fn an_address_connects_as_often_as_it_may() {
+fn connections_are_throttled_per_address() {
     let quotas = ClientQuotas::default();
     let (address, now) = (IpAddr::from([192, 0, 2, 1]), Instant::now());
     assert_eq!(quotas.connect(address, now), seconds(0));
@@ -148,7 +148,7 @@ fn an_address_connects_as_often_as_it_may() {
 }
 
 #[test]
-fn names_are_bounded_and_forgotten_after_their_time() {
+fn tracked_entities_are_bounded_and_expire() {
     let quotas = ClientQuotas::default();
     let rules = [
         (&[(CLIENT_ID, None)][..], quota::PRODUCER, 1.0),

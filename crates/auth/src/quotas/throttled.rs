@@ -10,7 +10,7 @@ use drave_storage::Unpoisoned;
 
 use super::Delay;
 
-/// Stands for the users beyond [`THROTTLED_USERS_MAX`].
+/// The label for all users beyond [`THROTTLED_USERS_MAX`].
 const OTHERS: &str = "<others>";
 
 /// Throttling totals since the broker started, by quota and user.
@@ -28,7 +28,7 @@ struct Waited {
 pub struct ThrottledUser {
     /// Kafka's name of the quota.
     pub quota: &'static str,
-    /// Empty for a quota of addresses.
+    /// The user; empty for an IP address quota.
     pub user: Arc<str>,
     /// Number of delays.
     pub times: u64,
@@ -68,7 +68,7 @@ mod tests {
     use crate::quotas::quota;
 
     #[test]
-    fn users_are_counted_apart_until_they_are_too_many() {
+    fn users_are_counted_separately_up_to_the_limit() {
         let throttled = Throttled::default();
         let delay = Delay {
             quota: quota::PRODUCER,

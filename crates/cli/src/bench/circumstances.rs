@@ -29,7 +29,7 @@ pub(super) fn of(load: &Load) -> Circumstances {
     ]
 }
 
-/// Value of a line `name : value`.
+/// Returns the value from a line `name : value`.
 fn after(text: &str, name: &str) -> String {
     let mut lines = text.lines().filter_map(|line| line.split_once(':'));
     let found = lines.find(|(key, _)| key.trim() == name);
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_machine_the_kernel_and_the_load_are_told() {
+    fn the_report_describes_the_machine_the_kernel_and_the_load() {
         let load = Load {
             partitions: 6,
             producers: 2,

@@ -18,7 +18,7 @@ use super::circumstances;
 use super::scenario_report::{is_ok, judged, not_started, skipped, summary};
 use crate::output::{Output, print_json, print_line, table};
 
-/// For zstd. Histories are mostly ascending numbers, which compress well.
+/// The zstd level. Histories are mostly ascending numbers, which compress well.
 const COMPRESSION_LEVEL: i32 = 3;
 
 /// Runs all scenarios and writes the report. Returns how many scenarios failed.
@@ -148,7 +148,7 @@ impl Benchmark<'_> {
         std::fs::write(&page, html(&self.report)).with_context(|| format!("{}", page.display()))
     }
 
-    /// Saves the history if `--histories` is given and the judge can check it.
+    /// Saves the history if `--histories` is given and the checker supports it.
     fn save_history(
         &self,
         target: &str,

@@ -19,7 +19,7 @@ use crate::waiting::{with_messages, with_timeout};
 const SECONDS_DEFAULT: u64 = 15;
 /// Warm-up time without `--warm-up` and `--records`.
 const WARM_UP_SECONDS_DEFAULT: u64 = 3;
-/// CPU time per GB is only shown from this many bytes on.
+/// Minimum bytes for which CPU time per GB is shown.
 const BYTES_COMPARED_MIN: u64 = 1_000_000;
 
 /// Arguments of `drave bench produce`.
@@ -262,7 +262,7 @@ struct Figures {
     records_per_second: f64,
     mb_per_second: f64,
     latency_ms: Option<Latency>,
-    /// Of the `--pid` processes.
+    /// CPU time of the `--pid` processes.
     cpu_seconds: Option<f64>,
     cpu_seconds_per_gb: Option<f64>,
 }
@@ -315,7 +315,7 @@ impl Common {
                 max: of.max() as f64 / 1e3,
             }),
             cpu_seconds,
-            // With little data, most of it is the brokers' idle load.
+            // With little data, most of the CPU time is the brokers' idle load.
             cpu_seconds_per_gb: (cpu_seconds.filter(|_| measured.bytes >= BYTES_COMPARED_MIN))
                 .map(|cpu| cpu / (bytes / 1e9)),
         };

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_that_did_not_start_has_not_kept_its_promises() {
+    fn a_scenario_whose_target_did_not_start_fails() {
         let report = not_started("kill", "", "no Java here".to_owned());
         assert_eq!(
             summary("Kafka", &report),

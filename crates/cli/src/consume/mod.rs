@@ -84,8 +84,8 @@ pub async fn run(args: ConsumeArgs) -> anyhow::Result<()> {
         let printing = print_records(&args, &mut reader, None, &mut signals);
         return with_messages(&cluster, printing).await;
     };
-    // Joining may take long, because it depends on the other members. Whether there are topics and
-    // a coordinator is known at once.
+    // Joining may be slow, because it depends on the other members. A missing topic or coordinator
+    // can be detected immediately.
     let findable = async {
         reader.find_topics(&args.topics).await?;
         let found = cluster.retry(cluster.retry_timeout(), || cluster.coordinator(group));
@@ -113,7 +113,7 @@ pub async fn run(args: ConsumeArgs) -> anyhow::Result<()> {
     outcome.and(with_messages(&cluster, leave).await)
 }
 
-/// Signals that end the command.
+/// Signals that stop the command.
 struct Signals {
     interrupt: Signal,
     terminate: Signal,

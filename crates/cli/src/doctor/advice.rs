@@ -4,7 +4,7 @@ use drave_client::{ClientError, TlsFault};
 
 use super::port::Port;
 
-/// Kafka's error codes of a login.
+/// Kafka's error codes for authentication.
 const AUTHENTICATION_FAILED: i16 = 58;
 const UNSUPPORTED_MECHANISM: i16 = 33;
 
@@ -24,7 +24,7 @@ impl Place<'_> {
         }
     }
 
-    /// Says what is wrong with the place, and how to give a better one.
+    /// Describes the problem with the address, and how to change the address.
     fn replace(&self, wrong: &str) -> String {
         match self {
             Place::Bootstrap(address) => {
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_advice_renews_the_certificate_that_has_expired() {
+    fn the_advice_is_to_renew_the_expired_certificate() {
         let advice = |fault| {
             let error = ClientError::Lost {
                 address: "kafka:9092".to_owned(),
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn each_wrong_port_has_its_sentence() {
+    fn each_kind_of_wrong_port_gets_specific_advice() {
         let at = Place::Bootstrap("kafka:9092");
         let said = |port: Port, tls| on_port(at, &port, tls).unwrap_or_default();
         assert_eq!(said(Port::Kafka, false), "");

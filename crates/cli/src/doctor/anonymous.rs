@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 use drave_protocol::report::Files;
 use regex::{Captures, Regex};
 
-/// Labels and fields, and what their values are names of.
+/// Labels and fields that contain names, each with the kind of name.
 const NAMED: [(&str, &str); 19] = [
     ("topic", "topic"),
     ("topics", "topic"),
@@ -35,10 +35,10 @@ const NAMED: [(&str, &str); 19] = [
     ("mirror", "mirror"),
 ];
 
-/// Settings whose values are numbers or words of ours; of others only the names are told.
+/// Settings whose values are numbers or fixed keywords. The values of other settings are omitted.
 const PUBLIC: [&str; 4] = [".ms", ".bytes", ".enable", "protocol"];
 
-/// A text in quotes, which may have escaped ones in it.
+/// A quoted string, which may contain escaped quotes.
 const QUOTED: &str = r#""((?:[^"\\\n]|\\.)+)""#;
 static TEXT: LazyLock<Regex> = LazyLock::new(|| Regex::new(QUOTED).expect("the pattern is valid"));
 /// `label="value"`, `"label": "value"`, `label={"one", "other"}` and `label=value`.
@@ -51,7 +51,7 @@ static FIELD: LazyLock<Regex> = LazyLock::new(|| {
     );
     Regex::new(&pattern).expect("the pattern is valid")
 });
-/// A path of two parts or more, which may name people and projects.
+/// A path of 2 or more components, which may name people and projects.
 static PATH: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"([\s="(])\.{0,2}(?:/[^\s"/,:)]+){2,}"#).expect("the pattern is valid")
 });
@@ -64,7 +64,7 @@ static REMOTE_DETAIL: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?m)^(.*?(?:remote|object.store|restor|catalog|bucket).*?\b(?:error|url)=).*$")
         .expect("the pattern is valid")
 });
-/// What may be an address: [`IpAddr`] decides.
+/// A candidate IP address, which is then parsed as [`IpAddr`].
 static ADDRESS: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}|\w*:[\w:.]*:[\w:.]*").expect("the pattern is valid")
 });
@@ -108,7 +108,7 @@ fn setting(line: &str) -> String {
     }
 }
 
-/// Every name, with the other one.
+/// Maps every name to its pseudonym.
 fn names(files: &Files, known: &KnownNames) -> HashMap<String, String> {
     let mut found = BTreeSet::new();
     for captures in files.values().flat_map(|text| FIELD.captures_iter(text)) {
@@ -121,7 +121,7 @@ fn names(files: &Files, known: &KnownNames) -> HashMap<String, String> {
         let texts = texts.filter_map(|text| Some((text.get(1)?, true)));
         for (value, is_quoted) in texts.chain(captures.name("word").map(|word| (word, false))) {
             if let Some(name) = name_in(value.as_str(), is_quoted) {
-                // The log has it without quotes, too.
+                // The log also contains the unescaped form.
                 found.insert((name.replace("\\\"", "\"").replace("\\\\", "\\"), *kind));
                 found.insert((name.to_owned(), *kind));
             }
@@ -150,13 +150,13 @@ fn names(files: &Files, known: &KnownNames) -> HashMap<String, String> {
     names
 }
 
-/// Digits that are fewer tell nothing, and are everywhere.
+/// Shorter numbers identify nothing, and occur everywhere.
 const NUMBER_DIGITS_MIN: usize = 5;
 
-/// The name in the value of a field, if that is not a word or number of ours.
+/// Extracts the name from a field's value, unless the value is a keyword or a plain number.
 fn name_in(value: &str, is_quoted: bool) -> Option<&str> {
     let value = value.strip_prefix("User:").unwrap_or(value);
-    // An address is a host with a port, which stays.
+    // In `HOST:PORT`, only the host is replaced.
     let host = value.rsplit_once(':');
     let host = host.filter(|(_, port)| port.parse::<u16>().is_ok());
     let name = host.map_or(value, |(host, _)| host);
@@ -169,14 +169,14 @@ fn name_in(value: &str, is_quoted: bool) -> Option<&str> {
     (name.chars().count() > 1 && !is_ours).then_some(name)
 }
 
-/// Whether a name of the usual kind may have the letter.
+/// Whether the character can be part of an ordinary name.
 fn is_part(letter: char) -> bool {
     letter.is_alphanumeric() || matches!(letter, '_' | '-' | '.' | '/')
 }
 
 /// Replaces names where they stand alone, and `orders` in `orders-0`.
 fn replaced(text: &str, names: &HashMap<String, String>) -> String {
-    // Few names have other letters in them: these are looked for one by one.
+    // The few names that contain other characters are searched for individually.
     let mut text = Cow::Borrowed(text);
     for (name, other) in names.iter().filter(|(name, _)| !name.chars().all(is_part)) {
         if text.contains(&**name) {
@@ -212,7 +212,7 @@ fn without_name<'a>(word: &'a str, names: &HashMap<String, String>) -> Cow<'a, s
 
 fn without_addresses(text: &str) -> String {
     let replace = |found: &Captures<'_>| {
-        // At the end of a sentence, or before a reason.
+        // The address may end a sentence, or precede an error reason.
         let address = found[0].trim_end_matches(['.', ':']);
         match address.parse::<IpAddr>() {
             Ok(_) => format!("ADDRESS{}", &found[0][address.len()..]),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_replaced_everywhere_by_the_same_ones() {
+    fn a_name_gets_the_same_pseudonym_everywhere() {
         let text = |text: &str| text.to_owned();
         let mut files = Files::from([
             (
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn no_kind_of_name_is_left_and_our_own_words_are() {
+    fn all_kinds_of_name_are_replaced_and_keywords_are_kept() {
         let log = r#"drave::node: erasing topics={"gone", "lost"} path=/home/carol/data group=17
 drave_raft::log: at [fe80::1]:9092 and 2001:db8::2: refused; tcp:10.1.2.3:55; group=say "boo" has left
 "a broker behind TLS, for alpha.example, beta.example, logged in as dora""#;
@@ -350,7 +350,7 @@ b{group="say \"boo\""} 2"#;
     }
 
     #[test]
-    fn many_names_take_no_longer_than_the_text() {
+    fn anonymizing_many_names_takes_bounded_cpu_time() {
         let lines = (0..10_000)
             .map(|at| format!("a{{topic=\"topic-of-{at}\",partition=\"0\"}} 12345678\n"));
         let text: String = lines.collect();

@@ -21,7 +21,7 @@ use tar::{Builder, Header};
 
 use super::anonymous::{KnownNames, anonymize};
 
-/// A broker watches itself for a second, and sends some megabytes.
+/// A broker samples itself for 1 s, and then sends several megabytes.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 const README: &str = "\
 Diagnostic bundle, written by `drave doctor --bundle`.

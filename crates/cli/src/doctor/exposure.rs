@@ -1,4 +1,4 @@
-//! Asks each broker whether other users of its machine can read its data.
+//! Checks whether other users of each broker's machine can read its data.
 
 use drave_admin::inspect::controller::ASK_TIMEOUT;
 use drave_admin::inspect::overview::{BrokerLine, State};

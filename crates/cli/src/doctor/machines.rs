@@ -2,12 +2,12 @@
 
 use drave_admin::inspect::overview::BrokerLine;
 
-/// Clients and brokers put up with a smaller difference of their clocks.
+/// Clients and brokers tolerate a smaller clock skew.
 const CLOCK_OFF_MS: i64 = 5_000;
-/// With fewer open files a broker takes fewer clients than they expect.
+/// With a lower file descriptor limit, a broker accepts fewer clients than expected.
 const OPEN_FILES_MIN: u64 = 4_096;
 
-/// What is checked, what was found, and what to change if it is wrong.
+/// The name of a check, its finding, and the advice if it failed.
 type Checked = (String, String, Option<String>);
 
 /// Checks each broker that reports its clock and its file descriptor limit.
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_off_and_a_low_limit_have_their_sentences() {
+    fn clock_skew_and_a_low_file_descriptor_limit_get_advice() {
         assert_eq!(advice(&[0, 40, -300], 65_536), [""; 0]);
         let off = advice(&[10, 0, -259_200_000], 65_536);
         assert!(

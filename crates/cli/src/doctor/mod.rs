@@ -39,11 +39,11 @@ use super::output::{
     Output, OutputArgs, causes, commas, print_json, print_line, print_message, table,
 };
 
-/// Time for a hint to a command that has failed.
+/// Time limit for finding a hint after a command has failed.
 const HINT_TIMEOUT: Duration = Duration::from_secs(8);
-/// Kafka's number of the resource.
+/// Kafka's resource type for brokers.
 const BROKER: i8 = 4;
-/// Less room on a disk is told.
+/// Less free disk space is reported as a problem.
 const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// Arguments of `drave doctor`.
@@ -72,9 +72,9 @@ struct Check {
 #[derive(Default)]
 struct Examination {
     checks: Vec<Check>,
-    /// What to change first.
+    /// The fix for the first problem.
     advice: Option<String>,
-    /// Whether a broker is there that can't say anything about the others.
+    /// Whether a broker is reachable but cannot describe the cluster.
     is_without_cluster: bool,
     /// Names in the checks and the advice, which an anonymized bundle must not contain.
     names: KnownNames,
@@ -140,12 +140,12 @@ fn capitalized(sentence: &str) -> String {
 pub(crate) async fn hint(cluster: &Cluster) -> Option<String> {
     let cluster = cluster.with_own_connections();
     let examined = tokio::time::timeout(HINT_TIMEOUT, examine(&cluster)).await;
-    // Otherwise the command has said why.
+    // If a broker was reached but has no metadata, the command's error already explains that.
     let examined = examined.ok().filter(|it| !it.is_without_cluster)?;
     examined.advice
 }
 
-/// Connects as clients do.
+/// Runs the connection checks in the order of a client's steps.
 async fn examine(cluster: &Cluster) -> Examination {
     let mut found = Examination::default();
     let mut is_reached = false;
@@ -161,7 +161,7 @@ async fn examine(cluster: &Cluster) -> Examination {
     if !is_reached {
         return found;
     }
-    // One address is enough to begin with.
+    // One reachable bootstrap address is enough.
     found.advice = None;
     let overview = match visible_overview(cluster).await {
         Ok(overview) => overview,
@@ -179,7 +179,7 @@ async fn examine(cluster: &Cluster) -> Examination {
     found
 }
 
-/// Returns the connection, if there is one.
+/// Checks one address. Returns the connection if it succeeds.
 async fn examine_address(
     cluster: &Cluster,
     place: Place<'_>,
@@ -246,9 +246,9 @@ fn words(port: &Port) -> String {
     }
 }
 
-/// The ways to log in, if there is no other way to go on.
+/// Returns the enabled SASL mechanisms if the broker requires authentication.
 async fn asks_for_login(connection: &Connection) -> Option<String> {
-    // Where nobody logs in, it is refused for another reason than the name.
+    // A broker without SASL rejects the handshake with a different error.
     const UNSUPPORTED_MECHANISM: i16 = 33;
     let request = SaslHandshakeRequest::default().with_mechanism(str_bytes(ANY_MECHANISM));
     let answer = connection.call(&request, ASK_TIMEOUT).await.ok()?;
@@ -257,7 +257,7 @@ async fn asks_for_login(connection: &Connection) -> Option<String> {
     is_wanted.then(|| offered.join(" or "))
 }
 
-/// Whether each broker is where it says.
+/// Checks that each broker is reachable at its advertised address.
 async fn examine_advertised(cluster: &Cluster, overview: &Overview, found: &mut Examination) {
     let brokers = overview.brokers.iter();
     let ids: Vec<u32> = brokers
@@ -269,7 +269,8 @@ async fn examine_advertised(cluster: &Cluster, overview: &Overview, found: &mut 
         format!("{}, brokers {}", overview.cluster_id, commas(&ids)),
         None,
     );
-    // A dead broker is not where it says, and that is not what is wrong. Nobody knows who is dead without a controller.
+    // Skip brokers that are down, because their address is not the problem. Without a controller,
+    // it is unknown which brokers are down.
     let alive = brokers.filter(|it| it.state != State::Down && overview.controller_id.is_some());
     for broker in alive.filter(|it| !it.address.is_empty()) {
         let Ok(id) = u32::try_from(broker.id) else {
@@ -298,14 +299,14 @@ async fn examine_advertised(cluster: &Cluster, overview: &Overview, found: &mut 
     }
 }
 
-/// The cluster that a broker belongs to.
+/// Returns the cluster id of a broker.
 async fn cluster_of(connection: &Connection) -> Option<String> {
     let request = metadata_request().with_topics(Some(Vec::new()));
     let answer = connection.call(&request, ASK_TIMEOUT).await.ok()?;
     answer.cluster_id.map(|id| id.to_string())
 }
 
-/// The broker at the other end: only it tells its own configs.
+/// Identifies the connected broker, which returns broker configs only for its own id.
 async fn who_answers(connection: &Connection, ids: &[u32]) -> Option<u32> {
     for id in ids {
         let resource = DescribeConfigsResource::default()
@@ -330,7 +331,7 @@ async fn examine_mirrors(cluster: &Cluster, found: &mut Examination) {
     }
 }
 
-/// What a client that has connected would still miss. Returns the brokers.
+/// Checks the hosts, the disks and the cluster's health. Returns the brokers.
 async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<BrokerLine> {
     let Ok(mut overview) = visible_overview(cluster).await else {
         return Vec::new();
@@ -353,7 +354,7 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<Broke
         found.note(format!("disk of broker {}", broker.id), free, advice);
     }
     let (_, reasons) = health_of(&overview);
-    // Other reasons say themselves what mends them.
+    // Only a broker that is down needs a next step; the other reasons include their fix.
     let is_missing = overview.brokers.iter().any(|it| it.state == State::Down);
     let step = next_steps::of(&overview)
         .into_iter()

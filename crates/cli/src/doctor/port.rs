@@ -14,11 +14,12 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// Time for each step.
+/// Timeout for each step.
 const STEP: Duration = Duration::from_secs(3);
-/// ApiVersions in its first version, which every broker answers, with its length; number 7, from nobody.
+/// A length-prefixed ApiVersions v0 request, which every broker supports, with correlation id 7 and
+/// no client id.
 const HELLO: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
-/// Where its number is in the answer.
+/// Position of the correlation id in the response.
 const NUMBER: std::ops::Range<usize> = 4..8;
 
 /// The result of probing an address.
@@ -69,7 +70,7 @@ pub(super) async fn ask(address: &str) -> Port {
     }
 }
 
-/// The names in the certificate that is shown; `None` if none is.
+/// Returns the names in the server's certificate; `None` if it presents none.
 async fn names_by_tls(socket: TcpStream) -> Option<Vec<String>> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let config = ClientConfig::builder_with_provider(provider.clone())
@@ -109,7 +110,7 @@ fn names_in(certificate: &CertificateDer<'_>) -> Vec<String> {
     names.collect()
 }
 
-/// Takes every certificate: only its names are wanted, and nothing is said behind it.
+/// Accepts any certificate: only its names are needed, and no data is sent over the connection.
 #[derive(Debug)]
 struct Anybody(Arc<rustls::crypto::CryptoProvider>);
 

@@ -8,7 +8,7 @@ use drave_client::Cluster;
 
 use crate::output::{Output, OutputArgs, count, print_json, print_line, table};
 
-/// A consumer that reads asks several times a second.
+/// An active consumer fetches several times per second.
 const SILENCE: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::Result<()> {
@@ -56,7 +56,7 @@ fn row(line: &Line) -> Vec<String> {
     ]
 }
 
-/// Says that the owner of a partition does not fetch, if that is known.
+/// Returns a warning if the partition's owner is known not to be fetching.
 fn silence_of(line: &Line) -> Option<String> {
     let owner = line.owner.as_ref().filter(|_| line.is_watched)?;
     let (topic, partition) = (&line.topic, line.partition);
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_owner_that_does_not_fetch_is_named() {
+    fn a_partition_owner_that_does_not_fetch_is_reported() {
         let owner = Member {
             id: "c-1".into(),
             instance_id: None,

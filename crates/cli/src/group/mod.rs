@@ -107,7 +107,7 @@ pub async fn run(command: GroupCommand) -> anyhow::Result<()> {
 }
 
 async fn delete(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::Result<()> {
-    // Only the group knows which topics are its own.
+    // Only the group records which internal topics belong to it.
     let internal = streams::internal_topics(cluster, name).await?;
     let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(name))]);
     let check = |answer: &DeleteGroupsResponse| {

@@ -262,8 +262,8 @@ async fn force(
     Ok(Some(lag))
 }
 
-/// Follows a promotion that is in progress, then starts one for the topics that it has left.
-/// Returns the warnings.
+/// Follows a promotion that is in progress, then starts one for the remaining topics. Returns the
+/// warnings.
 async fn plan(
     session: &Session,
     args: &PromoteArgs,
@@ -284,7 +284,7 @@ async fn plan(
         } else if topics.is_empty()
             && let Some(Verdict::Accepted { warnings }) = &promotion.verdict
         {
-            // An interrupted command has not printed them.
+            // An interrupted command may not have printed the warnings.
             return Ok(warnings.clone());
         }
     }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::session::{Selection, Session, progress_bar, show_lag};
 use crate::output::print_message;
 
-/// An error names this many obstacles.
+/// Maximum number of obstacles that an error lists.
 const SHOWN_MAX: usize = 5;
 
 /// The controller has found an obstacle to a promotion.
@@ -72,7 +72,7 @@ fn not_ready(mirror: &Description, reasons: impl IntoIterator<Item = String>) ->
     )
 }
 
-/// Fails if waiting does not help.
+/// Fails on an obstacle that waiting cannot resolve.
 fn check(mirror: &Description, selection: &Selection, started: Instant) -> anyhow::Result<()> {
     let name = &mirror.name;
     ensure!(

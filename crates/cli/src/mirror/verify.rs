@@ -1,4 +1,5 @@
-//! `drave mirror verify`: has each partition's leader compare its records with the source.
+//! `drave mirror verify`: requests that each partition's leader compare its records with the
+//! source.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -14,7 +14,7 @@ use crate::output::{Output, count, print_json, print_line, print_message};
 
 /// The exit status for missing or corrupt objects.
 const FAULTS_FOUND: u8 = 3;
-/// Orphans that are printed by key, except in JSON.
+/// Maximum number of orphans that are printed by key, except in JSON.
 const ORPHANS_SHOWN_MAX: usize = 5;
 
 /// Arguments of `drave remote check`.

@@ -9,13 +9,13 @@ use tokio::time::Instant;
 use super::NewRecord;
 use crate::batch::BatchBuilder;
 
-/// Leaders recognise only so many of a producer's last batches as duplicates.
+/// Number of a producer's latest batches that a leader can recognise as duplicates.
 const DUPLICATES_KNOWN: usize = 5;
 
 /// Open, closed and unacknowledged batches of one partition.
 pub(super) struct Accumulator {
     pub(super) leader: i32,
-    /// Epoch of the leader that a former one has named.
+    /// The latest leader epoch from a former leader's hint (KIP-951).
     named_epoch: i32,
     pub(super) open: Option<Open>,
     pub(super) full: VecDeque<Open>,
@@ -29,9 +29,9 @@ pub(super) struct Accumulator {
     /// Orders of the last [`DUPLICATES_KNOWN`] new batches.
     last_sent: VecDeque<u64>,
     pub(super) in_flight_to: i32,
-    /// Whether the leader has acknowledged a batch of this producer. Until then one batch is in
-    /// flight at a time: Kafka accepts any sequence from an unknown producer, so a second batch
-    /// that overtakes a refused first one would make the first one's sequence invalid for good.
+    /// Whether the leader has acknowledged a batch of this producer. Until then only one batch is
+    /// in flight: Kafka accepts any sequence from an unknown producer, so a second batch that
+    /// overtakes a rejected first batch would permanently invalidate the first batch's sequence.
     pub(super) known_to_leader: bool,
     pub(super) sent: u64,
     pub(super) last_bytes: usize,
@@ -73,7 +73,8 @@ impl Accumulator {
         }
     }
 
-    /// Turns to the leader that `asked`, a former one, names with its epoch (KIP-951). Returns whether that is news.
+    /// Applies the leader hint (KIP-951) from the former leader `asked`. Returns whether the hint
+    /// was accepted.
     pub(super) fn follow(&mut self, asked: i32, (leader, epoch): (i32, i32)) -> bool {
         let is_news = leader >= 0 && leader != asked && epoch >= self.named_epoch;
         if is_news {
@@ -82,8 +83,8 @@ impl Accumulator {
         is_news
     }
 
-    /// Appends a record of at most `bytes` to the open batch; `timestamp` is used if it has none. Returns whether the sender has
-    /// something new to look at.
+    /// Appends a record of at most `bytes` to the open batch; `timestamp` is used if the record has
+    /// none. Returns whether the sender must be woken.
     pub(super) fn append(
         &mut self,
         record: &NewRecord<'_>,
@@ -109,10 +110,11 @@ impl Accumulator {
         is_new
     }
 
-    /// Whether a batch may be sent to the leader now. `Err` holds the time at which one may, if
-    /// that is known.
+    /// Whether a batch may be sent to the leader now. `Err` holds the earliest time to send, if
+    /// known.
     ///
-    /// `in_turn`: one that isn't full waits for the answer to the one before. The busier the brokers, the more it holds then.
+    /// With `in_turn`, a partial batch waits for the response to the previous batch, so batches
+    /// grow with the brokers' load.
     pub(super) fn ready(
         &self,
         now: Instant,
@@ -142,8 +144,8 @@ impl Accumulator {
                 Err(None)
             };
         }
-        // An answer may be handled later than those of following batches. If it is an error, the batch is sent again,
-        // and has to be recognised.
+        // A response may be handled after those of later batches. If it is an error, the batch is
+        // retried, and the leader must still be able to recognise it as a duplicate.
         let oldest_known = self.last_sent.front();
         let is_last_chance = |oldest: &u64| oldest_known.is_some_and(|known| oldest <= known);
         if self.last_sent.len() == DUPLICATES_KNOWN
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_named_by_a_former_one_and_by_no_older_one() {
+    fn a_leader_hint_is_followed_unless_it_is_stale_or_invalid() {
         let mut accumulator = Accumulator::new(1);
         assert!(!accumulator.follow(1, (-1, -1)), "it knows none");
         assert!(!accumulator.follow(1, (1, 7)), "it can't send it to itself");
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn records_wait_for_a_leader_and_not_for_an_answer() {
+    fn records_count_as_waiting_only_with_no_leader_and_no_batch_in_flight() {
         let now = Instant::now();
         let mut accumulator = accumulator(now);
         assert!(!accumulator.waits_since(now), "they can be sent");
@@ -249,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_without_an_answer_stays_among_those_that_are_known_as_duplicates() {
+    fn an_unacknowledged_batch_stays_within_the_deduplication_window() {
         let now = Instant::now();
         let ready = |accumulator: &Accumulator| accumulator.ready(now, Duration::ZERO, true);
         let mut accumulator = accumulator(now);
@@ -257,7 +259,7 @@ mod tests {
             assert_eq!(ready(&accumulator), Ok(()), "batch {order}");
             accumulator.begin(order);
         }
-        // The answers of the others are handled first.
+        // The responses to the later batches are handled first.
         accumulator.in_flight.retain(|order| *order == 3);
         assert_eq!(
             ready(&accumulator),
@@ -271,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_is_not_full_waits_for_the_one_before() {
+    fn a_partial_batch_waits_for_the_previous_response() {
         let now = Instant::now();
         let mut accumulator = accumulator(now);
         accumulator.open = accumulator.full.pop_front();
@@ -285,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_new_overtakes_a_batch_that_is_repeated() {
+    fn no_new_batch_overtakes_a_retried_batch() {
         let now = Instant::now();
         let ready = |accumulator: &Accumulator| accumulator.ready(now, Duration::ZERO, true);
         let mut accumulator = accumulator(now);

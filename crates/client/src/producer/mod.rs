@@ -48,8 +48,8 @@ pub struct ProducerConfig {
     /// Makes the records part of transactions; requires `idempotent`. [`super::TransactionManager`]
     /// adds partitions to a transaction and ends it.
     pub transactional: Option<ProducerIdentity>,
-    /// `linger.ms`: how long a batch waits for more records. Unless it is zero, one that isn't full also waits for the answer to
-    /// the partition's last one.
+    /// `linger.ms`: how long a batch waits for more records. Unless this is zero, a partial batch
+    /// also waits for the response to the partition's previous batch.
     pub linger: Duration,
     /// `batch.size`: bytes of a batch before compression. A larger record gets a batch of its
     /// own.
@@ -111,8 +111,7 @@ pub struct BatchReport {
     pub bytes: usize,
     /// When each record was passed to `send`, in order.
     pub appended_at: Vec<Instant>,
-    /// Offset of the first record, -1 if the broker did not return one, or why the batch was
-    /// given up.
+    /// Offset of the first record, -1 if the broker did not return one, or why the batch failed.
     pub outcome: Result<i64, ClientError>,
 }
 
@@ -233,8 +232,8 @@ impl Producer {
         self.send_all([(partition, record)]).await
     }
 
-    /// Sends records in order, each to its partition; waits while the buffer is full. Cheaper than one by one: the records
-    /// that fit share a lock and a look at the clock.
+    /// Sends records in order, each to its partition; waits while the buffer is full. Cheaper than
+    /// separate calls, because the records that fit share one lock acquisition and one clock read.
     pub async fn send_all<'a>(
         &self,
         records: impl IntoIterator<Item = (usize, NewRecord<'a>)>,
@@ -271,7 +270,7 @@ impl Producer {
         Ok(records.peek().is_none())
     }
 
-    /// Takes records until the buffer is full.
+    /// Appends records until the buffer is full.
     fn append<'a>(
         &self,
         records: &mut Peekable<impl Iterator<Item = (usize, NewRecord<'a>)>>,

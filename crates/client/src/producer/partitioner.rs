@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_go_where_kafkas_own_clients_send_them() {
+    fn keys_hash_as_in_kafkas_clients() {
         for (key, hash) in [
             ("21", -973932308),
             ("foobar", -790332482),

@@ -31,9 +31,9 @@ pub(super) struct Sender {
     pub(super) shared: Arc<Shared>,
     pub(super) cluster: Cluster,
     pub(super) topic: Arc<str>,
-    /// Of a producer without transactions.
+    /// The producer id and epoch, if the producer is not transactional.
     pub(super) identity: ProducerEpoch,
-    /// By partition.
+    /// The sequence numbers of each partition.
     pub(super) numbering: Vec<Numbering>,
     pub(super) report: Report,
     pub(super) brokers: HashMap<i32, Broker>,
@@ -319,7 +319,8 @@ impl Sender {
         }
     }
 
-    /// `asked` is who has answered, and the leader that it names, with the epoch.
+    /// Handles the result of a batch. `asked` is the responding broker, and `named` is its hint of
+    /// the current leader and epoch.
     fn settle_batch(
         &mut self,
         batch: Batch,

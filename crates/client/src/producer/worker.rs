@@ -20,7 +20,7 @@ const PRODUCE_VERSION_MIN: i16 = 9;
 /// Highest version that belongs to version 1 of the transaction protocol.
 const PROTOCOL_1_MAX: i16 = 11;
 
-/// What workers and metadata requests report to the sender task.
+/// Events that workers and metadata requests report to the sender task.
 pub(super) enum Event {
     Answered {
         broker: i32,

@@ -23,7 +23,7 @@ use crate::failure::{Failure, Named};
 use crate::sharing::Question;
 use crate::{Console, history};
 
-/// Topics whose moves are told.
+/// Maximum number of topics whose reassignments are listed.
 const MOVING_TOPICS_MAX: usize = 20;
 
 pub(super) async fn state(
@@ -41,7 +41,7 @@ async fn ask_state(console: &Console, caller: &Caller) -> Result<Value, Failure>
     let cluster = console.cluster(caller);
     let mut overview = visible_overview(&cluster).await?;
     load_free_disk_space(&cluster, &mut overview.brokers).await;
-    // A broker that is still to be upgraded serves clients, and can't answer here.
+    // A broker on an older version serves clients, but cannot respond to the console.
     let older = console.older.lock().unpoisoned().clone();
     let is_older = |it: &&mut BrokerLine| u32::try_from(it.id).is_ok_and(|id| older.contains(&id));
     let mut notes = Vec::new();

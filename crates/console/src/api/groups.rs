@@ -19,14 +19,14 @@ use crate::paging::Page;
 use crate::sharing::Question;
 use crate::{Console, history, lag_history};
 
-/// Groups that the overview plots.
+/// Maximum number of groups that the overview plots.
 const PLOTTED_MAX: usize = 5;
 
 #[derive(Serialize)]
 struct LaggingGroup<'a> {
     #[serde(flatten)]
     group: &'a GroupLine,
-    /// Records; `None` without offsets.
+    /// Lag in records; `None` without committed offsets.
     lag: Option<i64>,
     lag_seconds: Option<f64>,
 }
@@ -78,7 +78,8 @@ fn add_lag(sum: i64, lag: i64) -> i64 {
     sum.saturating_add(lag.max(0))
 }
 
-/// Asks the leaders for times only, where a client has to fetch a batch of each partition.
+/// Adds the time lag. The leaders return only timestamps, whereas a Kafka client would have to
+/// fetch a batch from each partition.
 async fn add_ages(broker: &Broker, read: &mut Reading) {
     let image = broker.metadata.image();
     let behind = read.offsets.iter_mut().filter(|line| line.lag > Some(0));
@@ -97,7 +98,7 @@ async fn add_ages(broker: &Broker, read: &mut Reading) {
     }
 }
 
-/// Who may describe the cluster has all groups in `/metrics`, too.
+/// Describe on the cluster suffices, because it also exposes all groups in `/metrics`.
 fn may_see(rights: &Permissions, group: &str) -> bool {
     rights.have(Operation::Describe, Resource::Cluster)
         || rights.have(Operation::Describe, Resource::Group(group))
@@ -114,7 +115,7 @@ pub(super) async fn lag(
     Ok(Fresh(lag_chart(&console.broker, &[group.into()]).await))
 }
 
-/// Those whose oldest unread record is oldest.
+/// Returns the lag chart of the groups with the oldest unread records.
 pub(super) async fn furthest_behind(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,

@@ -20,7 +20,7 @@ use crate::shown::Shown;
 struct SizedTopic<'a> {
     #[serde(flatten)]
     topic: &'a TopicLine,
-    /// Of the leaders' records; `None` if no leader has answered.
+    /// Size of the records on the leaders; `None` if no leader has responded.
     bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     remote_bytes: Option<u64>,

@@ -298,7 +298,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Items come in blocks, each with its number, and the last one is empty.
+    /// Items are encoded in blocks, each with a count. The last block is empty.
     fn items(&mut self, mut read: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
         let mut is_first = true;
         loop {
@@ -307,7 +307,7 @@ impl<'a> Reader<'a> {
                 return Some(());
             }
             if count < 0 {
-                // The block's size follows, for those who skip it.
+                // The block's size in bytes follows, for readers that skip the block.
                 self.long()?;
                 count = count.checked_neg()?;
             }
@@ -404,7 +404,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(100))]
         #[test]
-        fn what_the_library_writes_is_read(
+        fn data_encoded_by_the_avro_library_is_decoded(
             id: i64,
             note: Option<String>,
             names in prop::collection::vec(".{0,5}", 0..5),
@@ -420,20 +420,20 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(bytes: Vec<u8>) {
+        fn arbitrary_bytes_are_decoded_or_rejected(bytes: Vec<u8>) {
             Avro::parse(ORDER, &[]).unwrap().read(&bytes);
         }
     }
 
     #[test]
-    fn references_are_found_and_claims_have_a_bound() {
+    fn references_are_resolved_and_size_and_depth_are_limited() {
         let item = r#"{"type":"record","name":"shop.Item","fields":[{"name":"n","type":"int"}]}"#;
         let cart =
             r#"{"type":"record","name":"shop.Cart","fields":[{"name":"item","type":"shop.Item"}]}"#;
         let avro = Avro::parse(cart, &[item.to_owned()]).unwrap();
         assert_eq!(avro.read(&[6]).unwrap(), r#"{"item":{"n":3}}"#);
 
-        // 2^62 items of no bytes, and a list in a list without an end.
+        // 2^62 zero-length items, and endlessly nested lists.
         let nothings = Avro::parse(r#"{"type":"array","items":"null"}"#, &[]).unwrap();
         let many = [&[0xff; 8][..], &[0x7e]].concat();
         assert_eq!(nothings.read(&many), None);
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn decimals_have_their_point() {
+    fn decimals_are_formatted_with_their_scale() {
         let text = |bytes: &[u8], scale| decimal_text(bytes, scale).unwrap();
         assert_eq!(text(&[0x04, 0xd2], 2), "12.34");
         assert_eq!(text(&[0xff], 2), "-0.01");

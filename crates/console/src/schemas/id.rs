@@ -1,4 +1,4 @@
-//! Where a record names its schema, in the two layouts that Confluent's serializers write.
+//! Locates a record's schema id, in the two layouts that Confluent's serializers write.
 //!
 //! By default the key or value starts with byte 0 and a 4-byte schema id. Alternatively the header
 //! `__key_schema_id` or `__value_schema_id` has byte 1 and a 16-byte GUID, and the key or value has

@@ -33,9 +33,9 @@ use crate::source::Layout;
 use crate::stored_offsets::Key;
 use crate::{Link, Place, TICK, problems};
 
-/// The least pause between two passes. A long pass is followed by a pause of the same length.
+/// The minimum pause between two passes. A long pass is followed by a pause of the same length.
 const PASS_INTERVAL: Duration = Duration::from_secs(3);
-/// `describe` shows this many problems of a pass.
+/// Maximum number of problems of a pass that `describe` shows.
 const PROBLEMS_MAX: usize = 100;
 
 /// A mirror during one term of the controller.

@@ -52,7 +52,7 @@ struct Targets<'a> {
     by_id: BTreeMap<Uuid, &'a TopicStatus>,
     stored: ByGroup,
     metadata_index: u64,
-    /// Counts the copies of this broker.
+    /// The sequence number of this copy on this broker.
     number: u64,
     /// For these topics, an offset in an open transaction is an error.
     closing: &'a BTreeSet<String>,
@@ -128,7 +128,7 @@ impl Control<'_> {
         self.conclude(groups.into_iter().zip(outcomes), &targets, report);
     }
 
-    /// Reports the outcome of each group, and keeps what the next pass needs.
+    /// Reports the outcome of each group, and keeps the state for the next pass.
     fn conclude(
         &mut self,
         outcomes: impl Iterator<Item = ((String, Listed), Result<Outcome, Problem>)>,
@@ -300,7 +300,7 @@ impl Control<'_> {
         } else {
             Ok(None)
         };
-        // A group that works here need not exist in the source, nor be visible there.
+        // A group that has moved here need not exist in the source, nor be visible there.
         let is_local = |it: &Problem| {
             has_moved && listed.coordinator.is_none() && it.kind == ProblemKind::Authorization
         };

@@ -100,7 +100,7 @@ impl Control<'_> {
         let image = self.link.broker.metadata.image();
         let has_previews = image.feature_level >= MIRROR_COPIES;
         for topic in topics {
-            // Retention is judged by the configs that the topic will have.
+            // Retention is evaluated with the configs that the topic will have.
             let is_outdated = image
                 .topics
                 .get(&topic.name)

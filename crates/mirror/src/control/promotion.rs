@@ -29,7 +29,7 @@ const WARNINGS_MAX: usize = 20;
 pub(super) struct Quiet {
     /// The first and the latest observation.
     partitions: BTreeMap<Place, (Bounds, Bounds)>,
-    /// By topic.
+    /// The time of each topic's last change.
     changed: BTreeMap<String, Instant>,
 }
 
@@ -131,7 +131,7 @@ impl Control<'_> {
             if let Some(reason) = quiet.write(started.elapsed()) {
                 return Some(Verdict::Refused { reason });
             }
-            // The last promotion also answers for the source topics that have no copy.
+            // The last promotion is also blocked by the source topics that have no copy.
             let is_selected = |it: &str| {
                 topics.contains(it) || (is_last && !report.bounds.contains_key(&(it.to_owned(), 0)))
             };

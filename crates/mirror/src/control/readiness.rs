@@ -28,7 +28,7 @@ pub(super) struct Bounds {
     pub end: i64,
 }
 
-/// What the controller knows about a partition.
+/// The controller's information about a partition.
 pub(super) struct Facts<'a> {
     pub source: Result<Bounds, &'a Problem>,
     pub status: Option<&'a PartitionStatus>,
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unavailable_source_does_not_hide_a_stop() {
+    fn an_unavailable_source_does_not_hide_a_stopped_partition() {
         let down = problems::unavailable("down");
         let stopped = PartitionStatus {
             problem: Some(problems::diverged("truncated")),

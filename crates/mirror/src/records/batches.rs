@@ -14,7 +14,8 @@ use crate::problems;
 
 /// Leaves room for the offsets of producers after a promotion.
 pub(super) const OFFSET_MAX: i64 = i64::MAX / 2;
-/// A record without key, value and headers. Compaction allocates memory by the record count.
+/// Size of a record without key, value and headers. Compaction allocates memory by the record
+/// count.
 const RECORD_BYTES_MIN: u64 = 7;
 
 /// Splits a response for `offset` into whole, valid batches, and the fault that follows them. A

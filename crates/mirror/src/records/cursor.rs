@@ -42,7 +42,7 @@ pub(super) struct Cursor {
     unconfirmed: Option<Fingerprint>,
 }
 
-/// What a response adds to the local log.
+/// The changes that a response makes to the local log.
 #[derive(Default)]
 pub(super) struct Step {
     /// The first offset of a new log.

@@ -26,7 +26,7 @@ use crate::{TICK, problems};
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A deletion waits this long for the controller, and is repeated with the next response.
 const TRIM_TIMEOUT: Duration = Duration::from_secs(1);
-/// The least time between two requests without records, if the source does not wait.
+/// The minimum time between two requests without records, if the source does not wait.
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
 const IDLE_AFTER: Duration = Duration::from_secs(3);
 /// The wait of an idle fetcher. New records end it at once, but new partitions do not.
@@ -38,7 +38,7 @@ struct Tracked {
     assigned: Assigned,
     cursor: Option<Cursor>,
     backoff: Backoff,
-    /// When it last received records. The source fills a response in the order of the request.
+    /// When the partition last received records. The source fills a response in request order.
     served_at: Option<Instant>,
     empty_responses: u32,
     is_stopped: bool,
@@ -251,7 +251,7 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Returns what a partition has to commit.
+    /// Returns the changes that a partition must commit.
     async fn receive(
         &mut self,
         group: GroupId,

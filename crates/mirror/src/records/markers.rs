@@ -19,7 +19,7 @@ use crate::source::{self, Remote};
 /// Allows for the time between fetching a batch and appending it.
 const CLOCK_MARGIN_MS: i64 = 1_000;
 
-/// What is known about the records that the source replica retains.
+/// Known bounds on the records that the source replica retains.
 pub(super) struct Retained {
     /// Markers that were written after this time are retained.
     pub horizon: i64,

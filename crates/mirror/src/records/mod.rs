@@ -82,7 +82,7 @@ pub(crate) async fn run(link: Arc<Link>) {
         } else if backoff.is_over() {
             backoff = Backoff::default();
         }
-        // A survey visits every partition, so a stable mirror waits for a reason.
+        // A survey visits every partition, so a stable mirror repeats it early only after a change.
         let won = link.broker.raft.leaderships_won();
         for _ in 0..SURVEY_TICKS {
             sleep(TICK).await;

@@ -16,7 +16,8 @@ use tokio::time::Instant;
 pub(crate) struct Budget(Arc<usize>);
 
 impl Budget {
-    /// A fetcher holds a response and the entries of two, which a format conversion can enlarge.
+    /// A fetcher holds one response and the entries of two more, which a format conversion can
+    /// expand.
     const RESPONSES: usize = 5;
 
     pub(crate) fn of(config: &Config) -> Budget {

@@ -32,22 +32,22 @@ fn hunt_in_stores(format: &str, names: &[&str]) {
 }
 
 #[test]
-fn jks_stores() {
+fn mutated_jks_stores_cause_no_panic() {
     hunt_in_stores("JKS", &["keytool.jks", "trust.jks"]);
 }
 
 #[test]
-fn pkcs12_stores() {
+fn mutated_pkcs12_stores_cause_no_panic() {
     hunt_in_stores("PKCS#12", &["quick-aes.p12", "quick-legacy.p12"]);
 }
 
 #[test]
-fn pem_files() {
+fn mutated_pem_files_cause_no_panic() {
     hunt_in_stores("PEM", &["plain.pem", "traditional.pem"]);
 }
 
 #[test]
-fn encrypted_keys() {
+fn mutated_encrypted_keys_cause_no_panic() {
     let keys = files(&["quick-aes.p12", "quick-des.p12", "quick-legacy.p12"]);
     let keys = keys
         .iter()
@@ -66,7 +66,7 @@ fn encrypted_keys() {
 }
 
 #[test]
-fn crls() {
+fn mutated_crls_cause_no_panic() {
     let (entries, _) = Truststore::file(fixture("ca.pem")).read().unwrap();
     let (root, crl) = crate::tests::revocation::example();
     hunt("CRLs", &[crl], CASES, |der| {
@@ -77,7 +77,7 @@ fn crls() {
 }
 
 #[test]
-fn chains() {
+fn no_mutation_makes_a_certificate_valid() {
     let trust = Trust::load(&Truststore::file(fixture("ca.pem")), None).unwrap();
     let own = Keystore::file(fixture("plain.pem")).load().unwrap();
     let good = [

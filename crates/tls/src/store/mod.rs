@@ -47,7 +47,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Where keys, certificates or CRLs are.
+/// The location of keys, certificates or CRLs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// A file. For a truststore it can also be a directory of files.
@@ -74,12 +74,12 @@ enum StoredKey {
     Traditional,
 }
 
-/// What a store holds. Keys stay encrypted, because a truststore has no password for them.
+/// The contents of a store. Keys stay encrypted, because a truststore has no password for them.
 #[derive(Default)]
 struct Contents {
     keys: Vec<StoredKey>,
-    /// Each in DER, with whether it is trusted when the store is a truststore. The CAs in the chain
-    /// of a key entry are not.
+    /// Each certificate in DER, with whether it is trusted when the store is a truststore. The CAs
+    /// in the chain of a key entry are not.
     certificates: Vec<(Vec<u8>, bool)>,
     crls: Vec<Vec<u8>>,
     /// The certificates that are stored as the chain of the first key: those of its JKS entry, or
@@ -88,7 +88,7 @@ struct Contents {
 }
 
 impl Source {
-    /// The file, if it is one.
+    /// The path, if the source is a file.
     pub fn path(&self) -> Option<&Path> {
         match self {
             Source::File(path) => Some(path),
@@ -147,12 +147,12 @@ fn decode(bytes: &[u8], password: Option<&Secret>) -> Result<Contents, Problem> 
     Ok(contents)
 }
 
-/// Where the trusted certificates are.
+/// The location and password of the trusted certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Truststore {
     /// The certificates.
     pub source: Source,
-    /// As in Java, the integrity of a store is not checked without it.
+    /// The store's password. As in Java, the store's integrity is not checked without it.
     pub password: Option<Secret>,
 }
 
@@ -196,7 +196,7 @@ impl Truststore {
     }
 }
 
-/// Where a private key and its certificates are.
+/// The location and passwords of a private key and its certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keystore {
     /// The key, and the certificates unless `chain` has them.
@@ -316,7 +316,7 @@ impl Identity {
         &self.certificate
     }
 
-    /// That certificate, followed by its CAs.
+    /// The key's certificate, followed by its CAs.
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         &self.key.cert
     }

@@ -1,5 +1,5 @@
-//! PEM as people save it: with a byte order mark, in UTF-16, indented, on one line, or concatenated
-//! without a line break.
+//! A lenient PEM parser. It accepts files with a byte order mark, in UTF-16, indented, on one line,
+//! or concatenated without a line break.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

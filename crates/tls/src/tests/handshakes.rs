@@ -21,7 +21,7 @@ fn protocols(versions: &str, suites: &str) -> Protocols {
     Protocols::parse(versions, suites).unwrap()
 }
 
-/// What the server negotiated, or the errors of the server and the client.
+/// Returns the server's negotiated parameters, or the errors of the server and the client.
 async fn handshake(
     server: Arc<rustls::ServerConfig>,
     client: Connector,
@@ -73,7 +73,7 @@ async fn version_1_certificates_work_on_both_ends_with_both_protocols() {
 }
 
 #[tokio::test]
-async fn a_refusal_explains_itself_and_the_peer_gets_the_matching_alert() {
+async fn a_rejection_has_a_reason_and_the_peer_gets_the_matching_alert() {
     let alice = issue("localhost", None, |_| {});
     let forged = identity(&leaf("localhost", &alice));
     let (trust, all) = (Arc::new(trust(&[&alice])), Protocols::default());

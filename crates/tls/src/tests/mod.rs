@@ -16,7 +16,8 @@ pub(crate) struct Issued {
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// A certificate that `by` signs, or a self-signed one. It says CA:FALSE unless `change` differs.
+/// Issues a certificate signed by `by`, or self-signed. It has CA:FALSE unless `change` overrides
+/// that.
 fn issue(name: &str, by: Option<&Issued>, change: impl FnOnce(&mut CertificateParams)) -> Issued {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);

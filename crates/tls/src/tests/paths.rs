@@ -1,4 +1,4 @@
-//! Which chains are accepted.
+//! Tests of certificate chain validation.
 
 use rcgen::ExtendedKeyUsagePurpose::{Any, ServerAuth};
 use rcgen::{

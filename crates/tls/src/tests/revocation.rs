@@ -1,4 +1,4 @@
-//! Which CRLs apply.
+//! Tests of CRL selection and revocation.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

@@ -1,4 +1,4 @@
-//! Stores as keytool and OpenSSL write them, and PEM as people save it.
+//! Tests with stores written by keytool and OpenSSL, and with irregular PEM files.
 
 use super::*;
 
@@ -102,7 +102,7 @@ fn every_truststore_format_trusts_what_java_trusts() {
 }
 
 #[test]
-fn pem_is_read_as_people_save_it_but_not_from_comments() {
+fn irregular_pem_is_accepted_but_commented_out_blocks_are_ignored() {
     let (first, second) = (
         ca("1", None).certificate.pem(),
         ca("2", None).certificate.pem(),

@@ -31,7 +31,7 @@ const FIELD_FEATURES: [u32; 2] = [8, 21];
 const FIELD_PRESENCE: u32 = 1;
 const IMPLICIT: u64 = 2;
 
-/// What the compiled descriptors do not show, by full name.
+/// Information that the compiled descriptors lack, by full name.
 #[derive(Default)]
 pub(super) struct Notes {
     /// The entry messages of `map<>` fields in a text.

@@ -41,7 +41,7 @@ pub(super) fn decode(
 
 struct State<'a> {
     implicit_presence: &'a HashSet<String>,
-    /// The JSON that may still be written.
+    /// The remaining size budget of the JSON output.
     bytes_left: usize,
     has_unknown_fields: bool,
 }

@@ -28,14 +28,14 @@ fn orders() -> Protobuf {
 }
 
 #[test]
-fn a_message_is_shown_with_its_names() {
+fn a_message_is_decoded_with_its_field_names() {
     let read = |bytes: &[u8]| orders().read(bytes);
     let order = b"\x00\x08\x05\x12\x03tea\x1a\x07\x08\x64\x12\x03EUR\x22\x02\x08\x3c";
     assert_eq!(
         read(order).unwrap(),
         r#"{"id":5,"note":"tea","total":{"cents":100,"currency":"EUR"},"at":"1970-01-01T00:01:00Z"}"#
     );
-    // The second message, and the first one inside of the first.
+    // The second message, and the first message nested in the first.
     assert_eq!(read(b"\x02\x02\x08\x07").unwrap(), r#"{"order":7}"#);
     assert_eq!(read(b"\x04\x00\x00\x0a\x01x").unwrap(), r#"{"name":"x"}"#);
     assert_eq!(read(b"\x02\x08\x08\x07"), None, "there is no fifth message");
@@ -44,7 +44,7 @@ fn a_message_is_shown_with_its_names() {
 }
 
 #[test]
-fn a_schema_may_be_compiled_already() {
+fn a_schema_can_be_a_compiled_descriptor() {
     let file = orders().file;
     let money = file.parent_pool().get_file_by_name("money.proto").unwrap();
     let compiled = |file: &FileDescriptor| {
@@ -60,7 +60,7 @@ fn a_schema_may_be_compiled_already() {
 }
 
 #[test]
-fn every_type_has_its_json() {
+fn every_field_type_is_mapped_to_json() {
     let schema = r#"syntax = "proto3";
             import "google/protobuf/any.proto";
             import "google/protobuf/wrappers.proto";
@@ -84,7 +84,7 @@ fn every_type_has_its_json() {
         r#"{"d":1.5,"f":0.1,"s":-2,"b":true,"y":{"base64":"/w=="},"n":[1,300,7],"m":{"2":"x"},"c":"BLUE","inner":{"d":0,"f":0,"s":0,"b":true,"y":"","n":[],"m":{},"c":"RED","x":0},"w":"w","x":7}"#
     );
 
-    // Messages in messages, and many numbers in few bytes.
+    // Deeply nested messages, and many numbers in few bytes.
     let mut deep = Vec::new();
     for _ in 0..1_000 {
         let mut length = deep.len();
