@@ -109,6 +109,8 @@ pub struct Registry {
     image: Arc<Image>,
     by_name: imbl::HashMap<String, Arc<TopicHandle>>,
     by_id: imbl::HashMap<Uuid, Arc<TopicHandle>>,
+    /// The topic id and the partition index of each group.
+    by_group: imbl::HashMap<GroupId, (Uuid, u32)>,
     internal: Option<Arc<TopicHandle>>,
     /// Whether the image has every topic that existed when this broker started.
     caught_up: bool,
@@ -147,18 +149,32 @@ impl Registry {
 
     /// The partitions among `groups` that this broker leads, in the order of their groups.
     pub fn led(&self, groups: &Selection) -> Vec<Led> {
-        if matches!(groups, Selection::Only(groups) if groups.is_empty()) {
-            return Vec::new();
-        }
-        let all = self
-            .topics()
-            .flat_map(|topic| topic.replicas_among(groups).map(move |it| (topic, it)));
+        let all = self.replicas_among(groups).into_iter();
         let led = all.filter(|(_, replica)| replica.serving_epoch().is_some());
         let mut led: Vec<Led> = led
             .map(|(topic, replica)| (topic.clone(), replica))
             .collect();
         led.sort_by_key(|(_, replica)| replica.group());
         led
+    }
+
+    /// The open replicas among `groups`. The time is proportional to the size of the selection.
+    pub(crate) fn replicas_among(
+        &self,
+        groups: &Selection,
+    ) -> Vec<(&Arc<TopicHandle>, Arc<Partition>)> {
+        let Selection::Only(selected) = groups else {
+            let topics = self.topics();
+            let all =
+                topics.flat_map(|topic| topic.replicas_among(groups).map(move |it| (topic, it)));
+            return all.collect();
+        };
+        let open = selected.iter().filter_map(|group| {
+            let (id, index) = self.by_group.get(group)?;
+            let topic = self.by_id.get(id)?;
+            Some((topic, topic.partitions.get(*index as usize)?.replica()?))
+        });
+        open.collect()
     }
 
     /// The image from which the registry was built.
@@ -178,6 +194,7 @@ impl Registry {
             image: Arc::clone(image),
             by_name: self.by_name.clone(),
             by_id: self.by_id.clone(),
+            by_group: self.by_group.clone(),
             internal: self.internal.clone(),
             caught_up,
         };
@@ -196,6 +213,9 @@ impl Registry {
             if let Some(before) = change.before {
                 registry.by_name.remove(&before.name);
                 registry.by_id.remove(&before.id);
+                for placement in &before.partitions {
+                    registry.by_group.remove(&GroupId(placement.group));
+                }
             }
             if let Some(now) = change.now {
                 registry.insert(handle(now));
@@ -229,8 +249,9 @@ impl Registry {
     }
 
     fn insert(&mut self, topic: TopicHandle) {
-        for slot in &topic.partitions {
+        for (slot, index) in topic.partitions.iter().zip(0..) {
             topic.configure_replica(slot);
+            self.by_group.insert(slot.group, (topic.topic.id, index));
         }
         let topic = Arc::new(topic);
         self.by_name

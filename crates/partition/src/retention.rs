@@ -27,9 +27,6 @@ const CHECK: &str = "the retention check";
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval, in rounds, at which retention by size checks the partitions that were written to.
 const SIZE_CHECK_ROUNDS: u64 = 4;
-/// Interval, in rounds, at which all partitions are checked: their configs may have changed, or
-/// readers may have released their logs.
-const FULL_CHECK_ROUNDS: u64 = 40;
 /// Maximum delay of the first check by time after startup, regardless of its interval, as in Kafka.
 const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
 /// How long a leader waits for a quorum to commit the log start offset.
@@ -114,14 +111,19 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     let mut purger = Purger::default();
     let interval = Duration::from_millis(partitions.config.log_retention_check_interval_ms);
     let mut time_checks = TimeChecks::new(interval, Instant::now());
+    let mut swept_at = Instant::now();
     for round in 1u64.. {
         sleep(ROUND_INTERVAL).await;
         while trims.try_join_next().is_some() {}
         let round = Round {
             by_size: round.is_multiple_of(SIZE_CHECK_ROUNDS),
             by_time: time_checks.take(Instant::now()),
-            is_full: round.is_multiple_of(FULL_CHECK_ROUNDS),
+            is_full: swept_at.elapsed() >= partitions.raft.sweep_interval(),
         };
+        // The configs of an idle partition may have changed, or a reader may have released its log.
+        if round.is_full {
+            swept_at = Instant::now();
+        }
         let mut groups = if round.is_full || round.by_time {
             Selection::All
         } else {
@@ -129,30 +131,28 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         };
         groups.add(purger.take_due());
         let registry = partitions.registry();
-        for topic in registry.topics() {
-            for replica in topic.replicas_among(&groups) {
-                let (name, partition) = (&replica.topic, replica.index);
-                let purged = purger.purge(&partitions, &replica, round.is_full).await;
-                retries.report(PURGE, Some(replica.group()), &purged);
-                if let Err(error) = purged {
-                    warn!(topic = name, partition, %error, "can't purge deleted records");
+        for (topic, replica) in registry.replicas_among(&groups) {
+            let (name, partition) = (&replica.topic, replica.index);
+            let purged = purger.purge(&partitions, &replica, round.is_full).await;
+            retries.report(PURGE, Some(replica.group()), &purged);
+            if let Err(error) = purged {
+                warn!(topic = name, partition, %error, "can't purge deleted records");
+            }
+            match check(
+                &partitions,
+                &replica,
+                registry.image(),
+                &topic.settings,
+                round,
+            )
+            .await
+            {
+                Ok(Some(decision)) => {
+                    trims.spawn(trim(Arc::clone(&partitions), replica, decision));
                 }
-                match check(
-                    &partitions,
-                    &replica,
-                    registry.image(),
-                    &topic.settings,
-                    round,
-                )
-                .await
-                {
-                    Ok(Some(decision)) => {
-                        trims.spawn(trim(Arc::clone(&partitions), replica, decision));
-                    }
-                    Ok(None) => {}
-                    Err(error) => {
-                        warn!(topic = name, partition, %error, "the retention check failed");
-                    }
+                Ok(None) => {}
+                Err(error) => {
+                    warn!(topic = name, partition, %error, "the retention check failed");
                 }
             }
         }

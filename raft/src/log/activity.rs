@@ -14,6 +14,12 @@ use drave_storage::{GroupId, Unpoisoned};
 /// A group stays active for at least one period after its last change, and less than two.
 const PERIOD: Duration = Duration::from_secs(3);
 
+/// The interval at which a task checks all of a node's replicas. It is 10 s up to 20,000 replicas,
+/// and then grows with their number, so that these checks take a constant share of the CPU.
+pub(crate) fn sweep_interval(replicas: usize) -> Duration {
+    Duration::from_micros(500 * replicas.max(20_000) as u64)
+}
+
 /// The groups that a check visits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selection {
@@ -102,6 +108,12 @@ impl Pulse {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_task_sweeps_at_most_2000_idle_replicas_per_second() {
+        let seconds = [0, 20_000, 100_000].map(|replicas| sweep_interval(replicas).as_secs());
+        assert_eq!(seconds, [10, 10, 50]);
+    }
 
     #[test]
     fn a_group_is_active_until_a_whole_period_has_passed_without_a_change() {

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use drave_storage::{GroupId, Unpoisoned};
 use futures_util::future::join_all;
+use tokio::time::Instant;
 use tracing::{debug, info};
 
 use crate::limits::NUDGES_PER_ROUND_MAX;
@@ -26,8 +27,6 @@ use crate::types::ReplicaId;
 /// Interval between checks. A lagging replica that makes no progress between two checks has
 /// stalled.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Idle groups whose replicas had all entries are checked once in this many rounds.
-const AT_REST_ROUNDS: u64 = 5;
 /// Timeout for writing a blank entry.
 const BLANK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -38,12 +37,14 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
     // Groups with a lagging follower. They stay in the set while this node briefly does not serve
     // them.
     let mut incomplete = HashSet::new();
-    for round in 0u64.. {
+    let mut sweep_at = Instant::now();
+    loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         resend_commits(&node).await;
         let mut behind = HashMap::new();
         let mut stalled = Vec::new();
-        let mut groups = if round.is_multiple_of(AT_REST_ROUNDS) {
+        let mut groups = if Instant::now() >= sweep_at {
+            sweep_at = Instant::now() + node.sweep_interval();
             Selection::All
         } else {
             node.activity.groups()

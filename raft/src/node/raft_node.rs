@@ -271,6 +271,11 @@ impl RaftNode {
         self.inner.activity.groups()
     }
 
+    /// The interval at which a periodic task should also check the groups that are not active.
+    pub fn sweep_interval(&self) -> Duration {
+        self.inner.sweep_interval()
+    }
+
     /// Number of leaderships that this node has won since it started.
     pub fn leaderships_won(&self) -> u64 {
         self.inner.leaders.won()

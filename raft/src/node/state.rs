@@ -15,7 +15,7 @@ use tracing::{debug, info, warn};
 
 use crate::flow::Flow;
 use crate::limits::BACKGROUND_WAKES_MAX;
-use crate::log::activity::{Activity, Selection};
+use crate::log::activity::{Activity, Selection, sweep_interval};
 use crate::log::commit_notes::CommitNotes;
 use crate::log::repairs::Repairs;
 use crate::machine::apply::PurgeDue;
@@ -81,9 +81,16 @@ impl NodeInner {
     /// The selected groups that this node leads and serves.
     pub(crate) fn led_groups(&self, groups: &Selection) -> Vec<Arc<ReplicaInner>> {
         let open = self.groups.read().unpoisoned();
-        let selected = open.iter().filter(|(id, _)| groups.contains(**id));
-        let led = selected.filter(|(_, group)| group.leadership.ready_term().is_some());
-        led.map(|(_, group)| group.clone()).collect()
+        let mut led: Vec<_> = match groups {
+            Selection::All => open.values().collect(),
+            Selection::Only(groups) => groups.iter().filter_map(|id| open.get(id)).collect(),
+        };
+        led.retain(|group| group.leadership.ready_term().is_some());
+        led.into_iter().cloned().collect()
+    }
+
+    pub(crate) fn sweep_interval(&self) -> Duration {
+        sweep_interval(self.groups.read().unpoisoned().len())
     }
 
     /// Replicas that won an election and wait for a corrupt entry which no peer has.

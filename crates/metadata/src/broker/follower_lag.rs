@@ -33,8 +33,6 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 const CATCH_UP_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// Delay between winning an election and checking the group, because elections come in bursts.
 const ELECTION_DELAY: Duration = Duration::from_millis(50);
-/// Idle groups are checked at this interval, and when brokers or placements change.
-const AT_REST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A follower that lacks entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,7 +137,7 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
             break (image, peers, nodes);
         };
         let is_recent = |(at, image_then): &(Instant, Arc<Image>)| {
-            at.elapsed() < AT_REST_INTERVAL && Arc::ptr_eq(image_then, &image)
+            at.elapsed() < metadata.raft.sweep_interval() && Arc::ptr_eq(image_then, &image)
         };
         let mut groups = if checked_all.as_ref().is_some_and(is_recent) {
             metadata.raft.active_groups()

@@ -41,8 +41,6 @@ use crate::{Partition, Partitions};
 /// Replicas are checked at this interval, or at `log.cleaner.backoff.ms` if that is shorter.
 const INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
-/// Check interval for idle replicas of non-compacted topics, which may have been compacted earlier.
-const AT_REST_INTERVAL: Duration = Duration::from_secs(10);
 /// Pause of a replica whose step has failed.
 const RETRY: Duration = Duration::from_secs(10);
 /// Pause of a replica whose step lacks disk space.
@@ -91,8 +89,9 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
             looked_at = Instant::now();
         }
         let may_order = is_time && partitions.image().feature_level >= COMPACTION;
+        // An idle replica of a topic without compaction may have work left from an earlier policy.
         let uncompacted = if Instant::now() >= all_at {
-            all_at = Instant::now() + AT_REST_INTERVAL;
+            all_at = Instant::now() + partitions.raft.sweep_interval();
             Selection::All
         } else {
             partitions.raft.active_groups()
