@@ -1,5 +1,6 @@
-//! Builds with a bug on purpose: `drave bench durability` finds each by the scenario that docs/DURABILITY.md names, and
-//! finds nothing in the same scenario without the bug. Takes the feature `planted-bugs`, which is never shipped.
+//! `drave bench durability` detects each planted bug with the scenario that docs/DURABILITY.md
+//! names, and finds no violation without the bug. Requires the feature `planted-bugs`, which is
+//! never shipped.
 
 #[path = "planted_bugs/cleaning_steps.rs"]
 mod cleaning_steps;
@@ -9,8 +10,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-/// Plays a scenario under a load, with the bug of this name, and demands one of the findings that go with it; then
-/// without the bug, and demands that there are none.
+/// Runs a scenario with the named bug and expects one of `findings`. Then runs it without the bug
+/// and expects no finding.
 fn assert_found(bug: &str, scenario: &str, load: &[&str], findings: &[&str]) {
     for bug in [Some(bug), None] {
         let Some((code, kinds)) = play(bug, scenario, load) else {
@@ -26,7 +27,8 @@ fn assert_found(bug: &str, scenario: &str, load: &[&str], findings: &[&str]) {
     }
 }
 
-/// Plays a scenario; the exit code and the kinds of the violations. Nothing where it is not possible here.
+/// Runs a scenario. Returns the exit code and the kinds of violations, or `None` if it can't run on
+/// this machine.
 fn play(bug: Option<&str>, scenario: &str, load: &[&str]) -> Option<(Option<i32>, Vec<String>)> {
     let folder = tempfile::tempdir().expect("a folder");
     let mut command = Command::new(cluster::drave());
@@ -62,22 +64,23 @@ fn play(bug: Option<&str>, scenario: &str, load: &[&str]) -> Option<(Option<i32>
 }
 
 #[test]
-fn who_acknowledges_before_the_sync_loses_records_with_the_power() {
+fn acknowledging_before_the_sync_loses_records_in_a_power_cut() {
     let found = ["acknowledged-and-lost"];
     let load = ["--rounds=1", "--rate=500"];
     assert_found("acknowledge-before-sync", "power-cut-all", &load, &found);
 }
 
 #[test]
-fn who_forgets_its_vote_follows_an_old_leader_and_loses_records() {
-    // So little that no replica applies its way to a checkpoint of what it then gives up, which its store would refuse.
+fn forgetting_the_vote_loses_records_when_an_old_leader_returns() {
+    // The load is low so that no replica checkpoints entries that it later truncates, which its
+    // store would refuse.
     let load = ["--rate=500", "--partitions=24"];
     let found = ["acknowledged-and-lost", "replicas-disagree"];
     assert_found("forget-vote", "old-leader-returns", &load, &found);
 }
 
 #[test]
-fn who_gives_a_returning_replica_its_old_id_lets_it_lead_with_a_part_of_the_log() {
+fn reusing_a_replica_id_elects_a_leader_with_an_incomplete_log() {
     let found = ["acknowledged-and-lost", "dirty-read"];
     for scenario in ["move", "move-and-kill"] {
         assert_found("reuse-replica-id", scenario, &["--rounds=1"], &found);
@@ -85,22 +88,23 @@ fn who_gives_a_returning_replica_its_old_id_lets_it_lead_with_a_part_of_the_log(
 }
 
 #[test]
-fn who_reads_past_the_commit_index_shows_records_that_never_were() {
-    // Only a record that the next leader has at another offset shows; many producers mix the order.
+fn reading_past_the_commit_index_causes_dirty_reads() {
+    // A dirty read is detected only if the next leader has the record at another offset. Many
+    // producers vary the order.
     let load = ["--partitions=24", "--producers=8", "--plain-producers=4"];
     assert_found("read-uncommitted", "isolate-leader", &load, &["dirty-read"]);
 }
 
 #[test]
-fn who_forgets_producers_at_a_failover_has_records_twice() {
-    // Only a batch that is written and not yet acknowledged when its leader dies can be there twice.
+fn forgetting_producer_state_at_a_failover_duplicates_records() {
+    // Only a batch that is written but not yet acknowledged when its leader dies can be duplicated.
     let load = ["--rounds=5", "--partitions=24", "--producers=8"];
     assert_found("forget-producers", "kill-leader", &load, &["duplicated"]);
 }
 
 #[test]
-fn who_ends_transactions_without_a_quorum_tears_them_at_a_failover() {
-    // Only a marker that is under way when its leader dies can be missing.
+fn acknowledging_markers_without_a_quorum_tears_transactions_at_a_failover() {
+    // Only a marker that is in flight when its leader dies can be lost.
     let load = [
         "--rounds=2",
         "--partitions=24",
@@ -118,8 +122,8 @@ fn who_ends_transactions_without_a_quorum_tears_them_at_a_failover() {
 }
 
 #[test]
-fn who_shows_pending_offsets_skips_what_was_aborted() {
-    // Little besides them, so that the members end many transactions.
+fn exposing_pending_offsets_skips_the_input_of_aborted_transactions() {
+    // The other load is low, so that the members complete many transactions.
     let load = [
         "--rounds=8",
         "--rate=200",
@@ -133,39 +137,39 @@ fn who_shows_pending_offsets_skips_what_was_aborted() {
 }
 
 #[test]
-fn who_accepts_a_zombies_epoch_lets_a_replaced_producer_write() {
-    // One that writes after its transaction was aborted opens another one that nobody ends.
+fn accepting_a_stale_epoch_lets_a_fenced_producer_write() {
+    // A zombie that writes after its transaction was aborted opens a hanging transaction.
     let load = ["--rate=500", "--transformers=4"];
     let found = ["zombie-accepted", "unreadable"];
     assert_found("accept-zombies", "client-requests", &load, &found);
 }
 
 #[test]
-fn who_forgets_deletions_hides_them_from_slow_consumers() {
+fn dropping_tombstones_early_hides_deletions_from_slow_consumers() {
     assert_found("forget-deletions", "compaction", &[], &["deletion-missed"]);
 }
 
 #[test]
-fn who_mixes_rounds_of_cleaning_revives_deleted_keys() {
+fn mixing_compaction_rounds_resurrects_deleted_keys() {
     let found = ["deleted-key-came-back", "replicas-disagree"];
     assert_found("mix-rounds", "compaction", &[], &found);
 }
 
 #[test]
-fn who_settles_shared_records_without_a_quorum_delivers_them_again() {
-    // Only records that a member has when their leader is cut off from the others can come again.
+fn share_acknowledgements_without_a_quorum_cause_redelivery() {
+    // Only records that a member holds when their leader is isolated can be redelivered.
     let load = ["--sharers=8"];
     let found = ["delivered-after-acceptance"];
     assert_found("acknowledge-shares-early", "isolate-leader", &load, &found);
 }
 
 #[test]
-fn who_forgets_a_lock_gives_a_record_to_two_members() {
+fn forgetting_an_acquisition_lock_gives_a_record_to_two_members() {
     assert_found("forget-locks", "calm", &[], &["two-holders"]);
 }
 
 #[test]
-fn a_bug_that_nobody_planted_is_an_error() {
+fn an_unknown_planted_bug_is_an_error() {
     let output = Command::new(cluster::drave())
         .args(["topic", "list"])
         .env("DRAVE_PLANTED_BUG", "none-such")

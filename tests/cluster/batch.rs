@@ -9,7 +9,7 @@ pub const HEADER_BYTES: usize = 61;
 /// Fields of a batch to encode.
 #[derive(Clone)]
 pub struct Batch {
-    /// -1: not idempotent.
+    /// -1 if the producer is not idempotent.
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub base_sequence: i32,
@@ -37,7 +37,7 @@ impl Batch {
         }
     }
 
-    /// Makes it a batch of an idempotent producer.
+    /// Sets the fields of an idempotent producer.
     pub fn by(mut self, producer_id: i64, producer_epoch: i16, base_sequence: i32) -> Batch {
         (self.producer_id, self.producer_epoch, self.base_sequence) =
             (producer_id, producer_epoch, base_sequence);

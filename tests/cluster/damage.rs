@@ -1,4 +1,4 @@
-//! Damages the files of stopped brokers, and reads from brokers that are repairing damage.
+//! Corrupts the files of stopped brokers, and reads from brokers that are repairing corruption.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

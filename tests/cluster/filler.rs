@@ -13,10 +13,10 @@ use super::wire::Wire;
 
 /// Time limit for writes to resume after space was released.
 pub const RESUME_LIMIT: Duration = Duration::from_secs(30);
-/// Refusals in a row after which a disk counts as full: the broker may first free space of its own.
+/// Consecutive refusals after which a disk counts as full. The broker may first reclaim some space.
 const REFUSALS_MIN: u32 = 25;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// More than any test writes until its disk is full.
+/// Upper bound on the bytes that any test writes to fill its disk.
 const FILL_BYTES_MAX: u64 = 16 << 30;
 const NOISE_BYTES: usize = 1 << 20;
 

@@ -1,4 +1,4 @@
-//! Requests to group coordinators for committed offsets, and what tests of all kinds of groups need.
+//! Offset requests to group coordinators, and helpers for the tests of all group types.
 
 use std::io;
 
@@ -109,8 +109,8 @@ pub fn commit(kafka: &Kafka, topic: &str, group: &str, offset: i64, metadata: &s
     });
 }
 
-/// The offset committed for partition 0 of a topic with its metadata; -1 if there is none. Waits for an open
-/// transaction that commits another one.
+/// Returns the committed offset of partition 0 (-1 if there is none) and its metadata. Waits while
+/// an open transaction has a pending offset.
 pub fn committed(kafka: &Kafka, topic: &str, group: &str) -> (i64, String) {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(topic_name(topic))

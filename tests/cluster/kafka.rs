@@ -370,7 +370,7 @@ impl Kafka {
         })
     }
 
-    /// The log end offset.
+    /// Returns the log end offset.
     pub fn end(&self, topic: &str, partition: i32) -> i64 {
         let found = self.offset(topic, partition, -1);
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Records with keys in any compression, for compacted topics, and what is left of them.
+//! Writes keyed records with any compression, and reads compacted topics.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use kafka_protocol::records::{
 use super::batch::{self, now_ms};
 use super::kafka::{self, Kafka, code};
 
-/// Compressions in the order of their numbers, with their names in `compression.type`.
+/// Codecs in the order of their ids, with their names in `compression.type`.
 pub const CODECS: [(&str, Compression); 5] = [
     ("uncompressed", Compression::None),
     ("gzip", Compression::Gzip),
@@ -22,10 +22,10 @@ pub const CODECS: [(&str, Compression); 5] = [
 /// Attribute of a control batch.
 const CONTROL: i16 = 0x20;
 
-/// Key and value. A record without a value deletes its key.
+/// Key and value. A record without a value is a tombstone.
 pub type Pair = (Option<String>, Option<String>);
 
-/// A pair with both.
+/// Creates a pair with a key and a value.
 pub fn pair(key: &str, value: &str) -> Pair {
     (Some(key.to_owned()), Some(value.to_owned()))
 }
@@ -33,11 +33,11 @@ pub fn pair(key: &str, value: &str) -> Pair {
 /// A batch of records.
 #[derive(Clone, Debug)]
 pub struct KeyedBatch {
-    /// Id, epoch and first sequence number.
+    /// Producer id, epoch and base sequence.
     pub producer: (i64, i16, i32),
     pub transactional: bool,
     pub compression: Compression,
-    /// Of the first record; the others follow in steps of one millisecond.
+    /// Timestamp of the first record. Each further record is 1 ms later.
     pub timestamp: i64,
     pub pairs: Vec<Pair>,
 }
@@ -91,8 +91,8 @@ pub struct Left {
     pub pair: Pair,
 }
 
-/// Reads a partition from `offset` to its end, over holes, through changes of leaders, and while retention deletes. Markers
-/// are left out.
+/// Reads a partition from `offset` to its end. Tolerates gaps, leader changes and retention, and
+/// omits transaction markers.
 pub fn read_from(kafka: &Kafka, topic: &str, partition: i32, offset: i64) -> Vec<Left> {
     let (mut next, end) = (offset, kafka.end(topic, partition));
     let mut left: Vec<Left> = Vec::new();
@@ -109,7 +109,7 @@ pub fn read_from(kafka: &Kafka, topic: &str, partition: i32, offset: i64) -> Vec
             continue;
         };
         if data.error_code == code::OFFSET_OUT_OF_RANGE {
-            // Retention has deleted what comes next.
+            // Retention has deleted the next offset.
             let start = kafka.offset(topic, partition, -2).offset;
             assert!(start > next, "{topic} {partition}: offset {next} is there");
             next = start;
@@ -134,7 +134,7 @@ pub fn read_from(kafka: &Kafka, topic: &str, partition: i32, offset: i64) -> Vec
     left
 }
 
-/// Records of a batch.
+/// Decodes the records of a batch.
 pub fn decoded(batch: &[u8]) -> Vec<Left> {
     let set = RecordBatchDecoder::decode(&mut Bytes::copy_from_slice(batch)).expect("a batch");
     let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).expect("text");
@@ -152,7 +152,7 @@ pub fn read(kafka: &Kafka, topic: &str, partition: i32) -> Vec<Left> {
     read_from(kafka, topic, partition, start)
 }
 
-/// Newest value of each key in records that were read.
+/// Returns the latest value of each key.
 pub fn newest(left: &[Left]) -> BTreeMap<String, Option<String>> {
     let keyed = left.iter().map(|record| record.pair.clone());
     keyed

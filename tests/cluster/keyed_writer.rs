@@ -1,11 +1,11 @@
-//! A producer for one partition of a compacted topic that knows what has to be left of it.
+//! A producer for one partition of a compacted topic that tracks which records must remain.
 
 use std::collections::BTreeMap;
 
 use super::kafka::{self, Kafka, code, eventually};
 use super::keyed::{KeyedBatch, newest, read};
 
-/// Writes to one partition, and knows the newest value of each key.
+/// Writes to one partition, and tracks the latest value of each key.
 pub struct KeyedWriter {
     kafka: Kafka,
     topic: String,
@@ -14,7 +14,7 @@ pub struct KeyedWriter {
 }
 
 impl KeyedWriter {
-    /// One writer for each partition.
+    /// Creates one writer for each partition.
     pub fn all(topic: &str, partitions: i32, kafka: impl Fn() -> Kafka) -> Vec<KeyedWriter> {
         let writer = |partition| KeyedWriter {
             kafka: kafka(),
@@ -25,7 +25,7 @@ impl KeyedWriter {
         (0..partitions).map(writer).collect()
     }
 
-    /// Sends a record until it is acknowledged. What it repeats changes nothing.
+    /// Sends a record until it is acknowledged. Duplicates do not change the key's value.
     pub fn write(&mut self, key: String, value: Option<String>) {
         let (topic, partition) = (&self.topic, self.partition);
         let batch = KeyedBatch::of(&[(Some(key.clone()), value.clone())]).encode();
@@ -42,7 +42,7 @@ impl KeyedWriter {
         live(self.newest.clone())
     }
 
-    /// Waits until nothing but the newest record of each key is left, and compares them.
+    /// Waits until only the latest record of each key remains, and compares the records.
     pub fn check(&self, kafka: &Kafka) {
         let left = eventually("all of a log to be cleaned", || {
             let left = read(kafka, &self.topic, self.partition);

@@ -294,8 +294,8 @@ pub fn check(kafka: &Kafka, topic: &str, ledgers: &[Ledger]) -> usize {
     batches * BATCH_RECORDS as usize
 }
 
-/// Waits until all partitions have leaders and all replicas are in sync. Asks each broker, because
-/// only the leader of a partition knows.
+/// Waits until all partitions have leaders and all replicas are in sync. Queries every broker,
+/// because only a partition's leader knows its ISR.
 pub fn wait_in_sync(brokers: &[String], topics: &[&str]) {
     let deadline = Instant::now() + IN_SYNC_MAX;
     for address in brokers {

@@ -1,9 +1,9 @@
 //! Clusters of `drave` processes on loopback, for system tests.
 //!
-//! Dropping a [`Cluster`] ends its processes. After a failed test it prints the last lines of every
-//! broker's log and keeps the cluster's folder. With `DRAVE_TEST_BOOTSTRAP=HOST:PORT,…`, tests that
-//! only use the Kafka protocol run against an existing cluster, for example of Apache Kafka, which
-//! is how these tests were validated.
+//! Dropping a [`Cluster`] kills its processes. After a failed test it prints the last lines of
+//! every broker's log and keeps the cluster's folder. With `DRAVE_TEST_BOOTSTRAP=HOST:PORT,…`,
+//! tests that only use the Kafka protocol run against an existing cluster, for example of Apache
+//! Kafka, which is how these tests were validated.
 #![allow(
     dead_code,
     unused_imports,
@@ -52,11 +52,12 @@ const START_SECONDS: u64 = 60;
 /// Number of lines printed of each log after a failure.
 const LOG_LINES: usize = 50;
 
-/// Waits until no other test of this program runs that needs the whole machine. The next one starts when the guard is dropped.
+/// Serializes the tests of this binary that need the whole machine. Dropping the guard lets the
+/// next test start.
 pub fn alone() -> MutexGuard<'static, ()> {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let free = ONE_AT_A_TIME.lock();
-    free.unwrap_or_else(PoisonError::into_inner) // a test that failed is over too
+    free.unwrap_or_else(PoisonError::into_inner) // a failed test has also finished
 }
 
 /// A cluster of brokers with ids from 1.
@@ -77,7 +78,7 @@ impl Cluster {
         Cluster::start_at(Cluster::loopback(count), flags, |_| ())
     }
 
-    /// Starts `count` brokers of another executable than the one under test.
+    /// Starts `count` brokers with a binary other than the one under test.
     pub fn start_program(program: &Path, count: u16) -> Cluster {
         Cluster::start_at(Cluster::loopback(count), &[], |node| {
             node.set_program(program)
@@ -91,7 +92,7 @@ impl Cluster {
         })
     }
 
-    /// Such brokers, before they start.
+    /// Configures `count` brokers with additional flags, without starting them.
     pub fn prepared(count: u16, flags: &[&str]) -> Cluster {
         Cluster::at(Cluster::loopback(count), flags, |_| ())
     }
@@ -101,7 +102,7 @@ impl Cluster {
         Cluster::on_copies(count, disks).start_all()
     }
 
-    /// Such brokers, before they start.
+    /// Like [`Cluster::start_on_copies`], but does not start the brokers.
     pub fn on_copies(count: u16, disks: &Path) -> Cluster {
         Cluster::at(Cluster::loopback(count), &[], |node| {
             damage::copy(&disks.join(node.id.to_string()), &node.data());
@@ -109,7 +110,7 @@ impl Cluster {
     }
 
     fn loopback(count: u16) -> Vec<Place> {
-        // All at once, so that no port is chosen twice.
+        // Choose all ports in one call, so that none is chosen twice.
         let ports = free_ports(usize::from(count) * 3);
         let places = ports.chunks(3).map(|ports| Place {
             client: format!("127.0.0.1:{}", ports[0]),

@@ -1,4 +1,4 @@
-//! Moves of partitions between brokers, by the requests that Kafka's tools send.
+//! Partition reassignments, with the requests that Kafka's tools send.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -18,14 +18,15 @@ use kafka_protocol::messages::{
 
 use super::kafka::{Kafka, code, text, topic_name};
 
-/// Time limit for a move while other tests keep the machine busy.
+/// Time limit for a reassignment while other tests keep the machine busy.
 const MOVED_MAX: Duration = Duration::from_secs(120);
 
 fn ids(brokers: &[i32]) -> Vec<BrokerId> {
     brokers.iter().copied().map(BrokerId).collect()
 }
 
-/// Sends AlterPartitionReassignments for partitions of a topic; without brokers it cancels. Returns the error codes.
+/// Sends AlterPartitionReassignments for partitions of a topic; `None` cancels. Returns the error
+/// codes.
 pub fn try_move(kafka: &Kafka, topic: &str, to: &[(i32, Option<&[i32]>)]) -> Vec<i16> {
     let partitions = to.iter().map(|(index, brokers)| {
         ReassignablePartition::default()
@@ -52,14 +53,14 @@ pub fn try_move(kafka: &Kafka, topic: &str, to: &[(i32, Option<&[i32]>)]) -> Vec
     partitions.map(|partition| partition.error_code).collect()
 }
 
-/// Begins to move partitions `0..partitions` of a topic to these brokers.
+/// Starts reassigning partitions `0..partitions` of a topic to the brokers `to`.
 pub fn start_move(kafka: &Kafka, topic: &str, partitions: i32, to: &[i32]) {
     let all: Vec<_> = (0..partitions).map(|index| (index, Some(to))).collect();
     let codes = try_move(kafka, topic, &all);
     assert!(codes.iter().all(|error| *error == code::NONE), "{codes:?}");
 }
 
-/// Moves of a topic that have not ended, by partition.
+/// Ongoing reassignments of a topic, by partition.
 pub fn ongoing(kafka: &Kafka, topic: &str) -> BTreeMap<i32, OngoingPartitionReassignment> {
     let request = ListPartitionReassignmentsRequest::default()
         .with_timeout_ms(30_000)
@@ -74,12 +75,12 @@ pub fn ongoing(kafka: &Kafka, topic: &str) -> BTreeMap<i32, OngoingPartitionReas
     })
 }
 
-/// Waits until no move of a topic is going on.
+/// Waits until a topic has no ongoing reassignment.
 pub fn wait_moved(kafka: &Kafka, topic: &str) {
     wait_moved_within(kafka, topic, MOVED_MAX);
 }
 
-/// Like [`wait_moved`], with a time limit for moves of much data.
+/// Like [`wait_moved`], with a custom time limit for large reassignments.
 pub fn wait_moved_within(kafka: &Kafka, topic: &str, timeout: Duration) {
     let deadline = Instant::now() + timeout;
     loop {
@@ -92,12 +93,12 @@ pub fn wait_moved_within(kafka: &Kafka, topic: &str, timeout: Duration) {
     }
 }
 
-/// Partitions of a topic whose data the broker at an address has.
+/// Partitions of a topic that the broker at `address` stores.
 pub fn held(address: &str, topic: &str) -> Vec<i32> {
     held_bytes(address, topic).into_keys().collect()
 }
 
-/// How much the broker at an address has of a topic's partitions.
+/// Size of each partition of a topic on the broker at `address`.
 pub fn held_bytes(address: &str, topic: &str) -> BTreeMap<i32, i64> {
     let request = DescribeLogDirsRequest::default().with_topics(None);
     let response = Kafka::new(address).any(4, &request);

@@ -19,11 +19,11 @@ pub struct Node {
     pub(super) place: Place,
     flags: Vec<String>,
     program: PathBuf,
-    /// Hard limit of open files; `None`: that of the test.
+    /// Hard limit of open files; `None` inherits the test's limit.
     pub(super) open_files: Option<u32>,
-    /// Offset of its wall clock in the format of libfaketime.
+    /// Offset of the broker's wall clock, in the format of libfaketime.
     clock_ahead: Option<String>,
-    /// Bug on purpose, in a build that has any.
+    /// The planted bug to enable, in a build that supports them.
     planted_bug: Option<String>,
     dir: PathBuf,
     process: Option<Child>,
@@ -37,8 +37,7 @@ pub(super) struct Place {
     pub(super) namespace: Option<String>,
 }
 
-/// Whether the disk that the brokers share is so full that the default limit would keep replicas
-/// from moving.
+/// Whether the brokers' shared disk is so full that the default limit would block reassignments.
 fn is_host_disk_crowded() -> bool {
     let path = std::env::temp_dir();
     let space = DiskSpace::at(&path).expect("the size of the disk");
@@ -196,7 +195,7 @@ impl Node {
             command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
             command.env("FAKETIME_FORCE_MONOTONIC_FIX", "0");
         }
-        // Faults meet the packer even in a short run.
+        // Makes faults coincide with packing even in a short run.
         if env!("CARGO_CRATE_NAME") == "faults" && self.program == drave() {
             command.env("DRAVE_PACK_INTERVAL_MS", "2000");
         }
@@ -228,7 +227,7 @@ impl Node {
         self.planted_bug = name.map(str::to_owned);
     }
 
-    /// Sends SIGKILL and waits until the process has ended.
+    /// Sends SIGKILL and waits until the process has exited.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill().ok();
@@ -236,13 +235,13 @@ impl Node {
         }
     }
 
-    /// Sends SIGTERM and waits until the process has ended.
+    /// Sends SIGTERM and waits until the process has exited.
     pub fn terminate(&mut self) -> ExitStatus {
         signal("TERM", self.pid());
         self.wait()
     }
 
-    /// Waits until a process that was told to stop has ended.
+    /// Waits until a stopping process has exited.
     pub fn wait(&mut self) -> ExitStatus {
         let mut process = self.process.take().expect("the broker runs");
         let deadline = Instant::now() + Duration::from_secs(30);
@@ -259,7 +258,7 @@ impl Node {
         }
     }
 
-    /// Whether it was started and not yet stopped by the test.
+    /// Whether the test has started the broker and not stopped it yet.
     pub fn is_running(&self) -> bool {
         self.process.is_some()
     }

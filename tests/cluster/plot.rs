@@ -4,13 +4,13 @@ use std::path::Path;
 
 use plotters::prelude::*;
 
-/// Name of a curve, and its points: seconds and values.
+/// Name and points (seconds, value) of a series.
 pub type Line<'a> = (&'a str, Vec<(f64, f64)>);
 
-/// Title of a chart, and its curves.
+/// Title and series of a chart.
 pub type Chart<'a> = (&'a str, Vec<Line<'a>>);
 
-/// Writes an SVG with all charts below each other, on the same time axis.
+/// Writes an SVG with the charts stacked on a shared time axis.
 pub fn draw(path: &Path, charts: &[Chart<'_>]) {
     let size = (900, 260 * charts.len() as u32);
     let root = SVGBackend::new(path, size).into_drawing_area();

@@ -5,8 +5,8 @@ use std::io::{Read, Seek, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::MetadataExt;
 
-/// Ports from here on, up to the kernel's range for outgoing connections: a broker that is
-/// restarted must find its port free.
+/// Start of the port range, which ends below the kernel's ephemeral ports so that a restarted
+/// broker finds its port free.
 const FIRST: u16 = 10_000;
 const COUNT: u16 = 22_000;
 

@@ -39,13 +39,13 @@ impl Target {
         Kafka::new(&self.bootstrap())
     }
 
-    /// Whether it is the cluster from `DRAVE_TEST_BOOTSTRAP`.
+    /// Whether this is the external cluster from `DRAVE_TEST_BOOTSTRAP`.
     pub fn is_given(&self) -> bool {
         matches!(self, Target::Given(_))
     }
 }
 
-/// A cluster that the first test starts and that ends with the test program.
+/// A cluster that the first test starts and that stops when the test binary exits.
 pub struct Shared {
     target: OnceLock<Target>,
     flags: &'static [&'static str],
@@ -61,7 +61,7 @@ impl Shared {
         Shared::with(&[])
     }
 
-    /// Its brokers get these additional flags.
+    /// Creates a shared cluster whose brokers get additional flags.
     pub const fn with(flags: &'static [&'static str]) -> Shared {
         Shared {
             target: OnceLock::new(),
@@ -90,8 +90,8 @@ impl Shared {
     }
 }
 
-/// The cluster for all tests that don't stop brokers and tolerate other tests. Groups may have short timeouts there, so
-/// that nobody waits long for a member that is killed.
+/// The cluster for all tests that don't stop brokers and tolerate other tests. It allows short
+/// session timeouts, so that a killed group member expires quickly.
 pub fn shared() -> &'static Target {
     static ALL: Shared = Shared::with(&[
         "--group-streams-min-session-timeout-ms=6000",
@@ -100,9 +100,9 @@ pub fn shared() -> &'static Target {
     ALL.target()
 }
 
-/// Ends the brokers together with the test program. Statics are never dropped, so a shell waits
-/// until this process's end of a pipe closes, and then kills the brokers. The folder is kept if a
-/// test has failed.
+/// Kills the brokers when the test binary exits. Statics are never dropped, so a shell waits until
+/// this process's end of a pipe closes, and then kills the brokers. The folder is kept if a test
+/// has failed.
 fn end_with_this_program(cluster: &Cluster) {
     let pids: Vec<_> = cluster
         .nodes

@@ -15,11 +15,11 @@ pub const MIB: u64 = 1 << 20;
 #[derive(Clone, Copy, Debug)]
 pub enum FileSystem {
     Tmpfs(u64),
-    /// In a sparse file, so that it may be larger than the machine's disk.
+    /// Backed by a sparse file, so it may be larger than the machine's disk.
     Ext4(u64),
 }
 
-/// A file system that is mounted for as long as this lives.
+/// A mounted file system, unmounted on drop.
 pub struct SmallDisk {
     root: PathBuf,
 }
@@ -141,8 +141,8 @@ fn run(program: &str, flags: &[&str], paths: &[&Path]) -> std::io::Result<String
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Brokers that have not started yet, of which broker `id` has its data on a new file system.
-/// Bind the pair in this order, so that the disk is unmounted before the cluster's folder goes.
+/// Configures brokers without starting them. Broker `id` has its data on a new file system. Bind
+/// the pair in this order, so that the disk is unmounted before the cluster's folder is deleted.
 pub fn prepare(
     count: u16,
     id: i32,

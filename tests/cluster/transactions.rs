@@ -1,4 +1,4 @@
-//! A transactional producer on the level of requests, with both versions of the protocol.
+//! A request-level transactional producer for both versions of the transaction protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,7 +22,7 @@ use super::wire::Wire;
 
 /// Key type of FindCoordinator.
 const TRANSACTION: i8 = 1;
-/// Attribute of a batch.
+/// Batch attribute flag.
 const TRANSACTIONAL: i16 = 0x10;
 
 /// Version of the transaction protocol.
@@ -30,7 +30,7 @@ const TRANSACTIONAL: i16 = 0x10;
 pub enum Protocol {
     /// The producer adds partitions and groups to its transaction before it uses them.
     One,
-    /// Brokers add them, and each transaction has an epoch of its own (KIP-890).
+    /// Brokers add partitions and groups, and each transaction has its own epoch (KIP-890).
     Two,
 }
 
@@ -69,7 +69,7 @@ fn is_retriable(error: i16) -> bool {
 }
 
 impl<'a> Producer<'a> {
-    /// Takes the place of the previous producer with this id.
+    /// Initializes a producer, which fences the previous one with this transactional id.
     pub fn start(kafka: &'a Kafka, protocol: Protocol, id: &str, timeout_ms: i32) -> Producer<'a> {
         let mut producer = Producer {
             kafka,
@@ -91,7 +91,7 @@ impl<'a> Producer<'a> {
         producer
     }
 
-    /// Sends a request to the transaction's coordinator, until the answer is no retriable error.
+    /// Sends a request to the transaction coordinator, and retries on retriable errors.
     fn ask<R: Request>(
         &self,
         version: i16,
@@ -129,7 +129,7 @@ impl<'a> Producer<'a> {
         }
     }
 
-    /// Adds a partition to the transaction, if the producer has to. Returns the error code.
+    /// Adds a partition to the transaction if the protocol requires it. Returns the error code.
     fn add(&mut self, topic: &str, partition: i32) -> i16 {
         if self.protocol == Protocol::One && self.added.insert((topic.to_owned(), partition)) {
             return self.add_partition(topic, partition);
@@ -152,7 +152,7 @@ impl<'a> Producer<'a> {
         error(&self.ask(3, &request, error))
     }
 
-    /// As [`Producer::produce`], but never adds the partition to the transaction before.
+    /// Like [`Producer::produce`], but does not add the partition to the transaction first.
     pub fn produce_unasked(&mut self, topic: &str, partition: i32, value: &str) -> i16 {
         self.append(topic, partition, 1, |(id, epoch, sequence)| {
             let mut batch = Batch::of(&[("k", value)]).by(id, epoch, sequence);
@@ -242,7 +242,7 @@ impl<'a> Producer<'a> {
         (version, request)
     }
 
-    /// Asks for the end of the transaction once, and does not wait for the answer.
+    /// Sends EndTxn once, without waiting for the response.
     pub fn ask_to_end(&self, coordinator: &mut Wire, committed: bool) -> io::Result<()> {
         let (version, request) = self.end_request(committed);
         coordinator.send(version, &request).map(drop)

@@ -1,4 +1,4 @@
-//! A connection to a broker on the level of frames.
+//! A frame-level connection to a broker.
 //!
 //! Messages are encoded by the crate `kafka-protocol`, frames and record batches by the tests. They
 //! share no code with the broker, so that its bugs are not repeated here.
@@ -31,7 +31,7 @@ impl Wire {
         )?)
     }
 
-    /// Speaks over a socket that is connected already.
+    /// Wraps a connected socket.
     pub fn over(stream: TcpStream) -> io::Result<Wire> {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(30)))?;

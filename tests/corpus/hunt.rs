@@ -1,19 +1,20 @@
-//! Hostile bytes by the million: what the properties beside it draw with care, this edits as fast as a decoder can read.
+//! A fast mutation fuzzer for decoders, which complements the slower property tests.
 //!
-//! In an ordinary run the cases are the same each time. `DRAVE_FUZZ_SECONDS` has every hunt go on for so long with others, and say
-//! how many those were; `DRAVE_FUZZ_SEED` repeats them. An input that a decoder falls over is printed, as files of the corpus have it.
+//! A normal run always uses the same cases. `DRAVE_FUZZ_SECONDS` runs each fuzzer for that long
+//! with a new seed, and prints the number of cases; `DRAVE_FUZZ_SEED` reproduces a run. An input
+//! that causes a panic is printed in the format of the corpus files.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 /// Bytes with a meaning in many formats.
 const TELLING: [u8; 24] = *b"\x00\x01\x02\x7f\x80\xfe\xff\x10,=:/.*\"\\n{}[$(1\x20";
-/// Between two looks at the clock.
+/// Cases between two clock reads.
 const CASES_AT_ONCE: u64 = 1_000;
-/// An edited input is at most so much longer than a good one.
+/// A mutated input exceeds the longest valid one by at most this many bytes.
 const LONGER_MAX: usize = 64;
 
-/// A generator of Marsaglia's, which takes a nanosecond.
+/// Marsaglia's xorshift generator, which takes about 1 ns per number.
 struct Random(u64);
 
 impl Random {
@@ -31,7 +32,7 @@ impl Random {
         }
     }
 
-    /// Changes one place of `bytes`. `other` is another good input.
+    /// Applies one mutation to `bytes`. `other` is another valid input.
     fn edit(&mut self, bytes: &mut Vec<u8>, other: &[u8]) {
         let at = self.below(bytes.len() + 1);
         let end = bytes.len().min(at + 1 + self.below(8));
@@ -52,7 +53,7 @@ impl Random {
     }
 }
 
-/// Prints what a decoder has fallen over.
+/// Prints the current input if the decoder panics.
 struct Input<'a> {
     decoder: &'a str,
     bytes: Vec<u8>,
@@ -77,7 +78,8 @@ fn variable(name: &str) -> Option<u64> {
         .and_then(|value| value.parse().ok())
 }
 
-/// Has a decoder judge edited input, which it may take or refuse, and noise now and then. `good` is what it takes.
+/// Calls `judge` with mutations of the valid inputs in `good`, and occasionally with random bytes.
+/// The decoder may accept or reject each input.
 pub(crate) fn hunt(decoder: &str, good: &[Vec<u8>], cases: u64, mut judge: impl FnMut(&[u8])) {
     let lasting = variable("DRAVE_FUZZ_SECONDS").map(Duration::from_secs);
     let began = Instant::now();
@@ -112,7 +114,7 @@ pub(crate) fn hunt(decoder: &str, good: &[Vec<u8>], cases: u64, mut judge: impl 
     if lasting.is_some() {
         let rate = count as f64 / began.elapsed().as_secs_f64();
         let line = format!("\nfuzz: {decoder}: {count} runs, {rate:.0} a second, seed {seed}\n");
-        // Standard error, since the test runner hides what a test prints that passes.
+        // Writes to stderr, because the test runner hides the output of passing tests.
         std::io::stderr()
             .write_all(line.as_bytes())
             .expect("standard error");

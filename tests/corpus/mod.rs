@@ -1,7 +1,8 @@
-//! Hostile bytes for the tests of decoders, of every crate: how they are drawn, and those that once did harm.
+//! Malformed inputs for the decoder tests of all crates: generators and a regression corpus.
 //!
-//! What is drawn is the same in every run. An input that a decoder fell over lies in the folder of its decoder here, as
-//! hexadecimal text with a comment that says what it is, and is tried again in every run.
+//! The generated inputs are the same in every run. An input that once broke a decoder is stored in
+//! that decoder's folder, as hexadecimal text with a descriptive comment, and is retried in every
+//! run.
 #![allow(
     dead_code,
     unused_imports,
@@ -18,7 +19,7 @@ use proptest::test_runner::RngSeed;
 
 pub(crate) use self::hunt::hunt;
 
-/// So many cases of a property, the same ones in every run.
+/// Configures a property test with `cases` deterministic cases.
 pub(crate) fn config(cases: u32) -> ProptestConfig {
     ProptestConfig {
         cases,
@@ -28,9 +29,10 @@ pub(crate) fn config(cases: u32) -> ProptestConfig {
     }
 }
 
-/// The inputs that once did harm to this decoder, with their names.
+/// Returns the regression inputs of a decoder, with their names.
 ///
 /// # Panics
+///
 /// When the folder or a file in it can't be read.
 pub(crate) fn known(decoder: &str) -> Vec<(String, Vec<u8>)> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -52,7 +54,7 @@ pub(crate) fn known(decoder: &str) -> Vec<(String, Vec<u8>)> {
     known
 }
 
-/// Pairs of hexadecimal digits; what follows a `#` is a comment.
+/// Parses pairs of hexadecimal digits; `#` starts a comment.
 fn bytes_of(text: &str) -> Vec<u8> {
     let code = text
         .lines()
@@ -70,7 +72,7 @@ fn bytes_of(text: &str) -> Vec<u8> {
     pairs.iter().map(byte).collect()
 }
 
-/// Noise in which lengths, counts, marks and limits of integers are frequent.
+/// Random bytes, biased towards lengths, counts, markers and integer limits.
 pub(crate) fn noise(length_max: usize) -> impl Strategy<Value = Vec<u8>> {
     let telling = prop::sample::select(vec![
         0, 1, 2, 3, 4, 16, 0x7f, 0x80, 0xfa, 0xfb, 0xfc, 0xfd, 0xfe, 0xff,
@@ -79,20 +81,20 @@ pub(crate) fn noise(length_max: usize) -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(byte, 0..=length_max)
 }
 
-/// One change to bytes that were right.
+/// One mutation of a valid input.
 #[derive(Clone, Debug)]
 pub(crate) enum Edit {
-    /// Other bytes in their place.
+    /// Overwrites bytes.
     Put(prop::sample::Index, Vec<u8>),
-    /// More bytes.
+    /// Inserts bytes.
     Insert(prop::sample::Index, Vec<u8>),
-    /// So many bytes fewer.
+    /// Removes this many bytes.
     Remove(prop::sample::Index, usize),
-    /// The end is missing.
+    /// Truncates the input.
     Cut(prop::sample::Index),
 }
 
-/// One to four changes.
+/// Generates 1 to 4 mutations.
 pub(crate) fn edits() -> impl Strategy<Value = Vec<Edit>> {
     let at = any::<prop::sample::Index>;
     let edit = prop_oneof![
@@ -104,7 +106,7 @@ pub(crate) fn edits() -> impl Strategy<Value = Vec<Edit>> {
     prop::collection::vec(edit, 1..=4)
 }
 
-/// The bytes after the changes.
+/// Applies mutations to a valid input.
 pub(crate) fn edited(good: &[u8], edits: &[Edit]) -> Vec<u8> {
     let mut bytes = good.to_vec();
     for edit in edits {

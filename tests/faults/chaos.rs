@@ -1,14 +1,15 @@
-//! `drave bench chaos`: brokers and applications are killed by turns while the applications copy records in transactions.
+//! `drave bench chaos`: brokers and applications are killed in turn while the applications copy
+//! records in transactions.
 
 use std::process::Command;
 
 use crate::cluster;
 
-/// `DRAVE_CHAOS_SECONDS` gives it more time.
+/// Duration of the run, unless `DRAVE_CHAOS_SECONDS` is set.
 const SECONDS: &str = "30";
 
 #[test]
-fn each_record_is_processed_exactly_once_while_everybody_is_killed() {
+fn processing_is_exactly_once_while_brokers_and_applications_are_killed() {
     let _alone = crate::alone();
     let seconds = std::env::var("DRAVE_CHAOS_SECONDS").unwrap_or_else(|_| SECONDS.to_owned());
     let output = Command::new(cluster::drave())

@@ -1,10 +1,10 @@
-//! Acknowledged records survive the death of their leaders, and of all brokers at once.
+//! Acknowledged records survive the kill of their leader, and of all brokers at once.
 //!
-//! Writers that speak the protocol themselves, one to a partition, write idempotently with acks=all as fast
-//! as they are answered, while the brokers are killed with `kill -9` one after another, `DRAVE_TEST_KILL_ROUNDS` times, and
-//! then all together. A real client, franz-go, with its several requests in flight, writes to another topic
-//! meanwhile. In the end every acknowledged record must be at the acknowledged offset, once, and nothing else
-//! but what was tried and not acknowledged.
+//! One request-level writer per partition produces idempotently with acks=all, as fast as it gets
+//! responses. The brokers are killed with `kill -9` one after another, `DRAVE_TEST_KILL_ROUNDS`
+//! times, and then all together. Meanwhile franz-go writes to another topic, with several requests
+//! in flight. At the end, every acknowledged record must be at its acknowledged offset, exactly
+//! once. Any other record must come from an unacknowledged attempt.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::Write;
@@ -20,7 +20,7 @@ use crate::cluster::{self, Cluster};
 const TOPIC: &str = "kept";
 const FRANZ_TOPIC: &str = "kept-by-franz";
 const PARTITIONS: i32 = 12;
-/// How often each broker is killed, unless `DRAVE_TEST_KILL_ROUNDS` says otherwise.
+/// Kills per broker, unless `DRAVE_TEST_KILL_ROUNDS` is set.
 const ROUNDS: i32 = 2;
 /// Median time without writes after a kill.
 const MEDIAN_GAP_MAX: Duration = Duration::from_millis(1_500);
@@ -124,7 +124,7 @@ fn acknowledged_records_survive_every_kill_at_their_offsets() {
         None => report += "franz-go: skipped, not installed\n",
     }
     report += &format!("single kills: {}\n", summary(&mut gaps));
-    // To standard error, since the test runner hides the output of a test that passes.
+    // Writes to stderr, because the test runner hides the output of passing tests.
     write!(
         std::io::stderr(),
         "\ntime without a write, per partition that the killed broker led\n{report}"
@@ -150,8 +150,8 @@ impl Kill {
         let gap = |partition: &i32| {
             let acked = &ledgers[*partition as usize].acked;
             let after = acked.partition_point(|batch| batch.at <= self.at);
-            // A response may still be on its way when the process dies, so the first gap is not always the
-            // longest.
+            // A response may still be in flight when the process dies, so the first gap is not
+            // always the longest.
             let times = acked[after..]
                 .iter()
                 .map(|batch| batch.at)
@@ -170,7 +170,7 @@ impl Kill {
     }
 }
 
-/// Median and maximum in milliseconds; sorts.
+/// Sorts the gaps, and formats their median and maximum in milliseconds.
 fn summary(gaps: &mut [Duration]) -> String {
     gaps.sort();
     match gaps {
@@ -265,7 +265,8 @@ impl Drop for Franz {
     }
 }
 
-/// Checks that each record acknowledged to franz-go is at its offset, and that no record is there twice.
+/// Checks that each record acknowledged to franz-go is at its offset, and that there are no
+/// duplicates.
 fn check_franz(kafka: &Kafka, acked: &[(i32, i64, String)]) -> usize {
     let mut there: BTreeMap<i32, HashMap<i64, String>> = BTreeMap::new();
     let mut keys = BTreeSet::new();

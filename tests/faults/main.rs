@@ -1,5 +1,5 @@
-//! Clusters under load while brokers are killed, stopped, paused and cut off: nothing that was acknowledged is lost.
-//! Only one of them runs at a time.
+//! Clusters under load lose no acknowledged record while brokers are killed, stopped, paused and
+//! isolated. These tests run one at a time.
 
 #[path = "../cluster/mod.rs"]
 mod cluster;

@@ -1,7 +1,8 @@
-//! Kills, pauses, cuts and restarts in random order under load, then the check of every acknowledged record.
+//! Injects kills, pauses, network partitions and restarts in random order under load, and then
+//! checks every acknowledged record.
 //!
-//! `make soak` runs it for half an hour; among the other tests it runs for seconds. `DRAVE_SOAK_MINUTES` and
-//! `DRAVE_SOAK_SEED` set how long and which faults; the seed is printed.
+//! `make soak` runs it for 30 minutes; the normal suite runs it for seconds. `DRAVE_SOAK_MINUTES`
+//! sets the duration, and `DRAVE_SOAK_SEED` selects the faults. The seed is printed.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -34,7 +35,7 @@ impl Draw {
         1 + self.below(3) as i32
     }
 
-    /// Up to eight seconds: shorter than `peer_dead_after_ms`, about as long, or much longer.
+    /// A fault duration of up to 8 s, which can be below, near or far above `peer_dead_after_ms`.
     fn while_(&mut self) -> Duration {
         Duration::from_millis(match self.below(3) {
             0 => 100 + self.below(700),
@@ -55,7 +56,7 @@ fn acknowledged_records_survive_random_faults() {
     let seed = setting("DRAVE_SOAK_SEED").unwrap_or(cluster::batch::now_ms() as u64);
     say(&format!("soak of {lasts} s, DRAVE_SOAK_SEED={seed}"));
     let mut draw = Draw(seed | 1);
-    // Without a network of its own, the cluster gets all faults but cuts.
+    // Without a simulated network, all faults except network partitions are injected.
     let network = Network::new(3, seed);
     if let Err(why) = &network {
         say(&format!("without cuts: {why}"));
@@ -141,7 +142,7 @@ fn fault(cluster: &mut Cluster, network: Option<&Network>, draw: &mut Draw) -> S
     }
 }
 
-/// To standard error, since the test runner hides the output of a test that passes.
+/// Writes to stderr, because the test runner hides the output of passing tests.
 fn say(line: &str) {
     writeln!(std::io::stderr(), "{line}").expect("standard error");
 }

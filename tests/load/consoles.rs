@@ -1,4 +1,4 @@
-//! What it costs to watch ten thousand partitions: the console of ten people, and `/metrics`.
+//! Cost of monitoring 10,000 partitions with 10 console users and `/metrics`.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -13,10 +13,10 @@ use crate::scale::say;
 const TOPICS: usize = 100;
 const PARTITIONS: i32 = 100;
 const PEOPLE: u8 = 10;
-/// As the page does.
+/// The refresh interval of the console page.
 const REFRESH: Duration = Duration::from_secs(5);
 const REFRESHES: u32 = 8;
-/// What each view asks for.
+/// The API paths that each view requests.
 const VIEWS: [&[&str]; 4] = [
     &["cluster", "history", "moves", "lag"],
     &["cluster", "topics?per_page=100&sort=bytes"],
@@ -29,7 +29,7 @@ const VIEW_MAX: Duration = Duration::from_secs(1);
 const SERIES_MAX: usize = 3_000;
 const SCRAPE_MAX: Duration = Duration::from_millis(100);
 
-/// Asks from the address 127.0.0.`person`. Returns the body, and the time that it took.
+/// Sends a GET request from 127.0.0.`person`. Returns the body and the latency.
 fn get(node: &Node, person: u8, path: &str) -> (String, Duration) {
     let began = Instant::now();
     let to: SocketAddr = node.http().parse().expect("an address");
@@ -46,7 +46,7 @@ fn get(node: &Node, person: u8, path: &str) -> (String, Duration) {
     (body.to_owned(), began.elapsed())
 }
 
-/// Of the busiest broker while `work` is done.
+/// CPU cores that the busiest broker uses while `work` runs.
 fn cores(cluster: &Cluster, work: impl FnOnce()) -> f64 {
     let used = || [1, 2, 3].map(|id| cluster.node(id).cpu_seconds());
     let (began, before) = (Instant::now(), used());
@@ -56,7 +56,7 @@ fn cores(cluster: &Cluster, work: impl FnOnce()) -> f64 {
 }
 
 #[test]
-fn ten_consoles_and_a_scrape_cost_little_with_ten_thousand_partitions() {
+fn ten_consoles_and_a_scrape_use_little_cpu_with_10000_partitions() {
     let _alone = crate::alone();
     let cluster = Cluster::start();
     let (kafka, node) = (cluster.kafka(), cluster.node(1));
@@ -65,7 +65,7 @@ fn ten_consoles_and_a_scrape_cost_little_with_ten_thousand_partitions() {
         assert_eq!(error, code::NONE, "{message}");
         kafka.wait_leaders(&topic, PARTITIONS as usize);
     }
-    // Preferred replicas take over, and state is stored.
+    // Wait until the preferred replicas lead and the state is persisted.
     std::thread::sleep(Duration::from_secs(30));
     let at_rest = cores(&cluster, || std::thread::sleep(REFRESH * 4));
 

@@ -1,4 +1,5 @@
-//! Groups with crowds of members: nobody shares a partition of a consumer group, and all is soon settled.
+//! Groups with many members converge quickly, and no partition of a consumer group has two owners.
+//! A storm is a period in which members join and leave at random.
 
 mod claims;
 mod gathering;
@@ -13,13 +14,13 @@ use self::kinds::Kind;
 
 const TOPIC: &str = "crowded";
 const PARTITIONS: usize = 200;
-/// Members at a time in a storm, unless `DRAVE_STORM_MEMBERS` is set.
+/// Concurrent members in a storm, unless `DRAVE_STORM_MEMBERS` is set.
 const MEMBERS: usize = 50;
-/// Of a storm, unless `DRAVE_STORM_SECONDS` is set.
+/// Duration of a storm, unless `DRAVE_STORM_SECONDS` is set.
 const SECONDS: usize = 15;
-/// The shortest that brokers allow in classic groups.
+/// The minimum that brokers allow for classic groups.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
-/// Members of one group that all stay, unless `DRAVE_CROWD_MEMBERS` is set.
+/// Size of a group with stable members, unless `DRAVE_CROWD_MEMBERS` is set.
 const CROWD: usize = 2_000;
 /// Kafka's default.
 const CROWD_SESSION_TIMEOUT: Duration = Duration::from_secs(45);
@@ -45,27 +46,27 @@ fn a_storm_in_a_streams_group_leaves_every_task_with_one_owner() {
 }
 
 #[test]
-fn no_task_has_two_owners_when_coordinators_are_killed_in_a_storm_of_a_streams_group() {
+fn no_streams_task_has_two_owners_in_a_storm_with_coordinator_kills() {
     storm(Kind::Streams, 2);
 }
 
 #[test]
-fn no_partition_has_two_owners_when_coordinators_are_killed_in_a_storm_of_classic_members() {
+fn no_partition_has_two_owners_in_a_classic_storm_with_coordinator_kills() {
     storm(Kind::Classic, 2);
 }
 
 #[test]
-fn no_partition_has_two_owners_when_coordinators_are_killed_in_a_storm_of_consumers() {
+fn no_partition_has_two_owners_in_a_consumer_storm_with_coordinator_kills() {
     storm(Kind::Consumer, 2);
 }
 
 #[test]
-fn two_thousand_classic_members_are_soon_settled() {
+fn a_classic_group_of_2000_members_converges_quickly() {
     crowd(Kind::Classic);
 }
 
 #[test]
-fn two_thousand_consumers_are_soon_settled() {
+fn a_consumer_group_of_2000_members_converges_quickly() {
     crowd(Kind::Consumer);
 }
 

@@ -1,7 +1,8 @@
-//! A cluster grows from three brokers to five and shrinks again beside producers, who hardly notice; once more while the controller and a
-//! broker that gets replicas are killed.
+//! A cluster grows from 3 brokers to 5 and shrinks again, with little effect on produce latency. A
+//! second run kills the controller and a target broker meanwhile.
 //!
-//! `DRAVE_GROWTH_MIB` says how much there is to move, `DRAVE_GROWTH_BYTES_PER_SECOND` what is written meanwhile.
+//! `DRAVE_GROWTH_MIB` sets the amount of existing data, and `DRAVE_GROWTH_BYTES_PER_SECOND` the
+//! produce rate.
 
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -14,17 +15,17 @@ use crate::cluster::{self, Cluster};
 use crate::moves::traffic::Traffic;
 use crate::retention_load::say;
 
-/// What there is to move …
+/// The topic with the existing data to move.
 const KEPT: (&str, i32) = ("kept", 160);
-/// … and what is written to.
+/// The topic that producers write to.
 const WRITTEN: (&str, i32) = ("written", 40);
 const QUIET: Duration = Duration::from_secs(15);
 /// How long a killed broker is down.
 const DOWN: Duration = Duration::from_secs(3);
 const MOVED_MAX: Duration = Duration::from_secs(900);
-/// So much more than the least possible may be moved.
+/// Maximum ratio of the moved bytes to the necessary minimum.
 const MOVED_RATIO_MAX: f64 = 1.2;
-/// Producers may wait so much longer than before, and this on top, which one turn of a busy processor takes.
+/// Maximum ratio of produce latency to its baseline. `SLACK` adds one time slice of a busy CPU.
 const RATIO_MAX: f64 = 2.0;
 const SLACK: Duration = Duration::from_millis(5);
 
@@ -40,14 +41,14 @@ fn drave(bootstrap: &str, arguments: &[&str]) -> Child {
     child.expect("drave runs")
 }
 
-/// What a command has printed, which has to succeed.
+/// Returns the output of a command, which must succeed.
 fn printed(child: Child) -> String {
     let output = child.wait_with_output().expect("its output");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Replicas of each broker.
+/// Replica count of each broker.
 fn replicas(cluster: &Cluster) -> Vec<u64> {
     let shown = eventually("the status", || status(&cluster.address(1)));
     let brokers = shown["brokers"].as_array().expect("brokers").iter();
@@ -56,7 +57,7 @@ fn replicas(cluster: &Cluster) -> Vec<u64> {
         .collect()
 }
 
-/// Kills a broker that gets replicas, and then the controller, each of which comes back.
+/// Kills and restarts a target broker, and then the controller.
 fn kill(cluster: &mut Cluster, moving: i32) {
     let controller = |cluster: &Cluster| {
         let shown = status(&cluster.address(moving))?;
@@ -133,7 +134,7 @@ fn grow_and_shrink(kills: bool) {
         "{share:?}"
     );
     check("grown to five", began);
-    // Two of five brokers get their share of three replicas.
+    // The 2 new brokers get 2/5 of the 3 replicas.
     let least = kept as f64 * 3.0 * 2.0 / 5.0;
     let ratio = moved["bytes"].as_f64().expect("bytes") / least;
     say(&format!("growth: {ratio:.2} times the least was moved"));
@@ -143,7 +144,7 @@ fn grow_and_shrink(kills: bool) {
     for id in [5, 4] {
         let removing = drave(&bootstrap, &["cluster", "remove", &id.to_string()]);
         if kills {
-            // One that gets what the other had.
+            // This broker receives replicas from the removed one.
             kill(&mut cluster, id - 1);
         }
         let deadline = Instant::now() + MOVED_MAX;
@@ -164,11 +165,11 @@ fn grow_and_shrink(kills: bool) {
 const PARTITIONS: u64 = (KEPT.1 + WRITTEN.1) as u64;
 
 #[test]
-fn producers_hardly_notice_brokers_that_come_and_go() {
+fn adding_and_removing_brokers_barely_affects_produce_latency() {
     grow_and_shrink(false);
 }
 
 #[test]
-fn brokers_come_and_go_though_others_are_killed() {
+fn brokers_are_added_and_removed_while_other_brokers_are_killed() {
     grow_and_shrink(true);
 }

@@ -1,8 +1,8 @@
-//! Ten thousand malformed requests of each API at a broker under load: it goes on, holds no more memory than
-//! before, and answers others as fast as it does among as many requests that are well formed.
+//! A broker under load gets 10,000 malformed requests per API. It stays up, its memory does not
+//! grow, and it serves other clients as fast as it does among well-formed requests.
 //!
-//! The responses to single malformed requests are tested by `tests/system/bad_input.rs` and by the tests of
-//! `crates/broker/src/handlers`.
+//! The responses to single malformed requests are tested by `tests/system/bad_input.rs` and by the
+//! tests of `crates/broker/src/handlers`.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -20,19 +20,20 @@ use crate::cluster::wire::frame;
 const TOPIC: &str = "served";
 const REQUESTS_PER_API: usize = 10_000;
 const ATTACKERS: usize = 2;
-/// A request without response or closed connection in this time counts as one that waits, as a Fetch may.
+/// A request that gets neither a response nor a disconnect in this time counts as waiting, as a
+/// Fetch may.
 const ANSWER_WAIT: Duration = Duration::from_millis(20);
 /// Interval of the valid producer's writes.
 const PAUSE: Duration = Duration::from_millis(2);
-/// Limit of the p99 among malformed requests, relative to that among valid ones, and the noise of short
-/// waits.
+/// Maximum ratio of the p99 among malformed requests to that among valid ones. `P99_SLACK` allows
+/// for noise in short latencies.
 const P99_RATIO_MAX: u32 = 2;
 const P99_SLACK: Duration = Duration::from_millis(20);
-/// Growth of memory. A leak in each of ten thousand requests of 28 APIs would be more.
+/// Limit on memory growth. A leak in each of 10,000 requests of 28 APIs would exceed it.
 const GROWTH_MAX: u64 = 64 << 20;
 
 #[test]
-fn malformed_requests_cost_others_nothing() {
+fn malformed_requests_do_not_slow_down_other_clients() {
     let _alone = crate::alone();
     // Random names must not create topics.
     let mut cluster = Cluster::start_with(1, &["--auto-create-topics-enable=false"]);
@@ -49,8 +50,8 @@ fn malformed_requests_cost_others_nothing() {
     assert!(apis.len() >= 28, "{} APIs", apis.len());
 
     let address = cluster.address(1);
-    // The first storm also warms up buffers and threads. Most malformed requests cost a connection, and so
-    // do these.
+    // The first run also warms up buffers and threads. Most malformed requests need a new
+    // connection, so most of these use one too.
     let calm = storm(&kafka, &address, |_| well_formed(), REQUESTS_PER_API * 4);
     let before = cluster.node(1).resident_bytes();
     let requests = REQUESTS_PER_API * apis.len();
@@ -72,7 +73,7 @@ fn malformed_requests_cost_others_nothing() {
         before >> 20,
         after >> 20,
     );
-    // To standard error, since the test runner hides the output of a test that passes.
+    // Writes to stderr, because the test runner hides the output of passing tests.
     std::io::stderr()
         .write_all(line.as_bytes())
         .expect("standard error");
@@ -189,14 +190,15 @@ fn send(connection: Option<TcpStream>, address: &str, request: &[u8]) -> Option<
 const LAST: &[u8] = b"last";
 
 fn well_formed() -> Vec<u8> {
-    // An unknown topic's metadata.
+    // A Metadata request for an unknown topic.
     let mut body = 1i32.to_be_bytes().to_vec();
     body.extend((LAST.len() as i16).to_be_bytes());
     body.extend(LAST);
     frame(ApiKey::Metadata as i16, 0, 1, &body)
 }
 
-/// A request with a random body of plausible lengths, names and numbers, and noise. Seldom valid.
+/// Creates a request whose body mixes random bytes with plausible lengths, names and numbers. It is
+/// rarely valid.
 fn malformed((api_key, version_max): (i16, i16), seed: u64) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut draw = |below: u64| {

@@ -1,5 +1,5 @@
-//! How fast and how small brokers stay with much of everything, and under attack. `make test-long` runs it. The
-//! measurements need the whole machine, so only one of them runs at a time.
+//! Broker speed and resource use at scale and under attack. `make test-long` runs these tests, one
+//! at a time, because the measurements need the whole machine.
 
 #[path = "../cluster/mod.rs"]
 mod cluster;

@@ -1,5 +1,6 @@
-//! All partitions of a busy topic move to other brokers and back, while a source, a target and the controller are
-//! killed: no send fails, nothing is lost, and a move that is cancelled leaves the replicas where they were.
+//! All partitions of a busy topic are reassigned to other brokers and back, while a source, a
+//! target and the controller are killed. No send fails, no record is lost, and a cancelled
+//! reassignment restores the original replicas.
 //!
 //! `DRAVE_MOVES_BYTES_PER_SECOND` sets the load.
 
@@ -20,24 +21,24 @@ const TOPIC: &str = "moving";
 const PARTITIONS: i32 = 200;
 /// The brokers that the partitions move between.
 const SIDES: [[i32; 3]; 2] = [[4, 5, 6], [1, 2, 3]];
-/// What producers write to all partitions together.
+/// Total produce rate over all partitions.
 const BYTES_PER_SECOND: u64 = 10_000_000;
 /// How long a killed broker is down.
 const DOWN: Duration = Duration::from_secs(3);
-/// Far more than measured.
+/// Time limit for a reassignment, far above the measured time.
 const MOVED_MAX: Duration = Duration::from_secs(300);
 
-/// Who is killed during a move.
+/// The broker to kill during a reassignment.
 #[derive(Clone, Copy, Debug)]
 enum Victim {
-    /// Broker that leads partitions that are to leave it.
+    /// A broker that leads partitions that are moving away from it.
     Source,
     Target,
     Controller,
 }
 
 #[test]
-fn busy_partitions_move_there_and_back_while_brokers_are_killed() {
+fn busy_partitions_are_reassigned_and_return_while_brokers_are_killed() {
     let _alone = crate::alone();
     let mut cluster = Cluster::start_with(6, &[]);
     let kafka = cluster.kafka();
@@ -92,7 +93,7 @@ fn busy_partitions_move_there_and_back_while_brokers_are_killed() {
     wait_in_sync(&cluster.addresses(), &[TOPIC]);
 }
 
-/// The replicas of a partition on one side. Each broker is the preferred leader of as many.
+/// The replicas of a partition on one side, with the preferred leaders spread evenly.
 fn replicas(partition: i32, mut side: [i32; 3]) -> [i32; 3] {
     side.rotate_left(partition as usize % 3);
     side
@@ -134,7 +135,8 @@ fn kill(cluster: &mut Cluster, victim: Victim, to: [i32; 3]) {
     cluster.node_mut(id).start();
 }
 
-/// Begins a move to the other side and cancels what is left of it after a while. Returns how many partitions stay.
+/// Starts a reassignment to the other side and cancels it midway. Returns the number of cancelled
+/// partitions.
 fn cancel_in_the_middle(kafka: &Kafka) -> usize {
     let [to, from] = SIDES;
     start_move(kafka, to);
@@ -146,7 +148,7 @@ fn cancel_in_the_middle(kafka: &Kafka) -> usize {
         .into_iter()
         .zip(codes.iter().map(|error| *error == code::NONE))
         .collect();
-    // Some may have ended just before.
+    // Some reassignments may have just completed.
     const NO_REASSIGNMENT: i16 = 85;
     let expected = [code::NONE, NO_REASSIGNMENT];
     assert!(codes.iter().all(|it| expected.contains(it)), "{codes:?}");
@@ -156,8 +158,8 @@ fn cancel_in_the_middle(kafka: &Kafka) -> usize {
     is_cancelled.into_values().filter(|it| *it).count()
 }
 
-/// Checks on which side each partition has its replicas, and waits until one of them leads it: a move that is cancelled
-/// late has to be undone.
+/// Checks each partition's replicas, and waits until one of them leads, because a late cancellation
+/// has to be rolled back.
 fn check_placed(kafka: &Kafka, on: impl Fn(i32) -> [i32; 3]) {
     let deadline = Instant::now() + MOVED_MAX;
     loop {
@@ -177,7 +179,7 @@ fn check_placed(kafka: &Kafka, on: impl Fn(i32) -> [i32; 3]) {
     }
 }
 
-/// Waits until the brokers that gave up the partitions have little left on their disks. Blocks are freed at a gentle pace.
+/// Waits until the source brokers have freed most of their disk space. Freeing blocks is throttled.
 fn wait_until_freed(cluster: &Cluster) {
     let deadline = Instant::now() + MOVED_MAX;
     let bytes = |side: [i32; 3]| side.map(|broker| disk_bytes(&cluster.node(broker).data()));
@@ -190,7 +192,7 @@ fn wait_until_freed(cluster: &Cluster) {
     }
 }
 
-/// To standard error, since the test runner hides the output of a test that passes.
+/// Writes to stderr, because the test runner hides the output of passing tests.
 fn say(line: &str) {
     writeln!(io::stderr(), "{line}").expect("standard error");
 }

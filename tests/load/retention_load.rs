@@ -1,8 +1,9 @@
-//! Retention while producers write at full rate: disk space is freed as fast as records are written, memory
-//! stays flat, a slow reader gets OFFSET_OUT_OF_RANGE, and a follower that was down comes back complete.
+//! Retention while producers write at full rate: disk space is freed as fast as records are
+//! written, memory stays flat, a slow consumer gets OFFSET_OUT_OF_RANGE, and a follower that was
+//! down catches up.
 //!
-//! `DRAVE_RETENTION_SECONDS=180` writes as much as three minutes at full rate, for longer on a slower
-//! machine. The chart's path is printed.
+//! `DRAVE_RETENTION_SECONDS=180` writes the data of 3 minutes at full rate, which takes longer on a
+//! slower machine. The chart's path is printed.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ use crate::cluster::{self, Cluster};
 const TOPIC: &str = "flow";
 const PARTITIONS: i32 = 6;
 const RETENTION_BYTES: u64 = 100_000_000;
-/// Of all partitions together.
+/// Total produce rate over all partitions.
 const BYTES_PER_SECOND: u64 = 50_000_000;
 const VALUE_BYTES: usize = 10_000;
 const BATCH_RECORDS: i64 = 25;
@@ -28,21 +29,21 @@ const SECONDS: u64 = 60;
 const SLOWER_MAX: u64 = 10;
 /// Greatest ratio of a broker's disk use to the retained bytes.
 const DISK_MAX: f64 = 2.2;
-/// The broker that is down in the second third.
+/// The broker that is down during the middle third of the run.
 const DOWN: i32 = 3;
 const EARLIEST: i64 = -2;
 
-/// One second of the load.
+/// Measurements of one second of the load.
 struct Sample {
     second: f64,
-    /// Of each broker, in MB.
+    /// Disk use of each broker, in MB.
     disk: [f64; 3],
     resident: [f64; 3],
     p99_ms: f64,
 }
 
 #[test]
-fn space_comes_back_as_fast_as_records_come() {
+fn retention_frees_space_as_fast_as_records_are_written() {
     let _alone = crate::alone();
     let seconds = std::env::var("DRAVE_RETENTION_SECONDS").map_or(SECONDS, |seconds| {
         seconds.parse().expect("a number of seconds")
@@ -239,7 +240,7 @@ fn assert_record(partition: i32, record: &batch::Record) {
 fn check_everything(cluster: &mut Cluster) {
     let all: Vec<i32> = (0..PARTITIONS).collect();
     check(&cluster.kafka(), &all);
-    // It leads its partitions again, with one other broker for the majority.
+    // The restarted broker leads its partitions again, with one other broker for the majority.
     let other = Kafka::new(&cluster.address(DOWN));
     let led = kafka::eventually("leadership to come back", || {
         let leaders = other.leaders(TOPIC).ok()?;
@@ -332,7 +333,7 @@ fn draw(samples: &[Sample]) -> PathBuf {
     path
 }
 
-/// To standard error, since the test runner hides the output of a test that passes.
+/// Writes to stderr, because the test runner hides the output of passing tests.
 pub(crate) fn say(line: &str) {
     writeln!(std::io::stderr(), "{line}").expect("standard error");
 }

@@ -1,4 +1,5 @@
-//! Disk use of busy topics that keep little beside quiet ones that are kept for ever, which share the files of the journal.
+//! Disk use when busy topics with short retention share journal files with quiet topics with
+//! unlimited retention.
 
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -12,9 +13,9 @@ const BUSY_RECORDS: u64 = 3_000_000;
 const QUIET_PARTITIONS: i32 = 60;
 const QUIET_RECORDS: u64 = 200_000;
 const RECORD_BYTES: u64 = 1_000;
-/// Ratio of a broker's disk use to what is retained.
+/// Maximum ratio of a broker's disk use to the retained bytes.
 const DISK_MAX: f64 = 1.3;
-/// Two files of the journal, and the tables.
+/// Fixed overhead: two journal files and the index tables.
 const BESIDE: u64 = 150_000_000;
 const PATIENCE: Duration = Duration::from_secs(180);
 
@@ -38,7 +39,7 @@ fn produce(cluster: &Cluster, topic: &str, records: u64, rate: Option<u64>) -> C
 }
 
 #[test]
-fn quiet_topics_hold_no_room_of_busy_ones() {
+fn quiet_topics_do_not_pin_the_disk_space_of_busy_topics() {
     let _alone = crate::alone();
     let cluster = Cluster::start();
     let kafka = cluster.kafka();
@@ -49,7 +50,7 @@ fn quiet_topics_hold_no_room_of_busy_ones() {
         &[("retention.bytes", &retained)],
     );
     kafka.create("quiet", QUIET_PARTITIONS, &[("retention.ms", "-1")]);
-    // Both end at about the same time, so that each file of the journal has something of both.
+    // Both writers finish at about the same time, so that every journal file has records of both.
     let began = Instant::now();
     let mut busy = produce(&cluster, "busy", BUSY_RECORDS, None);
     let mut quiet = produce(&cluster, "quiet", QUIET_RECORDS, Some(6_000));

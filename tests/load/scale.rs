@@ -1,4 +1,4 @@
-//! Cost of many partitions: creation, CPU at rest, failover and restart.
+//! Cost of many partitions: creation, idle CPU, failover and restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -19,23 +19,24 @@ const PARTITIONS_PER_REQUEST: usize = 50;
 /// Time-out for a partition that accepts no write.
 const GIVE_UP: Duration = Duration::from_secs(60);
 
-/// From CreateTopics of 1,000 partitions with three replicas until all have accepted a write.
+/// Time limit from CreateTopics of 1,000 partitions with 3 replicas until all have accepted a
+/// write.
 const USABLE_MAX: Duration = Duration::from_secs(10);
-/// CPU cores of all three brokers together at rest.
+/// Limit on the total CPU cores of the three idle brokers.
 const REST_CORES_MAX: f64 = 0.05;
-/// From a kill until all partitions of the broker have accepted a write.
+/// Time limit from a kill until all partitions of the broker have accepted a write.
 const FAILOVER_MAX: Duration = Duration::from_secs(3);
 /// Partitions of the second test, unless `DRAVE_SCALE_PARTITIONS` is set.
 const MANY: i32 = 3_000;
-/// From the start of all brokers until all these partitions have a leader.
+/// Time limit from the start of all brokers until all `MANY` partitions have a leader.
 const RESTART_MAX: Duration = Duration::from_secs(20);
-/// From a kill until all these partitions have a leader.
+/// Time limit from a kill until all `MANY` partitions have a leader.
 const LED_MAX: Duration = Duration::from_secs(5);
-/// From the start of the process until all partitions have accepted a write.
+/// Time limit from the process start until all partitions have accepted a write.
 const READY_MAX: Duration = Duration::from_secs(2);
 
 #[test]
-fn a_thousand_partitions_are_soon_there_cost_nothing_at_rest_and_outlive_a_broker() {
+fn a_thousand_partitions_start_quickly_use_little_idle_cpu_and_fail_over() {
     let _alone = crate::alone();
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
@@ -50,7 +51,7 @@ fn a_thousand_partitions_are_soon_there_cost_nothing_at_rest_and_outlive_a_broke
         "1,000 partitions of 3 replicas: CreateTopics answered after {answered:.2?}, all took a write after {usable:.2?}"
     ));
 
-    // Preferred replicas take over the leadership, and state is stored.
+    // Wait until the preferred replicas lead and the state is persisted.
     std::thread::sleep(Duration::from_secs(15));
     let before = cpu_seconds(&cluster);
     let began = Instant::now();
@@ -85,7 +86,7 @@ fn a_thousand_partitions_are_soon_there_cost_nothing_at_rest_and_outlive_a_broke
 }
 
 #[test]
-fn thousands_of_partitions_all_have_leaders_soon_after_a_clean_restart_and_after_a_kill() {
+fn thousands_of_partitions_elect_leaders_quickly_after_a_restart_or_kill() {
     let _alone = crate::alone();
     let given = std::env::var("DRAVE_SCALE_PARTITIONS").ok();
     let partitions = given.map_or(MANY, |given| given.parse().expect("a number"));
@@ -141,13 +142,13 @@ fn all_led(kafka: &Kafka, partitions: i32, from: Instant) -> Duration {
 }
 
 #[test]
-fn a_broker_with_a_gibibyte_in_five_hundred_partitions_is_ready_soon_after_its_start() {
+fn a_broker_with_1_gib_in_500_partitions_starts_quickly() {
     let _alone = crate::alone();
     let mut cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     let all: BTreeSet<i32> = (0..500).collect();
     kafka.create(TOPIC, 500, &[]);
-    // Some 2 MiB for each partition.
+    // About 2 MiB per partition.
     let value = "v".repeat(700_000);
     let batch = Batch::of(&[("k", &value)]).encode();
     let mut wire = Wire::connect(&cluster.address(1)).expect("the broker");
@@ -181,7 +182,7 @@ fn a_broker_with_a_gibibyte_in_five_hundred_partitions_is_ready_soon_after_its_s
     assert!(slowest <= READY_MAX, "ready after {slowest:?}");
 }
 
-/// Writes a small batch to each partition until it is accepted; returns when.
+/// Writes a small batch to each partition until it is accepted. Returns the acknowledgement times.
 fn write_each(kafka: &Kafka, partitions: &BTreeSet<i32>) -> BTreeMap<i32, Instant> {
     let began = Instant::now();
     let mut taken = BTreeMap::new();
@@ -268,12 +269,12 @@ fn latest(taken: &BTreeMap<i32, Instant>, from: Instant) -> Duration {
     last.saturating_duration_since(from)
 }
 
-/// Processor time that the brokers have used.
+/// Total CPU time of the brokers.
 fn cpu_seconds(cluster: &Cluster) -> f64 {
     (1..=3).map(|id| cluster.node(id).cpu_seconds()).sum()
 }
 
-/// To standard error, since the test runner hides the output of a test that passes.
+/// Writes to stderr, because the test runner hides the output of passing tests.
 pub(crate) fn say(line: &str) {
     writeln!(io::stderr(), "{line}").expect("standard error");
 }

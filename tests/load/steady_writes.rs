@@ -9,7 +9,7 @@ use crate::cluster::filler::{Filler, Shape};
 use crate::cluster::small_disk::{self, FileSystem, MIB};
 use crate::retention_load::say;
 
-/// Longest time without an acknowledgement that still counts as slowing producers down.
+/// Longest gap between acknowledgements that still counts as throttling.
 const GAP_MAX: Duration = Duration::from_secs(5);
 /// Bytes written to files per byte of values.
 const AMPLIFICATION_MAX: f64 = 1.5;
@@ -49,7 +49,7 @@ fn producers_are_not_refused_for_long_with_100_mib_live_on_600_mib() {
         Shape::LARGE,
         &[("retention.bytes", &retention)],
     );
-    // Its records keep a part of every journal file alive, and add up to 50 MiB.
+    // This topic's records keep a part of every journal file live, and total 50 MiB.
     let shape = Shape {
         records: 1,
         value_bytes: 15_000,
@@ -116,7 +116,7 @@ fn retention_beside_250_mb_of_index_tables_writes_at_most_1_5_bytes_per_byte() {
         }
         values([&before, &busy, &after]) - values_before
     };
-    // Retention begins, and the flushes and compactions of the small batches end.
+    // Wait until retention begins, and the flushes and compactions of the small batches finish.
     write_steadily(30);
     let written_before = bytes_written(&cluster);
     let values = write_steadily(60);

@@ -1,4 +1,4 @@
-//! Cost of many transactions in one partition: its broker is soon ready after a kill, and fetches stay as fast.
+//! A partition with many transactions recovers quickly after a kill, and its fetches stay fast.
 
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -13,30 +13,31 @@ use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{Kafka, code, produce, topic_name};
 
 const TOPIC: &str = "transactions";
-/// Aborted transactions, unless `DRAVE_SCALE_TRANSACTIONS` is set. A hundredth as many are open, and half as many
-/// transactional ids have none.
+/// Number of aborted transactions, unless `DRAVE_SCALE_TRANSACTIONS` is set. The open transactions
+/// are 1% of this number, and the idle transactional ids 50%.
 const ABORTED: usize = 2_000;
-/// Records outside of transactions.
+/// Number of non-transactional records.
 const PLAIN: usize = 20_000;
-/// Producers that work side by side.
+/// Number of concurrent producers.
 const PRODUCERS: usize = 50;
-/// The last version that names topics.
+/// The last Fetch version that identifies topics by name.
 const FETCH_VERSION: i16 = 12;
-/// With each isolation level.
+/// Number of fetches per isolation level.
 const FETCHES: usize = 9;
 /// `transaction.timeout.ms`, and the limit for each request.
 const TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const GIVE_UP: Duration = Duration::from_secs(60);
 
-/// From the start of the process until the partition has accepted a write.
+/// Time limit from the process start until the partition has accepted a write.
 const READY_MAX: Duration = Duration::from_secs(2);
-/// How much longer readers of committed records may take. Far more than measured, since both times are short.
+/// Maximum slowdown of a `read_committed` fetch. Far above the measured ratio, because both times
+/// are short.
 const SLOWER_MAX: f64 = 3.0;
-/// The same where each second batch is an aborted record, which the answer has to list.
+/// Maximum slowdown when every second batch is aborted, and must be listed in the response.
 const SLOWER_ABORTED_MAX: f64 = 10.0;
 
 #[test]
-fn a_partition_with_many_transactions_is_soon_ready_and_as_fast_to_read() {
+fn a_partition_with_many_transactions_restarts_quickly_and_reads_fast() {
     let _alone = crate::alone();
     let given = std::env::var("DRAVE_SCALE_TRANSACTIONS").ok();
     let aborted = given.map_or(ABORTED, |given| given.parse().expect("a number"));
@@ -55,7 +56,7 @@ fn a_partition_with_many_transactions_is_soon_ready_and_as_fast_to_read() {
             abort(&brokers, number, aborted / PRODUCERS)
         })
         .await?;
-        // Records that readers of committed records get too.
+        // These records are also visible to `read_committed` consumers.
         write_plain(&brokers).await?;
         side_by_side(idle, |number| start(&brokers, format!("idle-{number}"))).await?;
         side_by_side(open, |number| leave_open(&brokers, number)).await
@@ -73,7 +74,7 @@ fn a_partition_with_many_transactions_is_soon_ready_and_as_fast_to_read() {
     say(&format!(
         "the partition took a write {ready:.2?} after the process started"
     ));
-    // A record and a marker each.
+    // Each aborted transaction has a record and a marker.
     let plain_from = (aborted / PRODUCERS * PRODUCERS * 2) as i64;
     for (what, from, slower_max) in [
         ("records outside of transactions", plain_from, SLOWER_MAX),
@@ -165,7 +166,7 @@ fn time_to_write(kafka: &Kafka, from: Instant) -> Duration {
     }
 }
 
-/// Fetches all records from an offset on at once. Returns how long the broker takes, and the size of its answer.
+/// Fetches all records from an offset in one request. Returns the latency and the response size.
 fn time_to_fetch(kafka: &Kafka, from: i64, isolation_level: i8) -> io::Result<(Duration, usize)> {
     let partition = FetchPartition::default()
         .with_fetch_offset(from)
@@ -184,7 +185,7 @@ fn time_to_fetch(kafka: &Kafka, from: i64, isolation_level: i8) -> io::Result<(D
     Ok((began.elapsed(), answer.len()))
 }
 
-/// To standard error, since the test runner hides the output of a test that passes.
+/// Writes to stderr, because the test runner hides the output of passing tests.
 fn say(line: &str) {
     writeln!(io::stderr(), "{line}").expect("standard error");
 }

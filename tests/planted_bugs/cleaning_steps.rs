@@ -1,5 +1,5 @@
-//! Brokers that end at a step of a round of cleaning, as after kill -9. In the end all replicas must have the same records
-//! left, of each key the newest.
+//! Brokers crash at each step of a compaction round, as with kill -9. Afterwards all replicas must
+//! have the same records: the latest of each key.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
@@ -14,7 +14,7 @@ use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::keyed::{Left, decoded, newest};
 use crate::cluster::keyed_writer::{KeyedWriter, live};
 
-/// In the order in which a round takes them.
+/// The steps of a round, in order.
 const STEPS: [&str; 8] = [
     "end-after-order",
     "end-after-keys",
@@ -25,19 +25,19 @@ const STEPS: [&str; 8] = [
     "end-after-replacement",
     "end-after-deletion",
 ];
-/// Each broker leads one of them.
+/// Each broker leads one partition.
 const PARTITIONS: i32 = 3;
-/// Deletions go with the next round: whatever keeps an older value for longer would revive it.
+/// The next round removes tombstones, so an older value that outlives its tombstone would reappear.
 const CONFIGS: [(&str, &str); 3] = [
     ("cleanup.policy", "compact"),
     ("max.compaction.lag.ms", "1"),
     ("delete.retention.ms", "1"),
 ];
 
-/// Records that are left of each partition, by the greatest of its keys, which names the partition.
+/// The remaining records of each partition, by its greatest key, which identifies the partition.
 type Partitions = BTreeMap<String, Vec<Left>>;
 
-/// Has every writer write until `work` is done.
+/// Runs all writers until `work` returns.
 fn write_while(writers: &mut [KeyedWriter], work: impl FnOnce()) {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -57,7 +57,7 @@ fn write_while(writers: &mut [KeyedWriter], work: impl FnOnce()) {
     });
 }
 
-/// Waits until a broker that is started again ends by itself at this step, and starts it once more.
+/// Restarts a broker, waits until it crashes at `step`, and starts it again.
 fn end_at(cluster: &mut Cluster, id: i32, step: &str) {
     let node = cluster.node_mut(id);
     node.kill();
@@ -71,7 +71,7 @@ fn end_at(cluster: &mut Cluster, id: i32, step: &str) {
     cluster.wait_ready();
 }
 
-/// Reads what the last round has left of each partition from a broker that does not run.
+/// Reads the result of the last round for each partition from a stopped broker.
 fn left(data: &Path) -> Partitions {
     let store = Engine::open(&data.join("store"), EngineOptions::default()).expect("the store");
     let mut partitions = Partitions::new();
@@ -90,7 +90,7 @@ fn left(data: &Path) -> Partitions {
 }
 
 #[test]
-fn a_broker_that_ends_at_any_step_of_a_round_leaves_the_newest_record_of_each_key() {
+fn a_crash_at_any_compaction_step_keeps_the_latest_record_of_each_key() {
     let mut cluster = Cluster::start_with(3, &["--log-cleaner-backoff-ms=50"]);
     let mut expected = BTreeMap::new();
     for (step, id) in STEPS.into_iter().zip([1, 2, 3].into_iter().cycle()) {
@@ -98,7 +98,7 @@ fn a_broker_that_ends_at_any_step_of_a_round_leaves_the_newest_record_of_each_ke
         let addresses = cluster.bootstrap();
         let kafka = || Kafka::new(&addresses);
         let mut writers = KeyedWriter::all(step, PARTITIONS, kafka);
-        // More than is written at once.
+        // These records are too large for a single write.
         for number in 0..2 {
             writers[0].write(format!("large{number}"), Some(noise(number, 600_000)));
         }

@@ -1,4 +1,4 @@
-//! What happens is recorded in a topic that only the brokers write.
+//! The audit log: events are recorded in a topic that only brokers can write to.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -44,7 +44,7 @@ fn wait_for(cluster: &Secured, fields: Value) -> Value {
 }
 
 #[test]
-fn logins_denials_and_changes_are_recorded_and_nobody_can_change_that() {
+fn logins_denials_and_changes_are_recorded_in_a_read_only_audit_log() {
     let cluster = Secured::up();
     succeeds(&cluster.drave(&["topic", "create", "orders", "--partitions", "3"], ""));
     succeeds(&cluster.drave(&["user", "add", "alice"], "wonder, land=\n"));
@@ -86,7 +86,7 @@ fn logins_denials_and_changes_are_recorded_and_nobody_can_change_that() {
         &cluster,
         serde_json::json!({ "event": "change", "resource_type": "USER", "resource": "alice" }),
     );
-    // A topic that is only used.
+    // Automatic topic creation is audited too.
     succeeds(&cluster.kcat(&["-P", "-t", "by-use"], "hello\n"));
     let used = wait_for(
         &cluster,
@@ -103,7 +103,7 @@ fn logins_denials_and_changes_are_recorded_and_nobody_can_change_that() {
     );
     assert_eq!(denied["resource"], "orders");
 
-    // What an ACL allows is recorded with it.
+    // An allowed change is recorded with the ACL that allowed it.
     let right = [
         "acl",
         "allow",
@@ -143,7 +143,7 @@ fn logins_denials_and_changes_are_recorded_and_nobody_can_change_that() {
     let acl = "ALLOW ALTER_CONFIGS on TOPIC LITERAL orders to User:alice from *";
     assert_eq!(altered["allowed_by"], acl);
 
-    // Somebody who passes for a broker.
+    // A client impersonates a broker.
     let first = cluster.bootstrap.split(',').next().unwrap();
     let (host, port) = first.rsplit_once(':').unwrap();
     let peers = format!("{host}:{}", port.parse::<u16>().unwrap() + 1);
@@ -153,7 +153,7 @@ fn logins_denials_and_changes_are_recorded_and_nobody_can_change_that() {
         .unwrap();
     wait_for(&cluster, serde_json::json!({ "event": "peer_refused" }));
 
-    // Nobody can make up, delete or change what is there.
+    // No client can forge, delete or change audit records.
     fails(&cluster.kcat(&["-P", "-t", "__audit"], "nothing happened\n"));
     for change in [
         &["topic", "delete", "__audit"][..],
@@ -177,7 +177,7 @@ fn logins_denials_and_changes_are_recorded_and_nobody_can_change_that() {
         "retention.ms=86400000",
     ];
     succeeds(&cluster.drave(&shorter, ""));
-    // Who reads it needs an ACL.
+    // Reading the audit log requires an ACL.
     let reading = ["-C", "-e", "-q", "-t", "__audit", "-o", "beginning"];
     fails(&as_alice("wonder, land=", &reading, ""));
     succeeds(&cluster.drave(&["acl", "allow", "alice", "read", "topic:__audit"], ""));
@@ -190,8 +190,8 @@ fn logins_denials_and_changes_are_recorded_and_nobody_can_change_that() {
 }
 
 #[test]
-fn nothing_is_changed_that_can_not_be_recorded_where_that_is_asked_for() {
-    // The disk counts as full: changes of the metadata are still made, and records are refused.
+fn the_reject_failure_policy_refuses_changes_that_cannot_be_audited() {
+    // The disk counts as full, so metadata changes still succeed, but records are refused.
     let full = "DRAVE_DISK_RESERVE_BYTES=1000000000000000";
     let cluster = Secured::up_with(&[full]);
     succeeds(&cluster.drave(&["topic", "create", "unrecorded"], ""));

@@ -1,8 +1,7 @@
-//! Record batches that are wrong are refused whole, with the error code that Kafka gives, and nothing is
-//! appended.
+//! An invalid record batch is rejected as a whole with Kafka's error code, and nothing is appended.
 //!
-//! The codes were taken from Kafka by running this very test against it (`DRAVE_TEST_BOOTSTRAP`), save where
-//! [`KAFKA_DIFFERS`] says what Kafka does instead.
+//! The codes come from running this test against Kafka (`DRAVE_TEST_BOOTSTRAP`). [`KAFKA_DIFFERS`]
+//! lists the exceptions.
 
 use std::io::Write;
 
@@ -27,8 +26,8 @@ mod at {
     pub(super) const BASE_TIMESTAMP: usize = 27;
     pub(super) const PRODUCER_ID: usize = 43;
     pub(super) const COUNT: usize = 57;
-    /// The first record, each of which takes 9 bytes: length, attributes, timestamp, offset, key, value, no
-    /// headers.
+    /// Position of the first record. Each record takes 9 bytes: length, attributes, timestamp,
+    /// offset, key, value and header count.
     pub(super) const FIRST_RECORD: usize = 61;
     pub(super) const SECOND_RECORD: usize = FIRST_RECORD + 9;
     pub(super) const OFFSET_IN_RECORD: usize = 3;
@@ -199,7 +198,7 @@ const KAFKA_DIFFERS: &[(&str, i16)] = &[
     ("bytes after the batch", 0),
 ];
 
-/// Name of a compression, its number in a batch's attributes, and the function.
+/// A codec's name, its id in the batch attributes, and its compression function.
 type Packing = (&'static str, u8, fn(&[u8]) -> Vec<u8>);
 
 const PACKINGS: &[Packing] = &[
@@ -323,10 +322,10 @@ const PACKED_CASES: &[PackedCase] = &[
     ),
 ];
 
-/// The records with the third one two hours later.
+/// Moves the timestamp of the third record 2 hours ahead.
 fn later(records: &[u8]) -> Vec<u8> {
     let mut later = records[..18].to_vec();
-    // 7,200,000 ms in zigzag; the record is three bytes longer for it.
+    // 7,200,000 ms in zigzag encoding, which makes the record 3 bytes longer.
     later.put_slice(&[(8 + 3) * 2, 0, 0x80, 0xf4, 0xee, 0x06]);
     later.put_slice(&records[18 + 3..]);
     later
@@ -337,7 +336,7 @@ fn good() -> Vec<u8> {
 }
 
 #[test]
-fn wrong_batches_are_refused_whole_with_kafkas_code() {
+fn invalid_batches_are_rejected_entirely_with_kafkas_error_code() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let topic = format!("wrong-{}", batch::now_ms());
@@ -376,7 +375,7 @@ fn wrong_batches_are_refused_whole_with_kafkas_code() {
 }
 
 #[test]
-fn records_that_nobody_could_unpack_are_refused_under_every_compression() {
+fn undecodable_records_are_rejected_with_every_codec() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let topic = format!("packed-{}", batch::now_ms());
@@ -412,7 +411,7 @@ fn records_that_nobody_could_unpack_are_refused_under_every_compression() {
 }
 
 #[test]
-fn a_time_that_the_header_hides_is_refused_and_a_greatest_time_that_lies_is_put_right() {
+fn record_timestamps_are_validated_and_a_wrong_max_timestamp_is_corrected() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let topic = format!("times-{}", batch::now_ms());
@@ -427,7 +426,7 @@ fn a_time_that_the_header_hides_is_refused_and_a_greatest_time_that_lies_is_put_
         .collect();
     assert_eq!(blamed, [2], "{hidden:?}");
 
-    // The third record is two ms later than the first; the header says a day earlier.
+    // The third record is 2 ms after the first, but the header's max timestamp is a day earlier.
     let first = batch::now_ms();
     let batch = patched(good(), at::BASE_TIMESTAMP, &first.to_be_bytes());
     let lies = patched(
@@ -441,7 +440,7 @@ fn a_time_that_the_header_hides_is_refused_and_a_greatest_time_that_lies_is_put_
 }
 
 #[test]
-fn a_batch_above_max_message_bytes_is_refused_and_one_at_the_limit_is_taken() {
+fn max_message_bytes_is_an_inclusive_limit() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let topic = format!("large-{}", batch::now_ms());
@@ -463,7 +462,7 @@ fn a_batch_above_max_message_bytes_is_refused_and_one_at_the_limit_is_taken() {
     );
     assert_eq!(kafka.end(&topic, 0), 1);
 
-    // Kafka's own limit where the topic names none.
+    // Kafka's default limit applies if the topic sets none.
     let topic = format!("default-{}", batch::now_ms());
     kafka.create(&topic, 1, &[]);
     let huge = Batch::of(&[("k", &"x".repeat(1_048_588))]).encode();
@@ -477,7 +476,7 @@ fn a_batch_above_max_message_bytes_is_refused_and_one_at_the_limit_is_taken() {
 }
 
 #[test]
-fn one_wrong_partition_does_not_spoil_the_others_of_a_request() {
+fn an_invalid_batch_does_not_fail_the_other_partitions_of_a_request() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let topic = format!("mixed-{}", batch::now_ms());
@@ -534,7 +533,7 @@ fn one_wrong_partition_does_not_spoil_the_others_of_a_request() {
 }
 
 #[test]
-fn a_gap_in_a_producers_sequence_is_refused_and_a_repeat_gets_its_first_offset() {
+fn a_sequence_gap_is_rejected_and_a_duplicate_gets_its_original_offset() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let topic = format!("sequence-{}", batch::now_ms());

@@ -1,7 +1,8 @@
-//! Requests that are malformed, oversized, truncated or unknown: the broker answers or closes the connection
-//! as Kafka does, stays up, keeps its memory, and serves its other connections on.
+//! Malformed, oversized, truncated and unknown requests. The broker responds or disconnects as
+//! Kafka does, stays up, uses bounded memory, and continues to serve its other connections.
 //!
-//! The expected reactions are those of Kafka 4.3, against which this test can run (`DRAVE_TEST_BOOTSTRAP`).
+//! The expected reactions are those of Kafka 4.3, against which this test can run
+//! (`DRAVE_TEST_BOOTSTRAP`).
 
 use std::time::{Duration, Instant};
 
@@ -23,11 +24,11 @@ use crate::cluster::{Cluster, Shared, Target};
 /// Reaction of a broker to some bytes.
 #[derive(Debug, PartialEq, Clone, Copy)]
 enum Does {
-    /// It closes the connection without an answer.
+    /// The broker closes the connection without a response.
     Closes,
-    /// It answers and keeps the connection.
+    /// The broker responds and keeps the connection.
     Answers,
-    /// It waits for more.
+    /// The broker waits for more bytes.
     Waits,
 }
 use Does::{Answers, Closes, Waits};
@@ -35,7 +36,7 @@ use Does::{Answers, Closes, Waits};
 /// This cluster's memory is measured, so no other test may use it.
 static VICTIM: Shared = Shared::new();
 
-/// Growth of a broker's memory over all malformed requests.
+/// Limit on a broker's memory growth over all malformed requests.
 const GROWTH_BYTES_MAX: u64 = 96 << 20;
 
 /// Less than the 10 s after which the broker disconnects a client with an incomplete request.
@@ -49,7 +50,7 @@ fn observe(address: &str, bytes: &[u8], expected: Does) -> (Does, Option<Bytes>)
         Answers | Closes => BEFORE_DISCONNECT,
     };
     wire.set_patience(timeout).expect("a time-out");
-    wire.send_bytes(bytes).ok(); // it may close before all is sent
+    wire.send_bytes(bytes).ok(); // the broker may disconnect first
     match wire.read_frame() {
         Ok(Some(frame)) => (Answers, Some(frame)),
         Ok(None) => (Closes, None),
@@ -62,7 +63,7 @@ fn framed(payload: &[u8]) -> Vec<u8> {
     [&(payload.len() as i32).to_be_bytes(), payload].concat()
 }
 
-/// A body that starts with an array count of 2^31 - 1, `before` in front of it.
+/// A request whose body is `before`, followed by an array count of 2^31 - 1.
 fn huge_count(api: ApiKey, version: i16, before: &[u8]) -> Vec<u8> {
     frame(
         api as i16,
@@ -72,7 +73,7 @@ fn huge_count(api: ApiKey, version: i16, before: &[u8]) -> Vec<u8> {
     )
 }
 
-/// The same with the count as an unsigned varint, as flexible versions have it.
+/// Like `huge_count`, with the count as an unsigned varint for flexible versions.
 fn huge_compact_count(api: ApiKey, version: i16, before: &[u8]) -> Vec<u8> {
     frame(
         api as i16,
@@ -82,7 +83,7 @@ fn huge_compact_count(api: ApiKey, version: i16, before: &[u8]) -> Vec<u8> {
     )
 }
 
-#[rustfmt::skip] // a case a line
+#[rustfmt::skip] // one case per line
 fn cases() -> Vec<(&'static str, Does, Vec<u8>)> {
     let metadata = ApiKey::Metadata as i16;
     vec![
@@ -141,7 +142,7 @@ fn cases() -> Vec<(&'static str, Does, Vec<u8>)> {
 }
 
 #[test]
-fn malformed_requests_end_as_in_kafka_and_leave_the_broker_as_it_was() {
+fn malformed_requests_are_handled_as_in_kafka_and_do_not_affect_the_broker() {
     let target = VICTIM.target();
     let address = target.address();
     let topic = format!("bystander-{}", batch::now_ms());
@@ -181,7 +182,7 @@ fn malformed_requests_end_as_in_kafka_and_leave_the_broker_as_it_was() {
 }
 
 #[test]
-fn requests_of_random_bytes_do_no_harm() {
+fn the_broker_survives_requests_of_random_bytes() {
     let target = VICTIM.target();
     let address = target.address();
     let before = resident(target);
@@ -220,7 +221,7 @@ fn requests_of_random_bytes_do_no_harm() {
 }
 
 #[test]
-fn an_api_versions_request_from_the_future_is_answered_in_version_0_with_error_35() {
+fn an_unsupported_api_versions_version_gets_error_35_in_version_0() {
     let target = VICTIM.target();
     let kafka = target.kafka();
     let address = target.address();
@@ -266,10 +267,10 @@ fn an_api_versions_request_from_the_future_is_answered_in_version_0_with_error_3
 }
 
 #[test]
-fn connections_that_send_half_a_frame_and_stay_take_no_memory_from_the_others() {
+fn connections_with_incomplete_frames_do_not_exhaust_memory() {
     let target = VICTIM.target();
     if target.is_given() {
-        return; // Kafka sets it all aside, and is no more
+        return; // Kafka allocates the full size and crashes
     }
     let address = target.address();
     let before = resident(target);
@@ -292,9 +293,9 @@ fn connections_that_send_half_a_frame_and_stay_take_no_memory_from_the_others() 
 }
 
 #[test]
-fn connections_that_send_half_a_frame_leave_room_for_requests_and_are_closed_in_the_end() {
+fn incomplete_frames_do_not_block_other_requests_and_time_out() {
     if std::env::var_os("DRAVE_TEST_BOOTSTRAP").is_some() {
-        return; // the settings are our own broker's
+        return; // needs drave's settings
     }
     let room = [
         "--socket-request-max-bytes=8388608",
@@ -336,9 +337,9 @@ fn connections_that_send_half_a_frame_leave_room_for_requests_and_are_closed_in_
     }
 }
 
-/// Kafka repeats some of these responses as often as the request has the name.
+/// Kafka repeats some of these results for each occurrence of the name in the request.
 #[test]
-fn what_is_asked_for_many_times_is_answered_once() {
+fn a_name_that_is_repeated_in_a_request_is_returned_once() {
     const TIMES: usize = 2_000;
     let kafka = crate::cluster::shared().kafka();
     let topic = format!("repeated-{}", batch::now_ms());
@@ -365,9 +366,9 @@ fn what_is_asked_for_many_times_is_answered_once() {
 }
 
 #[test]
-fn one_address_gets_no_more_connections_than_its_share() {
+fn connections_per_ip_address_are_limited() {
     if std::env::var_os("DRAVE_TEST_BOOTSTRAP").is_some() {
-        return; // the settings are our own broker's
+        return; // needs drave's settings
     }
     let cluster = Cluster::start_with(1, &["--max-connections-per-ip=20"]);
     let metadata = MetadataRequest::default().with_topics(None);
@@ -416,7 +417,7 @@ fn assert_no_growth(target: &Target, before: &[u64]) {
     }
 }
 
-/// A small generator of repeatable numbers (xorshift).
+/// A deterministic xorshift generator.
 struct Random(u64);
 
 impl Random {

@@ -1,4 +1,5 @@
-//! `drave cluster balance` and `remove`: a cluster grows by a broker, spreads, and shrinks again, and keeps its records.
+//! `drave cluster balance` and `remove`: a cluster gains a broker, rebalances and shrinks again
+//! without losing records.
 
 mod capacity;
 
@@ -12,7 +13,7 @@ use crate::security::{run, succeeds};
 const RECORDS: usize = 3_000;
 
 #[test]
-fn a_broker_that_comes_gets_its_share_and_leaves_nothing_when_it_goes() {
+fn a_new_broker_gets_its_share_of_replicas_and_is_removed_cleanly() {
     let mut cluster = Cluster::start();
     let bootstrap = cluster.address(1);
     let drave = |arguments: &[&str], input: &str| {
@@ -72,7 +73,7 @@ fn a_broker_that_comes_gets_its_share_and_leaves_nothing_when_it_goes() {
 }
 
 #[test]
-fn brokers_even_themselves_out_when_one_comes() {
+fn the_cluster_rebalances_automatically_when_a_broker_joins() {
     let flags = [
         "--balancer-new-broker-ms=1000",
         "--balancer-dead-broker-ms=1000",
@@ -97,7 +98,7 @@ fn brokers_even_themselves_out_when_one_comes() {
     eventually("the fourth broker", || {
         (replicas().len() == 4).then_some(())
     });
-    // Longer than it takes to see that one has come.
+    // Longer than the balancer needs to notice the new broker.
     std::thread::sleep(std::time::Duration::from_secs(8));
     assert_eq!(replicas(), [8, 8, 8, 0], "it is paused");
     drave(&["cluster", "balance", "--resume"], "");
@@ -115,7 +116,7 @@ fn brokers_even_themselves_out_when_one_comes() {
 }
 
 #[test]
-fn others_get_what_a_lost_broker_had() {
+fn the_replicas_of_a_lost_broker_are_rebuilt_on_other_brokers() {
     let mut cluster = Cluster::start_with(4, &["--balancer-dead-broker-ms=1000"]);
     let bootstrap = cluster.address(1);
     let drave = |arguments: &[&str]| {
@@ -137,7 +138,7 @@ fn others_get_what_a_lost_broker_had() {
 }
 
 #[test]
-fn a_partition_without_a_majority_holds_up_no_other_and_no_command() {
+fn a_partition_without_a_majority_blocks_no_other_partition_or_command() {
     let mut cluster = Cluster::start_with(4, &["--balancer-dead-broker-ms=1000"]);
     let bootstrap = cluster.address(1);
     let drave = |arguments: &str| {
@@ -167,7 +168,7 @@ fn a_partition_without_a_majority_holds_up_no_other_and_no_command() {
 }
 
 #[test]
-fn a_broker_that_is_drained_while_it_gets_its_share_stays_empty() {
+fn a_broker_that_is_drained_during_a_rebalance_stays_empty() {
     let mut cluster = Cluster::start_with(3, &["--balancer-new-broker-ms=1000"]);
     let kafka = cluster.kafka();
     kafka.create("orders", 48, &[]);

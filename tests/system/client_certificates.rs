@@ -1,4 +1,4 @@
-//! Clients that are known by their certificates, made by `drave cert`.
+//! Client authentication with certificates from `drave cert` (mTLS).
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -26,13 +26,13 @@ fn succeeds(output: Output) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Returns what it said.
+/// Asserts that a command failed, and returns its message.
 fn fails(output: Output) -> String {
     assert!(!output.status.success(), "{output:?}");
     String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
 }
 
-/// An authority, and certificates for a broker and its clients.
+/// Creates a CA, and certificates for a broker and its clients.
 fn certificates() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let certs = folder.path().display().to_string();
@@ -88,7 +88,7 @@ impl Certified {
         run(drave(), &[arguments, &connect].concat())
     }
 
-    /// As librdkafka takes certificates. `own` is the client's file.
+    /// Runs kcat with librdkafka's TLS settings. `own` is the client's certificate file.
     fn kcat(&self, own: Option<&str>, arguments: &[&str]) -> Output {
         let mut settings = vec![
             "security.protocol=ssl".to_owned(),
@@ -120,7 +120,7 @@ impl Certified {
 }
 
 #[test]
-fn a_client_may_do_what_acls_allow_to_its_certificate() {
+fn acls_apply_to_the_principal_of_a_client_certificate() {
     let certified = Certified::start();
     eventually("the operator to be let in", || {
         let health = certified.drave("operator", &["cluster", "health"]);
@@ -152,7 +152,7 @@ fn a_client_may_do_what_acls_allow_to_its_certificate() {
         "{denied}"
     );
 
-    // Nobody else gets in, and the log says why.
+    // Other clients are rejected, and the broker logs the reason.
     fails(certified.kcat(None, &["-L"]));
     let log = fs::read_to_string(certified.cluster.node(1).log()).unwrap();
     assert!(
@@ -160,7 +160,7 @@ fn a_client_may_do_what_acls_allow_to_its_certificate() {
         "{log}"
     );
 
-    // Who asks by HTTP shows the same certificates.
+    // HTTP clients present the same certificates.
     let url = format!("https://{}", certified.cluster.node(1).http());
     let trusted = certified.file("ca.pem");
     let get = |path: &str, own: Option<&str>| {
@@ -178,7 +178,7 @@ fn a_client_may_do_what_acls_allow_to_its_certificate() {
 }
 
 #[test]
-fn a_revoked_certificate_counts_no_more_and_sighup_has_the_list_read_at_once() {
+fn a_revoked_certificate_is_rejected_and_sighup_reloads_the_crl() {
     let certified = Certified::start();
     let healthy = || certified.drave("operator", &["cluster", "health"]);
     eventually("the operator to be let in", || {
@@ -193,7 +193,7 @@ fn a_revoked_certificate_counts_no_more_and_sighup_has_the_list_read_at_once() {
         succeeds(run("kill", &["-HUP", &broker]));
     };
 
-    // What is no list changes nothing, and is told.
+    // An invalid CRL is ignored and reported.
     let good = fs::read(&list).unwrap();
     fs::write(&list, "nothing").unwrap();
     hang_up();
@@ -222,9 +222,9 @@ fn a_revoked_certificate_counts_no_more_and_sighup_has_the_list_read_at_once() {
     succeeds(healthy());
 }
 
-/// Kafka's SaslAuthenticatorTest tries the same.
+/// Corresponds to Kafka's SaslAuthenticatorTest.
 #[test]
-fn where_clients_log_in_a_listener_can_ask_for_certificates_or_want_them() {
+fn a_sasl_ssl_listener_can_request_or_require_client_certificates() {
     const PASSWORD: &str = "correct horse";
     let (own, foreign) = (certificates(), certificates());
     let file = |of: &tempfile::TempDir, name: &str| of.path().join(name).display().to_string();

@@ -1,8 +1,8 @@
-//! Real clients, unmodified and with their own default settings, against a cluster of three: see
+//! Unmodified clients with their default settings against a cluster of three brokers; see
 //! compat/README.md.
 //!
-//! Prints a table of client × compression. What a machine lacks and can't install is shown as skipped, with
-//! the reason.
+//! Prints a table of client × compression. A client whose toolchain can't be installed is shown as
+//! skipped, with the reason.
 
 mod outcomes;
 
@@ -134,8 +134,8 @@ fn round_trip(target: &Target, client: &str, compression: &str, partitions: i32)
     }
 }
 
-/// The batches are stored as they were sent: compressed as was asked for, save those that compression doesn't
-/// make smaller, which some clients send as they are.
+/// Checks that batches are stored with the requested compression. Some clients send a batch
+/// uncompressed if compression does not shrink it.
 fn stored(target: &Target, topic: &str, partitions: i32, compression: &str) -> Result<(), String> {
     let kafka = target.kafka();
     for partition in 0..partitions {
@@ -159,7 +159,7 @@ fn stored(target: &Target, topic: &str, partitions: i32, compression: &str) -> R
     Ok(())
 }
 
-/// Prints the table to standard error, since the test runner hides the output of a test that passes.
+/// Prints the table to stderr, because the test runner hides the output of passing tests.
 fn show(table: &BTreeMap<(&str, i32, &str), Outcome>) {
     let mut lines = format!("{:14}", "client");
     for heading in COMPRESSIONS.iter().chain([&"3 partitions"]) {
@@ -195,7 +195,7 @@ fn show(table: &BTreeMap<(&str, i32, &str), Outcome>) {
     writeln!(std::io::stderr(), "\n{lines}\n{reasons}{summary}").expect("standard error");
 }
 
-/// A script of tests/compat.
+/// Path of a script in tests/compat.
 pub(crate) fn compat(script: &str) -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/compat")

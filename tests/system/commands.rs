@@ -1,4 +1,4 @@
-//! The client commands, as people and scripts use them. All tests share one cluster.
+//! The client commands, as operators and scripts use them. All tests share one cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -85,7 +85,7 @@ impl Reader {
         String::from_utf8(fs::read(path).unwrap()).unwrap()
     }
 
-    /// The partitions that it was assigned last.
+    /// The consumer's latest assignment.
     fn share(&self) -> Option<BTreeSet<i32>> {
         let printed = self.text("err");
         let line = printed
@@ -106,7 +106,7 @@ impl Reader {
             .collect()
     }
 
-    /// Ends it as Ctrl-C does.
+    /// Stops the consumer as Ctrl-C does.
     fn stop(&mut self) {
         cluster::signal("INT", self.child.id());
         assert!(self.child.wait().unwrap().success(), "{}", self.text("err"));
@@ -181,7 +181,8 @@ fn members_of_a_group_share_the_partitions_and_take_over_from_one_that_leaves() 
         (first.read().len() + second.read().len() >= 500).then_some(())
     });
     first.stop();
-    // Each record once: the second committed all that it had printed before it left.
+    // There are no duplicates, because the second consumer committed all printed records before it
+    // left.
     let mut read: Vec<u32> = [first.read(), second.read()]
         .concat()
         .into_iter()
@@ -197,7 +198,7 @@ fn members_of_a_group_share_the_partitions_and_take_over_from_one_that_leaves() 
 }
 
 #[test]
-fn what_consume_writes_as_json_produce_writes_back_byte_for_byte() {
+fn json_from_consume_round_trips_through_produce_byte_for_byte() {
     let (from, to) = (unique("from"), unique("to"));
     stdout_of(&["topic", "create", &from, &to, "--partitions", "3"], b"");
     let header = ["--header", "source=test", "--header", "source=again"];
@@ -270,7 +271,7 @@ fn what_consume_writes_as_json_produce_writes_back_byte_for_byte() {
 }
 
 #[test]
-fn reading_begins_where_it_is_told_to() {
+fn consume_starts_at_the_requested_position() {
     let (topic, other) = (unique("places"), unique("others"));
     stdout_of(
         &["topic", "create", &topic, &other, "--partitions", "1"],
@@ -314,7 +315,7 @@ fn reading_begins_where_it_is_told_to() {
 }
 
 #[test]
-fn a_groups_offsets_are_moved_and_deleted() {
+fn group_offsets_can_be_reset_and_deleted() {
     let (topic, group) = (unique("moved"), unique("movers"));
     stdout_of(&["topic", "create", &topic, "--partitions", "1"], b"");
     stdout_of(&["produce", &topic], b"0\n1\n2\n3\n4\n");
@@ -381,7 +382,7 @@ fn the_features_of_the_cluster_are_shown_with_their_levels() {
 }
 
 #[test]
-fn configs_of_brokers_are_changed_and_topics_say_where_theirs_come_from() {
+fn broker_configs_can_be_altered_and_topic_configs_show_their_source() {
     let (lag, threads) = ("log.cleaner.max.compaction.lag.ms", "log.cleaner.threads");
     let of_all = ["cluster", "config"];
     let of_one = ["cluster", "config", "--broker", "1"];
@@ -424,7 +425,7 @@ fn configs_of_brokers_are_changed_and_topics_say_where_theirs_come_from() {
 }
 
 #[test]
-fn topics_are_named_by_several_names_or_a_pattern() {
+fn topics_can_be_selected_by_several_names_or_a_pattern() {
     let prefix = unique("many");
     let name = |number: u32| format!("{prefix}-{number}");
     let pattern = format!("{prefix}-*");
@@ -445,7 +446,7 @@ fn topics_are_named_by_several_names_or_a_pattern() {
 }
 
 #[test]
-fn nobody_waits_for_a_topic_that_does_not_exist() {
+fn commands_fail_immediately_on_an_unknown_topic() {
     for command in [["topic", "describe"], ["producers", "--open"]] {
         let error = refused(&[&command[..], &["no-such-topic"]].concat(), b"");
         let expected = "error: topic no-such-topic: there is no such topic or partition\n";
@@ -454,7 +455,7 @@ fn nobody_waits_for_a_topic_that_does_not_exist() {
 }
 
 #[test]
-fn the_benchmarks_measure_what_they_sent() {
+fn the_benchmarks_report_the_records_that_they_sent() {
     let (topic, probe) = (unique("load"), unique("probe"));
     stdout_of(
         &["topic", "create", &topic, &probe, "--partitions", "3"],

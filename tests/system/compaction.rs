@@ -1,5 +1,5 @@
-//! Compacted topics on three brokers: what is left of them, and how it is read. [`faults`] is about brokers that are
-//! killed or lose what they have.
+//! Compacted topics on three brokers: which records remain, and how they are read. [`faults`]
+//! covers killed brokers and lost data.
 
 mod faults;
 mod oracle;
@@ -19,7 +19,7 @@ use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::keyed::{CODECS, KeyedBatch, Left, Pair, newest, pair, read, read_from};
 use crate::cluster::{self, Shared, Target};
 
-/// Has leaders look for due rounds all the time.
+/// Makes leaders check for due compaction rounds continuously.
 const FLAGS: &[&str] = &["--log-cleaner-backoff-ms=50"];
 /// Makes a round due as soon as there is a new record.
 const COMPACTED: [(&str, &str); 2] = [
@@ -46,7 +46,7 @@ fn write(kafka: &Kafka, topic: &str, pairs: &[Pair]) -> i64 {
     appended.base_offset
 }
 
-/// Waits until exactly these records are left of partition 0.
+/// Waits until exactly these records remain in partition 0.
 fn wait_left(kafka: &Kafka, topic: &str, expected: &[(i64, Pair)]) -> Vec<Left> {
     let mut last = Vec::new();
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
@@ -61,7 +61,7 @@ fn wait_left(kafka: &Kafka, topic: &str, expected: &[(i64, Pair)]) -> Vec<Left> 
 }
 
 #[test]
-fn of_each_key_the_newest_value_is_left_while_producers_write() {
+fn compaction_keeps_the_latest_value_of_each_key_while_producers_write() {
     const KEYS: usize = 40;
     let kafka = shared().kafka();
     let (stop, written) = (AtomicBool::new(false), AtomicUsize::new(0));
@@ -95,7 +95,7 @@ fn of_each_key_the_newest_value_is_left_while_producers_write() {
             let writes = topic.clone();
             writers.push((topic, scope.spawn(move || write_all(&writes))));
         }
-        // Each topic is cleaned again and again, and never lacks a key that it had.
+        // Each topic is compacted repeatedly, and never loses a key.
         for (topic, _) in &writers {
             eventually("a log to be cleaned during writes", || {
                 let (end, left) = (kafka.end(topic, 0), read(&kafka, topic, 0));
@@ -118,14 +118,15 @@ fn of_each_key_the_newest_value_is_left_while_producers_write() {
 }
 
 #[test]
-fn a_deleted_key_is_gone_after_its_retention() {
+fn a_tombstone_is_removed_after_its_retention() {
     let kafka = shared().kafka();
     let topic = unique("deleted");
     let configs = [&COMPACTED[..], &[("delete.retention.ms", "500")]].concat();
     kafka.create(&topic, 1, &configs);
     write(&kafka, &topic, &[pair("a", "1"), pair("b", "1")]);
     write(&kafka, &topic, &[deleted("a")]);
-    // Readers see the deletion first. The next round after its retention begins with the next record.
+    // Consumers see the tombstone first. After its retention, the next record triggers another
+    // round.
     wait_left(&kafka, &topic, &[(1, pair("b", "1")), (2, deleted("a"))]);
     eventually("the deletion to go", || {
         write(&kafka, &topic, &[pair("c", "1")]);
@@ -136,7 +137,7 @@ fn a_deleted_key_is_gone_after_its_retention() {
 }
 
 #[test]
-fn records_without_a_key_are_refused_by_their_places() {
+fn records_without_a_key_are_rejected_with_their_batch_indexes() {
     let kafka = shared().kafka();
     let topic = unique("keyless");
     kafka.create(&topic, 1, &COMPACTED);
@@ -155,7 +156,8 @@ fn records_without_a_key_are_refused_by_their_places() {
     assert_eq!(kafka.end(&topic, 0), 0);
 }
 
-/// A topic with records at 1, 4 and 6 of seven, whose timestamps are 1,000 times their offsets after the returned one.
+/// Creates a topic that keeps offsets 1, 4 and 6 of 7. A record's timestamp is the returned time
+/// plus 1,000 ms per offset.
 fn with_holes(kafka: &Kafka) -> (String, i64) {
     let (topic, start) = (unique("holes"), now_ms() - 100_000);
     kafka.create(&topic, 1, &COMPACTED);
@@ -173,7 +175,7 @@ fn with_holes(kafka: &Kafka) -> (String, i64) {
 }
 
 #[test]
-fn readers_find_the_next_record_behind_a_hole_by_offset_time_and_commit() {
+fn consumers_find_the_record_after_a_gap_by_offset_timestamp_and_commit() {
     let kafka = shared().kafka();
     let (topic, start) = with_holes(&kafka);
     let next = [1, 1, 4, 4, 4, 6, 6];
@@ -181,7 +183,7 @@ fn readers_find_the_next_record_behind_a_hole_by_offset_time_and_commit() {
         let left = read_from(&kafka, &topic, 0, offset);
         assert_eq!(left[0].offset, next, "from {offset}");
         assert_eq!(left[0].timestamp, start + next * 1_000);
-        // A time between two records belongs to the later one.
+        // A timestamp between two records resolves to the later record.
         let found = kafka.offset(&topic, 0, start + offset * 1_000 - 1);
         let found = (found.error_code, found.offset, found.timestamp);
         assert_eq!(found, (code::NONE, next, start + next * 1_000));

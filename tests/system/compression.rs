@@ -1,4 +1,4 @@
-//! Topics whose batches the broker compresses again, read by librdkafka.
+//! Topics whose batches the broker recompresses, read by librdkafka.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -29,9 +29,9 @@ fn kcat(topic: &str, arguments: &[&str], input: &str) -> String {
 }
 
 #[test]
-fn kcat_reads_what_the_broker_has_compressed() {
+fn kcat_reads_batches_that_the_broker_recompressed() {
     let kafka = cluster::shared().kafka();
-    // Some batches of more than one block, whatever the compression.
+    // Some batches span several blocks with every codec.
     let line = |at: usize| format!("k{at}\t{at}:{}\n", "drave ".repeat(at * 31 % 40));
     let lines: String = (0..3_000).map(line).collect();
     for (number, stored) in (0..).zip(TYPES) {

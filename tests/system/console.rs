@@ -1,4 +1,4 @@
-//! The console's JSON: the whole cluster from any broker, and of it what somebody may see.
+//! The console's JSON API: any broker shows the whole cluster, filtered by the user's permissions.
 
 use std::process::Output;
 
@@ -31,7 +31,7 @@ fn records(answer: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn every_broker_shows_the_records_and_groups_of_all() {
+fn every_broker_shows_the_records_and_groups_of_the_whole_cluster() {
     let cluster = Cluster::start();
     let bootstrap = ["--bootstrap", &cluster.bootstrap()];
     let drave = |arguments: &[&str], input: &str| {
@@ -52,7 +52,7 @@ fn every_broker_shows_the_records_and_groups_of_all() {
 
     for id in 1..=3 {
         let http = cluster.node(id).http();
-        // Page by page, each record once.
+        // Paging returns each record once.
         let mut found = Vec::new();
         let mut path = "topics/orders/records?from=beginning&value=order&count=180".to_owned();
         loop {
@@ -94,7 +94,7 @@ fn every_broker_shows_the_records_and_groups_of_all() {
     ] {
         assert_eq!(ask(&http, path, &[]).1, status, "{path}");
     }
-    // A page elsewhere, and a name that somebody else owns.
+    // A foreign Origin or Host header is refused.
     for header in [
         "Origin: http://elsewhere.example",
         "Host: elsewhere.example",
@@ -107,7 +107,7 @@ fn every_broker_shows_the_records_and_groups_of_all() {
         assert!(metrics.contains(&counted), "{counted}");
     }
 
-    // Partitions come in pages, and settings with where they are from.
+    // Partitions are paginated, and configs include their source.
     let (topic, _) = ask(&http, "topics/orders?sort=bytes&per_page=4", &[]);
     let sizes = topic["partitions"].as_array().unwrap().iter();
     let sizes: Vec<u64> = sizes.map(|it| it["bytes"].as_u64().unwrap()).collect();
@@ -134,7 +134,7 @@ fn every_broker_shows_the_records_and_groups_of_all() {
 }
 
 #[test]
-fn a_user_sees_in_the_console_what_acls_allow() {
+fn the_console_shows_a_user_only_the_resources_that_acls_allow() {
     let cluster = Secured::up_with(&[]);
     succeeds(&cluster.drave(&["topic", "create", "orders", "secrets"], ""));
     succeeds(&cluster.drave(&["produce", "secrets"], "hidden\n"));
@@ -142,7 +142,7 @@ fn a_user_sees_in_the_console_what_acls_allow() {
     succeeds(&cluster.drave(&["user", "add", "alice"], "wonderland\n"));
     let port: u16 = (cluster.bootstrap.rsplit_once(':').unwrap().1.parse()).unwrap();
     let ca = cluster.file("ca.pem").display().to_string();
-    // The third broker: what others lead is asked for in her name.
+    // The third broker forwards requests to other leaders on behalf of alice.
     let http = format!("https://localhost:{}", port + 22);
     let as_alice = |path: &str| ask(&http, path, &["--cacert", &ca, "-u", "alice:wonderland"]);
     assert_eq!(ask(&http, "topics", &["--cacert", &ca]).1, "401");
@@ -160,7 +160,7 @@ fn a_user_sees_in_the_console_what_acls_allow() {
     let (hidden, status) = as_alice("topics/secrets/records");
     assert!(status != "200" && hidden["records"].is_null(), "{hidden}");
 
-    // Groups that she may not describe are in no curve.
+    // The charts omit groups that alice may not describe.
     let reset = [
         "group",
         "reset-offsets",
@@ -184,7 +184,8 @@ fn a_user_sees_in_the_console_what_acls_allow() {
     assert_eq!(as_alice("lag").0["groups"], Value::Array(Vec::new()));
     assert_eq!(as_alice("groups/spies/lag").1, "403");
 
-    // She shares no answer with somebody who sees all, as long as one topic is kept from her.
+    // While one topic is hidden from alice, she shares no cached response with an unrestricted
+    // user.
     for rule in [
         ["deny", "alice", "describe", "topic:secrets"],
         ["allow", "alice", "describe", "topic:*"],
@@ -203,7 +204,7 @@ fn a_user_sees_in_the_console_what_acls_allow() {
 }
 
 #[test]
-fn the_console_changes_what_its_setting_names_in_the_name_of_who_asks() {
+fn the_console_performs_only_enabled_actions_as_the_requesting_user() {
     let cluster = Secured::up_with(&["DRAVE_CONSOLE_ALLOW=topics,produce,configs,offsets,moves"]);
     succeeds(&cluster.drave(&["user", "add", "alice"], "wonderland\n"));
     let port: u16 = (cluster.bootstrap.rsplit_once(':').unwrap().1.parse()).unwrap();
@@ -308,7 +309,7 @@ fn the_console_changes_what_its_setting_names_in_the_name_of_who_asks() {
         !described.to_string().contains("\"5\""),
         "half of a change was made: {described}"
     );
-    // A form of another page can send no JSON, and says where it is from.
+    // A cross-site form cannot send JSON, and reveals its origin.
     let form = ["-H", "content-type: text/plain"];
     let plain = ["--cacert", &*ca, "-u", "alice:wonderland", "-d", made];
     assert_eq!(ask(&http, "topics", &[&plain[..], &form].concat()).1, "415");
@@ -331,7 +332,7 @@ fn the_console_changes_what_its_setting_names_in_the_name_of_who_asks() {
 }
 
 #[test]
-fn a_console_changes_nothing_unless_it_is_told_to() {
+fn the_console_is_read_only_by_default() {
     let cluster = Cluster::start_with(1, &[]);
     let http = cluster.node(1).http();
     let json = [
@@ -353,7 +354,7 @@ fn a_console_changes_nothing_unless_it_is_told_to() {
 }
 
 #[test]
-fn a_search_has_the_newest_first_and_goes_on_without_a_dead_partition_and_with_a_new_one() {
+fn a_search_returns_newest_first_and_handles_offline_and_new_partitions() {
     let mut cluster = Cluster::start();
     let bootstrap = cluster.bootstrap();
     let drave = |arguments: &str, input: &str| {
@@ -413,7 +414,7 @@ fn a_search_has_the_newest_first_and_goes_on_without_a_dead_partition_and_with_a
 }
 
 #[test]
-fn a_move_says_how_much_of_it_is_copied() {
+fn a_reassignment_reports_its_copied_bytes() {
     let cluster = Cluster::start();
     let kafka = cluster.kafka();
     assert_eq!(kafka.try_create(FILLED, 1, 1, &[]).0, 0);

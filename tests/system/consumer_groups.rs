@@ -1,5 +1,5 @@
-//! Groups with `group.protocol=consumer` (KIP-848): real clients, a killed coordinator, and the errors that wrong requests
-//! get. With `DRAVE_TEST_BOOTSTRAP=HOST:PORT,…` the same is asked of a Kafka cluster.
+//! Groups with `group.protocol=consumer` (KIP-848): real clients, a killed coordinator, and the
+//! errors for invalid requests. `DRAVE_TEST_BOOTSTRAP=HOST:PORT,…` runs these tests against Kafka.
 
 mod caller;
 mod java;
@@ -50,7 +50,7 @@ impl Differences {
 
 type Change = fn(&mut Heartbeat);
 
-/// Changes of a heartbeat that joins, and the errors that they get.
+/// Invalid variants of a joining heartbeat, with their expected errors.
 const WRONG_JOINS: [(&str, Change, i16); 15] = [
     (
         "no group id",
@@ -122,7 +122,7 @@ const WRONG_JOINS: [(&str, Change, i16); 15] = [
 ];
 
 #[test]
-fn wrong_heartbeats_get_kafkas_errors() {
+fn invalid_heartbeats_get_kafkas_errors() {
     let kafka = cluster::shared().kafka();
     wait_for_protocol(&kafka);
     let topic = unique("wrong-heartbeats");
@@ -249,7 +249,7 @@ fn a_group_is_described_listed_and_deleted() {
     let topic = unique("described");
     kafka.create(&topic, 2, &[]);
     let mut member = Caller::new(&kafka, &unique("described"), &topic);
-    // Its coordinator may not know the topic at first.
+    // The coordinator may not know the topic yet.
     let described = eventually("the member to have partitions", || {
         assert_eq!(member.join(), code::NONE);
         let described = member.describe();
@@ -284,7 +284,7 @@ fn a_group_is_described_listed_and_deleted() {
 }
 
 #[test]
-fn a_group_has_timeouts_of_its_own() {
+fn timeouts_can_be_configured_per_group() {
     const INTERVAL: &str = "consumer.heartbeat.interval.ms";
     let kafka = cluster::shared().kafka();
     wait_for_protocol(&kafka);
@@ -329,7 +329,7 @@ fn a_group_has_timeouts_of_its_own() {
     assert_eq!(member.config(INTERVAL), (default, source));
 }
 
-/// The toolchain is installed; else the test is reported as skipped.
+/// Whether the toolchain is installed. If not, reports the test as skipped.
 fn has(toolchain: &str, test: &str) -> bool {
     let missing = install();
     if let Some(reason) = missing.get(toolchain) {
@@ -375,7 +375,7 @@ fn write(kafka: &Kafka, topic: &str, round: usize) -> BTreeSet<String> {
 }
 
 #[test]
-fn members_go_on_without_a_rebalance_when_their_coordinator_is_killed() {
+fn members_continue_without_a_rebalance_when_their_coordinator_is_killed() {
     if !has("java", "members with a killed coordinator") {
         return;
     }

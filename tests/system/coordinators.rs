@@ -1,5 +1,5 @@
-//! Members of groups of each kind go on soon after the broker of their coordinator was killed, in the same epoch and
-//! with the same partitions, and nothing that they have committed is lost.
+//! Members of every group type resume soon after their coordinator's broker is killed. They keep
+//! their epoch, their partitions and their committed offsets.
 //!
 //! `DRAVE_COORDINATOR_KILLS` sets how many coordinators are killed.
 
@@ -19,14 +19,15 @@ use crate::cluster::latency::assert_latency;
 use crate::cluster::ledger::wait_in_sync;
 use crate::share_groups::Caller as ShareReader;
 
-/// Kills, unless `DRAVE_COORDINATOR_KILLS` is set.
+/// Number of kills, unless `DRAVE_COORDINATOR_KILLS` is set.
 const KILLS: usize = 1;
-/// From the kill until everything is served again. Far more than measured, for machines that are busy.
+/// Time limit from the kill until all requests succeed again. Far above the measured time, for busy
+/// machines.
 const BACK_MAX: Duration = Duration::from_secs(10);
 const ACCEPT: i8 = 1;
 
 #[test]
-fn members_of_every_kind_go_on_when_the_broker_of_their_coordinator_is_killed() {
+fn members_of_every_group_type_resume_after_their_coordinator_is_killed() {
     let given = std::env::var("DRAVE_COORDINATOR_KILLS").ok();
     let kills = given.map_or(KILLS, |given| given.parse().expect("a number"));
     let mut cluster = Cluster::start();
@@ -66,10 +67,10 @@ fn members_of_every_kind_go_on_when_the_broker_of_their_coordinator_is_killed() 
     }
 }
 
-/// What members do again, and how long after the kill.
+/// Each resumed operation, with the time since the kill.
 type Back = Vec<(String, Duration)>;
 
-/// Has all members go on at the same time, right after the kill.
+/// Resumes all members concurrently, right after the kill.
 fn go_on(kafka: &Kafka, topic: &str, members: &[Member]) -> Back {
     let killed = Instant::now();
     let timed = |what: String, act: &dyn Fn()| {

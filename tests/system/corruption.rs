@@ -1,5 +1,5 @@
-//! Damaged records on one broker's disk are never served, are logged with file, group and index, and are
-//! repaired from the other replicas.
+//! Corrupt records on one broker's disk are never served, are logged with file, group and index,
+//! and are repaired from the other replicas.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::cluster::moves::{partitions, start_move, wait_moved};
 use crate::cluster::{self, Cluster};
 
 const VALUE_BYTES: usize = 300_000;
-/// More than the log between two checkpoints, so that a starting broker does not read the oldest records.
+/// More than one checkpoint interval, so that a starting broker does not read the oldest records.
 const RECORDS: i64 = 80;
 
 fn value(offset: i64) -> String {
@@ -64,7 +64,7 @@ fn wait_led_by(cluster: &Cluster, topic: &str, id: i32) {
 }
 
 #[test]
-fn a_damaged_leader_serves_no_wrong_byte_and_heals_from_the_others() {
+fn a_leader_serves_no_corrupt_data_and_repairs_it_from_other_replicas() {
     let mut cluster = Cluster::start();
     let topic = "rotten";
     let kafka = cluster.kafka();
@@ -75,7 +75,7 @@ fn a_damaged_leader_serves_no_wrong_byte_and_heals_from_the_others() {
     wait_led_by(&cluster, topic, leader);
     stop_after_a_start(&mut cluster, leader);
 
-    // One entry that is only read for clients, and one that is applied again at the start.
+    // Corrupt one entry that only fetches read, and one that is replayed at startup.
     let data = cluster.node(leader).data();
     let file = damage::flip_payload(&data, &value(3)[..40]);
     damage::flip_payload(&data, &value(RECORDS - 2)[..40]);
@@ -102,7 +102,7 @@ fn a_damaged_leader_serves_no_wrong_byte_and_heals_from_the_others() {
     });
     assert_eq!(repairs, 2);
 
-    // Half of every file is gone.
+    // Truncate every file to half its size.
     cluster.node_mut(leader).kill();
     for path in journal_files(&data) {
         let bytes = path.metadata().expect("a file").len();
@@ -113,7 +113,7 @@ fn a_damaged_leader_serves_no_wrong_byte_and_heals_from_the_others() {
     wait_led_by(&cluster, topic, leader);
     check(&kafka, topic);
 
-    // The repaired entries are on its disk: it serves them without the others.
+    // The repaired entries are on the broker's disk, so it serves them without the other replicas.
     assert!(cluster.node_mut(leader).terminate().success());
     let store = Engine::open(&data.join("store"), EngineOptions::default()).expect("the store");
     let mut entries = 0;
@@ -132,7 +132,7 @@ fn a_damaged_leader_serves_no_wrong_byte_and_heals_from_the_others() {
 }
 
 #[test]
-fn what_no_other_replica_has_is_refused_and_the_rest_is_served() {
+fn an_entry_without_an_intact_replica_fails_and_the_rest_is_served() {
     let mut cluster = Cluster::start_with(1, &[]);
     let topic = "alone";
     let kafka = cluster.kafka();
@@ -143,7 +143,8 @@ fn what_no_other_replica_has_is_refused_and_the_rest_is_served() {
     cluster.node_mut(1).start();
     cluster.wait_ready();
     kafka.wait_leaders(topic, 1);
-    // The first responses may be retriable errors, while the other replicas are asked for the entry.
+    // The first responses may be retriable errors, while the broker requests the entry from other
+    // replicas.
     let read_from = |offset: i64| {
         eventually("an answer", || {
             let mut leader = kafka.leader(topic, 0).ok()?;

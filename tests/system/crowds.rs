@@ -13,7 +13,8 @@ use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{self, Kafka, code, eventually};
 use crate::cluster::{self, Cluster, Node};
 
-/// Raises this process's limit of open files; false if it remains too low for so many connections.
+/// Raises this process's limit of open files. Returns false if it remains too low for
+/// `connections`.
 fn may_hold(connections: u64) -> bool {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -96,7 +97,7 @@ fn idle_connections_end_in_refusals(open_files: u32) {
         "{lines} lines in {seconds} s"
     );
 
-    // A closed connection makes room for a new one.
+    // Closing a connection frees a slot for a new one.
     drop(clients);
     eventually("a place", || kafka.metadata(&["served"]).ok());
     eventually("silent http connections to be ended", || {
@@ -110,17 +111,17 @@ fn idle_connections_end_in_refusals(open_files: u32) {
 }
 
 #[test]
-fn clients_that_do_not_fit_are_refused_at_256_open_files() {
+fn excess_connections_are_refused_at_256_open_files() {
     idle_connections_end_in_refusals(256);
 }
 
 #[test]
-fn clients_that_do_not_fit_are_refused_at_1024_open_files() {
+fn excess_connections_are_refused_at_1024_open_files() {
     idle_connections_end_in_refusals(1_024);
 }
 
 #[test]
-fn topics_that_clients_name_end_at_the_bound_of_partitions() {
+fn auto_created_topics_stop_at_the_partition_limit() {
     let cluster = Cluster::start_with(1, &["--partitions-max=20", "--num-partitions=3"]);
     let kafka = cluster.kafka();
     let named = |number: usize| {
@@ -165,7 +166,7 @@ fn come_again(addresses: &[String], clients: usize, over: &AtomicBool, refused: 
 }
 
 #[test]
-fn a_restart_sends_a_crowd_of_clients_to_the_others_which_stay_up() {
+fn brokers_survive_the_reconnect_storm_when_another_broker_restarts() {
     const CLIENTS: usize = 2_400;
     if !may_hold(CLIENTS as u64) {
         return;
@@ -207,9 +208,9 @@ fn a_restart_sends_a_crowd_of_clients_to_the_others_which_stay_up() {
     assert_eq!(answer.error_code, code::NONE);
 }
 
-/// More than `producers_max`, fewer than `producers_per_partition_max` in each partition.
+/// The producers exceed `producers_max`, but not `producers_per_partition_max` in any partition.
 #[test]
-fn producers_that_do_not_fit_are_forgotten_the_oldest_first() {
+fn excess_producers_are_evicted_oldest_first() {
     const TOPIC: &str = "many-producers";
     let flags = ["--producers-max=64"];
     let cluster = Cluster::start_with(1, &flags);
@@ -228,7 +229,7 @@ fn producers_that_do_not_fit_are_forgotten_the_oldest_first() {
             );
         }
     }
-    // A repeated batch gets its first offset, as long as the partition remembers the producer.
+    // A duplicate batch gets its original offset while the partition has the producer's state.
     let repeat = |place: usize| kafka.produce(TOPIC, 0, batch(producers[place])).base_offset;
     eventually("the oldest to be forgotten", || {
         (repeat(0) != 0).then_some(())

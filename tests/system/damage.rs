@@ -1,8 +1,8 @@
-//! One file of a stopped broker is cut or has a flipped bit, one after another: started again, the broker
-//! heals, or refuses with one line that says what to do. Clients read what was written in any case.
+//! Truncates or corrupts one file of a stopped broker at a time. After a restart, the broker either
+//! repairs the file or exits with a one-line remedy. Clients always read the written records.
 //!
-//! `storage/tests/damage.rs` does this to every file at many places; here, real brokers do it to one file of
-//! each kind.
+//! `storage/tests/damage.rs` corrupts every file at many positions; this test uses real brokers and
+//! one file of each kind.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,7 +51,7 @@ enum Outcome {
     Refused(String),
 }
 
-/// Starts a broker and waits until it serves or ends.
+/// Starts a broker and waits until it serves requests or exits.
 fn outcome(cluster: &mut Cluster, id: i32) -> Outcome {
     let before = fs::read_to_string(cluster.node(id).log())
         .expect("a log")
@@ -78,7 +78,7 @@ fn outcome(cluster: &mut Cluster, id: i32) -> Outcome {
 }
 
 #[test]
-fn a_broker_with_a_damaged_file_heals_or_says_what_to_do() {
+fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
     let mut cluster = Cluster::start_with(3, &["--on-damage=stop"]);
     let kafka = cluster.kafka();
     kafka.create(TOPIC, PARTITIONS, &[]);
@@ -182,7 +182,7 @@ fn damage_largest(data: &Path, kind: &str) {
     damage::flip(&largest.expect("one of the kind"), 10);
 }
 
-/// Data directories that a broker has set aside.
+/// Data directories that a broker has quarantined.
 fn set_aside(data: &Path) -> Vec<PathBuf> {
     let beside = fs::read_dir(data.parent().expect("a folder")).expect("a folder");
     let paths = beside.map(|entry| entry.expect("an entry").path());
@@ -191,7 +191,7 @@ fn set_aside(data: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// A cluster with every record written.
+/// Starts a cluster and writes all records.
 fn filled() -> Cluster {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
@@ -209,10 +209,10 @@ fn filled() -> Cluster {
 }
 
 #[test]
-fn a_broker_with_a_damaged_store_is_rebuilt_from_the_others_by_itself() {
+fn a_broker_with_a_corrupt_store_is_rebuilt_automatically() {
     let mut cluster = filled();
     let data = cluster.node(3).data();
-    // Damage in a manifest is found at the start, damage in tables while the broker runs.
+    // A corrupt manifest is detected at startup, and a corrupt table at runtime.
     for (times, kind) in (1..).zip(["MANIFEST", ".sst"]) {
         let before = directory_id(&data);
         assert!(cluster.node_mut(3).terminate().success());
@@ -239,7 +239,7 @@ fn a_broker_with_a_damaged_store_is_rebuilt_from_the_others_by_itself() {
 }
 
 #[test]
-fn of_two_damaged_brokers_none_gives_up_what_the_last_one_alone_would_hold() {
+fn two_corrupt_brokers_keep_their_data_if_only_one_intact_copy_would_remain() {
     let mut cluster = filled();
     for id in [2, 3] {
         assert!(cluster.node_mut(id).terminate().success());
@@ -261,7 +261,7 @@ fn of_two_damaged_brokers_none_gives_up_what_the_last_one_alone_would_hold() {
         ] {
             assert!(last.contains(words), "{words}: {last}");
         }
-        // Undoes the damage.
+        // Flipping the bit again undoes the corruption.
         damage_largest(&data, "MANIFEST");
     }
     // With one broker repaired, the other one can be rebuilt.

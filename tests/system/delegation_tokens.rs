@@ -1,4 +1,4 @@
-//! Programs that log in by delegation tokens in place of their users' passwords (KIP-48).
+//! Clients that authenticate with delegation tokens instead of passwords (KIP-48).
 
 use std::io;
 use std::path::PathBuf;
@@ -32,12 +32,12 @@ const INVALID_PRINCIPAL_TYPE: i16 = 67;
 
 const PASSWORD: &str = "secretly";
 
-/// A broker on which alice, bob and eve can log in without TLS.
+/// A broker on which alice, bob and eve can authenticate without TLS.
 pub(crate) struct Users {
-    /// `None` for the one that `DRAVE_TEST_BOOTSTRAP` names, which can be Kafka's.
+    /// `None` for the external cluster in `DRAVE_TEST_BOOTSTRAP`, which can be Kafka.
     cluster: Option<Cluster>,
     address: String,
-    /// Of the admin, for commands.
+    /// The admin's client config, for commands.
     config: tempfile::NamedTempFile,
     _password: tempfile::NamedTempFile,
 }
@@ -79,7 +79,8 @@ impl Users {
         run(cluster::drave(), &[arguments, &connect].concat(), input)
     }
 
-    /// Logs in, by a token if the name is followed by its mark. Returns for how long that counts, too.
+    /// Authenticates, with a token if `extension` selects that. Returns the connection and the
+    /// session lifetime.
     fn log_in(&self, name: &str, password: &str, extension: &str) -> io::Result<(Wire, i64)> {
         let mut wire = Wire::connect(&self.address)?;
         let lifetime = prove(&mut wire, name, password, extension)?;
@@ -96,7 +97,7 @@ impl Users {
     }
 }
 
-/// SCRAM-SHA-256 as a client speaks it (RFC 5802).
+/// The client side of SCRAM-SHA-256 (RFC 5802).
 fn prove(wire: &mut Wire, name: &str, password: &str, extension: &str) -> io::Result<i64> {
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("SCRAM-SHA-256"));
     let offered = wire.call(1, &handshake)?;
@@ -178,7 +179,7 @@ fn expire(wire: &mut Wire, hmac: &Bytes, period_ms: i64) -> i16 {
     wire.call(2, &request).unwrap().error_code
 }
 
-/// Ids of the tokens that somebody sees.
+/// Ids of the tokens that a client can describe.
 fn seen(wire: &mut Wire, owners: Option<&[&str]>) -> Vec<String> {
     let owner = |name: &&str| {
         DescribeDelegationTokenOwner::default()
@@ -202,7 +203,7 @@ fn works(wire: &mut Wire) -> bool {
 }
 
 #[test]
-fn a_token_is_its_owners_and_its_renewers_and_nobody_elses() {
+fn only_the_owner_and_the_renewers_have_access_to_a_token() {
     let mut users = Users::start(&[]);
     let (mut alice, mut bob, mut eve) = (users.user("alice"), users.user("bob"), users.user("eve"));
     let token = created(&mut alice, &wanted(-1));
@@ -229,7 +230,7 @@ fn a_token_is_its_owners_and_its_renewers_and_nobody_elses() {
         (seen(&mut eve, None) == own).then_some(())
     });
 
-    // An hour, but no more than a day.
+    // A renewal sets the lifetime, which is capped at one day.
     let (error, end) = renew(&mut bob, &token.hmac, 3_600_000);
     assert!(error == 0 && end < token.issue_timestamp_ms + day);
     let (error, end) = renew(&mut alice, &token.hmac, 2 * day);
@@ -241,7 +242,7 @@ fn a_token_is_its_owners_and_its_renewers_and_nobody_elses() {
         (NOT_FOUND, 0)
     );
 
-    // For others one needs a right, and only users can log in.
+    // Creating a token for another owner needs an ACL, and the owner must be a user.
     let mut for_alice = wanted(-1);
     for_alice.owner_principal_type = Some(text("User"));
     for_alice.owner_principal_name = Some(text("alice"));
@@ -261,7 +262,7 @@ fn a_token_is_its_owners_and_its_renewers_and_nobody_elses() {
     let refused = alice.call(3, &for_group).unwrap();
     assert_eq!(refused.error_code, INVALID_PRINCIPAL_TYPE);
 
-    // The token is alice, but makes no others.
+    // The token authenticates as alice, but cannot create tokens.
     let (mut program, lifetime) = users.by_token(&token).unwrap();
     assert!((day - 60_000..=day).contains(&lifetime) && works(&mut program));
     assert_eq!(
@@ -278,16 +279,16 @@ fn a_token_is_its_owners_and_its_renewers_and_nobody_elses() {
         "it is no user"
     );
 
-    // When it ends, so do its connections; others stay.
+    // Expiring a token closes only its own connections.
     assert_eq!(expire(&mut alice, &token.hmac, -1), 0);
     if users.cluster.is_none() {
-        // Kafka lets them live.
+        // Kafka keeps these connections open.
         return;
     }
     assert!(!works(&mut program) && works(&mut alice));
     assert!(users.by_token(&token).is_err());
     assert_eq!(renew(&mut alice, &token.hmac, -1), (NOT_FOUND, 0));
-    // So they do with their owner.
+    // Deleting the owner also closes the token's connections.
     let (mut program, _) = users.by_token(&made).unwrap();
     succeeds(&users.drave(&["user", "delete", "alice"], ""));
     assert!(!works(&mut program) && users.by_token(&made).is_err());
@@ -302,13 +303,13 @@ fn a_token_is_its_owners_and_its_renewers_and_nobody_elses() {
 }
 
 #[test]
-fn a_token_ends_in_time_unless_it_is_renewed() {
+fn a_token_expires_unless_it_is_renewed() {
     let users = Users::start(&["--delegation-token-expiry-time-ms=8000"]);
     let mut alice = users.user("alice");
     let long = created(&mut alice, &wanted(-1).with_renewers(Vec::new()));
     let (mut program, lifetime) = users.by_token(&long).unwrap();
     assert!((1..=8_000).contains(&lifetime), "{lifetime}");
-    // It can be proven again on the connection, as long as the token is renewed.
+    // The connection can re-authenticate as long as the token is renewed.
     std::thread::sleep(Duration::from_secs(4));
     assert_eq!(renew(&mut alice, &long.hmac, 0).0, 0);
     let password = BASE64_STANDARD.encode(&long.hmac);
@@ -337,7 +338,7 @@ fn a_token_ends_in_time_unless_it_is_renewed() {
 }
 
 #[test]
-fn nobody_has_tokens_who_has_proven_nothing() {
+fn unauthenticated_clients_cannot_manage_tokens() {
     let mut cluster = Cluster::prepared(1, &[]);
     cluster.node_mut(1).start();
     let mut anybody = eventually("the broker", || Wire::connect(&cluster.address(1)).ok());
@@ -351,7 +352,7 @@ fn nobody_has_tokens_who_has_proven_nothing() {
     );
 }
 
-/// A file for Java's clients that log in by SCRAM.
+/// Writes a SCRAM properties file for Java clients.
 fn java(cluster: &Secured, name: &str, login: &str) -> PathBuf {
     let config = cluster.file(&format!("{name}.properties"));
     let settings = [
@@ -371,7 +372,7 @@ fn java(cluster: &Secured, name: &str, login: &str) -> PathBuf {
 }
 
 #[test]
-fn a_java_producer_works_with_a_token_that_kafkas_tool_has_made() {
+fn a_java_producer_authenticates_with_a_token_from_kafkas_tool() {
     let missing = install();
     assert!(!missing.contains_key("java"), "{missing:?}");
     let cluster = Secured::up_with(&[]);
@@ -425,7 +426,7 @@ fn a_java_producer_works_with_a_token_that_kafkas_tool_has_made() {
         &["--topic", "orders"],
         &records,
     ));
-    // The same file is for drave's own commands.
+    // drave's commands accept the same file.
     let config = by_token.display().to_string();
     let read = [
         "consume",
@@ -440,7 +441,7 @@ fn a_java_producer_works_with_a_token_that_kafkas_tool_has_made() {
         &config,
     ];
     assert_eq!(succeeds(&run(cluster::drave(), &read, "")), records);
-    // Without an owner the tool asks for nobody's.
+    // Without an owner, the tool sends an empty owner list.
     let own = ["--describe", "--owner-principal", "User:alice"];
     assert!(succeeds(&tokens(&own)).contains(id));
     succeeds(&tokens(&[

@@ -1,11 +1,11 @@
-//! `drave doctor` on set-ups that are wrong in one way each: its sentence says what to change.
+//! `drave doctor` recommends a fix for each setup that has one mistake.
 
 use std::time::{Duration, Instant};
 
 use crate::cluster::{self, Cluster, Node, kafka::eventually};
 use crate::security::{Secured, run, succeeds};
 
-/// What the doctor ends with, and its exit code.
+/// Returns the final advice of `drave doctor`, and its exit code.
 fn advice(arguments: &[&str]) -> (String, Option<i32>) {
     let output = run(cluster::drave(), &[&["doctor"], arguments].concat(), "");
     let text = String::from_utf8(output.stdout).unwrap();
@@ -13,7 +13,7 @@ fn advice(arguments: &[&str]) -> (String, Option<i32>) {
     (last.to_owned(), output.status.code())
 }
 
-/// The sentence for each broken set-up, with words in the place of addresses.
+/// The advice for each broken setup, with placeholders for addresses.
 struct Sentences {
     found: String,
     words: Vec<(String, &'static str)>,
@@ -60,7 +60,7 @@ fn restart(node: &mut Node, flag: &str, value: &str) {
 }
 
 #[test]
-fn the_doctor_says_what_to_change() {
+fn doctor_recommends_a_fix_for_each_broken_setup() {
     let mut cluster = Cluster::start();
     let first = cluster.node(1).address();
     let other = Cluster::start_with(1, &[]);
@@ -107,7 +107,7 @@ fn the_doctor_says_what_to_change() {
     let (said, _) = advice(&["--bootstrap", "no.such.name.invalid:9092"]);
     assert!(said.contains("cannot be resolved"), "{said}");
 
-    // The commonest mistake: the address that clients are told leads elsewhere.
+    // The most common mistake is a wrong advertised address.
     let own = cluster.node(2).address();
     for (setup, told) in [
         ("ports swapped", &*first),
@@ -157,7 +157,7 @@ fn the_doctor_says_what_to_change() {
 }
 
 #[test]
-fn a_bundle_says_how_the_cluster_is_and_names_nobody() {
+fn a_bundle_has_diagnostics_of_every_broker_and_can_be_anonymized() {
     let cluster = Cluster::start();
     let bootstrap = cluster.bootstrap();
     let drave = |arguments: &[&str], input: &str| {
@@ -203,7 +203,7 @@ fn a_bundle_says_how_the_cluster_is_and_names_nobody() {
 }
 
 #[test]
-fn the_doctor_knows_tls_and_logins() {
+fn doctor_diagnoses_tls_and_authentication_problems() {
     let cluster = Secured::up_with(&[]);
     let bootstrap = ["--bootstrap", &*cluster.bootstrap];
     let file = |name: &str, text: &str| {
@@ -240,7 +240,7 @@ fn the_doctor_knows_tls_and_logins() {
 }
 
 #[test]
-fn a_command_that_fails_says_what_may_help() {
+fn a_failed_command_prints_a_hint() {
     let mut cluster = Cluster::start_with(1, &[]);
     let address = cluster.address(1);
     let hint = |arguments: &[&str]| {

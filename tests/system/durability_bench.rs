@@ -1,5 +1,5 @@
-//! `drave bench durability` as a user runs it: real brokers are killed under load, the report is there,
-//! nothing is left behind.
+//! `drave bench durability` as a user runs it: it kills real brokers under load, writes a report,
+//! and cleans up.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -28,7 +28,7 @@ fn command(folder: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-/// Returns the report on standard output, after a check that the file has the same.
+/// Returns the report from standard output, after checking that the report file matches.
 fn report(folder: &Path, output: &Output) -> serde_json::Value {
     let printed = String::from_utf8_lossy(&output.stderr);
     let report: serde_json::Value =
@@ -66,7 +66,7 @@ fn brokers(folder: &Path) -> usize {
 }
 
 #[test]
-fn a_killed_leader_loses_nothing_and_the_report_says_so() {
+fn the_report_shows_no_loss_after_a_leader_is_killed() {
     let folder = tempfile::tempdir().expect("a folder");
     let output = bench(
         folder.path(),
@@ -90,7 +90,7 @@ fn a_killed_leader_loses_nothing_and_the_report_says_so() {
     let counts = &scenario["verdict"]["counts"];
     let count = |name: &str| counts[name].as_u64().expect("a number");
     assert!(count("acknowledged") > 1_000, "{counts}");
-    // Records of aborted transactions are acknowledged too, and read by nobody.
+    // Records of aborted transactions are acknowledged too, but never read.
     assert!(count("read_back") > 1_000, "{counts}");
     assert!(count("seen_live") > 0, "{counts}");
     assert!(count("transactions_committed") > 0, "{counts}");
@@ -116,7 +116,7 @@ fn a_killed_leader_loses_nothing_and_the_report_says_so() {
 }
 
 #[test]
-fn cut_off_leaders_power_cuts_and_clocks_that_jump_lose_nothing() {
+fn isolated_leaders_power_cuts_and_clock_jumps_lose_no_records() {
     let folder = tempfile::tempdir().expect("a folder");
     let arguments = [
         "--scenario=isolate-leader",
@@ -151,7 +151,7 @@ fn cut_off_leaders_power_cuts_and_clocks_that_jump_lose_nothing() {
         let faults = &scenario["availability"]["faults"];
         let worst_us = faults[0]["outage"]["worst_us"].as_u64();
         if name == "isolate-leader" {
-            // The cut lasts 8 s at least: other leaders take over before it is over.
+            // The isolation lasts at least 8 s, and other leaders take over before it ends.
             let worst_us = worst_us.expect("an outage");
             assert!(worst_us < 7_000_000, "{worst_us} µs");
             assert_latency(
@@ -196,7 +196,7 @@ fn neither_a_lossy_nor_a_slow_network_loses_a_record() {
 }
 
 #[test]
-fn an_interrupt_ends_everything_that_was_started() {
+fn an_interrupt_stops_all_started_processes() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut process = command(folder.path(), &["--scenario=calm"])
         .spawn()
@@ -211,7 +211,7 @@ fn an_interrupt_ends_everything_that_was_started() {
 }
 
 #[test]
-fn a_cluster_of_somebody_else_is_loaded_judged_and_left_as_it_was() {
+fn an_external_cluster_is_loaded_checked_and_left_unchanged() {
     let cluster = Cluster::start();
     let folder = tempfile::tempdir().expect("a folder");
     let calls = folder.path().join("calls");

@@ -83,7 +83,7 @@ fn committed_offsets_outlive_their_coordinator() {
 }
 
 #[test]
-fn two_of_three_brokers_take_writes_and_one_alone_takes_none() {
+fn writes_succeed_with_two_of_three_brokers_but_not_with_one() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 3, &[]);
@@ -126,7 +126,7 @@ fn two_of_three_brokers_take_writes_and_one_alone_takes_none() {
     kafka.wait_leaders(TOPIC, 3);
     for (partition, end) in (0..).zip(ends) {
         let count = kafka.read_all(TOPIC, partition).len() as i64;
-        // The write without acknowledgement may have been committed later, once.
+        // The unacknowledged write may have been committed later, at most once.
         assert!(
             (end..=end + 1).contains(&count),
             "partition {partition}: {count} records where {end} were acknowledged"
@@ -160,7 +160,7 @@ fn a_consumer_starts_with_a_broker_that_has_not_found_the_others_yet() {
 }
 
 #[test]
-fn a_topic_made_while_a_broker_is_down_outlives_the_next_one() {
+fn a_topic_created_while_a_broker_is_down_survives_the_next_broker_failure() {
     let mut cluster = Cluster::start();
     let kafka = Kafka::new(&cluster.bootstrap_without(1));
     cluster.node_mut(1).kill();

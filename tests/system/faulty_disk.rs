@@ -75,7 +75,7 @@ fn wait_for_health(cluster: &Cluster, text: &str) {
 }
 
 #[test]
-fn health_and_metrics_name_a_hung_disk() {
+fn health_and_metrics_report_a_hung_disk() {
     let mut cluster = Cluster::start();
     let [_, hung] = restart_with_faults(&mut cluster, 3);
     let (kafka, node) = (cluster.kafka(), cluster.node(3));
@@ -105,7 +105,7 @@ fn consumers_continue_on_another_broker_and_the_directory_is_replaced() {
     let mut cluster = Cluster::start_with(3, &["--pack-interval-ms=0"]);
     let (broken, fault) = break_leader(&mut cluster);
     let (kafka, node) = (cluster.kafka(), cluster.node(broken));
-    // The broker meets the fault once it leads again, in a read for a consumer or a follower.
+    // The broker hits the fault once it leads again, in a read for a consumer or a follower.
     eventually("the table to be reported", || {
         read_patiently(&kafka, TOPIC, 0, RECORDS);
         (node.metric("drave_storage_unreadable") == 1.0).then_some(())

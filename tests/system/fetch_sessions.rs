@@ -10,11 +10,11 @@ use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{code, topic_name};
 
 #[test]
-fn a_fetch_session_tells_only_what_is_new() {
+fn an_incremental_fetch_returns_only_changed_partitions() {
     let kafka = cluster::shared().kafka();
     let name = format!("session-{}", batch::now_ms());
     kafka.create(&name, 6, &[]);
-    // All partitions that the leader of the first one leads.
+    // Select all partitions that have the same leader as the first one.
     let leaders = kafka.leaders(&name).expect("leaders");
     let led: Vec<_> = leaders
         .iter()
@@ -73,7 +73,7 @@ fn a_fetch_session_tells_only_what_is_new() {
     let (error, session, returned) = fetch(0, 0, &wanted, &[]);
     assert_eq!((error, returned), (code::NONE, all));
     if session == 0 {
-        return; // sessions are a broker's choice: without one it tells everything each time
+        return; // a broker may decline a session, and always send full responses
     }
     assert_eq!(
         fetch(session, 1, &[], &[]),

@@ -67,7 +67,7 @@ fn request(offset: i64) -> FetchRequest {
         .with_topics(vec![topic])
 }
 
-/// A fetch that waits longer than its connection, unless the broker has a reason to respond.
+/// A fetch whose maximum wait exceeds the connection's timeout, so the broker must respond early.
 fn waiting(offset: i64) -> FetchRequest {
     request(offset).with_max_wait_ms(600_000)
 }
@@ -114,7 +114,7 @@ fn read_from_follower(
 }
 
 #[test]
-fn only_consumers_in_a_followers_rack_are_redirected_and_the_leader_knows_them() {
+fn only_consumers_in_a_followers_rack_are_redirected_and_the_leader_tracks_them() {
     let cluster = start();
     for rack in ["", "1", "elsewhere"] {
         wait_served_by_leader(&cluster, &request(0).with_rack_id(text(rack)));

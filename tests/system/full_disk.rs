@@ -1,8 +1,9 @@
-//! A broker whose disk is full refuses producers with a retriable error, does everything else, and accepts
-//! writes again when there is room. A follower with a full disk does not delay the others, and catches up
-//! later.
+//! A broker with a full disk refuses producers with a retriable error, serves all other requests,
+//! and accepts writes again when space is freed. A follower with a full disk does not delay the
+//! other replicas, and catches up later.
 //!
-//! The small disk is a tmpfs, which only root can mount; without it these tests are skipped, with a message.
+//! The small disk is a tmpfs, which only root can mount; otherwise these tests are skipped, with a
+//! message.
 
 mod cleaner;
 mod deletion;
@@ -20,15 +21,16 @@ use crate::cluster::small_disk::{self, FileSystem, SmallDisk};
 use crate::cluster::{self, Cluster};
 
 const DISK_BYTES: u64 = 300 << 20;
-/// A twentieth of it.
+/// 5% of the disk.
 const RESERVE: u64 = 15 << 20;
-/// Free bytes from which on producers are served again.
+/// Free bytes at which the broker accepts producers again.
 const SERVED_FROM: u64 = RESERVE / 4 * 5;
 const VALUE_BYTES: usize = 900_000;
-/// More batches than the disk has room for.
+/// More batches than fit on the disk.
 const BATCHES: i64 = 400;
 
-/// Refusals in a row, 100 ms apart, after which the disk counts as full. Logs are deleted within less.
+/// Consecutive refusals, 100 ms apart, after which the disk counts as full. Write-ahead logs are
+/// deleted sooner.
 const REFUSALS_MIN: u32 = 25;
 
 /// A cluster with a broker on a small disk.
@@ -43,8 +45,8 @@ fn value(offset: i64) -> String {
     format!("{offset}:{}", NOISE[offset as usize % 7])
 }
 
-/// Fills a partition until batches are refused and stay so: write-ahead logs may make room for a moment. How many were taken, and what the
-/// refusal says.
+/// Fills a partition until batches are refused persistently, since deleting write-ahead logs can
+/// free space briefly. Returns the number of accepted batches and the error message.
 fn fill(kafka: &Kafka, topic: &str, partition: i32, batches: i64) -> (i64, Option<String>) {
     let (mut offset, mut refusals) = (0, 0);
     while offset < batches {
@@ -87,7 +89,7 @@ fn drave(cluster: &Cluster, args: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// What `drave cluster status` says of a broker's disk.
+/// A broker's free disk space according to `drave cluster status`.
 fn free_bytes(cluster: &Cluster, id: usize) -> u64 {
     let status = drave(cluster, &["cluster", "status", "--output", "json"]);
     let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
@@ -96,7 +98,7 @@ fn free_bytes(cluster: &Cluster, id: usize) -> u64 {
 }
 
 #[test]
-fn producers_wait_for_room_and_all_else_goes_on() {
+fn a_full_disk_refuses_producers_and_serves_all_other_requests() {
     let Some((mut cluster, _disk)) = cluster_with_small_disk(1, 1) else {
         return;
     };
@@ -117,7 +119,7 @@ fn producers_wait_for_room_and_all_else_goes_on() {
         taken_bytes > (DISK_BYTES - RESERVE) * 9 / 10,
         "only {taken} batches fit"
     );
-    // Nothing will make room by itself, and have producers served for a moment.
+    // The write-ahead logs are too small for their deletion to admit producers again.
     let logs = files(&cluster.node(1).data()).into_iter();
     let logs = logs.filter(|file| file.extension().is_some_and(|it| it == "log"));
     let logs = logs.filter_map(|log| log.metadata().ok());
@@ -129,7 +131,7 @@ fn producers_wait_for_room_and_all_else_goes_on() {
     assert_eq!(answer.error_code, code::KAFKA_STORAGE_ERROR);
     assert_eq!(cluster.node_mut(1).exit_status(), None);
 
-    // Reads, committed offsets and metadata go on, also after a restart.
+    // Reads, offset commits and metadata still work, also after a restart.
     assert!(free_bytes(&cluster, 1) < SERVED_FROM);
     check(&kafka, "filler", 0, taken);
     let consume = [
@@ -158,7 +160,7 @@ fn producers_wait_for_room_and_all_else_goes_on() {
     kafka.wait_leaders("kept", 1);
     check(&kafka, "kept", 0, 3);
 
-    // Deletion works too, and makes room.
+    // Deletion works too, and frees space.
     kafka.delete("filler");
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
@@ -180,7 +182,7 @@ fn producers_wait_for_room_and_all_else_goes_on() {
 }
 
 #[test]
-fn a_follower_without_room_holds_nobody_up_and_catches_up_later() {
+fn a_full_follower_does_not_block_writes_and_catches_up_later() {
     let full = 3;
     let Some((mut cluster, _disk)) = cluster_with_small_disk(3, full) else {
         return;

@@ -1,4 +1,5 @@
-//! A cluster that began with one broker becomes as safe as one that was formed by three.
+//! A cluster that starts with one broker and grows to three is as fault-tolerant as one that starts
+//! with three.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -12,10 +13,10 @@ use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::whole::status;
 use crate::cluster::{self, Cluster};
 
-/// Time limit for new brokers to be taken in while other tests keep the machine busy.
+/// Time limit for new brokers to join while other tests keep the machine busy.
 const GROWN_MAX: Duration = Duration::from_secs(120);
 const TOPIC: &str = "orders";
-/// Enough for every coordinator group to have one.
+/// Enough consumer groups for every coordinator to have one.
 const GROUPS: i64 = 40;
 const COMMIT: bool = true;
 
@@ -32,7 +33,7 @@ fn drave(bootstrap: &str, arguments: &[&str]) -> (bool, String) {
     )
 }
 
-/// Waits until `drave cluster health` has nothing to say.
+/// Waits until `drave cluster health` reports no problems.
 fn wait_healthy(bootstrap: &str) {
     let deadline = Instant::now() + GROWN_MAX;
     loop {
@@ -46,7 +47,7 @@ fn wait_healthy(bootstrap: &str) {
 }
 
 #[test]
-fn one_broker_becomes_three_and_may_then_be_lost_with_its_disk() {
+fn a_cluster_that_grows_to_three_brokers_survives_the_loss_of_the_first_disk() {
     let mut cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 1, &[]);
@@ -90,7 +91,7 @@ fn one_broker_becomes_three_and_may_then_be_lost_with_its_disk() {
     let written: Vec<&[u8]> = written.filter(|value| values.contains(value)).collect();
     assert_eq!(written, values);
 
-    // As an operator does who follows the manual: alone, it would form another cluster.
+    // Set `peers` as the manual instructs. Otherwise the empty broker would form a new cluster.
     let peers = [1, 2, 3].map(|id| format!("{id}@{}", cluster.node(id).peer()));
     cluster.node_mut(1).set_flag("peers", &peers.join(","));
     cluster.node_mut(1).start();
@@ -111,7 +112,7 @@ fn manual() -> String {
     section.replace("10.0.0.", "127.0.0.2")
 }
 
-/// The text of each block of code.
+/// The text of each code block.
 fn blocks(manual: &str) -> Vec<&str> {
     let code = manual.split("\n```").skip(1).step_by(2);
     code.filter_map(|block| Some(block.split_once('\n')?.1))
@@ -134,7 +135,7 @@ fn commands(block: &str) -> Vec<(&str, Vec<&str>)> {
     commands
 }
 
-/// Ends its broker when dropped.
+/// A broker process, stopped on drop.
 struct Broker(Child);
 
 impl Drop for Broker {
@@ -150,7 +151,7 @@ fn start(folder: &Path, file: &str) -> Broker {
     let process = Command::new(cluster::drave())
         .args(["server", "--config", file])
         .current_dir(folder)
-        // All are on one machine here.
+        // All brokers share one machine in this test.
         .env("DRAVE_DATA", format!("data{node}"))
         .env("DRAVE_HTTP_LISTEN", format!("127.0.0.2{node}:9644"))
         .stdin(Stdio::null())
@@ -160,7 +161,7 @@ fn start(folder: &Path, file: &str) -> Broker {
     Broker(process.expect("drave runs"))
 }
 
-/// Whether a command has printed what the manual shows; `…` stands for any lines.
+/// Whether a command's output matches the manual; `…` stands for any lines.
 fn is_printed(output: &str, expected: &[&str]) -> bool {
     match expected {
         ["…", rest @ ..] => output.ends_with(&format!("{}\n", rest.join("\n"))),
@@ -169,7 +170,7 @@ fn is_printed(output: &str, expected: &[&str]) -> bool {
 }
 
 #[test]
-fn the_manual_leads_from_one_broker_to_three() {
+fn the_procedure_in_the_manual_grows_one_broker_to_three() {
     let manual = manual();
     let folder = tempfile::tempdir().expect("a folder");
     let (files, sessions): (Vec<&str>, Vec<&str>) = blocks(&manual)
@@ -217,7 +218,7 @@ fn the_manual_leads_from_one_broker_to_three() {
 }
 
 #[test]
-fn a_cluster_shrinks_to_two_brokers_and_takes_the_third_back() {
+fn a_cluster_shrinks_to_two_brokers_and_adds_the_third_again() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     let (error, message) = kafka.try_create(TOPIC, 1, 1, &[]);

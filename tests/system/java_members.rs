@@ -1,4 +1,5 @@
-//! A process with members of a group in Kafka's Java client, which lines of its input start and stop: see `tests/compat/run`.
+//! A process with group members that use Kafka's Java client. Lines on its standard input start and
+//! stop them; see `tests/compat/run`.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -12,12 +13,12 @@ use crate::clients::compat;
 const PATIENCE: Duration = Duration::from_secs(60);
 const STDERR_LINES_MAX: usize = 100;
 
-/// What the members of a process have told.
+/// The state that the members of a process have reported.
 pub(crate) trait Seen: Clone + Debug + Default + Send + 'static {
-    /// Takes a line of the output.
+    /// Processes a line of output.
     fn take(&mut self, line: &str);
 
-    /// What went wrong.
+    /// Reported failures.
     fn failures(&self) -> &[String];
 }
 
@@ -31,7 +32,7 @@ pub(crate) struct Members<S> {
 }
 
 impl<S: Seen> Members<S> {
-    /// `kind` is that of `tests/compat/run`.
+    /// Starts the process. `kind` is the argument of `tests/compat/run`.
     pub(crate) fn start_kind(kind: &str, bootstrap: &str, topic: &str, group: &str) -> Members<S> {
         let mut process = Command::new(compat("run"))
             .args([kind, bootstrap, topic, group])
@@ -70,7 +71,7 @@ impl<S: Seen> Members<S> {
         }
     }
 
-    /// Of the process.
+    /// The process id.
     pub(crate) fn pid(&self) -> u32 {
         self.process.id()
     }
@@ -84,7 +85,7 @@ impl<S: Seen> Members<S> {
         self.seen.0.lock().unwrap().clone()
     }
 
-    /// Waits until `holds`.
+    /// Waits until `holds` returns true.
     pub(crate) fn wait(&self, what: &str, holds: impl Fn(&S) -> bool) {
         let deadline = Instant::now() + PATIENCE;
         let mut seen = self.seen.0.lock().unwrap();
@@ -100,7 +101,7 @@ impl<S: Seen> Members<S> {
 
 impl<S> Drop for Members<S> {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         drop(self.process.kill());
         drop(self.process.wait());
         if std::thread::panicking()

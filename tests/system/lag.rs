@@ -1,4 +1,5 @@
-//! How far groups are behind, in `/metrics` and the console: also where their coordinator has no replica of what they read.
+//! Consumer lag in `/metrics` and the console, also if the coordinator has no replica of the
+//! consumed partitions.
 
 use serde_json::{Value, json};
 
@@ -10,7 +11,7 @@ use crate::security::{run, succeeds};
 const HOUR_S: f64 = 3_600.0;
 
 #[test]
-fn lag_is_known_and_plotted_whichever_brokers_have_the_partitions() {
+fn lag_is_reported_and_charted_regardless_of_replica_placement() {
     let mut cluster = Cluster::start();
     let bootstrap = cluster.bootstrap();
     let drave = |arguments: &str, input: &str| {
@@ -18,7 +19,7 @@ fn lag_is_known_and_plotted_whichever_brokers_have_the_partitions() {
             (arguments.split(' ').chain(["--bootstrap", &bootstrap])).collect();
         succeeds(&run(cluster::drave(), &arguments, input))
     };
-    // One partition on each broker, each with ten records of an hour ago.
+    // Each broker has one partition with 10 records that are 1 hour old.
     drave(
         "topic create orders --partitions 3 --replication-factor 1",
         "",
@@ -66,7 +67,7 @@ fn lag_is_known_and_plotted_whichever_brokers_have_the_partitions() {
         (has_lag(&groups[0], 18) && groups[1]["lag"] == 0).then(|| groups[0].clone())
     });
 
-    // The curve goes on with another coordinator, without the partition that went with the last one.
+    // The chart continues on the new coordinator, without the partition of the killed broker.
     let coordinator = listed["coordinator"].as_i64().unwrap() as i32;
     let http = cluster.node(coordinator % 3 + 1).http();
     let newest = |path: &str, lag: i64| {

@@ -1,4 +1,4 @@
-//! Several listeners for clients, and a running cluster that is secured by them without a stop.
+//! Multiple client listeners, and their use to secure a running cluster without downtime.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -21,7 +21,7 @@ use crate::cluster::{Cluster, Node, drave};
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 6;
 const PASSWORD: &str = "correct horse";
-/// Between two records of a producer.
+/// Pause between two records of a producer.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Files for a secured listener and for its clients.
@@ -58,16 +58,16 @@ impl Secrets {
     }
 }
 
-/// How clients connect: by one listener of each broker.
+/// Client settings for one listener of each broker.
 #[derive(Clone)]
 struct Listener {
     bootstrap: String,
-    /// File with what they need to know; none for a plain one.
+    /// The client config file; `None` for a plaintext listener.
     config: Option<String>,
 }
 
 impl Listener {
-    /// Waits until no broker lacks anything, as an operator does between two restarts.
+    /// Waits until the cluster is fully replicated, as an operator does between two restarts.
     fn wait_healthy(&self) {
         eventually("the cluster to be healthy", || {
             let mut health = Command::new(drave());
@@ -81,7 +81,7 @@ impl Listener {
 
     fn kcat(&self) -> Command {
         let mut kcat = Command::new("kcat");
-        // Without -E it ends when no broker can be reached for a moment.
+        // Without -E, kcat exits when all brokers are briefly unreachable.
         kcat.args(["-E", "-b", &self.bootstrap]);
         if let Some(config) = &self.config {
             kcat.args(["-F", config]);
@@ -90,7 +90,7 @@ impl Listener {
     }
 }
 
-/// A consumer of a group of its own, from the first record on. Killed on drop.
+/// A consumer in its own group that reads from the beginning. Killed on drop.
 struct Reader {
     process: Child,
     read: PathBuf,
@@ -114,7 +114,7 @@ impl Reader {
         Reader { process, read }
     }
 
-    /// Waits until it has read these records.
+    /// Waits until the consumer has read these records.
     fn wait(&self, written: &[&Written]) {
         eventually("a consumer to have all records", || {
             let read = fs::read_to_string(&self.read).unwrap();
@@ -134,13 +134,13 @@ impl Drop for Reader {
     }
 }
 
-/// A producer that goes on until it is stopped.
+/// A producer that runs until it is stopped.
 struct Writer {
     stop: Arc<AtomicBool>,
     running: JoinHandle<Written>,
 }
 
-/// What a producer has written, all of it acknowledged.
+/// The records that a producer has written, all acknowledged.
 struct Written {
     name: &'static str,
     count: usize,
@@ -171,7 +171,7 @@ impl Writer {
         Writer { stop, running }
     }
 
-    /// Returns when all of its records are acknowledged.
+    /// Stops the producer and waits until all its records are acknowledged.
     fn stop(self) -> Written {
         self.stop.store(true, Ordering::Relaxed);
         self.running.join().unwrap()
@@ -208,7 +208,7 @@ fn roll(
     }
 }
 
-/// Every record is in the log exactly once.
+/// Checks that every record is in the log exactly once.
 fn check(kafka: &Kafka, written: &[&Written]) {
     let records = (0..PARTITIONS).flat_map(|partition| kafka.read_all(TOPIC, partition));
     let records = records.map(|record| String::from_utf8(record.value).unwrap());
@@ -231,7 +231,7 @@ fn check(kafka: &Kafka, written: &[&Written]) {
 }
 
 #[test]
-fn a_cluster_is_secured_without_a_stop_and_back() {
+fn security_is_enabled_and_disabled_without_downtime() {
     let secrets = Secrets::create();
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
@@ -256,7 +256,7 @@ fn a_cluster_is_secured_without_a_stop_and_back() {
     let both = |node: &mut Node| {
         let (plain, secured) = (node.address(), secured_at(node.id));
         listen(node, &format!("PLAINTEXT://{plain},SASL_SSL://{secured}"));
-        // Nobody who has not logged in has any rights, once ACLs count.
+        // Unauthenticated clients would have no permissions if ACLs were enforced.
         node.set_flag("authorizer", "audit");
     };
     let only_secured = |node: &mut Node| {
@@ -279,7 +279,7 @@ fn a_cluster_is_secured_without_a_stop_and_back() {
     let writer = Writer::start("plain", &plain, folder);
     let reader = Reader::start("plain-readers", &plain, folder);
     roll(&mut cluster, 1..=1, &plain, both);
-    // Clients may move over before all brokers have the new listener, and wait for them.
+    // Clients may switch before all brokers have the new listener; they wait for those brokers.
     let secured_writer = Writer::start("secured", &secured, folder);
     let secured_reader = Reader::start("secured-readers", &secured, folder);
     roll(&mut cluster, 2..=3, &plain, both);
@@ -306,7 +306,7 @@ fn a_cluster_is_secured_without_a_stop_and_back() {
 }
 
 #[test]
-fn clients_are_told_addresses_of_the_listener_that_they_came_in_by() {
+fn clients_get_the_advertised_addresses_of_their_own_listener() {
     let mut cluster = Cluster::start_with(1, &[]);
     cluster.kafka().create(TOPIC, 1, &[]);
     let node = cluster.node_mut(1);

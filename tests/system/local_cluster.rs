@@ -154,7 +154,7 @@ fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 #[test]
-fn a_newcomers_first_session_works_and_the_next_start_takes_up_its_data() {
+fn the_quick_start_works_and_a_restart_keeps_its_data() {
     let local = Local::new();
     local.up();
     succeeds(&local.client(&["topic", "create", "orders", "--partitions", "6"], ""));
@@ -243,7 +243,7 @@ fn supervised(local: &Local) -> Child {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    // Until then, it gives up when a broker ends.
+    // Before this message, the supervisor gives up if a broker exits.
     wait_until("three brokers", || {
         let printed = std::fs::read_to_string(&printed).unwrap();
         printed.contains("Press Ctrl-C to stop")
@@ -266,10 +266,10 @@ fn ctrl_c_stops_every_broker_and_a_killed_supervisor_leaves_none_behind() {
 }
 
 #[test]
-fn a_broker_that_is_killed_is_started_again() {
+fn a_killed_broker_is_restarted() {
     let local = Local::new();
     let mut supervisor = supervised(&local);
-    // A broker that ends right after its start is not restarted, so the test waits.
+    // A broker that exits right after its start is not restarted, so the test waits.
     std::thread::sleep(Duration::from_secs(10));
     let before = local.pids();
     local.kill(2);
@@ -306,11 +306,11 @@ fn up_starts_the_brokers_that_have_died_and_leaves_the_others_alone() {
 }
 
 #[test]
-fn up_has_the_one_that_runs_start_a_broker_that_stays_down() {
+fn up_makes_a_running_supervisor_restart_a_dead_broker() {
     let local = Local::new();
     let mut supervisor = supervised(&local);
     let before = local.pids();
-    // So soon after its start, it is not started again by itself.
+    // A broker that dies this soon after its start is not restarted automatically.
     local.kill(2);
     wait_until("the broker's end", || !is_alive(before[1]));
     succeeds(&drave(&["up", "--data", &local.data()], ""));
@@ -321,7 +321,6 @@ fn up_has_the_one_that_runs_start_a_broker_that_stays_down() {
     wait_until("the brokers' end", || !now.iter().any(|pid| is_alive(*pid)));
 }
 
-/// Idempotence and order of our own client through a failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn our_producer_sends_every_record_once_and_in_order_while_a_leader_dies() {
     const RECORDS: usize = 30_000;
@@ -389,7 +388,7 @@ async fn our_producer_sends_every_record_once_and_in_order_while_a_leader_dies()
 }
 
 #[test]
-fn a_cluster_in_the_background_runs_on_when_nobody_reads_that_it_is_up() {
+fn a_detached_cluster_keeps_running_when_its_output_is_not_read() {
     let local = Local::new();
     let port = local.base_port.to_string();
     let mut process = Command::new(cluster::drave())

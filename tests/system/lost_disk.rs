@@ -1,6 +1,6 @@
-//! Brokers that lose their disks: each is started again with the same configuration and an empty data
-//! directory, and the others rebuild it, in every group. Records that were only on the lost disk are reported
-//! as lost.
+//! Brokers that lose their disks restart with the same configuration and an empty data directory,
+//! and the other brokers rebuild all their replicas. Records that were only on the lost disk are
+//! reported as lost.
 
 mod copied;
 mod in_sync;
@@ -46,7 +46,7 @@ impl Writer {
         }
     }
 
-    /// Sends a record until it is acknowledged. Idempotence makes it one record.
+    /// Sends a record until it is acknowledged. Idempotence prevents duplicates.
     fn write(&mut self, kafka: &Kafka, padding: usize) {
         let offset = self.values.len();
         let value = format!(
@@ -131,7 +131,7 @@ fn synced_offset(watermark: &Path) -> Option<u32> {
 }
 
 #[test]
-fn brokers_that_lose_their_disks_one_after_another_hold_everything_again() {
+fn brokers_that_lose_their_disks_in_turn_are_fully_rebuilt() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create(TOPIC, PARTITIONS, &[]);
@@ -158,7 +158,8 @@ fn brokers_that_lose_their_disks_one_after_another_hold_everything_again() {
         "nothing was missing"
     );
 
-    // Broker 1 is the founder that would form a new cluster. Its new disk is lost at once too.
+    // Broker 1 is the initial voter that would form a new cluster. It also loses its new disk
+    // immediately.
     let first = lose_disk(&mut cluster, 1);
     write(&kafka, 10);
     (0..40).for_each(|_| trimmed.write(&kafka, TRIMMED_BYTES));
@@ -221,10 +222,10 @@ fn brokers_that_lose_their_disks_one_after_another_hold_everything_again() {
     }
 }
 
-/// The metadata named another directory of this broker meanwhile, which must not make it erase the replicas
-/// on the old one.
+/// The metadata named another directory of this broker in the meantime. That must not make the
+/// broker erase the replicas on the old disk.
 #[test]
-fn an_old_disk_that_is_put_back_is_taken_up_as_it_is() {
+fn a_reattached_old_disk_is_used_with_its_replicas() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 3, &[]);
@@ -258,7 +259,7 @@ fn an_old_disk_that_is_put_back_is_taken_up_as_it_is() {
 }
 
 #[test]
-fn what_was_on_one_disk_only_is_not_made_up() {
+fn a_partition_whose_only_replica_is_lost_is_not_recreated_empty() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     assert_eq!(kafka.try_create("single", 3, 1, &[]).0, code::NONE);
@@ -313,7 +314,7 @@ fn what_was_on_one_disk_only_is_not_made_up() {
     // Topics created while it was down are complete.
     let produced = kafka.produce("comes", 0, Batch::of(&[("k", "v")]).encode());
     assert_eq!(produced.error_code, code::NONE);
-    // The documented solution.
+    // Apply the documented remedy.
     kafka.delete("single");
     assert_eq!(kafka.try_create("single", 3, 1, &[]).0, code::NONE);
     kafka.wait_leaders("single", 3);
@@ -325,7 +326,7 @@ fn what_was_on_one_disk_only_is_not_made_up() {
 }
 
 #[test]
-fn a_broker_that_lost_what_it_had_synced_does_not_start_until_its_directory_is_removed() {
+fn a_broker_that_lost_synced_data_does_not_start_until_its_directory_is_removed() {
     let mut cluster = Cluster::start_with(3, &["--on-damage=stop"]);
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 3, &[]);

@@ -1,5 +1,5 @@
-//! Who votes about a cluster's metadata, who belongs to the cluster, and where its brokers are, is the
-//! cluster's own knowledge: a configuration only helps to find it.
+//! The cluster itself stores its metadata voters, its members and their addresses. A broker's
+//! configuration is only used to find the cluster.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -83,7 +83,7 @@ fn creates(cluster: &Cluster, without: i32, topic: &str) {
 }
 
 #[test]
-fn a_broker_that_is_told_of_fewer_others_changes_nobodys_vote() {
+fn a_broker_with_fewer_configured_peers_does_not_change_the_voters() {
     let mut cluster = Cluster::start();
     let all = cluster.node(3).flag("peers");
     let fewer: Vec<&str> = all
@@ -129,7 +129,7 @@ fn a_broker_that_is_told_of_fewer_others_changes_nobodys_vote() {
 }
 
 #[test]
-fn a_fourth_broker_comes_votes_goes_and_is_forgotten() {
+fn a_fourth_broker_joins_votes_and_is_removed_and_forgotten() {
     let mut cluster = Cluster::start();
     let command = |cluster: &Cluster, command: &str, id: i32| cluster_command(cluster, command, id);
     let refused = |cluster: &Cluster, name: &str, id: i32, why: &str| {
@@ -174,7 +174,7 @@ fn a_fourth_broker_comes_votes_goes_and_is_forgotten() {
     cluster.node_mut(3).kill();
     refused(&cluster, "remove-voter", 2, "only 1 of 2 voters are up");
     refused(&cluster, "forget-broker", 3, "still holds");
-    // What would cost a majority has an exit code of its own, and says what would help.
+    // A change that would lose the majority has its own exit code, and suggests a remedy.
     for (name, id, code, helps) in [
         ("remove-voter", "2", 4, "start a voter that is down"),
         ("remove", "2", 4, "start or remove broker 3 first"),
@@ -197,7 +197,7 @@ fn a_fourth_broker_comes_votes_goes_and_is_forgotten() {
 }
 
 #[test]
-fn founders_wait_until_all_are_there_and_say_for_whom() {
+fn initial_voters_wait_for_each_other_and_report_the_missing_brokers() {
     let mut cluster = Cluster::start();
     for node in cluster.nodes_mut() {
         node.kill();
@@ -218,7 +218,7 @@ fn founders_wait_until_all_are_there_and_say_for_whom() {
         (&health["ready"], &health["cluster_id"]),
         (&false.into(), &Value::Null)
     );
-    // Not that the config is wrong, which a client would believe.
+    // The error must not be INVALID_CONFIG, which a client would take as final.
     let compacted = CreatableTopicConfig::default()
         .with_name(text("cleanup.policy"))
         .with_value(Some(text("compact")));
@@ -238,7 +238,7 @@ fn founders_wait_until_all_are_there_and_say_for_whom() {
 }
 
 #[test]
-fn every_advertised_version_of_the_member_apis_is_answered() {
+fn every_advertised_version_of_the_member_apis_works() {
     let cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     let apis = kafka.any(0, &ApiVersionsRequest::default());
@@ -284,14 +284,14 @@ fn every_advertised_version_of_the_member_apis_is_answered() {
 }
 
 #[test]
-fn brokers_that_come_back_elsewhere_are_found_without_a_restart_of_the_others() {
+fn brokers_with_new_addresses_are_found_without_restarting_the_others() {
     let network = match Network::new(5, 0) {
         Ok(network) => network,
         Err(why) => return skipped("brokers that move", &why.to_string()),
     };
     let mut cluster = Cluster::start_in(&network, 3, &[]);
     cluster.kafka().create("kept", 3, &[]);
-    // First with its disk, then with an empty one.
+    // The broker returns first with its disk, then with an empty one.
     for (elsewhere, is_lost) in [(4, false), (5, true)] {
         cluster.node_mut(3).kill();
         if is_lost {
@@ -311,7 +311,7 @@ fn brokers_that_come_back_elsewhere_are_found_without_a_restart_of_the_others() 
             let reaches_all = health["brokers_dead"] == serde_json::json!([]);
             (there && health["ready"] == true && reaches_all && is_healthy(&cluster)).then_some(())
         });
-        // Its replicas and its vote are needed again.
+        // Now the moved broker's replicas and vote are needed.
         cluster.node_mut(1).kill();
         creates(&cluster, 1, &format!("at-{elsewhere}"));
         let kafka = Kafka::new(&cluster.bootstrap_without(1));
@@ -347,7 +347,7 @@ fn brokers_that_moved_one_after_the_other_find_each_other_after_a_power_cut() {
 }
 
 #[test]
-fn voters_that_no_configuration_names_are_found_after_a_power_cut_until_they_are_forgotten() {
+fn unconfigured_voters_are_found_after_a_power_cut_until_they_are_forgotten() {
     let mut cluster = Cluster::start();
     assert_eq!(cluster.add(1), 4);
     let (done, printed) = cluster_command(&cluster, "add-voter", 4);

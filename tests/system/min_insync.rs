@@ -1,4 +1,5 @@
-//! `min.insync.replicas` above a majority: so many replicas have a record before it is acknowledged or read.
+//! With `min.insync.replicas` above a majority, that many replicas have a record before it is
+//! acknowledged or read.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ fn start() -> Cluster {
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 1, &[("min.insync.replicas", "3")]);
     wait_in_sync(&cluster.addresses(), &[TOPIC]);
-    // One leader for all requests of a test.
+    // All requests of a test must go to the same leader.
     eventually("the preferred leader", || {
         let metadata = kafka.metadata(&[TOPIC]).ok()?;
         let partition = &metadata.topics[0].partitions[0];
@@ -46,7 +47,7 @@ fn append(kafka: &Kafka, value: &str) -> i64 {
     answer.base_offset
 }
 
-/// A broker that does not lead the topic's only partition, and clients of the others.
+/// Returns a follower of the topic's only partition, and a client of the other brokers.
 fn follower(cluster: &Cluster) -> (u32, Kafka) {
     let leader = cluster.kafka().leaders(TOPIC).expect("metadata")[&0];
     let follower = (1..=3).find(|id| *id != leader).expect("a follower");
@@ -67,12 +68,12 @@ fn a_record_is_acknowledged_and_read_only_when_all_three_replicas_have_it() {
         fetch(&mut leader, TOPIC, 0, offset, 1 << 20).expect("Fetch")
     };
     signal("STOP", stopped);
-    // It is still taken for alive, and syncs nothing.
+    // The follower still counts as alive, but syncs nothing.
     let late = produce(&mut leader, TOPIC, 0, record("b")).expect("Produce");
     assert_eq!(late.error_code, code::NOT_ENOUGH_REPLICAS_AFTER_APPEND);
     let next = produce(&mut leader, TOPIC, 0, record("never")).expect("Produce");
     assert_eq!(next.error_code, code::NOT_ENOUGH_REPLICAS);
-    // As in Kafka, acks=1 asks for no replicas, but readers do.
+    // As in Kafka, acks=1 does not wait for replicas, but consumers do.
     let request = produce_request(TOPIC, 0, 1, record("c"));
     let mut one = leader.call(9, &request).expect("Produce").responses;
     let one = one.remove(0).partition_responses.remove(0);
@@ -94,7 +95,7 @@ fn a_record_is_acknowledged_and_read_only_when_all_three_replicas_have_it() {
 }
 
 #[test]
-fn a_new_leader_shows_all_that_the_last_one_has_shown() {
+fn a_new_leader_serves_all_records_that_the_previous_leader_served() {
     let mut cluster = start();
     let kafka = cluster.kafka();
     for round in 1..=3 {
@@ -111,14 +112,14 @@ fn a_new_leader_shows_all_that_the_last_one_has_shown() {
 }
 
 #[test]
-fn a_new_leader_withholds_what_the_last_one_has_withheld() {
+fn a_new_leader_hides_records_above_the_previous_high_watermark() {
     let mut cluster = start();
     let kafka = cluster.kafka();
     assert_eq!(append(&kafka, "a"), 0);
     let first = kafka.leaders(TOPIC).expect("metadata")[&0];
     let behind = (1..=3).find(|id| *id != first).expect("a follower");
     cluster.node_mut(behind).kill();
-    // Two replicas have it, and it is not shown.
+    // Two replicas have the record, so it is not visible.
     let request = produce_request(TOPIC, 0, 1, record("b"));
     eventually("acks=1 to be taken", || {
         let mut leader = kafka.leader(TOPIC, 0).ok()?;
@@ -135,7 +136,7 @@ fn a_new_leader_withholds_what_the_last_one_has_withheld() {
         let led = others.leaders(TOPIC).ok()?.get(&0).copied();
         led.filter(|leader| *leader > 0 && *leader != first)
     });
-    // Again two have it, and nobody knows of the third.
+    // Two replicas have the record again, and the state of the third is unknown.
     let mut leader = others.leader(TOPIC, 0).expect("a leader");
     for offset in [0, 1, 2].repeat(10) {
         assert_eq!(others.end(TOPIC, 0), 1);
@@ -152,7 +153,7 @@ fn a_new_leader_withholds_what_the_last_one_has_withheld() {
 }
 
 #[test]
-fn every_leader_withholds_it_while_the_third_replica_is_away() {
+fn no_leader_exposes_a_record_while_the_third_replica_is_down() {
     let mut cluster = start();
     let kafka = cluster.kafka();
     assert_eq!(append(&kafka, "a"), 0);
@@ -167,10 +168,10 @@ fn every_leader_withholds_it_while_the_third_replica_is_away() {
         let answer = answer.remove(0).partition_responses.remove(0);
         (answer.error_code == code::NONE).then_some(())
     });
-    // After a second the log says so.
+    // The high watermark is recorded in the log after 1 s.
     std::thread::sleep(Duration::from_secs(4));
     for _ in 0..3 {
-        // Nobody's memory has it then.
+        // The restarts clear the high watermark from the brokers' memory.
         let former = leader();
         cluster.node_mut(former).kill();
         cluster.node_mut(former).start();
@@ -187,7 +188,7 @@ fn every_leader_withholds_it_while_the_third_replica_is_away() {
 }
 
 #[test]
-fn a_transaction_ends_while_a_replica_is_away_and_is_read_when_that_is_back() {
+fn a_transaction_ends_while_a_replica_is_down_and_is_visible_when_it_returns() {
     let cluster = start();
     let (stopped, kafka) = follower(&cluster);
     let stable_end = || {

@@ -1,4 +1,4 @@
-//! Partitions move to other brokers while clients write and read them.
+//! Partitions are reassigned while clients write and read them.
 
 use std::process::Command;
 use std::time::Duration;
@@ -41,7 +41,7 @@ fn check_placed(kafka: &Kafka, on: &[i32]) {
 }
 
 #[test]
-fn partitions_move_there_and_back_under_writers() {
+fn partitions_are_reassigned_and_return_while_producers_write() {
     let (cluster, kafka) = cluster();
     let mut writers = Writers::with_pauses(TOPIC, Duration::from_millis(2));
     (0..PARTITIONS).for_each(|partition| writers.follow(&cluster.bootstrap(), partition));
@@ -64,7 +64,7 @@ fn partitions_move_there_and_back_under_writers() {
 }
 
 #[test]
-fn a_move_is_refused_listed_and_cancelled_as_at_kafka() {
+fn reassignments_are_validated_listed_and_cancelled_as_in_kafka() {
     let (mut cluster, kafka) = cluster();
     const NO_REASSIGNMENT: i16 = 85;
     const INVALID_ASSIGNMENT: i16 = 39;
@@ -85,7 +85,7 @@ fn a_move_is_refused_listed_and_cancelled_as_at_kafka() {
         refused,
         [NO_REASSIGNMENT, invalid, invalid, invalid, unknown]
     );
-    // A dead target holds the move up, and nothing else.
+    // A dead target blocks only the reassignment.
     cluster.node_mut(5).kill();
     let kafka = Kafka::new(&cluster.bootstrap_without(5));
     start_move(&kafka, TOPIC, 2, &[4, 5, 3]);
@@ -124,7 +124,7 @@ fn a_move_is_refused_listed_and_cancelled_as_at_kafka() {
     assert!(ledger::check(&kafka, TOPIC, &writers.stop()) > 0);
 }
 
-/// Records of a partition that take some time to copy.
+/// Fills a partition with enough records that copying takes noticeable time.
 pub(crate) fn fill(kafka: &Kafka, partition: i32, batches: u64) {
     for number in 0..batches {
         let value = noise(number, 500_000);
@@ -139,7 +139,7 @@ pub(crate) fn fill(kafka: &Kafka, partition: i32, batches: u64) {
 pub(crate) const FILLED: &str = "filled";
 
 #[test]
-fn brokers_that_die_in_the_middle_of_a_move_cost_nothing() {
+fn killing_brokers_during_a_reassignment_loses_no_records() {
     let mut cluster = Cluster::start_with(5, &[]);
     let kafka = cluster.kafka();
     kafka.create(FILLED, 2, &[]);
@@ -174,7 +174,7 @@ fn brokers_that_die_in_the_middle_of_a_move_cost_nothing() {
         let replicas: Vec<i32> = shown.replica_nodes.iter().map(|it| it.0).collect();
         assert_eq!(replicas, [4, 5, 3]);
     }
-    // The records before those of the writers are of another kind.
+    // The records that precede those of the writers have another format.
     for ledger in &ledgers {
         let records = kafka.read_all(FILLED, ledger.partition);
         let (filled, written) = records.split_at(16);
@@ -195,7 +195,7 @@ fn brokers_that_die_in_the_middle_of_a_move_cost_nothing() {
 }
 
 #[test]
-fn a_move_that_is_cancelled_while_it_copies_leaves_the_replicas_where_they_were() {
+fn cancelling_a_reassignment_during_the_copy_keeps_the_original_replicas() {
     let cluster = Cluster::start_with(6, &[]);
     let kafka = cluster.kafka();
     kafka.create(FILLED, 2, &[]);
@@ -225,7 +225,7 @@ fn a_move_that_is_cancelled_while_it_copies_leaves_the_replicas_where_they_were(
 }
 
 #[test]
-fn a_compacted_topic_moves_with_what_is_left_of_it() {
+fn a_compacted_topic_is_reassigned_with_its_remaining_records() {
     let cluster = Cluster::start_with(5, &["--log-cleaner-backoff-ms=50"]);
     let kafka = cluster.kafka();
     let compacted = [
@@ -253,7 +253,7 @@ fn a_compacted_topic_moves_with_what_is_left_of_it() {
     writers[0].check(&kafka);
 }
 
-/// What `drave topic reassign --status` prints.
+/// The output of `drave topic reassign --status`.
 fn status(cluster: &Cluster, topic: &str, without: i32) -> Value {
     let output = Command::new(cluster::drave())
         .args(["topic", "reassign", topic, "--status", "--output", "json"])
@@ -265,7 +265,7 @@ fn status(cluster: &Cluster, topic: &str, without: i32) -> Value {
 }
 
 #[test]
-fn a_target_that_is_full_or_dead_is_named() {
+fn a_full_or_dead_reassignment_target_is_reported() {
     let (mut cluster, kafka) = cluster();
     fill_small(&kafka);
     cluster.node_mut(5).terminate();
@@ -291,7 +291,7 @@ fn a_target_that_is_full_or_dead_is_named() {
     wait_moved(&kafka, TOPIC);
 }
 
-/// More than a broker without room takes.
+/// Writes more than a broker with a full disk accepts.
 fn fill_small(kafka: &Kafka) {
     let batch = Batch::of(&[("k", &noise(1, 100_000))]).encode();
     assert_eq!(kafka.produce(TOPIC, 0, batch).error_code, code::NONE);

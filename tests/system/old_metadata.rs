@@ -19,9 +19,9 @@ use crate::moves::{FILLED, fill};
 use crate::share_groups::Caller;
 use crate::topics::configs::alter;
 
-/// After this time a broker has noted on its disk that a change of the metadata is committed.
+/// Time for a broker to persist that a metadata change is committed.
 const NOTED: Duration = Duration::from_secs(2);
-/// The timestamp by which ListOffsets asks for the log start offset.
+/// The ListOffsets timestamp for the log start offset.
 const EARLIEST: i64 = -2;
 /// Time for a broker to act.
 const A_WHILE: Duration = Duration::from_secs(4);
@@ -38,7 +38,7 @@ fn start(cluster: &mut Cluster, brokers: &[i32]) {
     }
 }
 
-/// Waits until a broker leads the one partition. Without a controller only its metrics tell.
+/// Waits until a broker leads the only partition. Without a controller, only its metrics show that.
 fn wait_leading(cluster: &Cluster, broker: i32) {
     let node = cluster.node(broker);
     eventually("it to listen", || TcpStream::connect(node.http()).ok());
@@ -58,7 +58,7 @@ fn remove_voter(cluster: &Cluster, broker: &str) {
 }
 
 #[test]
-fn a_move_that_was_cancelled_meanwhile_is_not_carried_out() {
+fn a_stale_broker_does_not_complete_a_cancelled_reassignment() {
     const BATCHES: u64 = 8;
     let mut cluster = Cluster::start_with(5, &[]);
     remove_voter(&cluster, "4");
@@ -69,7 +69,8 @@ fn a_move_that_was_cancelled_meanwhile_is_not_carried_out() {
     wait_moved(&kafka, FILLED);
     fill(&kafka, 0, BATCHES);
 
-    // Brokers 3 and 4 know a move that has begun, and could end at once if the partition had a leader.
+    // Brokers 3 and 4 know of a started reassignment, which could complete at once if the partition
+    // had a leader.
     throttle(&kafka, FILLED, 100_000);
     start_move(&kafka, FILLED, 1, &[3, 4]);
     eventually("a part of the log to be copied", || {
@@ -83,10 +84,11 @@ fn a_move_that_was_cancelled_meanwhile_is_not_carried_out() {
 
     start(&mut cluster, &[2, 5]);
     assert_eq!(try_move(&kafka, FILLED, &[(0, None)]), [code::NONE]);
-    // It is listed no more, and ends when the partition has a leader.
+    // The cancelled reassignment is no longer listed, and ends when the partition has a leader.
     sleep(A_WHILE);
 
-    // Broker 3 is the preferred leader. Were 4 to get its vote now, it would take it along when it erases its replica.
+    // Broker 3 is the preferred leader. If broker 4 became a voter now, its vote would be lost when
+    // it erases its replica.
     stop(&mut cluster, &[1, 2]);
     start(&mut cluster, &[3, 4]);
     wait_leading(&cluster, 3);
@@ -104,7 +106,7 @@ fn a_move_that_was_cancelled_meanwhile_is_not_carried_out() {
 }
 
 #[test]
-fn records_are_not_deleted_by_a_retention_that_was_raised_meanwhile() {
+fn a_restarted_broker_deletes_no_records_by_a_stale_retention_config() {
     const TOPIC: &str = "kept";
     let mut cluster = Cluster::start();
     let kafka = Kafka::new(&cluster.address(1));
@@ -112,7 +114,7 @@ fn records_are_not_deleted_by_a_retention_that_was_raised_meanwhile() {
     assert_eq!(created, code::NONE, "{why}");
     start_move(&kafka, TOPIC, 1, &[3]);
     wait_moved(&kafka, TOPIC);
-    // A broker that has just started looks for old records after half a minute.
+    // A broker runs its first retention check 30 s after startup.
     stop(&mut cluster, &[3]);
     start(&mut cluster, &[3]);
     cluster.wait_ready();
@@ -133,7 +135,7 @@ fn records_are_not_deleted_by_a_retention_that_was_raised_meanwhile() {
 }
 
 #[test]
-fn a_share_group_does_not_begin_where_it_would_have_before() {
+fn a_share_group_does_not_start_at_an_offset_from_a_stale_config() {
     const TOPIC: &str = "shared";
     let mut cluster = Cluster::start();
     let kafka = Kafka::new(&cluster.address(1));
@@ -193,7 +195,7 @@ fn wait_for_retention(kafka: &Kafka) {
 }
 
 #[test]
-fn a_paused_broker_deletes_nothing_by_a_retention_that_was_raised_meanwhile() {
+fn a_paused_broker_deletes_no_records_by_a_stale_retention_config() {
     const TOPIC: &str = "kept";
     const RETENTION: Duration = Duration::from_secs(8);
     let cluster = Cluster::start_with(3, &["--log-retention-check-interval-ms=200"]);

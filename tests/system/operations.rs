@@ -53,7 +53,7 @@ fn start(node: usize, folder: &Path) -> Broker {
 }
 
 #[tokio::test]
-async fn three_brokers_start_from_the_files_in_the_documents_and_take_records() {
+async fn three_brokers_start_from_the_documented_configs_and_accept_records() {
     let folder = tempfile::tempdir().unwrap();
     let mut brokers: Vec<Broker> = (1..=3).map(|node| start(node, folder.path())).collect();
     let cluster = Cluster::new(BOOTSTRAP, "test");
@@ -157,7 +157,7 @@ fn refused(arguments: &[&str]) -> String {
 }
 
 #[test]
-fn a_broker_that_can_not_start_says_why_in_one_line_and_touches_nothing() {
+fn a_broker_that_cannot_start_prints_a_one_line_error_and_changes_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let data = data.to_str().unwrap();
@@ -199,7 +199,7 @@ fn a_broker_that_can_not_start_says_why_in_one_line_and_touches_nothing() {
     );
 }
 
-/// The tables of the manual, from the code. `DRAVE_UPDATE_DOCS=1` writes them.
+/// The manual's tables are generated from the code. `DRAVE_UPDATE_DOCS=1` rewrites them.
 #[test]
 fn the_manual_lists_every_setting_topic_config_and_series() {
     let tables = [
@@ -302,7 +302,7 @@ fn series_table() -> String {
     table
 }
 
-/// What `/metrics` of a broker says: values by name and labels, as they are written.
+/// Returns a broker's `/metrics` values, keyed by name and labels as printed.
 fn scrape(node: &cluster::Node) -> HashMap<String, f64> {
     let mut flags = node.flags().iter();
     let address = flags.find_map(|flag| flag.strip_prefix("--http-listen="));
@@ -337,7 +337,7 @@ fn scrape(node: &cluster::Node) -> HashMap<String, f64> {
 }
 
 #[tokio::test]
-async fn metrics_tell_what_was_produced_and_where_it_is() {
+async fn metrics_report_produced_records_and_their_replicas() {
     let brokers = cluster::Cluster::start_with(3, &["--num-partitions=3"]);
     let scrape_all = || {
         (1..=3)

@@ -1,4 +1,4 @@
-//! Connections between brokers are secured, and made plaintext again, by restarting one broker after the other.
+//! Rolling restarts enable and disable TLS between brokers.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ fn made(arguments: &[&str]) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// An authority, and a certificate for each of three brokers.
+/// Creates a CA, and a certificate for each of three brokers.
 fn certificates(folder: &Path) {
     let folder = folder.display().to_string();
     made(&["ca", "--out", &folder]);
@@ -66,7 +66,7 @@ fn wait_plaintext(cluster: &Cluster, connections: u32) {
 }
 
 #[test]
-fn a_running_cluster_is_secured_by_restarts_and_back_and_loses_nothing() {
+fn rolling_restarts_enable_and_disable_peer_tls_without_losing_records() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     let folder = cluster.dir().join("certs");
@@ -85,7 +85,7 @@ fn a_running_cluster_is_secured_by_restarts_and_back_and_loses_nothing() {
     roll(&mut cluster, |node| node.remove_flag(OPTIONAL));
     wait_plaintext(&cluster, 0);
 
-    // A broker that has lost its settings stays out.
+    // A broker that has lost its TLS settings cannot join.
     cluster.node_mut(3).kill();
     let flags = [KEY, TRUSTED].map(|name| (name, cluster.node(3).flag(name)));
     for (name, _) in &flags {
@@ -116,7 +116,7 @@ fn a_running_cluster_is_secured_by_restarts_and_back_and_loses_nothing() {
 }
 
 #[test]
-fn certificates_are_made_for_their_owner_alone_and_never_twice() {
+fn certificate_files_are_private_and_never_overwritten() {
     let folder = tempfile::tempdir().expect("a folder");
     certificates(folder.path());
     let files = ["ca.pem", "ca.key", "broker-1.pem"].map(|name| folder.path().join(name));
@@ -143,7 +143,7 @@ fn certificates_are_made_for_their_owner_alone_and_never_twice() {
 }
 
 #[test]
-fn a_renewed_certificate_has_the_names_of_the_last_one() {
+fn a_renewed_certificate_keeps_its_names() {
     let folder = tempfile::tempdir().expect("a folder");
     let directory = folder.path().display().to_string();
     made(&["ca", "--out", &directory]);
@@ -172,7 +172,7 @@ fn a_renewed_certificate_has_the_names_of_the_last_one() {
     made(&["renew", "--ca", &directory, &files[0], &files[1]]);
     assert_eq!(files.each_ref().map(named), before);
     assert!(before[0].contains("URI:drave:broker/1"), "{}", before[0]);
-    // Nothing is replaced if one of them is not to be renewed.
+    // No file is replaced if any of the certificates cannot be renewed.
     let renewed = files.each_ref().map(read);
     let authority = format!("{directory}/ca.pem");
     made(&["revoke", "--ca", &directory, &files[1]]);
@@ -184,7 +184,7 @@ fn a_renewed_certificate_has_the_names_of_the_last_one() {
     for (file, key) in files.iter().zip(&keys) {
         let first = |pem: &str| pem.split("-----END").next().map(str::to_owned);
         assert_ne!(first(&read(file)), first(key), "another key");
-        // For ten months at least, and not for a second year.
+        // The certificate is valid for at least 10 months, but not for a second year.
         for (seconds, is_enough) in [(26_000_000, true), (32_000_000, false)] {
             let check = ["-noout", "-in", file, "-checkend", &seconds.to_string()];
             let checked = Command::new("openssl").arg("x509").args(check).output();

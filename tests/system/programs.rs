@@ -1,11 +1,12 @@
-//! A program that is built on Kafka, unmodified: the quickest of tests/programs/, which `make programs` runs all.
+//! An unmodified Kafka application: the quickest test in tests/programs/. `make programs` runs all
+//! of them.
 
 use std::path::Path;
 use std::process::Command;
 
 use crate::cluster;
 
-/// Has two instances of Kafka Streams count words, kills them, and goes on with one.
+/// Runs a word count on two Kafka Streams instances, kills them, and continues with one.
 fn count_words(protocol: &str) {
     let run = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/programs/run");
     let output = Command::new(run)
@@ -24,11 +25,11 @@ fn count_words(protocol: &str) {
 }
 
 #[test]
-fn kafka_streams_counts_once_what_it_counted_when_it_was_killed() {
+fn kafka_streams_counts_exactly_once_across_a_kill() {
     count_words("classic");
 }
 
 #[test]
-fn so_it_does_in_a_streams_group() {
+fn kafka_streams_counts_exactly_once_across_a_kill_in_a_streams_group() {
     count_words("streams");
 }

@@ -1,4 +1,5 @@
-//! Quotas of clients, by Kafka's rules: what holds here holds for a real Kafka too (`DRAVE_TEST_BOOTSTRAP`).
+//! Client quotas follow Kafka's rules. These tests also pass against Kafka
+//! (`DRAVE_TEST_BOOTSTRAP`).
 
 use std::process::Command;
 use std::thread;
@@ -20,7 +21,7 @@ use crate::cluster::{self, Target};
 
 const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
 
-/// Sets quotas of a client id, and waits until they hold.
+/// Sets quotas of a client id, and waits until they are in effect.
 fn limit(kafka: &Kafka, client_id: &str, quotas: &[(&str, f64)]) {
     let entity = EntityData::default()
         .with_entity_type(text("client-id"))
@@ -66,7 +67,7 @@ fn produce_for(time: Duration, mut wire: Wire, topic: &str) -> (f64, i32) {
 }
 
 #[test]
-fn a_producer_keeps_to_its_quota_and_others_are_not_slowed() {
+fn a_producer_is_throttled_to_its_quota_without_slowing_other_clients() {
     let kafka = cluster::shared().kafka();
     let topic = format!("quota-to-write-{}", batch::now_ms());
     kafka.create(&topic, 1, &[]);
@@ -138,7 +139,7 @@ fn a_consumer_above_its_quota_gets_no_records_until_it_has_waited() {
 }
 
 #[test]
-fn topics_are_refused_to_clients_that_know_the_error_and_delay_the_others() {
+fn the_mutation_quota_rejects_new_clients_and_throttles_old_clients() {
     let kafka = cluster::shared().kafka();
     let name = format!("quota-{}", batch::now_ms());
     // The first request exceeds this quota for 17 s.

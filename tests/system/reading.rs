@@ -13,7 +13,7 @@ fn one(value: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_fetch_brings_whole_batches_and_at_least_one() {
+fn a_fetch_returns_whole_batches_and_at_least_one() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let topic = format!("fetched-{}", batch::now_ms());
@@ -65,7 +65,7 @@ fn a_fetch_brings_whole_batches_and_at_least_one() {
 }
 
 #[test]
-fn a_fetch_at_the_end_waits_for_what_comes_and_no_longer() {
+fn a_fetch_at_the_log_end_waits_only_until_records_arrive() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let topic = format!("awaited-{}", batch::now_ms());
@@ -111,7 +111,7 @@ fn a_fetch_at_the_end_waits_for_what_comes_and_no_longer() {
 }
 
 #[test]
-fn answers_come_in_the_order_of_requests_and_acks_0_gets_none() {
+fn responses_are_in_request_order_and_acks_0_gets_none() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let topic = format!("ordered-{}", batch::now_ms());

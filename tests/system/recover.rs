@@ -1,4 +1,5 @@
-//! `drave recover`: a survivor goes on alone when a majority of a group's replicas is lost for good.
+//! `drave recover`: a survivor continues alone when a majority of a group's replicas is permanently
+//! lost.
 
 use std::fs;
 use std::process::{Command, Output};
@@ -34,7 +35,7 @@ fn write_all(kafka: &Kafka, topic: &str, value: &str) {
 }
 
 #[test]
-fn of_two_replicas_the_one_that_is_left_goes_on_when_it_is_told_to() {
+fn the_survivor_of_two_replicas_continues_after_recover() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     let (error, message) = kafka.try_create("two", PARTITIONS, 2, &[]);
@@ -75,7 +76,7 @@ fn of_two_replicas_the_one_that_is_left_goes_on_when_it_is_told_to() {
 }
 
 #[test]
-fn one_of_three_brokers_goes_on_with_the_whole_cluster() {
+fn one_of_three_brokers_recovers_the_whole_cluster() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create("all", PARTITIONS, &[]);
@@ -117,7 +118,7 @@ fn one_of_three_brokers_goes_on_with_the_whole_cluster() {
 }
 
 #[test]
-fn consumer_groups_begin_anew_when_every_disk_with_them_is_lost() {
+fn consumer_groups_restart_empty_when_all_coordinator_disks_are_lost() {
     let mut cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     kafka.create("read", 1, &[]);
@@ -132,7 +133,7 @@ fn consumer_groups_begin_anew_when_every_disk_with_them_is_lost() {
     };
     for id in ["2", "3"] {
         cluster.add(1);
-        // It votes, and has no replicas.
+        // This broker is a voter without replicas.
         run(&cluster, &["cluster", "drain", id]);
         run(&cluster, &["cluster", "add-voter", id]);
     }
@@ -158,7 +159,7 @@ fn consumer_groups_begin_anew_when_every_disk_with_them_is_lost() {
 }
 
 #[test]
-fn a_broker_that_did_not_vote_goes_on_when_the_only_voter_is_lost() {
+fn a_non_voter_recovers_the_cluster_when_the_only_voter_is_lost() {
     let mut cluster = Cluster::start_with(1, &[]);
     cluster.kafka().create("known", 1, &[]);
     cluster.add(1);

@@ -9,7 +9,7 @@ use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::moves::held_bytes;
 use crate::cluster::{self, Cluster};
 
-/// ListOffsets: where the log starts.
+/// The ListOffsets timestamp for the log start offset.
 const EARLIEST: i64 = -2;
 const VALUE_BYTES: usize = 900_000;
 
@@ -32,7 +32,7 @@ fn journal_bytes(data: &Path) -> u64 {
 }
 
 #[test]
-fn a_client_moves_the_start_of_a_log() {
+fn delete_records_advances_the_log_start_offset() {
     let kafka = cluster::shared().kafka();
     let topic = format!("deleted-{}", batch::now_ms());
     kafka.create(&topic, 1, &[]);
@@ -104,7 +104,7 @@ fn records_written_after_the_log_was_emptied_survive_a_restart() {
 }
 
 #[test]
-fn records_go_when_they_are_old() {
+fn records_are_deleted_after_the_retention_time() {
     let cluster = Cluster::start_with(1, &["--log-retention-check-interval-ms=1000"]);
     let kafka = cluster.kafka();
     let topic = "aged";
@@ -121,9 +121,9 @@ fn records_go_when_they_are_old() {
     assert_eq!(kafka.offset(topic, 0, EARLIEST).offset, 1);
 }
 
-/// Somebody writes old records again, and others read them.
+/// A backfill writes records with old timestamps, and consumers need time to read them.
 #[test]
-fn records_that_arrive_old_stay_until_the_next_check() {
+fn records_with_expired_timestamps_stay_until_the_next_retention_check() {
     let cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     kafka.create("backfill", 1, &[("retention.ms", "60000")]);
@@ -136,7 +136,7 @@ fn records_that_arrive_old_stay_until_the_next_check() {
 }
 
 #[test]
-fn a_leader_whose_clock_is_days_ahead_deletes_nothing_fresh() {
+fn a_leader_whose_clock_is_days_ahead_deletes_no_recent_records() {
     let mut cluster = Cluster::start_with(3, &["--log-retention-check-interval-ms=1000"]);
     cluster.node_mut(1).terminate();
     cluster.node_mut(1).set_clock_ahead("+9d");
@@ -169,7 +169,7 @@ fn a_leader_whose_clock_is_days_ahead_deletes_nothing_fresh() {
 /// A replica that was down while the log's beginning was purged starts from a checkpoint, and serves as
 /// leader.
 #[test]
-fn a_log_keeps_its_size_and_a_replica_that_was_down_comes_back_complete() {
+fn retention_limits_the_log_size_and_a_replica_that_was_down_catches_up() {
     const KEPT_BYTES: u64 = 16 << 20;
     const RECORDS: i64 = 170;
     let mut cluster = Cluster::start();

@@ -1,4 +1,4 @@
-//! A right that was taken away is gone at every broker, also at one that has not heard of it.
+//! Every broker enforces a revoked permission, even if it has not received the change yet.
 
 use std::io::Write;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::cluster::kafka::{code, eventually, text, topic_name};
 use crate::cluster::{Cluster, signal};
 use crate::rights::{PASSWORD, log_in, upsertion};
 
-/// Kafka's numbers for creating topics with any name.
+/// Kafka's codes for an ACL that allows creating any topic.
 const TOPIC: i8 = 2;
 const LITERAL: i8 = 3;
 const CREATE: i8 = 5;
@@ -29,7 +29,7 @@ fn creation(topic: &str) -> CreateTopicsRequest {
 }
 
 #[test]
-fn a_broker_that_was_asleep_lets_nobody_use_a_right_that_is_gone() {
+fn a_paused_broker_does_not_honor_a_revoked_permission() {
     let mut password = tempfile::NamedTempFile::new().unwrap();
     password.write_all(PASSWORD.as_bytes()).unwrap();
     let file = format!("--sasl-admin-password-file={}", password.path().display());
@@ -64,7 +64,7 @@ fn a_broker_that_was_asleep_lets_nobody_use_a_right_that_is_gone() {
         .with_operation(CREATE)
         .with_permission_type(ALLOW);
     let taken = DeleteAclsRequest::default().with_filters(vec![filter]);
-    // Each of them in turn, so that one is the controller.
+    // Pause each broker in turn, so that the controller is included.
     for round in 0..6 {
         let asleep = round % 3 + 1;
         let mut other = admin(asleep % 3 + 1);

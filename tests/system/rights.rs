@@ -1,7 +1,8 @@
-//! Who may ask what: each API passes with exactly the ACLs that it needs, and without any of them has the error that it has in Apache
-//! Kafka. What a client may not see looks the same whether it is there or not.
+//! Authorization: each API succeeds with exactly the ACLs that it needs, and returns Apache Kafka's
+//! error if any is missing. Responses do not reveal whether an unauthorized resource exists.
 //!
-//! `tests/system/rights/at-kafka` asks Kafka the same; `DRAVE_RIGHTS_OUTCOMES` names a file for the outcomes of all cases.
+//! `tests/system/rights/at-kafka` runs the same cases against Kafka; `DRAVE_RIGHTS_OUTCOMES` names
+//! a file for the outcomes of all cases.
 
 mod cases;
 mod given;
@@ -30,14 +31,14 @@ use crate::cluster::Cluster;
 use crate::cluster::kafka::{code, eventually, text, topic_name};
 use crate::cluster::wire::Wire;
 
-/// Of all users.
+/// The password of all users.
 pub(crate) const PASSWORD: &str = "secretly";
-/// PBKDF2 of it, with the salt `salt` and 4,096 rounds of HMAC-SHA-256.
+/// PBKDF2 of the password, with the salt `salt` and 4,096 rounds of HMAC-SHA-256.
 const SALTED_PASSWORD: [u8; 32] = [
     0x8d, 0x93, 0xb1, 0xeb, 0x20, 0xc5, 0x76, 0x33, 0xa8, 0xff, 0xf5, 0xd6, 0x35, 0x60, 0xa9, 0xb1,
     0x26, 0x8e, 0xe6, 0x99, 0x4b, 0xae, 0x25, 0xa1, 0x37, 0xd3, 0x61, 0xc4, 0x2f, 0x1e, 0x8a, 0x2d,
 ];
-/// In the order of their numbers, from 3 on.
+/// ACL operations in the order of their codes, starting at 3.
 const OPERATIONS: [&str; 10] = [
     "read",
     "write",
@@ -51,10 +52,10 @@ const OPERATIONS: [&str; 10] = [
     "idempotent-write",
 ];
 
-/// The one of the first row, which only its users have rights to.
+/// The topic of the first row, which only that row's users may access.
 const FOREIGN_TOPIC: &str = "topic-0-";
 
-/// What the requests of a row are about.
+/// The resources that the requests of a row refer to.
 #[derive(Clone, PartialEq)]
 struct Names {
     topic: String,
@@ -65,18 +66,18 @@ struct Names {
     new: String,
 }
 
-/// Asks, and returns the whole answer as text.
+/// Sends a request, and returns the whole response as text.
 type Ask = Box<dyn Fn(&mut Wire, &Names) -> io::Result<String>>;
 
 struct Row {
     api: i16,
     needs: &'static str,
-    /// Asked before by an admin.
+    /// A request that an admin sends first.
     prepare: Option<Ask>,
     ask: Ask,
 }
 
-/// A right that a row needs.
+/// A permission that a row needs.
 #[derive(Clone, Copy)]
 struct Need {
     operation: &'static str,
@@ -85,13 +86,13 @@ struct Need {
     without: Without,
 }
 
-/// What the answer has if a right is missing.
+/// The expected response if a permission is missing.
 #[derive(Clone, Copy)]
 enum Without {
     Error(i16),
-    /// A text, and no error.
+    /// The response contains this text, and no error.
     Text(&'static str),
-    /// Fewer names.
+    /// The response omits names.
     Less,
 }
 
@@ -116,7 +117,7 @@ impl Row {
     }
 }
 
-/// Kafka's error for what may not be done to a resource.
+/// Kafka's authorization error for a resource type.
 fn denied(on: &str) -> i16 {
     match on {
         "group" => 30,
@@ -147,8 +148,8 @@ impl Names {
         }
     }
 
-    /// Other names that look the same to a client without the right: nobody's instead of somebody's, and the other way round. Ids
-    /// stay: who knows one has seen its topic.
+    /// Swaps existing and nonexistent names, which must look the same to a client without the
+    /// permission. Topic ids stay, because a client that knows an id has seen its topic.
     fn disguised(&self, missing: Need, needs: &[Need]) -> Names {
         let absent = |of: &str| {
             let is_free = needs.iter().all(|need| need.on != of);
@@ -171,7 +172,7 @@ impl Names {
     }
 }
 
-/// What can be done to a resource, by its name in the table.
+/// The operations on a resource type, by its name in the table.
 fn operations(on: &str) -> &'static [&'static str] {
     match on {
         "group" => &["read", "describe", "delete"],
@@ -198,13 +199,14 @@ fn operations(on: &str) -> &'static [&'static str] {
 }
 
 impl Need {
-    /// All other operations on the same resource that are not as good: none of them may do in its place.
+    /// The other operations on the same resource that do not imply this one. None of them may
+    /// authorize the request.
     fn weaker(self, row: &Row) -> Vec<Need> {
         const WRITE_TXN_MARKERS: i16 = 27;
         let as_good: &[&str] = match self.operation {
             "describe" => &["read", "write", "delete", "alter"],
             "describe-configs" => &["alter-configs"],
-            // Either will do.
+            // Either operation is sufficient.
             "alter" | "cluster-action" if row.api == WRITE_TXN_MARKERS => {
                 &["alter", "cluster-action"]
             }
@@ -242,7 +244,7 @@ impl Need {
             .with_permission_type(3)
     }
 
-    /// Whether an answer has what one gets to see with the right.
+    /// Whether a response contains the names that the permission reveals.
     fn shows(self, names: &Names, answer: &str) -> bool {
         match self.on {
             "topic" => {
@@ -254,7 +256,7 @@ impl Need {
     }
 }
 
-/// All error codes in an answer.
+/// All error codes in a response.
 fn errors(answer: &str) -> BTreeSet<i16> {
     let codes = answer.split("error_code: ").skip(1).map(|rest| {
         let end = rest.find(|it: char| it != '-' && !it.is_ascii_digit());
@@ -263,7 +265,7 @@ fn errors(answer: &str) -> BTreeSet<i16> {
     codes.filter(|error| *error != code::NONE).collect()
 }
 
-/// Connects a user, by PLAIN.
+/// Connects and authenticates a user with PLAIN.
 pub(crate) fn log_in(address: &str, user: &str) -> io::Result<Wire> {
     let mut wire = Wire::connect(address)?;
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
@@ -279,7 +281,7 @@ pub(crate) fn log_in(address: &str, user: &str) -> io::Result<Wire> {
     }
 }
 
-/// A user who has all rights that a row needs, or all but one.
+/// A user with all permissions that a row needs, or all but one.
 struct Case<'a> {
     user: String,
     row: &'a Row,
@@ -298,7 +300,7 @@ impl fmt::Display for Case<'_> {
 }
 
 impl Case<'_> {
-    /// Says what is wrong with an answer.
+    /// Describes how a response differs from the expected one.
     fn fault(&self, answer: &str) -> Option<String> {
         let found = errors(answer);
         let are_denied = ["topic", "group", "cluster", "transaction"].map(denied);
@@ -329,7 +331,7 @@ impl Case<'_> {
         None
     }
 
-    /// Returns what can be compared of the answer, or what is wrong with it.
+    /// Returns the comparable part of the response, or a description of the mismatch.
     fn check(&self, wire: &mut Wire, tells_nothing: bool) -> Result<String, String> {
         let ask = |wire: &mut Wire, names: &Names| {
             (self.row.ask)(wire, names).map_err(|error| format!("{self}: {error}"))
@@ -358,13 +360,13 @@ impl Case<'_> {
 }
 
 #[test]
-fn every_api_needs_the_acls_that_it_needs_in_kafka() {
+fn every_api_requires_the_same_acls_as_in_kafka() {
     let (own, address, mut admin) = start();
     let rows = rows::rows();
     let mut cases = Vec::new();
     for (number, row) in rows.iter().enumerate() {
         let needs = row.needs();
-        // The user with all of them comes last, since its request may change something.
+        // The user with all permissions comes last, because its request may change state.
         for missing in 0..=needs.len() {
             cases.push(Case {
                 user: format!("u{}", cases.len()),
@@ -393,7 +395,7 @@ fn every_api_needs_the_acls_that_it_needs_in_kafka() {
     }
     faults.extend(accepted_malformed_acls(&mut admin));
     if own.is_some() {
-        // Kafka lets its own brokers do so.
+        // Kafka allows replica fetches, which its own brokers need.
         let follows = admin.call(12, &rows::fetch(2, &cases[0].names)).unwrap();
         assert_eq!(errors(&format!("{follows:?}")), [29].into());
         let versions = ApiVersionsRequest::default()
@@ -409,7 +411,7 @@ fn every_api_needs_the_acls_that_it_needs_in_kafka() {
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
-/// Malformed ACLs that don't get INVALID_REQUEST.
+/// Returns the malformed ACLs that don't get INVALID_REQUEST.
 fn accepted_malformed_acls(admin: &mut Wire) -> Vec<String> {
     let acl = AclCreation::default()
         .with_resource_type(2)
@@ -438,7 +440,8 @@ fn accepted_malformed_acls(admin: &mut Wire) -> Vec<String> {
     accepted.map(|(what, _)| what).collect()
 }
 
-/// A broker, or the one that is given, its address and a connection of its admin.
+/// Starts a broker unless an external one is given. Returns it with its address and an admin
+/// connection.
 fn start() -> (Option<Cluster>, String, Wire) {
     let password = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&password, PASSWORD).unwrap();
@@ -464,12 +467,12 @@ fn credential(user: &str) -> ScramCredentialUpsertion {
         .with_salted_password(Bytes::from_static(&SALTED_PASSWORD))
 }
 
-/// Gives a user the password of all.
+/// Creates a request that gives a user the common password.
 pub(crate) fn upsertion(user: &str) -> AlterUserScramCredentialsRequest {
     AlterUserScramCredentialsRequest::default().with_upsertions(vec![credential(user)])
 }
 
-/// Makes users, topics and ACLs.
+/// Creates users, topics and ACLs.
 fn prepare(admin: &mut Wire, cases: &mut [Case<'_>]) {
     let users = cases.iter().map(|case| credential(&case.user));
     let users = AlterUserScramCredentialsRequest::default().with_upsertions(users.collect());
@@ -522,7 +525,7 @@ fn prepare(admin: &mut Wire, cases: &mut [Case<'_>]) {
             .find(|it| it.name.as_ref().is_some_and(is_meant));
         case.names.topic_id = topic.unwrap().topic_id;
     }
-    // Kafka makes a coordinator's topic when somebody asks for it.
+    // Kafka creates a coordinator's topic on first use.
     let names = &cases[0].names;
     let coordinators = [
         (0, names.group.clone()),

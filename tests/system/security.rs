@@ -1,4 +1,4 @@
-//! A cluster that clients log in to over TLS, as `drave up --secure` makes it.
+//! A cluster with SASL over TLS, as `drave up --secure` creates it.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use crate::clients::compat;
 use crate::cluster::latency::assert_latency;
 use crate::cluster::{self, ports::free_ports_in_a_row};
 
-/// Stopped on drop.
+/// A secured local cluster, stopped on drop.
 pub(crate) struct Secured {
     folder: tempfile::TempDir,
     pub(crate) bootstrap: String,
@@ -24,7 +24,7 @@ pub(crate) fn run(program: impl AsRef<Path>, arguments: &[&str], input: &str) ->
         .spawn()
         .unwrap();
     let mut stdin = process.stdin.take().unwrap();
-    // Who refuses its arguments reads nothing.
+    // A command that rejects its arguments does not read its input.
     drop(stdin.write_all(input.as_bytes()));
     drop(stdin);
     process.wait_with_output().unwrap()
@@ -51,7 +51,7 @@ impl Secured {
         Secured::up_with(&[])
     }
 
-    /// With more settings, as variables: `NAME=VALUE`.
+    /// Starts the cluster with additional settings as environment variables: `NAME=VALUE`.
     pub(crate) fn up_with(variables: &[&str]) -> Secured {
         let folder = tempfile::tempdir().unwrap();
         let port = free_ports_in_a_row(23);
@@ -63,7 +63,7 @@ impl Secured {
         secured
     }
 
-    /// Starts what was stopped.
+    /// Restarts the stopped cluster.
     pub(crate) fn up_again(&self, variables: &[&str]) {
         let port = self.bootstrap.rsplit_once(':').unwrap().1;
         let data = self.data();
@@ -86,7 +86,7 @@ impl Secured {
         self.folder.path().join("data").display().to_string()
     }
 
-    /// A file for clients.
+    /// Path of a client file.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         Path::new(&self.data()).join("clients").join(name)
     }
@@ -114,7 +114,7 @@ impl Drop for Secured {
 }
 
 #[test]
-fn clients_log_in_over_tls_with_what_up_writes_for_them() {
+fn clients_authenticate_over_tls_with_the_configs_that_up_writes() {
     let cluster = Secured::up();
     succeeds(&cluster.drave(&["topic", "create", "orders"], ""));
     succeeds(&cluster.kcat(&["-P", "-t", "orders"], "from kcat\n"));
@@ -125,7 +125,7 @@ fn clients_log_in_over_tls_with_what_up_writes_for_them() {
         "from kcat\nfrom drave\n"
     );
 
-    // One file has it all, wherever it is named.
+    // One profile has all client settings, however its path is passed.
     let profile = cluster.file("drave.toml").display().to_string();
     let list = ["topic", "list"];
     for arguments in [
@@ -149,7 +149,7 @@ fn clients_log_in_over_tls_with_what_up_writes_for_them() {
     let listed = succeeds(&run(compat("run"), &[&tool[..], &connect].concat(), ""));
     assert!(listed.contains("orders"), "{listed}");
 
-    // Others learn from HTTP whether the broker is ready, and no more.
+    // Unauthenticated HTTP clients learn only whether the broker is ready.
     let port: u16 = cluster
         .bootstrap
         .rsplit_once(':')
@@ -178,7 +178,7 @@ fn clients_log_in_over_tls_with_what_up_writes_for_them() {
     let metrics = get("metrics", &admin);
     assert!(metrics.contains("drave_denials_total") && metrics.ends_with(" 200"));
 
-    // Users come and go, and may show their password, since nobody else can read it.
+    // Users can be added and deleted. They may use PLAIN, because TLS protects the password.
     succeeds(&cluster.drave(&["user", "add", "alice"], "wonder, land=\n"));
     assert!(succeeds(&cluster.drave(&["user", "list"], "")).contains("alice"));
     let as_alice = |mechanism: &str, password: &str| {
@@ -199,7 +199,7 @@ fn clients_log_in_over_tls_with_what_up_writes_for_them() {
     for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] {
         succeeds(&as_alice(mechanism, "wonder, land="));
     }
-    // She may do nothing yet.
+    // The new user has no permissions yet.
     let as_her = |arguments: &[&str], input: &str| {
         let user = [
             "-X",
@@ -235,7 +235,7 @@ fn clients_log_in_over_tls_with_what_up_writes_for_them() {
 
     let refused = fails(&as_alice("PLAIN", "wonder"));
     assert!(refused.contains("uthentication failed"), "{refused}");
-    // Whoever is deleted can't go on either.
+    // A deleted user also loses its open connections.
     let told = cluster.file("told");
     let mut reader = Command::new("kcat")
         .arg("-F")
@@ -264,7 +264,7 @@ fn clients_log_in_over_tls_with_what_up_writes_for_them() {
 }
 
 #[test]
-fn who_does_not_log_in_learns_nothing_and_is_told_why() {
+fn an_unauthenticated_client_gets_no_data_and_a_clear_error() {
     let cluster = Secured::up();
     fails(&run(
         "kcat",
@@ -297,7 +297,7 @@ fn who_does_not_log_in_learns_nothing_and_is_told_why() {
     let refused_plain = fails(&run(cluster::drave(), &plain, ""));
     assert!(refused_plain.contains("speaks TLS"), "{refused_plain}");
 
-    // Another password, and another authority.
+    // Try a wrong password, and a wrong CA.
     let java = std::fs::read_to_string(cluster.file("java.properties")).unwrap();
     let refused = |text: String, timeout: &str| {
         let file = cluster.file("other.properties");
@@ -328,7 +328,7 @@ fn who_does_not_log_in_learns_nothing_and_is_told_why() {
     let (reason, _) = refused(java.replace("ssl.truststore", "ignored"), "8");
     assert!(reason.contains("certificate"), "{reason}");
 
-    // What brokers have is nobody else's to read.
+    // Only the owner may read the brokers' secret files.
     for secret in [
         "security/broker.pem",
         "security/admin.password",

@@ -1,5 +1,5 @@
-//! Share groups (KIP-932): Java's KafkaShareConsumer, killed members and brokers, and what single requests get. With
-//! `DRAVE_TEST_BOOTSTRAP=HOST:PORT,…` those are sent to a Kafka cluster.
+//! Share groups (KIP-932): Java's KafkaShareConsumer, killed members and brokers, and the responses
+//! to individual requests. `DRAVE_TEST_BOOTSTRAP=HOST:PORT,…` sends these requests to Kafka.
 
 mod caller;
 pub(crate) mod dead_letters;
@@ -70,7 +70,7 @@ fn member(kafka: &Kafka, name: &str) -> (String, Caller) {
     (topic, caller)
 }
 
-/// Another member of the group, which has the name of its topic.
+/// Adds a member to the group, which is named after its topic.
 fn another(kafka: &Kafka, topic: &str, name: &str) -> Caller {
     // Kafka prepares a partition before it assigns it.
     eventually("an assignment", || {
@@ -82,7 +82,7 @@ fn another(kafka: &Kafka, topic: &str, name: &str) -> Caller {
 }
 
 #[test]
-fn wrong_heartbeats_of_share_groups_get_kafkas_errors() {
+fn invalid_share_group_heartbeats_get_kafkas_errors() {
     let kafka = shared();
     let topic = unique("share-heartbeats");
     kafka.create(&topic, 1, &[]);
@@ -146,7 +146,8 @@ fn members_get_partitions_that_are_added_and_lose_those_of_deleted_topics() {
     has(0);
 }
 
-/// Acknowledgements of a member that has the first 30 records, and the errors that they get. One that is refused changes nothing.
+/// Acknowledgements of a member that holds the first 30 records, with their expected errors. A
+/// rejected acknowledgement changes nothing.
 const ACKNOWLEDGEMENTS: [(&str, &[Acknowledgement<'_>], i16); 14] = [
     (
         "not delivered",
@@ -228,7 +229,8 @@ fn records_are_acquired_by_batches_and_acknowledged_one_by_one() {
     for (what, batches, expected) in ACKNOWLEDGEMENTS {
         assert_eq!(member.acknowledge(batches), expected, "{what}");
     }
-    // What was released comes again, up to the fifth time, and what a member leaves behind.
+    // A released record is delivered up to 5 times. The records of a closed session are redelivered
+    // too.
     for delivery in 2..=5 {
         assert_eq!(other.acquire(5_000), [(1, 1, delivery)]);
         assert_eq!(other.acknowledge(&[(1, 1, &[RELEASE])]), code::NONE);
@@ -268,7 +270,7 @@ fn offsets_of_a_share_group_can_be_set_before_and_after_its_members() {
     assert_eq!(delete(&kafka, &topic), code::NONE);
     assert_eq!(start_offset(&kafka, &topic, &topic), -1);
     assert_eq!(kafka.delete_before(&topic, 6).0, code::NONE);
-    // A group of the same name begins anew, behind what was deleted.
+    // A new group with the same name starts after the deleted records.
     let reset = Some("earliest");
     let set = configure(&kafka, &topic, "share.auto.offset.reset", reset);
     assert_eq!(set, code::NONE);
@@ -277,7 +279,7 @@ fn offsets_of_a_share_group_can_be_set_before_and_after_its_members() {
 }
 
 #[test]
-fn the_command_line_counts_and_deletes_what_a_share_group_has_left() {
+fn the_cli_shows_the_lag_and_deletes_the_offsets_of_a_share_group() {
     let kafka = shared();
     if cluster::shared().is_given() {
         return;
@@ -307,7 +309,7 @@ fn the_command_line_counts_and_deletes_what_a_share_group_has_left() {
 }
 
 #[test]
-fn a_leader_that_was_replaced_while_it_stood_still_hands_out_nothing() {
+fn a_leader_that_was_replaced_while_paused_delivers_no_records() {
     let cluster = Cluster::start_with(3, &[]);
     let kafka = cluster.kafka();
     wait_for_feature(&kafka, "share.version");
@@ -324,7 +326,7 @@ fn a_leader_that_was_replaced_while_it_stood_still_hands_out_nothing() {
     let mut other = Caller::new(&others, &topic, "other", &topic);
     assert_eq!(other.acquire(5_000), [(0, 9, 1)]);
     assert_eq!(other.acknowledge(&[(0, 9, &[ACCEPT])]), code::NONE);
-    // The request is there when the old leader goes on.
+    // The request is already waiting when the old leader resumes.
     let asking = std::thread::spawn(move || member.fetch(0));
     std::thread::sleep(Duration::from_millis(200));
     signal("CONT", cluster.node(leader).pid());
@@ -332,7 +334,8 @@ fn a_leader_that_was_replaced_while_it_stood_still_hands_out_nothing() {
     assert_eq!(fetched.acquired_records, [], "{fetched:?}");
 }
 
-/// Has a share group accept the first record of a topic with two partitions and release the second one.
+/// Makes a share group accept the first record of a topic with two partitions and release the
+/// second.
 pub(crate) fn settle_some(kafka: &Kafka, topic: &str) {
     assert_eq!(alter(kafka, "sharers", topic, 0), code::NONE);
     assert_eq!(join(kafka, "sharers", topic).error, code::NONE);
@@ -343,7 +346,7 @@ pub(crate) fn settle_some(kafka: &Kafka, topic: &str) {
     assert_eq!(settled, code::NONE);
 }
 
-/// Checks that the group goes on from there.
+/// Checks that the group resumes from the state that `settle_some` left.
 pub(crate) fn has_settled_some(kafka: &Kafka, topic: &str) {
     let mut member = Caller::new(kafka, "sharers", "another", topic);
     member.records_max = 1;
@@ -351,7 +354,7 @@ pub(crate) fn has_settled_some(kafka: &Kafka, topic: &str) {
     assert_eq!(start_offset(kafka, "sharers", topic), 1);
 }
 
-/// The toolchain is installed; else the test is reported as skipped.
+/// Whether the Java toolchain is installed. If not, reports the test as skipped.
 pub(crate) fn has_java(test: &str) -> bool {
     let missing = install();
     if let Some(reason) = missing.get("java") {
@@ -360,7 +363,7 @@ pub(crate) fn has_java(test: &str) -> bool {
     !missing.contains_key("java")
 }
 
-/// Values that are to be accepted.
+/// The values that members must accept.
 fn acceptable<'a>(written: impl Iterator<Item = &'a String>) -> BTreeSet<String> {
     let are_over = |value: &&String| value.starts_with("never") || value.starts_with("reject");
     written.filter(|value| !are_over(value)).cloned().collect()
@@ -442,7 +445,7 @@ struct Work {
 }
 
 impl Work {
-    /// How often each value has come so far.
+    /// Number of deliveries of each value so far.
     fn deliveries(&self) -> BTreeMap<String, usize> {
         let mut counts = BTreeMap::new();
         for seen in self.processes.iter().map(Members::seen) {
@@ -458,7 +461,8 @@ impl Work {
         seen.flat_map(|seen| seen.accepted).collect()
     }
 
-    /// Writes records one by one, waits until all are accepted, and checks that none comes that was accepted before.
+    /// Writes records one by one, waits until all are accepted, and checks that no accepted record
+    /// is redelivered.
     fn go_on(&mut self, round: &str) {
         let (before, settled) = (self.deliveries(), self.accepted());
         for value in values(round, 20) {
@@ -484,7 +488,7 @@ impl Work {
 }
 
 #[test]
-fn nothing_is_lost_or_comes_after_its_acceptance_when_members_and_brokers_are_killed() {
+fn member_and_broker_kills_lose_no_record_and_redeliver_no_accepted_one() {
     if !has_java("share consumers whose brokers are killed") {
         return;
     }
@@ -508,7 +512,7 @@ fn nothing_is_lost_or_comes_after_its_acceptance_when_members_and_brokers_are_ki
     work.start(&cluster.bootstrap(), "two");
     work.go_on("first");
 
-    // The holder of a record stands still until its lock has ended, and is killed.
+    // The holder of a record stalls until its lock has expired, and is killed.
     write(&work.kafka, "work", 0, &["hold".to_owned()]);
     work.written.insert("hold".to_owned());
     let holder = eventually("somebody to hold the record", || {

@@ -1,4 +1,5 @@
-//! A broker comes back behind a link that needs much longer for what it lacks than any request is waited for.
+//! A broker catches up over a link that is so slow that the transfer takes much longer than any
+//! request timeout.
 
 use std::time::{Duration, Instant};
 
@@ -10,15 +11,15 @@ use crate::cluster::{Cluster, skipped};
 use crate::moves::{FILLED, fill};
 
 const PARTITIONS: i32 = 4;
-/// Of 500 kB.
+/// Number of 500 kB batches.
 const BATCHES: u64 = 16;
 const BYTES: u64 = PARTITIONS as u64 * BATCHES * 500_000;
 const RATE: u32 = 1_000_000;
-/// What the link needs for the batches.
+/// Time to transfer the batches over the link.
 const NEEDED: Duration = Duration::from_secs(BYTES / RATE as u64);
 
 #[test]
-fn a_broker_catches_up_and_is_sent_everything_once() {
+fn a_broker_catches_up_over_a_slow_link_without_repeated_transfers() {
     let network = match Network::new(3, 0) {
         Ok(network) => network,
         Err(why) => return skipped("a slow link", &why.to_string()),

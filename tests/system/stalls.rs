@@ -1,5 +1,6 @@
-//! Leaders that are alive but can't lead: paused processes, and brokers cut off from the other brokers but
-//! not from their clients. What they have acknowledged must survive, and the others must take over.
+//! Leaders that are alive but can't lead: paused processes, and brokers that are isolated from
+//! other brokers but not from their clients. Acknowledged records must survive, and other brokers
+//! must take over.
 
 use std::time::{Duration, Instant};
 
@@ -14,11 +15,11 @@ const TOPIC: &str = "kept";
 const PARTITIONS: i32 = 6;
 /// Duration of a leader's pause.
 const GONE: Duration = Duration::from_secs(10);
-/// Longest time without writes in its partitions.
+/// Longest time without writes in the lost leader's partitions.
 const GAP_MAX: Duration = Duration::from_secs(8);
 /// Duration of the cut between two brokers.
 const CUT: Duration = Duration::from_secs(5);
-/// Longest time without writes in any partition meanwhile.
+/// Longest time without writes in any partition during that cut.
 const CUT_GAP_MAX: Duration = Duration::from_millis(1_500);
 /// Batches per partition before and after a fault.
 const CALM_BATCHES: usize = 20;
@@ -26,7 +27,7 @@ const CALM_BATCHES: usize = 20;
 const CALM: Duration = Duration::from_secs(2);
 
 #[test]
-fn a_leader_that_stands_still_for_ten_seconds_acknowledges_nothing_that_is_lost() {
+fn a_leader_that_is_paused_for_10_s_loses_no_acknowledged_record() {
     let cluster = Cluster::start();
     let pause = |id: i32| signal("STOP", cluster.node(id).pid());
     let resume = |id: i32| signal("CONT", cluster.node(id).pid());
@@ -34,7 +35,7 @@ fn a_leader_that_stands_still_for_ten_seconds_acknowledges_nothing_that_is_lost(
 }
 
 #[test]
-fn a_leader_cut_off_from_the_others_acknowledges_nothing_that_is_lost() {
+fn an_isolated_leader_loses_no_acknowledged_record() {
     let network = match Network::new(3, 0) {
         Ok(network) => network,
         Err(why) => return skipped("a leader that is cut off", &why.to_string()),
@@ -49,10 +50,10 @@ fn a_leader_cut_off_from_the_others_acknowledges_nothing_that_is_lost() {
     lose_a_leader(&cluster, cut, heal);
 }
 
-/// Two brokers that can't reach each other do no harm while a third one reaches both, whichever of them leads
-/// partitions or the metadata, and whether one or both directions are cut.
+/// A broken link between two brokers is harmless while a third broker reaches both. This holds for
+/// any partition or metadata leader, and for one or both directions.
 #[test]
-fn a_cut_between_two_of_three_brokers_stops_no_partition() {
+fn a_broken_link_between_two_of_three_brokers_stops_no_partition() {
     let network = match Network::new(3, 0) {
         Ok(network) => network,
         Err(why) => return skipped("a cut between two brokers", &why.to_string()),
@@ -125,8 +126,8 @@ fn a_cut_between_two_of_three_brokers_stops_no_partition() {
     }
 }
 
-/// Writes to every partition, and to the lost leader's ones also by writers that know no other broker, while
-/// one leader is away, from `lose` until `restore`.
+/// Writes to every partition while one leader is unavailable, from `lose` until `restore`.
+/// Additional writers know only that leader.
 fn lose_a_leader(cluster: &Cluster, lose: impl FnOnce(i32), restore: impl FnOnce(i32)) {
     let kafka = cluster.kafka();
     kafka.create(TOPIC, PARTITIONS, &[]);
@@ -184,7 +185,7 @@ fn lose_a_leader(cluster: &Cluster, lose: impl FnOnce(i32), restore: impl FnOnce
     }
 }
 
-/// The longest time without an acknowledgement, from `from` on to the first one after `to`.
+/// The longest gap between acknowledgements, from `from` until the first one after `to`.
 fn longest_gap(ledger: &Ledger, from: Instant, to: Instant) -> Duration {
     let mut longest = Duration::ZERO;
     let mut last = from;

@@ -1,5 +1,5 @@
-//! A broker that can't start explains why in one line, ends with an exit code other than 0, and changes no
-//! data. A broker that is stopped serves its data again after the next start.
+//! A broker that can't start prints a one-line error, exits with a nonzero status, and changes no
+//! data. A stopped broker serves its data again after the next start.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -125,7 +125,7 @@ fn systemd_retries_a_port_in_use_but_not_an_invalid_setting() {
 }
 
 #[test]
-fn a_config_that_is_wrong_is_refused_in_one_line_and_nothing_is_made() {
+fn an_invalid_config_gets_a_one_line_error_and_creates_no_files() {
     let dir = tempfile::tempdir().expect("a folder");
     let data = dir.path().join("data");
     let file = |name: &str, text: &str| {
@@ -192,7 +192,7 @@ fn refused_saying(args: &[String]) -> String {
 }
 
 #[test]
-fn a_port_in_use_is_refused_by_name() {
+fn a_port_in_use_is_named_in_the_error() {
     let dir = tempfile::tempdir().expect("a folder");
     for flag in ["--listen", "--peer-listen", "--http-listen"] {
         let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -206,7 +206,7 @@ fn a_port_in_use_is_refused_by_name() {
 }
 
 #[test]
-fn a_second_machine_with_the_id_of_a_broker_that_is_up_is_told_so() {
+fn a_broker_with_the_id_of_a_running_broker_is_refused() {
     let cluster = Cluster::start();
     let dir = tempfile::tempdir().expect("a folder");
     // For example a replaced machine that is switched on again, or a copied configuration.
@@ -219,7 +219,7 @@ fn a_second_machine_with_the_id_of_a_broker_that_is_up_is_told_so() {
         "{line:?}"
     );
 
-    // The same with an old configuration that has a peer's former address.
+    // The same applies with an old configuration that has a peer's former address.
     let gone = TcpListener::bind("127.0.0.1:0").expect("a port");
     let gone = gone.local_addr().expect("its address");
     let peers = cluster.node(3).flag("peers");
@@ -236,7 +236,7 @@ fn a_second_machine_with_the_id_of_a_broker_that_is_up_is_told_so() {
 }
 
 #[test]
-fn a_data_directory_of_another_cluster_is_refused_by_the_brokers_of_this_one() {
+fn peers_refuse_a_broker_with_the_data_directory_of_another_cluster() {
     let mut stranger = Cluster::start_with(1, &[]);
     assert!(stranger.node_mut(1).terminate().success());
     let mut cluster = Cluster::start();
@@ -263,7 +263,7 @@ fn a_data_directory_of_another_cluster_is_refused_by_the_brokers_of_this_one() {
 }
 
 #[test]
-fn a_data_directory_of_another_node_or_cluster_is_refused_and_left_as_it_is() {
+fn a_data_directory_of_another_node_or_cluster_is_refused_and_left_unchanged() {
     let mut cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     kafka.create("kept", 1, &[]);
@@ -275,7 +275,7 @@ fn a_data_directory_of_another_node_or_cluster_is_refused_and_left_as_it_is() {
     );
     let data = cluster.node(1).data();
 
-    // While the broker that owns it runs.
+    // The directory is refused while its owner runs.
     let mut args = alone(Path::new("/nonexistent"));
     args.pop();
     args.push(format!("--data={}", data.display()));
@@ -300,7 +300,7 @@ fn a_data_directory_of_another_node_or_cluster_is_refused_and_left_as_it_is() {
     );
     assert!(contents(&data) == before, "the data directory was touched");
 
-    // A folder that is no data directory.
+    // A folder that is not a data directory is refused too.
     let dir = tempfile::tempdir().expect("a folder");
     fs::create_dir(dir.path().join("data")).expect("a folder");
     fs::write(dir.path().join("data/letter.txt"), "dear").expect("written");
@@ -318,9 +318,9 @@ fn a_data_directory_of_another_node_or_cluster_is_refused_and_left_as_it_is() {
 }
 
 #[test]
-fn a_first_start_that_is_killed_at_any_moment_is_begun_again() {
+fn a_broker_starts_after_a_kill_at_any_point_of_its_first_start() {
     let dir = tempfile::tempdir().expect("a folder");
-    // In the order in which they are made.
+    // The files of a new data directory, in order of creation.
     let moments = [
         "lock",
         "identity.json",
@@ -367,9 +367,9 @@ fn a_first_start_that_is_killed_at_any_moment_is_begun_again() {
     }
 }
 
-/// As when network storage fails for a moment. It is read again at the next start.
+/// Simulates a brief failure of network storage. The next start reads the disk again.
 #[test]
-fn a_disk_that_does_not_answer_ends_the_start_and_is_not_replaced() {
+fn an_io_error_fails_the_startup_without_replacing_the_data_directory() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create("kept", 1, &[]);
@@ -383,7 +383,7 @@ fn a_disk_that_does_not_answer_ends_the_start_and_is_not_replaced() {
     let log = logs.max().expect("a file of the journal");
     let kept = log.with_extension("kept");
     fs::rename(&log, &kept).expect("renamed");
-    // Its first page is never mapped: reading it is an I/O error.
+    // The first page of this file is never mapped, so reading it causes an I/O error.
     std::os::unix::fs::symlink("/proc/self/mem", &log).expect("linked");
     cluster.node_mut(3).start();
     assert_eq!(cluster.node_mut(3).wait().code(), Some(1));
@@ -398,7 +398,7 @@ fn a_disk_that_does_not_answer_ends_the_start_and_is_not_replaced() {
 }
 
 #[test]
-fn a_cluster_told_to_stop_takes_everything_up_at_the_next_start() {
+fn a_cluster_keeps_all_its_data_across_a_clean_shutdown() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     let id = kafka.create("kept", 4, &[("max.message.bytes", "7000")]);
@@ -417,7 +417,7 @@ fn a_cluster_told_to_stop_takes_everything_up_at_the_next_start() {
         }
     }
     for round in 1..=2 {
-        // All at the same time, as with Ctrl-C.
+        // Stop all brokers at the same time, as Ctrl-C does.
         let pids: Vec<_> = (1..=3).map(|id| cluster.node(id).pid()).collect();
         pids.iter().for_each(|pid| cluster::signal("TERM", *pid));
         for node in cluster.nodes_mut() {
@@ -453,7 +453,7 @@ fn a_cluster_told_to_stop_takes_everything_up_at_the_next_start() {
 }
 
 #[test]
-fn one_broker_that_is_told_to_stop_hands_its_partitions_over_at_once() {
+fn a_stopping_broker_transfers_its_leaderships_immediately() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create("handed", 12, &[]);
@@ -509,9 +509,10 @@ fn a_topic_that_is_created_while_a_new_cluster_forms_has_all_its_replicas() {
     }
 }
 
-/// librdkafka forgets all brokers that a response lacks, and a client that knows none asks nobody any more.
+/// librdkafka forgets all brokers that a response omits, and stops sending requests if none is
+/// left.
 #[test]
-fn a_broker_that_starts_has_clients_wait_and_never_tells_of_a_cluster_without_brokers() {
+fn a_starting_broker_delays_clients_and_never_returns_an_empty_broker_list() {
     const TOPIC: &str = "known";
     let mut cluster = Cluster::start();
     cluster.kafka().create(TOPIC, 1, &[]);

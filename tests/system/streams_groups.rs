@@ -1,5 +1,5 @@
-//! Streams groups (KIP-1071), by single requests. Kafka Streams itself is one of `programs.rs`. kafka-protocol lacks these
-//! messages, so that they are the broker's own.
+//! Request-level tests of streams groups (KIP-1071); `programs.rs` tests Kafka Streams itself.
+//! kafka-protocol lacks these messages, so the tests use the broker's definitions.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ const STREAMS_INVALID_TOPOLOGY: i16 = 130;
 const MISSING_SOURCE_TOPICS: i8 = 1;
 const MISSING_INTERNAL_TOPICS: i8 = 3;
 
-/// A member that counts what is in a topic, and its next heartbeat.
+/// A member whose topology counts the records of a topic, and its next heartbeat.
 struct Caller {
     kafka: Kafka,
     topic: String,
@@ -82,7 +82,7 @@ impl Caller {
         }
     }
 
-    /// Asks the coordinator until it is there.
+    /// Retries a request until the coordinator is available.
     fn ask<R: Request>(
         &self,
         version: i16,
@@ -120,14 +120,14 @@ impl Caller {
         answer
     }
 
-    /// Error of the next heartbeat with a change.
+    /// Sends a modified heartbeat, and returns its error code.
     fn refused(&self, change: impl FnOnce(&mut Heartbeat)) -> i16 {
         let mut request = self.request.clone();
         change(&mut request);
         self.send(&request).error_code
     }
 
-    /// What `drave group` says of the group.
+    /// The output of `drave group` for this group.
     fn command(&self, name: &str) -> serde_json::Value {
         let output = Command::new(drave())
             .args(["group", name, &self.group, "--output", "json"])
@@ -151,7 +151,7 @@ fn codes(answer: &StreamsGroupHeartbeatResponse) -> Vec<i8> {
 }
 
 #[test]
-fn a_member_gets_its_tasks_when_the_topics_are_there() {
+fn a_member_gets_its_tasks_once_the_topics_exist() {
     let mut member = Caller::new(cluster::shared().kafka(), "streams");
     assert_eq!(codes(&member.beat()), [MISSING_SOURCE_TOPICS]);
     member.kafka.create(&member.topic, 2, &[]);
@@ -217,7 +217,7 @@ fn members_keep_their_tasks_when_their_coordinator_is_killed() {
             let answer = member.beat();
             if let Some((active, standby)) = answer.active_tasks.zip(answer.standby_tasks) {
                 *counts = (count(&active), count(&standby));
-                // It has what it is told, and has given up the rest.
+                // The member reports its assigned tasks, and has revoked the rest.
                 member.request.active_tasks = Some(active);
                 member.request.standby_tasks = Some(standby);
                 member.request.warmup_tasks = Some(Vec::new());
@@ -243,7 +243,7 @@ fn members_keep_their_tasks_when_their_coordinator_is_killed() {
 }
 
 #[test]
-fn wrong_requests_get_the_errors_of_kafka() {
+fn invalid_requests_get_kafkas_errors() {
     let mut member = Caller::new(cluster::shared().kafka(), "streams-errors");
     let invalid = code::INVALID_REQUEST;
     assert_eq!(member.refused(|it| it.topology = None), invalid);

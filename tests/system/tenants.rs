@@ -1,4 +1,5 @@
-//! Teams that share a cluster: each has the names that begin with its own, up to its limits, and sees nothing of the others.
+//! Tenants that share a cluster. Each owns the names with its prefix, has its own limits, and
+//! cannot see other tenants.
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -15,7 +16,7 @@ use crate::security::{fails, succeeds};
 const TOPIC_DENIED: i16 = 29;
 const CLUSTER_DENIED: i16 = 31;
 const POLICY_VIOLATION: i16 = 44;
-/// The type of roles as resources with configs.
+/// The config resource type of roles.
 const ROLE: i8 = 100;
 
 fn create(wire: &mut Wire, topics: &[(&str, i32)]) -> Vec<i16> {
@@ -32,7 +33,7 @@ fn create(wire: &mut Wire, topics: &[(&str, i32)]) -> Vec<i16> {
     created.iter().map(|topic| topic.error_code).collect()
 }
 
-/// Gives a topic so many partitions.
+/// Increases a topic's partition count to `total`.
 fn extend(wire: &mut Wire, topic: &str, total: i32) -> i16 {
     let topic = CreatePartitionsTopic::default()
         .with_name(topic_name(topic))
@@ -52,7 +53,7 @@ fn topics(wire: &mut Wire) -> Vec<String> {
 }
 
 #[test]
-fn a_tenant_has_its_names_and_its_limits_and_sees_no_other() {
+fn a_tenant_is_confined_to_its_prefix_and_its_limits() {
     let users = Users::start(&[]);
     let drave = |line: &str| users.drave(&line.split(' ').collect::<Vec<_>>(), "");
     succeeds(&drave("tenant add acme --member alice --partitions-max 3"));
@@ -90,7 +91,7 @@ fn a_tenant_has_its_names_and_its_limits_and_sees_no_other() {
     eventually("bob to see the topics of acme", || {
         (topics(&mut bob) == ["acme.a", "acme.b"]).then_some(())
     });
-    // Roles are seen, and so followed by `drave acl check`, with the same right as ACLs.
+    // Listing roles, which `drave acl check` needs, requires the same permission as listing ACLs.
     let roles = ListConfigResourcesRequest::default().with_resource_types(vec![ROLE]);
     assert_eq!(bob.call(1, &roles).unwrap().error_code, CLUSTER_DENIED);
     succeeds(&drave("acl allow bob describe cluster"));
@@ -114,7 +115,7 @@ fn a_tenant_has_its_names_and_its_limits_and_sees_no_other() {
 }
 
 #[test]
-fn members_of_a_tenant_wait_for_what_the_others_take() {
+fn members_of_a_tenant_share_one_quota() {
     let users = Users::start(&[]);
     let drave = |line: &str| users.drave(&line.split(' ').collect::<Vec<_>>(), "");
     let add = "tenant add acme --member alice --member bob --quota producer_byte_rate=1000";
@@ -130,7 +131,7 @@ fn members_of_a_tenant_wait_for_what_the_others_take() {
     };
     let [mut alice, mut bob, mut eve] = ["alice", "bob", "eve"].map(|user| users.user(user));
     eventually("alice to write", || wait_ms(&mut alice, "acme.a"));
-    // She has used up what both may take.
+    // The other member has used up the shared quota.
     assert!(wait_ms(&mut bob, "acme.a").unwrap() > 0);
     assert_eq!(
         eventually("eve to write", || wait_ms(&mut eve, "initech.a")),

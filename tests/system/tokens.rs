@@ -1,4 +1,4 @@
-//! Clients that log in by the tokens of an identity provider (SASL OAUTHBEARER).
+//! Clients that authenticate with tokens from an identity provider (SASL OAUTHBEARER).
 
 use std::fs;
 use std::path::Path;
@@ -33,7 +33,7 @@ impl Provider {
         fs::write(file, json!({ "keys": [key] }).to_string()).unwrap();
     }
 
-    /// A token for a minute.
+    /// Issues a token that is valid for 1 minute.
     fn token(&self, user: &str, audience: &str) -> String {
         let mut header = Header::new(Algorithm::ES256);
         header.kid = Some("1".to_owned());
@@ -51,7 +51,7 @@ impl Provider {
     }
 }
 
-/// Kafka's own tool creates a topic with the token in a file.
+/// Creates a topic with Kafka's own tool, which reads the token from a file.
 fn create_topic(cluster: &Secured, token: &str, topic: &str) -> Output {
     let (file, config) = (cluster.file("token"), cluster.file("token.properties"));
     fs::write(&file, token).unwrap();
@@ -88,7 +88,7 @@ fn create_topic(cluster: &Secured, token: &str, topic: &str) -> Output {
 }
 
 #[test]
-fn a_java_client_logs_in_with_a_token_over_tls() {
+fn a_java_client_authenticates_with_a_token_over_tls() {
     let missing = install();
     assert!(!missing.contains_key("java"), "{missing:?}");
     let provider = Provider::new();
@@ -105,7 +105,7 @@ fn a_java_client_logs_in_with_a_token_over_tls() {
         "DRAVE_SASL_OAUTHBEARER_SUB_CLAIM_NAME=client",
         "DRAVE_SASL_OAUTHBEARER_ROLES_CLAIM_NAME=realm.roles",
     ]);
-    // ACLs are for the name in the token.
+    // ACLs apply to the principal in the token.
     succeeds(&cluster.drave(&["acl", "allow", "alice", "create", "topic:orders"], ""));
     succeeds(&create_topic(
         &cluster,
@@ -117,7 +117,7 @@ fn a_java_client_logs_in_with_a_token_over_tls() {
         format!("{denied:?}").contains("AuthorizationException"),
         "{denied:?}"
     );
-    // So they are for the roles in it.
+    // ACLs also apply to the roles in the token.
     succeeds(&cluster.drave(
         &["acl", "allow", "Role:sellers", "create", "topic:bills"],
         "",

@@ -29,7 +29,7 @@ fn one(value: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_topic_made_again_has_a_new_id_and_nothing_of_the_old() {
+fn a_recreated_topic_has_a_new_id_and_no_old_state() {
     let kafka = shared();
     let topic = unique("again");
     let (producer_id, epoch) = kafka.producer_id().expect("a producer id");
@@ -51,7 +51,7 @@ fn a_topic_made_again_has_a_new_id_and_nothing_of_the_old() {
     assert_eq!(kafka.offset(&topic, 1, -2).offset, 0);
     assert_eq!(fetch_by_id(&kafka, new, &topic, 1), code::NONE);
     assert_eq!(fetch_by_id(&kafka, old, &topic, 1), code::UNKNOWN_TOPIC_ID);
-    // The old limit does not apply, and the old producer's batches don't count as repeated.
+    // The old limit does not apply, and the old producer's batches don't count as duplicates.
     assert_eq!(
         kafka
             .produce(&topic, 1, one(&"x".repeat(6_000)))
@@ -62,9 +62,10 @@ fn a_topic_made_again_has_a_new_id_and_nothing_of_the_old() {
     assert_eq!(kafka.read_all(&topic, 1).len(), 3);
 }
 
-/// A consumer that joins a group right after the topic was created asks any broker for its partitions, once.
+/// A consumer that joins a group right after the topic was created requests its partitions only
+/// once, from any broker.
 #[test]
-fn what_is_confirmed_shows_on_every_broker_at_once() {
+fn a_created_or_deleted_topic_is_reflected_on_every_broker_immediately() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let brokers: Vec<Kafka> = target.bootstrap().split(',').map(Kafka::new).collect();
@@ -115,7 +116,7 @@ fn fetch_by_id(kafka: &Kafka, id: Uuid, topic: &str, partition: i32) -> i16 {
 }
 
 #[test]
-fn partitions_are_added_but_never_taken_away() {
+fn partitions_can_be_added_but_not_removed() {
     let kafka = shared();
     let topic = unique("grows");
     kafka.create(&topic, 2, &[]);
@@ -144,7 +145,7 @@ fn add_partitions(kafka: &Kafka, topic: &str, count: i32) -> i16 {
 }
 
 #[test]
-fn topics_that_cannot_be_are_refused() {
+fn invalid_topics_are_rejected() {
     let kafka = shared();
     let topic = unique("there");
     kafka.create(&topic, 1, &[]);
@@ -175,7 +176,7 @@ fn topics_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn a_partition_without_records_takes_no_room() {
+fn an_empty_partition_reports_a_size_of_0() {
     let kafka = shared();
     let topic = unique("no-room");
     kafka.create(&topic, 30, &[]);
@@ -187,7 +188,7 @@ fn a_partition_without_records_takes_no_room() {
 }
 
 #[test]
-fn a_topic_is_created_on_first_use_unless_the_client_or_the_broker_says_no() {
+fn a_topic_is_auto_created_unless_the_client_or_the_broker_disallows_it() {
     let kafka = shared();
     let topic = unique("first-use");
     assert_eq!(
@@ -205,9 +206,9 @@ fn a_topic_is_created_on_first_use_unless_the_client_or_the_broker_says_no() {
     );
 }
 
-/// Tools from before Kafka's Admin API read the topics of its coordinators.
+/// Tools that predate Kafka's Admin API read the coordinators' topics directly.
 #[test]
-fn looking_for_a_topic_of_kafkas_coordinators_does_not_create_an_empty_one() {
+fn kafkas_coordinator_topics_are_not_auto_created() {
     let kafka = shared();
     if cluster::shared().is_given() {
         return;
@@ -221,7 +222,7 @@ fn looking_for_a_topic_of_kafkas_coordinators_does_not_create_an_empty_one() {
 }
 
 #[test]
-fn a_topic_with_fewer_replicas_than_min_insync_replicas_takes_records() {
+fn a_topic_with_fewer_replicas_than_min_insync_replicas_accepts_records() {
     let kafka = shared();
     let topic = unique("one-replica");
     let (error, message) = kafka.try_create(&topic, 1, 1, &[("min.insync.replicas", "2")]);
@@ -232,7 +233,7 @@ fn a_topic_with_fewer_replicas_than_min_insync_replicas_takes_records() {
 
 /// As with Kafka: aiokafka's `describe_topics` creates a deleted topic again, its `list_topics` does not.
 #[test]
-fn a_deleted_topic_comes_back_only_when_a_client_asks_for_it_and_allows_that() {
+fn a_deleted_topic_is_recreated_only_by_a_request_that_allows_auto_creation() {
     let kafka = shared();
     let topic = unique("gone");
     let old = kafka.create(&topic, 1, &[]);
@@ -256,7 +257,7 @@ fn a_deleted_topic_comes_back_only_when_a_client_asks_for_it_and_allows_that() {
 #[test]
 fn a_broker_with_auto_creation_off_creates_nothing() {
     if cluster::shared().is_given() {
-        return; // the cluster given has its own configuration
+        return; // an external cluster has its own configuration
     }
     let cluster = Cluster::start_with(1, &["--auto-create-topics-enable=false"]);
     let kafka = cluster.kafka();
@@ -287,7 +288,7 @@ fn ask_for(kafka: &Kafka, topic: &str) -> Option<i16> {
 }
 
 #[test]
-fn log_append_time_replaces_what_the_producer_wrote() {
+fn log_append_time_overrides_the_producers_timestamps() {
     let kafka = shared();
     let topic = unique("append-time");
     kafka.create(&topic, 1, &[("message.timestamp.type", "LogAppendTime")]);
@@ -301,7 +302,7 @@ fn log_append_time_replaces_what_the_producer_wrote() {
         "{}",
         answer.log_append_time_ms
     );
-    let records = kafka.read_all(&topic, 0); // the checksum is checked on the way
+    let records = kafka.read_all(&topic, 0); // also verifies the checksum
     assert!(
         records
             .iter()
@@ -322,7 +323,7 @@ fn log_append_time_replaces_what_the_producer_wrote() {
 }
 
 #[test]
-fn list_offsets_finds_both_ends_and_times_between() {
+fn list_offsets_finds_earliest_latest_and_timestamp_offsets() {
     let kafka = shared();
     let topic = unique("times");
     kafka.create(&topic, 1, &[]);
@@ -337,7 +338,7 @@ fn list_offsets_finds_both_ends_and_times_between() {
         ((0, -1), (0, -1), (-1, -1))
     );
     let start = batch::now_ms() - 100_000;
-    // Three records a batch, a millisecond apart; the last batch is older than the one before.
+    // Each batch has 3 records, 1 ms apart. The last batch is older than the one before.
     for base_timestamp in [start, start + 1_000, start + 2_000, start + 500] {
         let mut batch = Batch::of(&[("a", "1"), ("b", "2"), ("c", "3")]);
         batch.base_timestamp = base_timestamp;
@@ -358,9 +359,9 @@ fn list_offsets_finds_both_ends_and_times_between() {
 #[test]
 fn deleting_a_topic_frees_its_space() {
     if cluster::shared().is_given() {
-        return; // the data directories of the cluster given are not ours
+        return; // an external cluster's directories are not accessible
     }
-    // More than the files of the journal that are kept for another use.
+    // Write more than the spare journal files that are kept for reuse.
     const CHUNKS: i32 = 300;
     const WRITTEN_BYTES: u64 = 3 * CHUNKS as u64 * 900_000;
     let cluster = Cluster::start();

@@ -1,5 +1,5 @@
-//! Wrong requests about transactions: they get the errors that Apache Kafka 4.4 gives, append nothing, and leave no
-//! transaction open. `DRAVE_TEST_BOOTSTRAP` with the brokers of a Kafka cluster shows that the expectations are Kafka's.
+//! Invalid transaction requests get the errors of Apache Kafka 4.4, append nothing, and leave no
+//! transaction open. Running with `DRAVE_TEST_BOOTSTRAP` against Kafka validates the expectations.
 
 mod caller;
 
@@ -19,10 +19,10 @@ use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{Kafka, code, eventually, topic_name};
 
 const TIMEOUT_MS: i32 = 60_000;
-/// Produce, EndTxn and TxnOffsetCommit of transaction version 1, and of version 2.
+/// Versions of Produce, EndTxn and TxnOffsetCommit for transaction versions 1 and 2.
 const V1: (i16, i16, i16) = (9, 3, 3);
 const V2: (i16, i16, i16) = (12, 5, 5);
-/// A producer id that nobody has.
+/// An unassigned producer id.
 const NOBODY: i64 = 1 << 40;
 const INVALID_GROUP_ID: i16 = 24;
 const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
@@ -53,7 +53,7 @@ fn unique(name: &str) -> String {
     )
 }
 
-/// Every partition ends at its offset, and has no open transaction.
+/// Asserts that every partition has the expected end offset and no open transaction.
 fn assert_settled(kafka: &Kafka, topic: &str, ends: &[i64]) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = drave_client::Cluster::new(&cluster::shared().bootstrap(), "test");
@@ -72,7 +72,7 @@ fn assert_settled(kafka: &Kafka, topic: &str, ends: &[i64]) {
 }
 
 #[test]
-fn ids_and_timeouts_that_cannot_be_are_refused() {
+fn invalid_transactional_ids_and_timeouts_are_rejected() {
     let kafka = cluster::shared().kafka();
     let id = unique("wrong-init");
     let mut differences = Differences::default();
@@ -124,14 +124,14 @@ fn ids_and_timeouts_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn a_transaction_takes_requests_of_its_producer_only() {
+fn a_transaction_accepts_requests_only_from_its_producer() {
     let kafka = cluster::shared().kafka();
     let topic = unique("wrong-caller");
     kafka.create(&topic, 1, &[]);
     let mut differences = Differences::default();
     for (version, (produce, end, commit)) in [("1", V1), ("2", V2)] {
         let mut producer = Caller::started(&kafka, &unique("wrong-caller"), TIMEOUT_MS);
-        // Another epoch, so that there is a lower one.
+        // Bump the epoch, so that a lower one exists.
         assert_eq!(producer.init(TIMEOUT_MS), code::NONE);
         differences.check(
             &format!("version {version}, TxnOffsetCommit without a group"),
@@ -160,7 +160,7 @@ fn a_transaction_takes_requests_of_its_producer_only() {
             ("lower epoch", producer.later(-1), code::PRODUCER_FENCED),
         ];
         for (who, mut caller, coordinators) in callers {
-            // Partitions and groups have another error for a wrong epoch.
+            // Partitions and groups return a different error for a wrong epoch.
             let others = match coordinators {
                 code::PRODUCER_FENCED => code::INVALID_PRODUCER_EPOCH,
                 error => error,
@@ -267,7 +267,7 @@ fn neighbours(kafka: &Kafka, topic: &str) -> [i32; 3] {
     [*first, *second, *third.expect("another partition")]
 }
 
-/// What is sent, by whom, in which batches, and the error of each.
+/// Case name, sender, batches, and the expected error of each batch.
 type Sending<'a> = (&'a str, &'a Caller<'a>, Vec<(i32, Batch)>, Vec<i16>);
 
 /// Sends requests in order, and compares the errors.
@@ -286,7 +286,7 @@ fn check_sendings(
 }
 
 #[test]
-fn batches_that_do_not_belong_into_a_transaction_are_refused() {
+fn batches_that_do_not_belong_to_the_transaction_are_rejected() {
     let kafka = cluster::shared().kafka();
     let mut differences = Differences::default();
     for (produce, end) in [(9, 3), (11, 4), (12, 5)] {
@@ -309,7 +309,7 @@ fn batches_that_do_not_belong_into_a_transaction_are_refused() {
         control.attributes = CONTROL;
         let of_both = vec![(one, right.clone()), (two, other.batch(0))];
         let beside_plain = vec![(one, right.clone()), (two, plain)];
-        // Only in the newer version a producer begins every transaction with sequence number 0.
+        // Only version 2 requires every transaction to start with sequence number 0.
         let last = match produce {
             9 => (
                 "a partition that was not added",
@@ -365,7 +365,7 @@ fn batches_that_do_not_belong_into_a_transaction_are_refused() {
 
 /// Plain records may be in a request with transactional ones, and don't belong to the transaction.
 #[test]
-fn plain_batches_go_beside_transactional_ones_but_not_into_their_partition() {
+fn plain_and_transactional_batches_can_share_a_request_but_not_a_partition() {
     let kafka = cluster::shared().kafka();
     let mut differences = Differences::default();
     for (produce, end) in [(9, 3), (12, 5)] {
@@ -407,14 +407,14 @@ fn plain_batches_go_beside_transactional_ones_but_not_into_their_partition() {
         check_sendings(&mut differences, (produce, &topic), &sendings);
         assert_eq!(producer.clone().end(end, true), code::NONE);
         let mut ends = [0; 4];
-        // With a marker each.
+        // Each end offset includes a marker.
         (ends[one as usize], ends[two as usize]) = (2, 4);
         assert_settled(&kafka, &topic, &ends);
     }
     differences.none();
 }
 
-/// WriteTxnMarkers. Returns the error of the partition.
+/// Sends WriteTxnMarkers. Returns the error of the partition.
 fn write_marker(kafka: &Kafka, topic: &str, by: (i64, i16), coordinator_epoch: i32) -> i16 {
     let written = WritableTxnMarkerTopic::default()
         .with_name(topic_name(topic))
@@ -460,15 +460,15 @@ fn markers_of_former_producers_and_coordinators_are_refused() {
     );
     check("of a coordinator before", (id, epoch), 0, 52);
     differences.none();
-    // Kafka writes a marker even where there is nothing to end.
+    // Kafka writes a marker even if no transaction is open.
     assert_settled(&kafka, &topic, &[3]);
 }
 
-/// Error code, and how many epochs later the producer is.
+/// Error code, and the increase of the producer epoch.
 type Answer = (i16, i16);
 
 #[test]
-fn a_producer_can_go_on_after_a_timeout_unless_there_is_a_newer_one() {
+fn a_producer_can_continue_after_a_timeout_unless_it_was_fenced() {
     let kafka = cluster::shared().kafka();
     let topic = unique("timeouts");
     kafka.create(&topic, 1, &[]);
@@ -488,7 +488,7 @@ fn a_producer_can_go_on_after_a_timeout_unless_there_is_a_newer_one() {
     let slow: Vec<_> = versions
         .map(|version| [(); 4].map(|()| start(version)))
         .into();
-    // A record and a marker of each.
+    // Each producer has written a record and a marker.
     assert_settled(&kafka, &topic, &[16]);
     let mut differences = Differences::default();
     let expected: [[Answer; 7]; 2] = [

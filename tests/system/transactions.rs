@@ -17,7 +17,7 @@ use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster, signal};
 
 const BOTH: [Protocol; 2] = [Protocol::One, Protocol::Two];
-/// `transaction.timeout.ms` where no transaction is to time out.
+/// `transaction.timeout.ms` for transactions that must not time out.
 const LONG_MS: i32 = 60_000;
 const COMMIT: bool = true;
 const ABORT: bool = false;
@@ -26,7 +26,7 @@ fn unique(name: &str) -> String {
     format!("{name}-{}", batch::now_ms())
 }
 
-/// Reads partition 0 to its end with kcat, as this isolation level shows it.
+/// Reads partition 0 to its end with kcat, at this isolation level.
 fn read(bootstrap: &str, topic: &str, isolation: &str) -> Vec<String> {
     let output = Command::new("timeout")
         .args(["60", "kcat", "-C", "-q", "-e", "-b", bootstrap, "-t", topic])
@@ -40,7 +40,8 @@ fn read(bootstrap: &str, topic: &str, isolation: &str) -> Vec<String> {
     printed.lines().map(str::to_owned).collect()
 }
 
-/// Checks what readers of committed records get. The end of a transaction may be answered a moment before they get it.
+/// Checks the records that `read_committed` consumers get. They may become visible shortly after
+/// the EndTxn response.
 pub(crate) fn assert_committed<T: AsRef<str>>(bootstrap: &str, topic: &str, expected: &[T]) {
     let expected: Vec<_> = expected.iter().map(|value| value.as_ref()).collect();
     let deadline = Instant::now() + Duration::from_secs(30);
@@ -71,7 +72,7 @@ fn write_with_kcat(bootstrap: &str, topic: &str, lines: &str) {
 }
 
 #[test]
-fn readers_of_committed_records_get_no_aborted_ones() {
+fn read_committed_consumers_get_no_aborted_records() {
     let target = cluster::shared();
     let (kafka, bootstrap) = (target.kafka(), target.bootstrap());
     for protocol in BOTH {
@@ -102,7 +103,7 @@ fn readers_of_committed_records_get_no_aborted_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readers_of_committed_records_stop_at_an_open_transaction_of_our_producer() {
+async fn read_committed_consumers_stop_at_an_open_transaction_of_our_producer() {
     let bootstrap = cluster::shared().bootstrap();
     let client = drave_client::Cluster::new(&bootstrap, "test");
     let topic = unique("open");
@@ -121,7 +122,7 @@ async fn readers_of_committed_records_stop_at_an_open_transaction_of_our_produce
         manager.add_partitions(&topic, &[0], within).await.unwrap();
         producer.send(0, None, Some(b"in it")).await.unwrap();
         producer.flush().await.unwrap();
-        // A record outside of the transaction has to wait with it.
+        // The open transaction also holds back a later non-transactional record.
         let plain = kafka.produce(&topic, 0, Batch::of(&[("k", "outside")]).encode());
         assert_eq!(plain.error_code, code::NONE);
         let stable = last_stable_offsets(&client, &topic).await.unwrap();
@@ -132,7 +133,7 @@ async fn readers_of_committed_records_stop_at_an_open_transaction_of_our_produce
 }
 
 #[test]
-fn a_producer_that_was_replaced_can_neither_write_nor_commit() {
+fn a_fenced_producer_can_neither_write_nor_commit() {
     let kafka = cluster::shared().kafka();
     for protocol in BOTH {
         let topic = unique("fenced");
@@ -166,10 +167,10 @@ fn a_transaction_that_is_open_for_too_long_is_aborted() {
     assert_ne!(producer.end(COMMIT), code::NONE);
 }
 
-/// The coordinator has stored that the transaction will be committed, and one partition lacks its marker, because its
-/// leader stands still.
+/// The coordinator has stored the decision to commit, but one partition lacks its marker because
+/// its leader is paused.
 #[test]
-fn a_commit_outlives_the_coordinator_that_has_prepared_it() {
+fn a_prepared_commit_completes_after_the_loss_of_its_coordinator() {
     let mut cluster = Cluster::start();
     let (kafka, bootstrap) = (cluster.kafka(), cluster.bootstrap());
     for (round, protocol) in BOTH.into_iter().enumerate() {
@@ -205,10 +206,10 @@ fn a_commit_outlives_the_coordinator_that_has_prepared_it() {
     }
 }
 
-/// Reads, transforms and writes, and commits how far it has read in the same transaction. Some transactions are
-/// aborted, and after some the process starts again.
+/// A consume-transform-produce loop commits its offsets in each transaction. Some transactions are
+/// aborted, and the process restarts after others.
 #[test]
-fn what_is_transformed_in_transactions_is_there_exactly_once() {
+fn consume_transform_produce_writes_each_record_exactly_once() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let records: Vec<String> = (0..40).map(|number| number.to_string()).collect();
@@ -243,7 +244,7 @@ fn what_is_transformed_in_transactions_is_there_exactly_once() {
 }
 
 #[test]
-fn only_records_of_an_open_transaction_are_taken_from_its_producer() {
+fn a_transactional_producer_can_write_only_within_its_open_transaction() {
     let kafka = cluster::shared().kafka();
     let topic = unique("mixed");
     kafka.create(&topic, 2, &[]);
@@ -318,7 +319,7 @@ fn an_operator_finds_an_open_transaction_and_aborts_it() {
 }
 
 #[test]
-fn a_transaction_with_a_longer_timeout_than_producers_may_have_now_is_aborted() {
+fn a_transaction_whose_timeout_exceeds_a_lowered_maximum_is_aborted() {
     let mut cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     kafka.create("stuck", 1, &[]);
@@ -340,7 +341,7 @@ fn a_transaction_with_a_longer_timeout_than_producers_may_have_now_is_aborted() 
 }
 
 #[test]
-fn a_member_begins_with_the_offset_of_the_open_transaction_once_that_ends() {
+fn a_member_waits_for_an_open_transaction_and_starts_at_its_offset() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let topic = unique("pending");
@@ -368,7 +369,7 @@ fn a_member_begins_with_the_offset_of_the_open_transaction_once_that_ends() {
 }
 
 #[test]
-fn an_operator_sees_that_a_transaction_holds_up_a_group() {
+fn an_operator_sees_that_a_transaction_blocks_a_group() {
     let kafka = cluster::shared().kafka();
     let topic = unique("offsets");
     kafka.create(&topic, 1, &[]);

@@ -1,5 +1,5 @@
-//! Upgrades: data directories of every feature level are opened, and brokers of an
-//! earlier program and of this one form one cluster (`scripts/earlier` builds it).
+//! Upgrades: data directories of every feature level can be opened, and brokers of an earlier
+//! version (built by `scripts/earlier`) and of this version form one cluster.
 
 mod before_levels;
 mod mixed;
@@ -36,11 +36,12 @@ const MIRRORS: i64 = 9;
 const NAMED_MARKERS: i64 = 11;
 /// A topic and a group with a committed and an open transaction.
 const TRANSACTED: &str = "transacted";
-/// A group with a member that uses it. Its coordinator is that of `group-0`, which stores a checkpoint.
+/// A group with a consumer protocol member. It shares the coordinator of `group-0`, which stores a
+/// checkpoint.
 const SUBSCRIBERS: &str = "subscribers";
-/// Path of a program of the previous feature level.
+/// Environment variable with the path of a binary of the previous feature level.
 const EARLIER: &str = "TEST_EARLIER";
-/// Makes the test write the directories, which it opens otherwise.
+/// Environment variable that makes the test write the directories instead of opening them.
 const UPDATE: &str = "DRAVE_UPDATE_LEVELS";
 
 fn earlier() -> Option<PathBuf> {
@@ -73,7 +74,7 @@ fn fill(kafka: &Kafka) {
         assert_eq!(kafka.produce(TOPIC, 0, batch).error_code, code::NONE);
     }
     for group in 0..5 {
-        // The test that opens the directory finds the producer here.
+        // The test that opens the directory reads the producer id from this metadata.
         let metadata = producer.to_string();
         commit(kafka, TOPIC, &format!("group-{group}"), group, &metadata);
     }
@@ -109,7 +110,7 @@ fn commit_often(kafka: &Kafka) {
 fn batch(sequence: i32, producer: i64, epoch: i16) -> Vec<u8> {
     let key = sequence.to_string();
     let mut batch = Batch::of(&[(&key, "value")]).by(producer, epoch, sequence);
-    // In the past of every broker, also of one whose clock is set back.
+    // This timestamp is in the past even for a broker whose clock is set back.
     batch.base_timestamp = 1;
     batch.encode()
 }
@@ -212,7 +213,8 @@ fn tar(arguments: [&OsStr; 5]) {
     assert!(status.expect("tar runs").success());
 }
 
-/// Sets the clock of a broker back to when its directory was written: producers and offsets expire after some days.
+/// Sets a broker's clock back to when its directory was written, because producers and offsets
+/// expire after some days.
 fn set_back(node: &mut Node) {
     let written = fs::metadata(node.data().join("lock")).and_then(|file| file.modified());
     let written = written.expect("a time").duration_since(UNIX_EPOCH);
@@ -221,7 +223,7 @@ fn set_back(node: &mut Node) {
     node.set_clock_ahead(&format!("-{back_s}"));
 }
 
-/// Makes an archive the data directory of a broker that has none.
+/// Extracts an archive as the data directory of a broker that has none.
 pub(crate) fn unpack(archive: &Path, node: &mut Node) {
     let data = node.data();
     fs::create_dir_all(&data).expect("created");
@@ -230,7 +232,7 @@ pub(crate) fn unpack(archive: &Path, node: &mut Node) {
     set_back(node);
 }
 
-/// Writes the directory of a program's newest level to `tests/levels/`.
+/// Writes a data directory of a binary's newest level to `tests/levels/`.
 fn keep(program: &Path) {
     let mut cluster = Cluster::start_program(program, 1);
     fill(&cluster.kafka());
@@ -263,7 +265,7 @@ fn keep(program: &Path) {
     tar([from[0], from[1], from[2], data.as_os_str(), OsStr::new(".")]);
 }
 
-/// One for each level.
+/// The archived data directories, one for each level.
 fn archives() -> Vec<PathBuf> {
     let archives = fs::read_dir("tests/levels").expect("tests/levels");
     let archives = archives.map(|file| file.expect("a file").path());
@@ -287,7 +289,7 @@ fn directories_of_every_level_are_opened() {
     let archives = archives();
     // From level 10 on, the directories have ACLs, which a broker enforces by default.
     let mut cluster = Cluster::start_with(1, &["--authorizer=off"]);
-    // A new cluster is raised to the newest level when its brokers have met.
+    // A new cluster is raised to the newest level once its brokers have connected.
     let newest = newest_level();
     eventually("one directory for each level", || {
         (level(&cluster) == newest).then_some(())
@@ -341,7 +343,7 @@ fn directories_of_every_level_are_opened() {
     }
 }
 
-/// Restarts the brokers one by one with another program.
+/// Performs a rolling restart with another binary.
 fn roll(cluster: &mut Cluster, program: &Path, topics: &[&str]) {
     for id in 1..=3 {
         assert!(cluster.node_mut(id).terminate().success());
@@ -353,7 +355,7 @@ fn roll(cluster: &mut Cluster, program: &Path, topics: &[&str]) {
 }
 
 #[test]
-fn a_cluster_goes_to_this_program_and_back_and_forward_again_under_load() {
+fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
     let Some(earlier) = earlier() else {
         return skipped(
             "an upgrade",
@@ -374,7 +376,7 @@ fn a_cluster_goes_to_this_program_and_back_and_forward_again_under_load() {
         is_whole(&kafka);
     }
     if before == newest_level() {
-        // Both programs have the same feature level, so there is nothing to finalize.
+        // Both binaries have the same feature level, so there is nothing to finalize.
         check(&kafka, "written", &writers.stop());
         return;
     }
@@ -386,7 +388,7 @@ fn a_cluster_goes_to_this_program_and_back_and_forward_again_under_load() {
     assert_eq!(finalized["level"], level(&cluster));
     is_whole(&kafka);
     check(&kafka, "written", &writers.stop());
-    // The earlier program can't read the new formats, so the brokers refuse it until it is replaced.
+    // The earlier binary can't read the new formats, so the brokers refuse it until it is replaced.
     cluster.node_mut(3).kill();
     cluster.node_mut(3).set_program(&earlier);
     cluster.node_mut(3).start();

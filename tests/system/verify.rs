@@ -113,7 +113,7 @@ fn served_by(cluster: &Cluster, id: i32) -> Vec<String> {
 }
 
 #[test]
-fn a_leader_with_other_records_is_named_and_rebuilt_from_the_majority() {
+fn a_diverged_leader_is_reported_and_rebuilt_from_the_majority() {
     let mut cluster = Cluster::start();
     let kafka = fill(&cluster, &[]);
     let clean = verify(&cluster, &[], 0);
@@ -167,7 +167,7 @@ fn nothing_is_repaired_without_a_majority_that_agrees() {
     assert_eq!(served_by(&cluster, 3)[20], value(20));
     assert!(served_by(&cluster, 1)[20].starts_with("FIRST"));
 
-    // A replica that is not compared is not taken for an identical one.
+    // A replica that was not compared must not count as identical.
     kafka.create("intact", 1, &[]);
     cluster.node_mut(3).kill();
     let report = verify(&cluster, &["intact", "--timeout", "5"], 4);
@@ -199,7 +199,7 @@ fn a_lost_compacted_batch_is_found_even_if_every_replica_has_lost_it() {
     assert_eq!(differences(&report), json!([[3, "unreadable", 34, 39]]));
     assert_eq!(report["findings"][0]["rebuilt"], json!([3]));
 
-    // The only intact copy must not be replaced by what the majority has.
+    // The only intact copy must not be replaced by the majority's copy.
     tamper(&mut cluster, 1, lose_first_batch);
     tamper(&mut cluster, 2, lose_first_batch);
     let lost = [1, 2, 3].map(|id| json!([id, "unreadable", 34, 39]));
@@ -239,7 +239,7 @@ fn a_corrupt_entry_is_repaired_by_its_broker_and_reported() {
 }
 
 #[test]
-fn offsets_that_the_only_replica_cannot_serve_are_named() {
+fn offsets_that_the_only_replica_cannot_serve_are_reported() {
     let report = verify(&with_corrupt_entry(1), &["--repair"], 3);
     assert_eq!(differences(&report), json!([[1, "unreadable", 4, 4]]));
 }

@@ -1,5 +1,5 @@
-//! Every version of every API that a broker advertises is answered: without an error, and with neither a byte
-//! too many nor one too few.
+//! Every advertised version of every API gets a response without an error, and without missing or
+//! extra bytes.
 
 use std::collections::BTreeMap;
 
@@ -57,8 +57,8 @@ impl Advertised {
         )
     }
 
-    /// Advertised versions of an API that the tests can speak. Kafka's brokers must advertise all that are
-    /// used here.
+    /// Advertised versions of an API that the tests support. Kafka must advertise all versions that
+    /// are used here.
     fn of<R: Request>(&self) -> impl Iterator<Item = i16> + use<R> {
         let (min, max) = *self
             .0
@@ -83,7 +83,7 @@ fn topic(kafka: &Kafka, name: &str) -> (String, Uuid, Wire) {
 }
 
 #[test]
-fn every_advertised_version_of_produce_and_fetch_is_answered() {
+fn every_advertised_version_of_produce_and_fetch_works() {
     let kafka = cluster::shared().kafka();
     let advertised = Advertised::by(&kafka);
     let (topic, id, mut wire) = topic(&kafka, "data");
@@ -200,7 +200,7 @@ fn every_advertised_version_of_produce_and_fetch_is_answered() {
 }
 
 #[test]
-fn every_advertised_version_of_the_cluster_apis_is_answered() {
+fn every_advertised_version_of_the_cluster_apis_works() {
     let kafka = cluster::shared().kafka();
     let advertised = Advertised::by(&kafka);
     let (topic, id, _) = topic(&kafka, "admin");
@@ -344,7 +344,7 @@ fn every_advertised_version_of_the_cluster_apis_is_answered() {
 }
 
 #[test]
-fn every_advertised_version_of_the_acl_apis_says_that_there_is_no_authorizer() {
+fn every_advertised_version_of_the_acl_apis_reports_a_missing_authorizer() {
     const SECURITY_DISABLED: i16 = 54;
     let kafka = cluster::shared().kafka();
     let advertised = Advertised::by(&kafka);
@@ -368,7 +368,7 @@ fn every_advertised_version_of_the_acl_apis_says_that_there_is_no_authorizer() {
 }
 
 #[test]
-fn every_advertised_version_that_makes_and_deletes_topics_is_answered() {
+fn every_advertised_version_of_create_and_delete_topics_works() {
     let kafka = cluster::shared().kafka();
     let advertised = Advertised::by(&kafka);
     let mut made = Vec::new();
@@ -446,7 +446,7 @@ fn every_advertised_version_that_makes_and_deletes_topics_is_answered() {
 }
 
 #[test]
-fn every_advertised_version_of_the_group_apis_is_answered() {
+fn every_advertised_version_of_the_group_apis_works() {
     let kafka = cluster::shared().kafka();
     let advertised = Advertised::by(&kafka);
     let (topic, _, _) = topic(&kafka, "grouped");

@@ -1,6 +1,7 @@
-//! Which modules of a crate use each other in a circle: nobody could read, test or move one of them alone.
+//! Finds dependency cycles between the modules of a crate. A module in a cycle cannot be read,
+//! tested or moved on its own.
 //!
-//! A module is a file. A child may use what its parent has, which uses its children.
+//! A module is a file. Cycles between a module and its parent are allowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// The modules that each module uses, by their paths in the crate.
 type Uses = BTreeMap<String, BTreeSet<String>>;
 
-/// Every circle among the modules of a crate, as the set of its modules.
+/// Every cycle among the modules of a crate, as the set of its modules.
 pub(crate) fn circles(root: &Path, sources: &[(PathBuf, String)]) -> Vec<Vec<String>> {
     let uses = uses(root, sources);
     let reached: BTreeMap<_, _> = (uses.keys())
@@ -28,7 +29,7 @@ pub(crate) fn circles(root: &Path, sources: &[(PathBuf, String)]) -> Vec<Vec<Str
     found
 }
 
-/// All that a module uses, by way of others too; itself if that leads back to it.
+/// The transitive dependencies of a module. They include the module itself if it is in a cycle.
 fn reached(uses: &Uses, module: &str) -> BTreeSet<String> {
     let mut reached = BTreeSet::new();
     let mut next = vec![module];
@@ -72,7 +73,7 @@ fn is_within(module: &str, parent: &str) -> bool {
     module == parent || module.starts_with(&format!("{parent}::"))
 }
 
-/// The module that a path leads into.
+/// The module that contains the item at `path`.
 fn owner(path: &[String], modules: &BTreeMap<String, &str>) -> Option<String> {
     (1..=path.len())
         .rev()
@@ -80,7 +81,7 @@ fn owner(path: &[String], modules: &BTreeMap<String, &str>) -> Option<String> {
         .find(|path| modules.contains_key(path))
 }
 
-/// Every path in a module's code that begins in its own crate, from the crate's root.
+/// All crate-internal paths in a module's code, relative to the crate root.
 fn paths(module: &str, text: &str) -> Vec<Vec<String>> {
     let text = text.split("#[cfg(test)]\nmod tests").next().unwrap_or(text);
     let code: String = text
@@ -104,7 +105,7 @@ fn paths(module: &str, text: &str) -> Vec<Vec<String>> {
     paths
 }
 
-/// Reads a path, or each of a group in braces.
+/// Parses a path, or each path of a group in braces.
 fn gather(mut path: Vec<String>, mut rest: &str, paths: &mut Vec<Vec<String>>) {
     let is_part = |letter: char| letter.is_alphanumeric() || letter == '_';
     loop {

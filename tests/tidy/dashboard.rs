@@ -12,7 +12,7 @@ fn panels() -> Vec<Value> {
 }
 
 #[test]
-fn a_panel_without_data_is_not_green_and_claims_nothing() {
+fn a_panel_without_data_does_not_look_healthy() {
     for panel in panels() {
         let (title, defaults) = (&panel["title"], &panel["fieldConfig"]["defaults"]);
         let text = defaults["noValue"].as_str().unwrap_or("No data");

@@ -1,4 +1,4 @@
-//! The rules of the house that a test can keep; docs/ARCHITECTURE.md has them all.
+//! Checks the project rules that a test can enforce. docs/ARCHITECTURE.md lists all rules.
 
 mod circles;
 mod dashboard;
@@ -82,7 +82,7 @@ fn assert_absent_in_broker(only: impl Fn(&Path) -> bool, words: &[&str]) {
 }
 
 #[test]
-fn every_file_says_what_it_is_for() {
+fn every_file_has_a_module_header() {
     for folder in FOLDERS {
         for (path, text) in sources(folder) {
             assert!(
@@ -96,7 +96,7 @@ fn every_file_says_what_it_is_for() {
 
 /// Cargo rules out cycles. These dependencies would compile, but would break a layer.
 #[test]
-fn crates_keep_to_their_layers() {
+fn crates_respect_their_layers() {
     let manifest = |folder: &str| {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
         fs::read_to_string(path.join("Cargo.toml")).expect("a manifest")
@@ -108,7 +108,8 @@ fn crates_keep_to_their_layers() {
         "drave-remote",
         "drave-partition",
     ];
-    // The benchmark shares no code with the broker, so that one's bug cannot hide the other's.
+    // The benchmark shares no code with the broker, so that a bug in one cannot hide a bug in the
+    // other.
     let broker = [
         "drave-base",
         "drave-protocol",
@@ -146,7 +147,7 @@ fn only_the_bindings_to_aws_lc_have_their_own_lints() {
 }
 
 #[test]
-fn no_modules_use_each_other_in_a_circle() {
+fn modules_have_no_dependency_cycles() {
     for folder in BROKER.into_iter().chain(LIBRARIES) {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
         let circles = circles::circles(&root, &sources(folder));
@@ -155,7 +156,7 @@ fn no_modules_use_each_other_in_a_circle() {
 }
 
 #[test]
-fn state_machines_know_no_clock_and_no_chance() {
+fn state_machines_use_no_clock_and_no_randomness() {
     let machine = |path: &Path| path.ends_with("machine.rs");
     let words = ["Instant", "SystemTime", "rand::", "tokio::time", "std::fs"];
     assert_absent_in_broker(machine, &words);
@@ -184,9 +185,9 @@ fn irreversible_commands_are_made_only_where_a_confirmation_is_required() {
     }
 }
 
-/// Another source of records, such as a compacted log, must not be a change of whoever reads them.
+/// Adding a source of records, such as a compacted log, must not require changes to the readers.
 #[test]
-fn only_a_partitions_log_knows_raft_indexes_of_records() {
+fn only_the_partition_log_maps_records_to_raft_indexes() {
     let others = |path: &Path| !path.iter().any(|name| name == "log");
     let words = [
         "RaftIndex",
@@ -199,7 +200,7 @@ fn only_a_partitions_log_knows_raft_indexes_of_records() {
 }
 
 #[test]
-fn the_record_of_a_leadership_knows_nothing_but_what_it_is_told() {
+fn the_leadership_state_machine_uses_no_clock_locks_or_io() {
     let is_code = |path: &Path| !path.ends_with("script_tests.rs");
     let words = [
         "Instant::now",
@@ -215,16 +216,16 @@ fn the_record_of_a_leadership_knows_nothing_but_what_it_is_told() {
     assert_absent("raft/src/replica/leadership", is_code, &words);
 }
 
-/// `Unpoisoned` ends the process, where a panic may have left half of a change.
+/// `Unpoisoned` exits the process, because a panic may have left a change half done.
 #[test]
-fn nobody_goes_on_behind_a_poisoned_lock() {
+fn no_code_continues_after_a_poisoned_lock() {
     for folder in BROKER.into_iter().chain(["raft/src", "storage/src"]) {
         let words = ["PoisonError", "lock().expect(", "lock().unwrap("];
         assert_absent(folder, |_| true, &words);
     }
 }
 
-/// Who wants to know what a broker can take reads one file of each crate.
+/// Each crate keeps its limits in one file, so that they are easy to find.
 #[test]
 fn limits_on_bytes_are_in_limits_rs() {
     let is_elsewhere = |path: &Path| {
@@ -258,7 +259,7 @@ fn every_path_in_the_documents_exists() {
     }
 }
 
-/// Of a heading, as GitHub makes it.
+/// The anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading.trim_start_matches('#').trim().to_lowercase();
     let kept = kept
@@ -268,7 +269,7 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn every_link_between_the_documents_leads_somewhere() {
+fn every_link_between_the_documents_resolves() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut documents = Vec::new();
     for folder in ["", "docs", "docs/decisions"] {
@@ -303,7 +304,7 @@ fn every_link_between_the_documents_leads_somewhere() {
 }
 
 #[test]
-fn nothing_is_left_unfinished() {
+fn there_are_no_placeholder_macros_or_ignored_tests() {
     let marks = [
         concat!("to", "do!("),
         concat!("unimplem", "ented!("),
@@ -314,9 +315,9 @@ fn nothing_is_left_unfinished() {
     }
 }
 
-/// A build that has a bug on purpose, or could be told to, is for tests/planted_bugs.rs only.
+/// Only tests/planted_bugs.rs may use a build in which planted bugs can be enabled.
 #[test]
-fn no_bug_on_purpose_is_in_what_ships() {
+fn shipped_builds_contain_no_planted_bugs() {
     let built = || env!("CARGO_BIN_EXE_drave").to_owned();
     let binary = std::env::var("TEST_PROGRAM").unwrap_or_else(|_| built());
     for word in [
@@ -338,9 +339,9 @@ fn no_bug_on_purpose_is_in_what_ships() {
     }
 }
 
-/// `make monitoring` asks a real Prometheus; a metric that got another name is found here already.
+/// `make monitoring` queries a real Prometheus; this test catches renamed metrics earlier.
 #[test]
-fn alerts_and_the_dashboard_ask_for_metrics_that_exist() {
+fn alerts_and_the_dashboard_query_only_existing_metrics() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let known: Vec<String> = drave::SERIES.iter().map(|it| it.sample_name()).collect();
     for file in ["monitoring/alerts.yml", "monitoring/grafana.json"] {
@@ -360,7 +361,7 @@ fn every_setting_is_read_by_some_code() {
         .filter(|(path, _)| !path.ends_with("crates/config/src/lib.rs"))
         .map(|(_, text)| text)
         .collect();
-    // Remote storage calls the configuration with its dynamic values `settings`.
+    // In the remote storage code, the configuration with its dynamic values is named `settings`.
     let code = (code.split_whitespace().collect::<String>())
         .replace("settings().remote_", "config.remote_")
         .replace("settings.remote_", "config.remote_");
@@ -374,9 +375,9 @@ fn every_setting_is_read_by_some_code() {
     }
 }
 
-/// `kafka-cases.tsv` says which of our tests tries what one of Kafka's does.
+/// `kafka-cases.tsv` maps Kafka's tests to the equivalent drave tests.
 #[test]
-fn every_test_beside_one_of_kafkas_exists() {
+fn every_test_listed_in_kafka_cases_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let cases = std::fs::read_to_string(root.join("tests/system/rights/kafka-cases.tsv")).unwrap();
     let named = cases.lines().filter(|line| !line.starts_with('#'));

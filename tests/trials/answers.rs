@@ -1,5 +1,5 @@
-//! Nobody learns from a broker which users there are: a login that fails has the same answers, and takes as long, whether the user
-//! exists or not.
+//! A broker does not reveal which users exist: a failed authentication has the same responses and
+//! timing for existing and unknown users.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,30 +14,31 @@ use crate::login::{choose, connect_from, prove, source};
 use crate::site::Site;
 use crate::{alone, percentile, say};
 
-/// Of each kind of user; each logs in several times.
+/// Number of users of each kind. Each authenticates several times.
 const USERS: usize = 200;
 const LOGINS: usize = 2_000;
 const CLIENTS: usize = 16;
-/// Welch's t of two samples of the same distribution is practically never as large.
+/// Welch's t of two samples of the same distribution practically never reaches this value.
 const T_MAX: f64 = 4.5;
-/// Late answers are noise of the machine: only those up to these percentiles are compared too.
+/// The samples are also compared when cropped at these percentiles, because slow responses are
+/// machine noise.
 const CROPS: [usize; 4] = [50, 75, 90, 100];
-/// Shares of two equal groups of [`USERS`] don't differ by as much by chance.
+/// Proportions in two equivalent groups of [`USERS`] don't differ this much by chance.
 const SHARE_DIFFERENCE_MAX: f64 = 0.25;
-/// How long answers to failed logins wait, by how often an address has failed.
+/// Delay of a failed authentication's response, by the number of failures from the address.
 const PAUSES_MS: [u64; 7] = [100, 200, 400, 800, 1_600, 3_200, 5_000];
 
-/// What somebody sees who tries a password.
+/// The observations of a client that tries a password.
 #[derive(Clone, Debug, PartialEq)]
 struct Seen {
-    /// All answers, without what is random.
+    /// All responses, without their random parts.
     answers: String,
     salt: String,
-    /// For the first answer, and for the refusal without the pause before it.
+    /// Latency of the first response, and of the refusal without its deliberate delay.
     times: [Duration; 2],
 }
 
-/// Without the longest pause that it can have.
+/// Subtracts the longest delay in `PAUSES_MS` that fits into `time`.
 fn without_pause(time: Duration) -> Duration {
     let pauses = PAUSES_MS.map(Duration::from_millis);
     let pause = pauses.into_iter().rfind(|pause| *pause <= time);
@@ -86,7 +87,7 @@ fn plain(mut wire: Wire, user: &str) -> std::io::Result<Seen> {
     })
 }
 
-/// Both kinds of users in turn, by several clients.
+/// Tries existing and unknown users alternately, from several clients.
 fn watch(address: &str, mechanism: &str, known: &str, from: usize) -> [Vec<Seen>; 2] {
     let next = AtomicUsize::new(0);
     let seen: [Mutex<Vec<Seen>>; 2] = Default::default();
@@ -98,7 +99,8 @@ fn watch(address: &str, mechanism: &str, known: &str, from: usize) -> [Vec<Seen>
                     if number >= 2 * LOGINS {
                         return;
                     }
-                    // In pairs, whose order changes, so that neither kind comes first.
+                    // The order within each pair alternates, so that neither kind always comes
+                    // first.
                     let kind = (number + number / 2) % 2;
                     let user = format!("{}-{:03}", [known, "nobody"][kind], number / 2 % USERS);
                     let wire = connect_from(source(from + number), address).and_then(Wire::over);
@@ -106,7 +108,7 @@ fn watch(address: &str, mechanism: &str, known: &str, from: usize) -> [Vec<Seen>
                         "PLAIN" => plain(wire, &user),
                         scram_mechanism => scram(wire, scram_mechanism, &user),
                     };
-                    // Not under the lock: the others log in meanwhile.
+                    // The lock is not held here, so other clients authenticate concurrently.
                     let outcome = wire.and_then(login).unwrap();
                     seen[kind].lock().unwrap().push(outcome);
                 }
@@ -142,7 +144,8 @@ fn compare(seen: &[Vec<Seen>; 2], which: usize) -> (f64, f64) {
             times.iter().copied().filter(|time| *time <= most).collect()
         };
         let (known, unknown) = (cropped(&known), cropped(&unknown));
-        // One kind alone is a difference without a variance.
+        // A crop with almost only one kind of user shows a difference, but gives no usable
+        // variance.
         if known.len() < 20 || unknown.len() < 20 {
             f64::MAX
         } else {
@@ -153,7 +156,7 @@ fn compare(seen: &[Vec<Seen>; 2], which: usize) -> (f64, f64) {
     (largest, percentile(&known, 50) - percentile(&unknown, 50))
 }
 
-/// The share of users with a salt of the most frequent length among those who don't exist.
+/// Reports if the proportion of 26-byte salts differs between existing and unknown users.
 fn salts_differ(seen: &[Vec<Seen>; 2]) -> Option<String> {
     let shares = seen.each_ref().map(|seen| {
         let long = seen
@@ -168,7 +171,7 @@ fn salts_differ(seen: &[Vec<Seen>; 2]) -> Option<String> {
 }
 
 #[test]
-fn a_failed_login_does_not_tell_whether_the_user_exists() {
+fn a_failed_authentication_does_not_reveal_whether_the_user_exists() {
     let _alone = alone();
     let site = Site::start(1, &["--max-connections-per-ip=10000"]);
     let mut admin = site.admin();
@@ -177,7 +180,7 @@ fn a_failed_login_does_not_tell_whether_the_user_exists() {
             .map(|number| format!("{name}-{number:03}"))
             .collect()
     };
-    // As `drave user add` makes them, and as Kafka's tool does if it is asked for one mechanism.
+    // Create users as `drave user add` does, and as Kafka's tool does for a single mechanism.
     admin.add_users_by(1, &users("member"));
     admin.add_users_by(2, &users("member"));
     admin.add_users_by(1, &users("sha256"));

@@ -1,4 +1,4 @@
-//! What hostile clients do in [`crate::guards`], each until it is stopped.
+//! The attacks of [`crate::guards`]. Each runs until it is stopped.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -21,28 +21,28 @@ use crate::login::{choose, connect_from, log_in, prove, source, try_log_in};
 use crate::machine::step_back;
 use crate::site::PASSWORD;
 
-/// A request of this size is just accepted from clients that have logged in.
+/// The largest request that authenticated clients may send.
 const LARGEST: i32 = 100 << 20;
 const TAGGED_FIELDS: u32 = 20_000_000;
-/// How long an attacker waits for an answer.
+/// How long an attacker waits for a response.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Where a broker is attacked.
+/// The listeners and names that attacks use.
 #[derive(Clone)]
 pub(crate) struct Target {
-    /// Clients log in here.
+    /// Address of the SASL_PLAINTEXT listener.
     pub(crate) login: String,
-    /// The same over TLS.
+    /// Address of the SASL_SSL listener.
     pub(crate) tls: String,
-    /// They need not, and have no rights.
+    /// Address of the PLAINTEXT listener, whose clients have no permissions.
     pub(crate) open: String,
-    /// Its authority's certificate.
+    /// The CA certificate.
     pub(crate) authority: String,
     /// User and topic of the tenant with a quota.
     pub(crate) tenant: (&'static str, &'static str),
 }
 
-/// Tells attackers to end.
+/// Signals attackers to stop.
 #[derive(Clone, Default)]
 pub(crate) struct Stop(Arc<AtomicBool>);
 
@@ -55,7 +55,7 @@ impl Stop {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Sleeps, unless it is set meanwhile.
+    /// Sleeps for `time`, or until the signal is set.
     pub(crate) fn wait(&self, time: Duration) {
         let began = Instant::now();
         while !self.is_set() && began.elapsed() < time {
@@ -64,10 +64,10 @@ impl Stop {
     }
 }
 
-/// One kind of attack; returns how often it was tried.
+/// An attack, which returns its number of attempts.
 pub(crate) type Attack = fn(&Target, &Stop) -> usize;
 
-/// Repeats a try by so many threads, each with the number of the try.
+/// Repeats `attempt` on `threads` threads, passing the attempt number.
 fn repeat(threads: usize, stop: &Stop, attempt: impl Fn(usize) + Sync) -> usize {
     let next = AtomicUsize::new(0);
     std::thread::scope(|scope| {
@@ -83,7 +83,7 @@ fn repeat(threads: usize, stop: &Stop, attempt: impl Fn(usize) + Sync) -> usize 
     next.into_inner()
 }
 
-/// Sends bytes, and reads until the broker closes the connection or answers.
+/// Sends bytes, and reads until the broker responds or closes the connection.
 fn send(address: &str, from: usize, bytes: &[u8]) {
     let exchange = || {
         let mut stream = connect_from(source(from), address)?;
@@ -92,7 +92,7 @@ fn send(address: &str, from: usize, bytes: &[u8]) {
         stream.write_all(bytes)?;
         stream.read(&mut [0; 1_024])
     };
-    // Being refused is what is expected.
+    // A refusal is expected.
     exchange().ok();
 }
 
@@ -102,13 +102,13 @@ pub(crate) fn nobody(_: &Target, stop: &Stop) -> usize {
     0
 }
 
-/// 2,000 connections that say nothing, or a byte a second.
+/// Opens 2,000 connections that send nothing, or 1 byte per second.
 pub(crate) fn silence(target: &Target, stop: &Stop) -> usize {
     step_back();
     Crowd::new(&target.login, 2_000).stay(stop)
 }
 
-/// Requests of 100 MiB that are announced, by clients who have logged in and by others, and never come.
+/// Announces requests of 100 MiB and never sends them, with and without authentication.
 pub(crate) fn announced_frames(target: &Target, stop: &Stop) -> usize {
     let start = [&LARGEST.to_be_bytes()[..], &[0; 2_000]].concat();
     let known: Vec<_> = (0..50)
@@ -124,7 +124,7 @@ pub(crate) fn announced_frames(target: &Target, stop: &Stop) -> usize {
         })
 }
 
-/// Arrays of 2³¹ elements, or of as many as a byte can say, in some bytes.
+/// Sends tiny requests with array counts of 2³¹ or more.
 pub(crate) fn huge_counts(target: &Target, stop: &Stop) -> usize {
     let apis = [
         (ApiKey::Metadata, 1, &[0x7f, 0xff, 0xff, 0xff][..]),
@@ -147,9 +147,9 @@ pub(crate) fn huge_counts(target: &Target, stop: &Stop) -> usize {
     })
 }
 
-/// ApiVersions with so many that it is just not too large.
+/// An ApiVersions request whose tagged fields bring it just below the size limit.
 static REQUEST_OF_TAGS: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    // Two empty strings, as compact ones.
+    // Two empty compact strings.
     let mut body = vec![1, 1];
     let put = |body: &mut Vec<u8>, mut value: u32| {
         while value >= 0x80 {
@@ -168,18 +168,18 @@ static REQUEST_OF_TAGS: LazyLock<Vec<u8>> = LazyLock::new(|| {
     request
 });
 
-/// 20 million tagged fields in a request that everybody may send.
+/// Sends 20 million tagged fields in a request that needs no authentication.
 pub(crate) fn tagged_fields(target: &Target, stop: &Stop) -> usize {
     step_back();
     let request = &*REQUEST_OF_TAGS;
     repeat(2, stop, |number| {
-        // Where clients log in, so large a request is refused before.
+        // The SASL listener rejects a request of this size before decoding it.
         let address = [&target.open, &target.login][number % 2];
         send(address, number, request);
     })
 }
 
-/// Whole TLS handshakes, as many as one can.
+/// Performs full TLS handshakes as fast as possible.
 pub(crate) fn handshakes(target: &Target, stop: &Stop) -> usize {
     let mut roots = RootCertStore::empty();
     let authority = CertificateDer::from_pem_file(&target.authority).unwrap();
@@ -209,7 +209,7 @@ pub(crate) fn handshakes(target: &Target, stop: &Stop) -> usize {
     })
 }
 
-/// Wrong passwords of users who exist, and of others.
+/// Tries wrong passwords for existing and unknown users.
 pub(crate) fn wrong_passwords(target: &Target, stop: &Stop) -> usize {
     repeat(32, stop, |number| {
         let user = [target.tenant.0, "nobody"][number % 2];
@@ -219,7 +219,7 @@ pub(crate) fn wrong_passwords(target: &Target, stop: &Stop) -> usize {
     })
 }
 
-/// Tokens that were signed with keys of unknown ids.
+/// Sends tokens that are signed with unknown key ids.
 pub(crate) fn unknown_keys(target: &Target, stop: &Stop) -> usize {
     repeat(32, stop, |number| {
         let encode = |text: String| BASE64_URL_SAFE_NO_PAD.encode(text);
@@ -240,7 +240,7 @@ pub(crate) fn unknown_keys(target: &Target, stop: &Stop) -> usize {
     })
 }
 
-/// Ten times what the tenant's quota allows, whatever the broker asks it to wait.
+/// Produces at 10 times the tenant's quota, and ignores the throttle time.
 pub(crate) fn greedy_tenant(target: &Target, stop: &Stop) -> usize {
     let (user, topic) = target.tenant;
     let value = "x".repeat(TENANT_BATCH_BYTES);
@@ -255,7 +255,7 @@ pub(crate) fn greedy_tenant(target: &Target, stop: &Stop) -> usize {
                 let mut due = Instant::now();
                 while !stop.is_set() {
                     stop.wait(due.saturating_duration_since(Instant::now()));
-                    // The broker reads nothing of a client that has to wait.
+                    // The broker does not read from a throttled client.
                     if wire.call(9, &request).is_err() {
                         return;
                     }
@@ -268,8 +268,8 @@ pub(crate) fn greedy_tenant(target: &Target, stop: &Stop) -> usize {
     sent.into_inner()
 }
 
-/// Of the tenant, in bytes a second.
+/// The tenant's quota, in bytes per second.
 pub(crate) const TENANT_QUOTA: f64 = 1e6;
-/// Each client sends a batch of this size a second.
+/// Each client sends one batch of this size per second.
 const TENANT_BATCH_BYTES: usize = 500_000;
 const TENANT_CLIENTS: usize = 20;

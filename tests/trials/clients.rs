@@ -1,5 +1,5 @@
-//! Real clients log in by every mechanism that they have, write records and read them back; and with a wrong password, authority or
-//! host they say that it is about that.
+//! Real clients authenticate with every mechanism that they support, write records and read them
+//! back. With a wrong password, CA or host name, their errors name the cause.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::cluster::skipped;
 use crate::site::{ALLOW, PASSWORD, READ, Site, WRITE, run};
 use crate::{alone, say};
 
-/// Clients, their toolchains, and what they say of a wrong password, authority and host.
+/// Clients, their toolchains, and their errors for a wrong password, CA and host name.
 const CLIENTS: [(&str, &str, [&str; 3]); 7] = [
     (
         "java",
@@ -82,7 +82,7 @@ fn compat(script: &str) -> PathBuf {
         .join(script)
 }
 
-/// Whether a client's toolchain is there, or can be installed.
+/// Whether a client's toolchain is installed or can be installed.
 fn install(toolchain: &str) -> bool {
     let output = Command::new(compat("install"))
         .arg(toolchain)
@@ -96,7 +96,7 @@ fn install(toolchain: &str) -> bool {
     is_ready
 }
 
-/// An identity provider: a token for alice, whose key is published in a file.
+/// Acts as an identity provider: issues a token for alice, and publishes its key in a file.
 fn token(keys: &Path) -> String {
     let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new());
     let key = EncodingKey::from_ec_der(key.unwrap().as_ref());
@@ -112,7 +112,7 @@ fn token(keys: &Path) -> String {
     encode(&header, &claims, &key).unwrap()
 }
 
-/// Runs a client. Returns its exit code and what it said.
+/// Runs a client. Returns its exit code and output.
 fn log_in(client: &str, bootstrap: &str, topic: &str, settings: &[(&str, &str)]) -> (i32, String) {
     let output = Command::new("timeout")
         .args([
@@ -133,7 +133,7 @@ fn log_in(client: &str, bootstrap: &str, topic: &str, settings: &[(&str, &str)])
 }
 
 #[test]
-fn real_clients_log_in_and_say_why_they_can_not() {
+fn real_clients_authenticate_or_report_the_cause_of_the_failure() {
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
     let keys = folder.path().join("jwks.json");
@@ -170,7 +170,7 @@ fn real_clients_log_in_and_say_why_they_can_not() {
             ("LOGIN_USER", "alice"),
             ("LOGIN_PASSWORD", password),
         ];
-        // Whoever is given a token uses it.
+        // A client that is given a token uses it.
         let token = (mechanism == "OAUTHBEARER").then_some(("LOGIN_TOKEN", &*token));
         common.into_iter().chain(token).collect::<Vec<_>>()
     };

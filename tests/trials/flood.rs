@@ -1,4 +1,4 @@
-//! Thousands of connections of one process, which say nothing or next to nothing, and come back when they are closed.
+//! Thousands of nearly idle connections from one process, which reconnect when they are closed.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -7,12 +7,12 @@ use std::time::Duration;
 use crate::attacks::Stop;
 use crate::login::{connect_from, source};
 
-/// Connections from one address, below what a broker takes from one.
+/// Connections per source address, below the broker's limit.
 const PER_ADDRESS: usize = 200;
-/// Of a request that never ends.
+/// The start of a request that is never completed.
 const START: [u8; 12] = [0, 0, 1, 0, 0, 18, 0, 3, 0, 0, 0, 1];
 
-/// Every second one sends a byte a second, the others nothing.
+/// Half of the connections send 1 byte per second, and the others nothing.
 pub(crate) struct Crowd {
     address: String,
     connections: Vec<Option<(TcpStream, usize)>>,
@@ -26,7 +26,8 @@ impl Crowd {
         }
     }
 
-    /// Connects all, and goes on once a second. Returns how many were connected at once.
+    /// Opens all connections, and services them once a second. Returns the peak number of open
+    /// connections.
     pub(crate) fn stay(mut self, stop: &Stop) -> usize {
         let mut most = 0;
         while !stop.is_set() {

@@ -1,8 +1,8 @@
-//! While hostile clients do their worst, others who write 2,000 records a second hardly notice: no broker ends, its memory stays,
-//! and soon afterwards all is as before.
+//! Attacks barely affect clients that write 2,000 records per second: no broker exits, memory stays
+//! bounded, and latency recovers quickly.
 //!
-//! Each attack comes several times, and the time before it is what it is compared with: on a machine that others use too, only
-//! figures of the same minute can be compared.
+//! Each attack runs several times, and is compared with the period just before it. On a shared
+//! machine, only measurements from the same minute are comparable.
 
 use std::fs;
 use std::io;
@@ -27,7 +27,8 @@ const TENANT: (&str, &str) = ("tenant", "tenants");
 const ROUNDS: usize = 3;
 const QUIET: Duration = Duration::from_secs(6);
 const ATTACKED: Duration = Duration::from_secs(10);
-/// So much longer others may wait, and this on top for what a machine with few cores does by itself.
+/// Maximum ratio of other clients' latency to its baseline. `SLACK` allows for noise on a machine
+/// with few cores.
 const RATIO_MAX: f64 = 3.0;
 const RATIO_OF_TENANT_MAX: f64 = 1.5;
 const SLACK: Duration = Duration::from_millis(5);
@@ -36,7 +37,7 @@ const BACK_WITHIN: Duration = Duration::from_secs(30);
 const BACK_SAMPLE: Duration = Duration::from_secs(3);
 
 const ATTACKS: [(&str, Attack, f64); 9] = [
-    // What the machine does by itself.
+    // A control run that measures the machine's noise.
     ("nobody", attacks::nobody, f64::MAX),
     (
         "2,000 silent or slow connections",
@@ -64,19 +65,19 @@ const ATTACKS: [(&str, Attack, f64); 9] = [
     ),
 ];
 
-/// What one attack did, in all of its rounds.
+/// The effect of one attack over all its rounds.
 #[derive(Default)]
 struct Outcome {
     quiet: Vec<Duration>,
     attacked: Vec<Duration>,
     attempts: usize,
     growth: u64,
-    /// Until others were served as before, each time; as long as was waited if they were not.
+    /// Recovery time of each round, or the full wait if latency did not recover.
     back_after: Vec<Duration>,
     logins: Vec<Duration>,
 }
 
-/// Runs something while memory is measured; returns the most, and what the other returned.
+/// Calls `run` while sampling memory. Returns the peak and the result of `run`.
 fn with_memory<T>(cluster: &Cluster, run: impl FnOnce() -> T) -> (u64, T) {
     let (most, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
@@ -103,7 +104,7 @@ fn play(site: &Site, load: &Load, target: &Target, attack: Attack, outcome: &mut
             let attacker = scope.spawn(|| attack(target, &stop));
             let began = Instant::now();
             std::thread::sleep(ATTACKED / 2);
-            // Others still get in.
+            // Other clients can still connect.
             let asked = Instant::now();
             log_in(&target.login, "steady", PASSWORD).expect("a login during an attack");
             outcome.logins.push(asked.elapsed());
@@ -136,7 +137,7 @@ fn limit_tenant(admin: &mut Admin) {
     assert_eq!(error, code::NONE);
 }
 
-/// Keys for tokens, none of which is used.
+/// Publishes token keys, none of which is used.
 pub(crate) fn publish_keys() -> io::Result<tempfile::NamedTempFile> {
     let file = tempfile::NamedTempFile::new()?;
     // The example of RFC 7517.
@@ -146,9 +147,9 @@ pub(crate) fn publish_keys() -> io::Result<tempfile::NamedTempFile> {
     Ok(file)
 }
 
-/// One broker, so that all of them is attacked and measured.
+/// Uses one broker, so that the whole cluster is attacked and measured.
 #[test]
-fn hostile_clients_cost_others_little() {
+fn hostile_clients_barely_affect_other_clients() {
     let _alone = alone();
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;

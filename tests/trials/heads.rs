@@ -1,5 +1,6 @@
-//! Whatever arrives at the ports of a broker, as HTTP, as TLS or as neither, it goes on answering. The decoders have their own hunts
-//! beside the code; here are those of the libraries, at a broker as it is shipped.
+//! A broker keeps responding whatever its ports receive: malformed HTTP, malformed TLS or other
+//! bytes. drave's decoders have their own fuzz tests; this test covers the libraries' decoders in
+//! the shipped binary.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,7 +11,7 @@ use crate::cluster::wire::frame;
 use crate::site::Site;
 use crate::{alone, say};
 
-/// Of all ports together.
+/// Total duration for all ports.
 const LASTING: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 4;
 const GROWTH_MAX: u64 = 128 << 20;
@@ -19,7 +20,7 @@ const ANSWER_MAX: Duration = Duration::from_millis(200);
 const HTTP: &str = "GET /metrics?a=b%20c HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic YWRtaW46YWRtaW4=\r\n\
                     Accept: application/openmetrics-text; version=1.0.0, text/plain;q=0.5\r\nTransfer-Encoding: chunked\r\n\
                     Expect: 100-continue\r\nConnection: keep-alive\r\n\r\n5\r\nhello\r\n0\r\n\r\n";
-/// Put in at random places.
+/// Fragments to insert at random positions.
 const PIECES: [&[u8]; 12] = [
     b"\r\n",
     b"\r",
@@ -35,7 +36,7 @@ const PIECES: [&[u8]; 12] = [
     b"%",
 ];
 
-/// The first message of a TLS client that knows every version.
+/// The ClientHello of a client that supports every TLS version.
 fn client_hello() -> Vec<u8> {
     let provider = rustls::crypto::aws_lc_rs::default_provider();
     let config = rustls::ClientConfig::builder_with_provider(provider.into())
@@ -50,7 +51,7 @@ fn client_hello() -> Vec<u8> {
     hello
 }
 
-/// `good` with some changes, which follow from the number.
+/// Mutates `good` deterministically, with `number` as the seed.
 fn edited(good: &[u8], number: usize) -> Vec<u8> {
     let mut state = (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut below = |limit: usize| {
@@ -85,12 +86,12 @@ fn send(address: &str, bytes: &[u8]) {
         stream.shutdown(std::net::Shutdown::Write)?;
         stream.read(&mut [0; 4_096])
     };
-    // Being refused is what is expected.
+    // A refusal is expected.
     exchange().ok();
 }
 
 #[test]
-fn no_bytes_at_any_port_end_a_broker() {
+fn a_broker_survives_arbitrary_bytes_on_every_port() {
     let _alone = alone();
     let mut site = Site::start(1, &[]);
     let node = site.cluster.node(1);

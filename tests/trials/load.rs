@@ -1,4 +1,4 @@
-//! Clients that write 2,000 records a second, and how long each of their requests takes.
+//! Clients that write 2,000 records per second and measure the latency of each request.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -12,12 +12,12 @@ use crate::percentile;
 use crate::site::PASSWORD;
 
 const CLIENTS: usize = 4;
-/// Of each client, between two requests with [`RECORDS`] each.
+/// Interval between a client's requests, each with [`RECORDS`] records.
 const INTERVAL: Duration = Duration::from_millis(20);
 const RECORDS: usize = 10;
 const VALUE_BYTES: usize = 100;
 
-/// When a request was due, and how long after that it was answered.
+/// The scheduled time of a request, and its latency from that time.
 type Sample = (Instant, Duration);
 
 pub(crate) struct Load {
@@ -43,7 +43,7 @@ impl Load {
                     let batch = Batch::of(&records).encode();
                     let answer = kafka::produce(&mut wire, topic, client as i32, batch).unwrap();
                     assert_eq!(answer.error_code, code::NONE, "a steady client is refused");
-                    // Those that were due meanwhile have waited too.
+                    // Measure from the scheduled time, so that delayed requests count their wait.
                     samples.lock().unwrap().push((due, due.elapsed()));
                     due += INTERVAL;
                 }
@@ -60,7 +60,7 @@ impl Load {
         CLIENTS as i32
     }
 
-    /// Runs for a while, and returns what was measured in that time.
+    /// Waits for `time`, and returns the latencies of that period.
     pub(crate) fn observe(&self, time: Duration) -> Vec<Duration> {
         let from = Instant::now();
         std::thread::sleep(time);
@@ -73,7 +73,7 @@ impl Load {
         within.map(|(_, took)| *took).collect()
     }
 
-    /// Ends the clients. None may have failed.
+    /// Stops the clients, and asserts that none has failed.
     pub(crate) fn stop(self) {
         self.stop.store(true, Ordering::Relaxed);
         for client in self.clients {
@@ -82,7 +82,7 @@ impl Load {
     }
 }
 
-/// Nothing measured is as bad as it gets.
+/// The 99th percentile, or `Duration::MAX` if there are no samples.
 pub(crate) fn p99(samples: &[Duration]) -> Duration {
     match samples {
         [] => Duration::MAX,

@@ -1,4 +1,4 @@
-//! How the clients of trials log in, message by message, and from which address of loopback they come.
+//! Message-level SASL authentication for the security tests, from a chosen loopback address.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -15,7 +15,7 @@ use crate::cluster::wire::Wire;
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
-/// One of the addresses of this machine. Brokers limit what one address may do, and all of 127.0.0.0/8 is loopback.
+/// Returns an address in 127.0.0.0/8, all of which is loopback. Brokers apply limits per address.
 pub(crate) fn source(number: usize) -> Ipv4Addr {
     let [_, high, middle, low] = (number as u32 % 0x00f0_0000 + 0x0001_0001).to_be_bytes();
     Ipv4Addr::new(127, high, middle, low)
@@ -31,7 +31,7 @@ pub(crate) fn connect_from(source: Ipv4Addr, address: &str) -> io::Result<TcpStr
     Ok(socket.into())
 }
 
-/// Says by which mechanism the client wants to log in.
+/// Sends SaslHandshake for a mechanism.
 pub(crate) fn choose(wire: &mut Wire, mechanism: &str) -> io::Result<()> {
     let handshake = SaslHandshakeRequest::default().with_mechanism(text(mechanism));
     match wire.call(1, &handshake)?.error_code {
@@ -40,20 +40,20 @@ pub(crate) fn choose(wire: &mut Wire, mechanism: &str) -> io::Result<()> {
     }
 }
 
-/// Sends a message of the mechanism.
+/// Sends SaslAuthenticate with a message.
 pub(crate) fn prove(wire: &mut Wire, message: &[u8]) -> io::Result<SaslAuthenticateResponse> {
     let proof = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::copy_from_slice(message));
     wire.call(2, &proof)
 }
 
-/// Logs in by PLAIN. `Ok(None)` if the password is refused.
+/// Authenticates with PLAIN. Returns `Ok(None)` if the password is rejected.
 pub(crate) fn try_log_in(mut wire: Wire, user: &str, password: &str) -> io::Result<Option<Wire>> {
     choose(&mut wire, "PLAIN")?;
     let answer = prove(&mut wire, format!("\0{user}\0{password}").as_bytes())?;
     Ok((answer.error_code == code::NONE).then_some(wire))
 }
 
-/// Logs in by PLAIN, which has to succeed.
+/// Authenticates with PLAIN, which must succeed.
 pub(crate) fn log_in(address: &str, user: &str, password: &str) -> io::Result<Wire> {
     let wire = try_log_in(Wire::connect(address)?, user, password)?;
     wire.ok_or_else(|| io::Error::other(format!("{user} can't log in")))

@@ -1,7 +1,7 @@
-//! Trials of the promises that docs/SECURING.md makes, each for minutes and with figures. `make trials` runs them one after the
-//! other, since they measure; `scripts/test` does not.
+//! Security tests for the guarantees in docs/SECURING.md. Each runs for minutes and prints
+//! measurements, so `make trials` runs them one at a time, and `scripts/test` does not run them.
 //!
-//! Every broker is started by its trial, on loopback, and nobody else is spoken to.
+//! Each test starts its own brokers on loopback, and contacts no other host.
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
 #[path = "../cluster/mod.rs"]
@@ -26,13 +26,13 @@ use std::io::Write;
 
 use cluster::alone;
 
-/// Prints a line even if the trial passes, when the test runner hides what is printed.
+/// Prints a line even if the test passes, when the test runner would hide the output.
 fn say(line: &str) {
     let line = format!("{line}\n");
     std::io::stderr().write_all(line.as_bytes()).unwrap();
 }
 
-/// The least value that so many percent of all are not above.
+/// The smallest value that at least `percent` percent of the values do not exceed.
 fn percentile<T: Copy + PartialOrd>(values: &[T], percent: usize) -> T {
     let mut sorted = values.to_vec();
     sorted.sort_by(|one, other| one.partial_cmp(other).unwrap());

@@ -1,5 +1,5 @@
-//! Whoever loses a right is denied by every broker within a second of the reply, also while the leader of the metadata is killed;
-//! and stays denied when all brokers have been.
+//! Every broker enforces a revocation within 1 s of its response, even if the controller is killed,
+//! and still does after all brokers were killed.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,16 +16,16 @@ use crate::{alone, percentile, say};
 
 const TOPIC: &str = "orders";
 const ROUNDS: usize = 100;
-/// In one round of so many the leader of the metadata is killed: before the request, or when it has been answered.
+/// The controller is killed once in this many rounds, before the request or after the response.
 const KILL_EVERY: usize = 8;
 const DENIED_WITHIN: Duration = Duration::from_secs(1);
-/// A broker that still allows after this time has not heard of it.
+/// A broker that still allows access after this time has missed the revocation.
 const GIVE_UP: Duration = Duration::from_secs(20);
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
-/// Answers that have to be denials, one after the other.
+/// Number of consecutive responses that must be denials.
 const DENIALS: usize = 20;
 
-/// How somebody loses the right to read.
+/// How a user loses the permission to read.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Way {
     AclRemoved,
@@ -33,7 +33,7 @@ enum Way {
     Denied,
 }
 
-/// When the leader of the metadata is killed.
+/// When the controller is killed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kill {
     Never,
@@ -41,7 +41,7 @@ enum Kill {
     AfterReply,
 }
 
-/// Whether a broker lets a client read. One that does not lead the partition decides about the right first.
+/// Whether a broker lets a client read. A broker checks authorization before leadership.
 fn may_read(wire: &mut Wire) -> io::Result<bool> {
     let partition = FetchPartition::default()
         .with_current_leader_epoch(-1)
@@ -64,7 +64,7 @@ fn may_read(wire: &mut Wire) -> io::Result<bool> {
 /// Connects to a broker as soon as it knows the user and the ACL.
 fn reader(address: &str, user: &str, from: usize) -> Wire {
     let deadline = Instant::now() + GIVE_UP;
-    // Who fails has to wait, so that each try comes from elsewhere.
+    // Failed attempts are delayed per address, so each attempt uses a new address.
     for attempt in from.. {
         let wire = connect_from(source(attempt), address).and_then(Wire::over);
         let wire = wire.and_then(|wire| try_log_in(wire, user, PASSWORD));
@@ -84,8 +84,8 @@ fn reader(address: &str, user: &str, from: usize) -> Wire {
     unreachable!("addresses don't end")
 }
 
-/// Reads again and again until that is denied; returns when. An error is a denial if the user is deleted, whose connections are
-/// closed. `None` if the broker is gone for another reason.
+/// Reads until access is denied, and returns that time. For a deleted user, a closed connection
+/// counts as a denial. Returns `None` if the broker is unreachable for another reason.
 fn watch(mut wire: Wire, way: Way, is_over: &AtomicBool) -> Option<Instant> {
     let begun = Instant::now();
     let mut denied_at = None;
@@ -127,7 +127,7 @@ fn revoke(admin: &mut Admin, round: usize) {
     }
 }
 
-/// Whether a broker that has just started lets somebody read who lost the right before.
+/// Whether a broker that has just started lets a revoked user read.
 fn lets_in(address: &str, round: usize) -> bool {
     let deadline = Instant::now() + GIVE_UP;
     for attempt in 0.. {
@@ -138,7 +138,7 @@ fn lets_in(address: &str, round: usize) -> bool {
                 Ok(may) => return may,
                 Err(error) => assert!(Instant::now() < deadline, "{address}: {error}"),
             },
-            // It does not listen yet, or does not know its users.
+            // The broker is not listening yet, or has not loaded its users.
             Err(error) => assert!(Instant::now() < deadline, "{address}: {error}"),
         }
         std::thread::sleep(Duration::from_millis(20));
@@ -146,7 +146,7 @@ fn lets_in(address: &str, round: usize) -> bool {
     unreachable!("attempts don't end")
 }
 
-/// One round: how long after the reply the last broker denied.
+/// Runs one round. Returns the time from the response until the last broker denied access.
 fn play(site: &mut Site, round: usize, kill: Kill) -> Duration {
     let mut admin = site.admin();
     admin.add_user(&user(round));
@@ -195,7 +195,7 @@ fn play(site: &mut Site, round: usize, kill: Kill) -> Duration {
 }
 
 #[test]
-fn every_broker_denies_within_a_second_what_is_revoked() {
+fn every_broker_enforces_a_revocation_within_1_s() {
     let _alone = alone();
     let mut site = Site::start(3, &[]);
     let mut admin = site.admin();

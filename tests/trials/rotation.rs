@@ -1,5 +1,5 @@
-//! All certificates and their authority are replaced, between brokers and for clients, while records are written and clients come
-//! and go: no send fails.
+//! No send fails while all inter-broker and client-facing certificates and their CA are replaced,
+//! with clients writing and reconnecting.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -17,11 +17,11 @@ use crate::{alone, say};
 
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 6;
-/// Files are looked at every five seconds.
+/// Brokers check the files every 5 s.
 const NOTICED: Duration = Duration::from_secs(7);
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// A client that trusts who has signed these certificates.
+/// Creates a client that trusts these CAs.
 fn client(site: &Site, authorities: &[&str]) -> Client {
     let trusted = authorities
         .iter()
@@ -41,7 +41,7 @@ fn client(site: &Site, authorities: &[&str]) -> Client {
     Client::secured(&site.tls.join(","), "trials", patience, security)
 }
 
-/// Replaces a file in one step, as people are told to.
+/// Replaces a file atomically, as the manual instructs.
 fn replace(path: &str, content: &[u8]) {
     let new = format!("{path}.new");
     fs::write(&new, content).unwrap();
@@ -49,7 +49,7 @@ fn replace(path: &str, content: &[u8]) {
     fs::rename(new, path).unwrap();
 }
 
-/// Writes records until it is told to stop; returns how many.
+/// Writes records until `stop` is set, and returns their number.
 async fn write(producer: Producer, stop: &AtomicBool) -> usize {
     let mut count = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -63,7 +63,7 @@ async fn write(producer: Producer, stop: &AtomicBool) -> usize {
     count
 }
 
-/// Whether a client that trusts these alone gets to the brokers.
+/// Whether a client that trusts only this CA can connect to the brokers.
 async fn is_trusted(site: &Site, authority: &str) -> bool {
     let client = client(site, &[authority]);
     let mut trusted = 0;
@@ -74,7 +74,7 @@ async fn is_trusted(site: &Site, authority: &str) -> bool {
     trusted > 0
 }
 
-/// Clients that connect, write a record and go.
+/// Runs clients that connect, write a record and disconnect.
 async fn come_and_go(site: &Site, stop: &AtomicBool, written: &AtomicUsize) {
     while !stop.load(Ordering::Relaxed) {
         let client = client(site, &["ca.pem", "next/ca.pem"]);
@@ -90,7 +90,7 @@ async fn come_and_go(site: &Site, stop: &AtomicBool, written: &AtomicUsize) {
     }
 }
 
-/// What an operator does, step by step.
+/// Performs the operator's rotation procedure.
 async fn rotate(site: &Site) {
     let trust = |files: &[&str]| {
         let certificates = files.iter().map(|file| fs::read(site.file(file)).unwrap());
@@ -117,7 +117,7 @@ async fn rotate(site: &Site) {
 }
 
 #[test]
-fn certificates_and_their_authority_are_replaced_under_load() {
+fn certificates_and_their_ca_are_rotated_under_load() {
     let _alone = alone();
     let mut site = Site::start(3, &[]);
     let next = site.file("next");
@@ -156,7 +156,7 @@ fn certificates_and_their_authority_are_replaced_under_load() {
     });
     let came = came.into_inner();
 
-    // Nothing of before is needed when all brokers connect anew.
+    // No old certificate is needed when all brokers reconnect.
     for id in 1..=3 {
         site.cluster.node_mut(id).kill();
     }

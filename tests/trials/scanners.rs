@@ -1,5 +1,5 @@
-//! What others know to be wrong with TLS is not wrong here: sslyze holds the listener against Mozilla's "intermediate", testssl.sh
-//! looks for every known weakness.
+//! Scans the TLS listener with external tools. sslyze checks it against Mozilla's "intermediate"
+//! profile, and testssl.sh looks for known vulnerabilities.
 
 use std::fs;
 use std::path::Path;
@@ -11,10 +11,10 @@ use crate::cluster::skipped;
 use crate::site::Site;
 use crate::{alone, say};
 
-/// What testssl.sh says of a finding that is none.
+/// The severities of testssl.sh that indicate no problem.
 const HARMLESS: [&str; 3] = ["OK", "INFO", "DEBUG"];
-/// Of a test's own authority nothing can be looked up; clients choose among ciphers that are all strong, as Mozilla recommends; and
-/// the rest is about the scanner itself.
+/// Ignored findings: a test CA has no public records; clients choose among strong ciphers, as
+/// Mozilla recommends; and the rest concerns the scanner itself.
 const NO_FAULTS: [&str; 8] = [
     "cert_chain_of_trust",
     "cert_revocation",
@@ -39,7 +39,7 @@ fn install(name: &str) -> Option<String> {
 }
 
 #[test]
-fn sslyze_finds_what_mozilla_recommends() {
+fn sslyze_confirms_mozillas_intermediate_profile() {
     let _alone = alone();
     let Some(sslyze) = install("sslyze") else {
         return;

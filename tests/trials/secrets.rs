@@ -1,8 +1,8 @@
-//! No password, key or token is ever seen: not in a log of any level, in a metric, in what clients may ask of configs, or on a
+//! No password, key or token appears in logs of any level, in metrics, in described configs or on a
 //! command line.
 //!
-//! They are words that stand nowhere else, used in every way that the product has. Each is looked for as it is, and as bytes are
-//! printed: in base64, in hexadecimal, and as a list of numbers.
+//! The secrets are unique strings, and are used in every way that the product supports. The test
+//! searches for each as text, base64, hexadecimal and a list of numbers.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -24,17 +24,17 @@ use crate::login::{choose, log_in, prove, try_log_in};
 use crate::site::{PASSWORD, Site};
 use crate::{alone, say};
 
-/// Of a user.
+/// The password of an ordinary user.
 const USERS_PASSWORD: &str = "canary-sings-at-noon";
 const GUESS: &str = "canary-guesses-wrong";
 /// The signature in a token.
 const SIGNATURE: &str = "canaryZsignatureZofZaZtoken";
-/// Length of the parts of a key that are looked for.
+/// Length of the key fragments to search for.
 const PART: usize = 24;
-/// Kafka's numbers of the resources that have configs: topics, brokers, their loggers.
+/// Kafka's config resource types, each with a name: topics, brokers and broker loggers.
 const RESOURCES: [(i8, &str); 4] = [(2, "orders"), (4, "1"), (4, ""), (8, "1")];
 
-/// A secret, and how it may be written.
+/// A secret and its possible encodings.
 struct Canary {
     name: String,
     forms: Vec<String>,
@@ -44,7 +44,7 @@ impl Canary {
     fn of(name: &str, secret: &[u8]) -> Canary {
         let numbers: Vec<String> = secret.iter().map(u8::to_string).collect();
         let hexadecimal: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
-        // Within other bytes base64 depends on where they begin.
+        // The base64 encoding of embedded bytes depends on their alignment.
         let shifted = (0..3).map(|before| {
             let encoded = BASE64_STANDARD_NO_PAD.encode([&vec![b'.'; before][..], secret].concat());
             encoded[4..encoded.len() - 4].to_owned()
@@ -63,14 +63,14 @@ impl Canary {
     }
 }
 
-/// Parts of a private key: a log that cuts its lines would still show some.
+/// Fragments of a private key, which would appear even in truncated log lines.
 fn key_parts(site: &Site, file: &str) -> Vec<Canary> {
     let pem = fs::read_to_string(site.file(file)).unwrap();
     let (_, key) = pem.split_once("PRIVATE KEY-----").unwrap();
     let (key, _) = key.split_once("-----END").unwrap();
     let base64: String = key.split_whitespace().collect();
     let bytes = BASE64_STANDARD.decode(&base64).unwrap();
-    // What comes before is the same in all keys of a kind.
+    // The first 36 bytes are the same in all keys of a type.
     let secret = bytes[36..].chunks(PART).filter(|part| part.len() == PART);
     secret.map(|part| Canary::of(file, part)).collect()
 }
@@ -85,7 +85,7 @@ fn command_lines() -> String {
     lines.join("\n")
 }
 
-/// The admin adds a user with the product's own command, while command lines are read.
+/// Adds a user with `drave user add` while sampling the command lines of all processes.
 fn add_user(site: &Site) -> String {
     let (password, config) = (site.file("alice.password"), site.file("admin.properties"));
     let admin = format!(
@@ -111,7 +111,7 @@ fn add_user(site: &Site) -> String {
     seen
 }
 
-/// Logs in in every way, with right and with wrong secrets.
+/// Authenticates in every way, with correct and wrong secrets.
 fn use_secrets(site: &Site) {
     let address = site.cluster.address(1);
     log_in(&address, "alice", USERS_PASSWORD).unwrap();
@@ -122,7 +122,7 @@ fn use_secrets(site: &Site) {
             .unwrap()
             .is_none()
     );
-    // Malformed, which is what faults are told about.
+    // Malformed messages are the most likely to be quoted in errors.
     for message in [
         format!("{GUESS}\0"),
         format!("\0alice\0{GUESS}\0more"),
@@ -152,7 +152,7 @@ fn use_secrets(site: &Site) {
     }
 }
 
-/// A credential as Kafka's tool sends it; returns the salted password.
+/// Sets a credential as Kafka's tool does. Returns the salted password.
 fn set_credential(site: &Site) -> Vec<u8> {
     let salted = ScramHash::Sha256.salted(USERS_PASSWORD, b"salt", 4_096);
     let upsertion = ScramCredentialUpsertion::default()
@@ -184,7 +184,7 @@ fn described_configs(site: &Site) -> String {
 }
 
 #[test]
-fn secrets_are_seen_nowhere() {
+fn secrets_never_appear_in_any_output() {
     let _alone = alone();
     let keys = crate::guards::publish_keys().unwrap();
     let url = format!(
@@ -222,7 +222,7 @@ fn secrets_are_seen_nowhere() {
     ];
     for node in site.cluster.nodes_mut() {
         places.push((format!("metrics of broker {}", node.id), node.metrics()));
-        // What it says at its end is in the log too.
+        // The log must include the broker's shutdown messages.
         signal("TERM", node.pid());
     }
     for node in site.cluster.nodes_mut() {

@@ -1,7 +1,8 @@
-//! A cluster whose clients log in, and its admin.
+//! A cluster with SASL authentication, and its admin client.
 //!
-//! Each broker has a listener of each kind: SASL_PLAINTEXT, where a trial sees the bytes, is the cluster's address; beside it are
-//! one with TLS, and a plain one, whose clients have no rights. Brokers prove to each other who they are.
+//! Each broker has three listeners. SASL_PLAINTEXT, where a test can see the bytes, is the
+//! cluster's address. SASL_SSL adds TLS, and PLAINTEXT clients have no permissions. Brokers
+//! authenticate each other.
 
 use std::fs;
 use std::io;
@@ -29,24 +30,24 @@ use crate::cluster::wire::Wire;
 use crate::cluster::{Cluster, drave};
 use crate::login::log_in;
 
-/// Of the admin, and of every user who has no other.
+/// The password of the admin, and the default for other users.
 pub(crate) const PASSWORD: &str = "correct horse battery";
-/// Kafka's numbers: read and write among operations, deny and allow among permissions.
+/// Kafka's codes for the operations Read and Write, and the permission types Deny and Allow.
 pub(crate) const READ: i8 = 3;
 pub(crate) const WRITE: i8 = 4;
 pub(crate) const DENY: i8 = 2;
 pub(crate) const ALLOW: i8 = 3;
-/// Kafka's number of SCRAM-SHA-256; topics and groups among resources.
+/// Kafka's codes for SCRAM-SHA-256, and for the resource types Topic and Group.
 const SHA_256: i8 = 1;
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
-/// Errors that end when there is a leader again.
+/// Errors that are retriable until a new leader is elected.
 const PASSING: [i16; 9] = [-1, 5, 6, 7, 14, 15, 16, 41, 13];
 
 pub(crate) struct Site {
     pub(crate) cluster: Cluster,
     folder: tempfile::TempDir,
-    /// Of each broker, in the order of their ids.
+    /// TLS address of each broker, in id order.
     pub(crate) tls: Vec<String>,
     pub(crate) open: Vec<String>,
 }
@@ -58,7 +59,7 @@ pub(crate) fn run(arguments: &[&str]) -> Output {
 }
 
 impl Site {
-    /// Starts brokers with these flags too.
+    /// Starts brokers with additional flags.
     pub(crate) fn start(count: u16, flags: &[&str]) -> Site {
         let folder = tempfile::tempdir().unwrap();
         let inside = folder.path().display().to_string();
@@ -116,12 +117,12 @@ impl Site {
         site
     }
 
-    /// A file among the secrets.
+    /// Path of a file in the secrets folder.
     pub(crate) fn file(&self, name: &str) -> String {
         self.folder.path().join(name).display().to_string()
     }
 
-    /// Waits until every broker that runs shows all of them.
+    /// Waits until every running broker lists all brokers.
     pub(crate) fn wait_ready(&self) {
         let addresses = self.cluster.addresses();
         for address in &addresses {
@@ -142,10 +143,10 @@ impl Site {
     }
 }
 
-/// Time for a cluster to answer, whatever has been killed.
+/// Time limit for a response, even after brokers were killed.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Somebody who may do everything, and asks another broker if one is gone.
+/// A superuser client that fails over to another broker.
 pub(crate) struct Admin {
     addresses: Vec<String>,
     next: usize,
@@ -173,7 +174,8 @@ impl Admin {
         Ok(answer)
     }
 
-    /// Asks until somebody answers, and `error` is none that passes. Returns that error too.
+    /// Retries a request until it gets a response whose `error` is not retriable. Also returns that
+    /// error.
     pub(crate) fn ask<R: Request>(
         &mut self,
         version: i16,
@@ -210,7 +212,7 @@ impl Admin {
         self.ask(12, &request, |_| code::NONE).0
     }
 
-    /// The leader of the metadata.
+    /// Returns the controller's broker id.
     pub(crate) fn controller(&mut self) -> i32 {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -250,7 +252,7 @@ impl Admin {
         }
     }
 
-    /// Lets users log in, by the mechanism of this number.
+    /// Creates credentials for users, with the SCRAM mechanism of this code.
     pub(crate) fn add_users_by(&mut self, mechanism: i8, users: &[String]) {
         let hash = match mechanism {
             SHA_256 => ScramHash::Sha256,
@@ -277,7 +279,7 @@ impl Admin {
         self.add_users_by(SHA_256, &[user.to_owned()]);
     }
 
-    /// Whoever asks again after a lost answer is told that there is no such user.
+    /// Deletes a user. Accepts RESOURCE_NOT_FOUND, which a retry after a lost response gets.
     pub(crate) fn delete_user(&mut self, user: &str) {
         let deletion = ScramCredentialDeletion::default()
             .with_name(text(user))
@@ -311,7 +313,7 @@ impl Admin {
         assert_eq!(error, code::NONE, "an ACL of {user}");
     }
 
-    /// Takes all ACLs from a user.
+    /// Deletes all ACLs of a user.
     pub(crate) fn remove_acls(&mut self, user: &str) {
         let filter = DeleteAclsFilter::default()
             .with_resource_type_filter(1)

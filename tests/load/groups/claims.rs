@@ -1,19 +1,20 @@
-//! Which partitions the members of a group read, as they see it themselves.
+//! Tracks partition ownership from the members' point of view.
 //!
-//! A claim is as old as the last heartbeat that confirmed it, counted from when that was sent. While it is younger than
-//! the session timeout, the coordinator can't have given the partition to anybody else, however slow the machine is.
+//! A claim's age is counted from the sending of the last heartbeat that confirmed it. While it is
+//! below the session timeout, the coordinator can't have assigned the partition to another member,
+//! however slow the machine is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 pub(super) struct Claims {
-    /// Two members may read a partition.
+    /// Whether several members may read the same partition.
     is_shared: bool,
-    /// How long a heartbeat confirms a claim.
+    /// How long a claim stays valid after a heartbeat.
     valid: Duration,
-    /// When the claims of each member end, and what it claims.
+    /// Expiry time and claimed partitions of each member.
     members: BTreeMap<u64, (Instant, BTreeSet<i32>)>,
-    /// Claims that were confirmed for the first time.
+    /// Number of claims that were confirmed for the first time.
     pub(super) count: usize,
     /// When a member last joined, left, or was removed.
     pub(super) changed_at: Instant,
@@ -23,7 +24,8 @@ impl Claims {
     pub(super) fn new(is_shared: bool, session_timeout: Duration) -> Claims {
         Claims {
             is_shared,
-            // Half of the session: the client does not tell of a heartbeat that failed and will be repeated.
+            // Half the session timeout, because the client does not report a failed heartbeat that
+            // it will retry.
             valid: session_timeout / 2,
             members: BTreeMap::new(),
             count: 0,
@@ -31,7 +33,7 @@ impl Claims {
         }
     }
 
-    /// Takes note of a heartbeat sent at this time, which confirmed that the member may read these partitions.
+    /// Records that a heartbeat sent at `sent` confirmed the member's partitions.
     pub(super) fn confirm(&mut self, member: u64, partitions: &BTreeSet<i32>, sent: Instant) {
         let (now, until) = (Instant::now(), sent + self.valid);
         self.members.retain(|_, (until, _)| *until > now);
@@ -57,17 +59,17 @@ impl Claims {
         }
     }
 
-    /// The member reads nothing from now on.
+    /// Drops all claims of a member.
     pub(super) fn release(&mut self, member: u64) {
         self.members.remove(&member);
     }
 
-    /// The group's members change now, or will have changed after this time.
+    /// Records a membership change that takes effect within `after`.
     pub(super) fn note_change(&mut self, after: Duration) {
         self.changed_at = self.changed_at.max(Instant::now() + after);
     }
 
-    /// Whether so many members read so many partitions, each as many as the others.
+    /// Whether `partitions` partitions are evenly assigned to `members` members.
     pub(super) fn are_balanced(&self, members: usize, partitions: usize) -> bool {
         let claimed = self.members.values().map(|(_, claimed)| claimed);
         let all: BTreeSet<i32> = claimed.clone().flatten().copied().collect();

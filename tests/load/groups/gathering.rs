@@ -1,4 +1,4 @@
-//! One group on three brokers: members come, are settled, and leave.
+//! One group on three brokers: members join, converge on an assignment, and leave.
 
 use std::io::{self, Write};
 use std::process::Command;
@@ -25,19 +25,19 @@ const GIVE_UP: Duration = Duration::from_secs(120);
 /// How long a killed broker is down.
 const DOWN: Duration = Duration::from_secs(2);
 
-/// From the last change until all partitions are evenly assigned. Far more than measured.
+/// Time limit from the last membership change to an even assignment. Far above the measured time.
 const SETTLED_MAX: Duration = Duration::from_secs(30);
-/// Memory that all three brokers take for a group.
+/// Limit on the memory growth of all three brokers for one group.
 const MORE_BYTES_MAX: u64 = 1 << 30;
 
 pub(super) struct Gathering {
     pub(super) kind: Kind,
-    /// Members at a time.
+    /// Number of concurrent members.
     pub(super) members: usize,
-    /// How long they come and go. Then they stay.
+    /// How long members join and leave before the membership is stable.
     pub(super) lasts: Duration,
     pub(super) session_timeout: Duration,
-    /// How often the group's coordinator is killed meanwhile.
+    /// Number of coordinator kills during that time.
     pub(super) kills: u32,
 }
 
@@ -79,7 +79,7 @@ impl Gathering {
             }
             (settled, cores, bytes)
         });
-        // Some may not have reached the coordinator to leave.
+        // Some members may have failed to reach the coordinator to leave.
         let emptied = Instant::now();
         while describe(&cluster) != ("Empty".to_owned(), 0, 0) {
             assert!(emptied.elapsed() < GIVE_UP, "never empty");
@@ -114,8 +114,8 @@ impl Gathering {
         cluster
     }
 
-    /// Waits until all who stay read as many partitions each, and the coordinator knows. Returns how long that took
-    /// after the last change.
+    /// Waits until the members and the coordinator report an even assignment. Returns the time
+    /// since the last membership change.
     async fn settle(
         &self,
         cluster: &Cluster,
@@ -145,7 +145,8 @@ fn kill_coordinator(cluster: &mut Cluster) {
     cluster.node_mut(id).start();
 }
 
-/// What `drave group describe` says: the group's state, its members, and how many partitions have an owner.
+/// Returns the group's state, member count and number of owned partitions from `drave group
+/// describe`.
 fn describe(cluster: &Cluster) -> (String, usize, usize) {
     let described = Command::new(drave())
         .args(["group", "describe", GROUP, "--output=json"])
@@ -162,7 +163,7 @@ fn describe(cluster: &Cluster) -> (String, usize, usize) {
     (state.to_owned(), members as usize, owned.count())
 }
 
-/// Processor time that the brokers have used.
+/// Total CPU time of the brokers.
 fn cpu_seconds(cluster: &Cluster) -> f64 {
     (1..=3).map(|id| cluster.node(id).cpu_seconds()).sum()
 }
@@ -171,7 +172,7 @@ fn resident_bytes(cluster: &Cluster) -> u64 {
     (1..=3).map(|id| cluster.node(id).resident_bytes()).sum()
 }
 
-/// To standard error, since the test runner hides the output of a test that passes.
+/// Writes to stderr, because the test runner hides the output of passing tests.
 fn say(line: &str) {
     writeln!(io::stderr(), "{line}").expect("standard error");
 }

@@ -1,4 +1,4 @@
-//! Members of groups of each kind, behind one set of methods.
+//! A common interface for the members of all group types.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::streams::StreamsMember;
 /// Kind of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The members' leader assigns partitions.
+    /// The group leader assigns partitions.
     Classic,
     /// KIP-848: the coordinator assigns partitions.
     Consumer,
@@ -30,8 +30,8 @@ pub(super) enum AnyMember {
 }
 
 impl Kind {
-    /// One in so many members of a storm vanishes without a word. Each holds up all others of a classic group until its
-    /// session ends, so that there would be no storm with many.
+    /// One in this many members of a storm disappears without leaving. Each blocks a classic
+    /// group's rebalance until its session expires, so too many would stall the storm.
     pub(super) fn vanishes_one_in(self) -> u64 {
         match self {
             Kind::Classic => 40,

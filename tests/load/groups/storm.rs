@@ -1,4 +1,4 @@
-//! Members that come and go at random, until only some that stay are left.
+//! Members that join and leave at random, until the membership becomes stable.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::claims::Claims;
 use super::kinds::{AnyMember, Kind};
 
-/// How long a member stays, and how long it takes until another one comes in its place.
+/// Range of a member's lifetime, and of the delay before its replacement joins.
 const LIFE_MS: std::ops::Range<u64> = 500..12_000;
 const PAUSE_MS: std::ops::Range<u64> = 0..1_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -24,16 +24,16 @@ pub(super) struct Storm {
     pub(super) group: String,
     pub(super) session_timeout: Duration,
     pub(super) claims: Mutex<Claims>,
-    /// Who is in the group at this time stays.
+    /// Members that are in the group at this time stay.
     pub(super) ends_at: Instant,
-    /// Those who stayed leave.
+    /// Signals the remaining members to leave.
     pub(super) is_over: watch::Receiver<bool>,
-    /// Members so far.
+    /// Number of members created so far.
     pub(super) members: AtomicU64,
 }
 
 impl Storm {
-    /// One member after another, the last of which stays.
+    /// Runs one member after another. The last one stays in the group.
     pub(super) async fn come_and_go(&self, seed: u64) -> Result<(), ClientError> {
         let mut chance = StdRng::seed_from_u64(seed);
         let mut after = |range| Instant::now() + Duration::from_millis(chance.random_range(range));
@@ -42,7 +42,7 @@ impl Storm {
             let leaves_at = after(LIFE_MS);
             let id = self.members.fetch_add(1, Ordering::Relaxed);
             let Ok(mut member) = self.member().await else {
-                continue; // no broker answers
+                continue; // no broker responds
             };
             self.claims.lock().note_change(Duration::ZERO);
             if leaves_at >= self.ends_at {
@@ -69,7 +69,7 @@ impl Storm {
         let left = member.leave().await;
         let removed_after = match &left {
             Ok(()) => Duration::ZERO,
-            // It vanishes when the coordinator can't be reached.
+            // If the coordinator is unreachable, the member is removed when its session expires.
             Err(error) if error.is_retriable() => self.session_timeout,
             Err(_) => return left,
         };
@@ -83,7 +83,7 @@ impl Storm {
             .await
     }
 
-    /// Reads what the group assigns, for ever.
+    /// Follows the group's assignments indefinitely.
     async fn live(&self, member: &mut AnyMember, id: u64) -> Result<(), ClientError> {
         loop {
             let partitions = match member.join().await {

@@ -14,7 +14,7 @@ use super::TOPIC;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const SUBTOPOLOGY: &str = "0";
-/// Epoch with which a member joins, and the one with which it leaves.
+/// Member epochs for joining and leaving.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 
@@ -74,7 +74,7 @@ impl StreamsMember {
         }
     }
 
-    /// Sends a heartbeat, with its tasks if it `tells`.
+    /// Sends a heartbeat, which includes the member's tasks if `tells` is set.
     async fn beat(&mut self, tells: bool) -> Result<(), ClientError> {
         let joins = self.epoch == JOIN;
         let subtopology = Subtopology {
@@ -123,7 +123,7 @@ impl StreamsMember {
         Ok(())
     }
 
-    /// Whether the coordinator has removed the member, which has no tasks then and has to join anew.
+    /// Whether the coordinator has removed the member, which then loses its tasks and must rejoin.
     fn is_removed(&mut self, error: &ClientError) -> bool {
         let is_removed = matches!(error.code(), Some(UNKNOWN_MEMBER_ID | FENCED_MEMBER_EPOCH));
         if is_removed {

@@ -1,4 +1,5 @@
-//! Producers that write numbered records to all partitions at a fixed rate, and what has become of them.
+//! Producers that write numbered records to all partitions at a fixed rate, and a check of the
+//! result.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -16,12 +17,12 @@ use tokio::time::{interval, timeout};
 
 use crate::cluster::damage::noise;
 
-/// Each writes to its share of the partitions.
+/// Each producer writes to its own subset of the partitions.
 const PRODUCERS: usize = 4;
 const VALUE_BYTES: usize = 1_000;
-/// Records that a partition gets at a time.
+/// Records per partition in one burst.
 const BURST_RECORDS: u64 = 25;
-/// A partition whose next record does not come for so long has lost it.
+/// A record that does not arrive within this time counts as lost.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Running producers.
@@ -34,9 +35,9 @@ pub(crate) struct Traffic {
 
 #[derive(Default)]
 struct Reported {
-    /// From the first record of a batch to its acknowledgement, since they were last asked for.
+    /// Times from a batch's first record to its acknowledgement, since they were last collected.
     latencies: Vec<Duration>,
-    /// Batches that were given up, and those acknowledged at another offset than the number of their first record.
+    /// Batches that failed, or whose base offset differs from the number of their first record.
     failures: Vec<String>,
 }
 
@@ -49,15 +50,15 @@ impl Reported {
     }
 }
 
-/// What a producer has sent.
+/// Statistics of one producer.
 struct Sent {
-    /// Records of each partition.
+    /// Record count by partition.
     counts: BTreeMap<usize, u64>,
-    /// Batches that it had to send again, by error.
+    /// Number of retried batches, by error.
     retries: BTreeMap<String, u64>,
 }
 
-/// How long acknowledgements took.
+/// Produce latencies.
 pub(crate) struct Latencies(Vec<Duration>);
 
 impl Latencies {
@@ -83,7 +84,7 @@ impl Display for Latencies {
 }
 
 impl Traffic {
-    /// Starts idempotent producers with `acks=all` that together write so many bytes per second.
+    /// Starts idempotent producers with `acks=all` and a total rate of `bytes_per_second`.
     pub(crate) fn start(bootstrap: &str, topic: &str, bytes_per_second: u64) -> Traffic {
         let mut runtime = Builder::new_multi_thread();
         let runtime = runtime.worker_threads(2).enable_all().build();
@@ -115,7 +116,7 @@ impl Traffic {
         }
     }
 
-    /// Those since the last call.
+    /// Returns the latencies since the last call.
     pub(crate) fn latencies(&self) -> Latencies {
         let mut latencies = std::mem::take(&mut self.reported.lock().latencies);
         assert!(!latencies.is_empty(), "nothing is acknowledged any more");
@@ -170,12 +171,12 @@ async fn write(producer: &Producer, share: usize, pause: Duration, stops: &Atomi
     }
 }
 
-/// What all producers have sent.
+/// Statistics of all producers.
 pub(crate) struct Written {
     runtime: Runtime,
-    /// Records of each partition.
+    /// Record count by partition.
     counts: BTreeMap<usize, u64>,
-    /// Batches that were sent again, by error.
+    /// Number of retried batches, by error.
     pub(crate) retries: BTreeMap<String, u64>,
 }
 

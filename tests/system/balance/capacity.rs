@@ -19,7 +19,8 @@ const RESERVE_FLAG: &str = "--disk-reserve-bytes=41943040";
 const FULL_FREE_BYTES: u64 = 8 * MIB;
 const BATCH_BYTES: usize = 900_000;
 
-/// Brokers with a small disk each. Bind the pair in this order, so that the disks go first.
+/// Starts brokers with a small disk each. Bind the pair in this order, so that the disks are
+/// unmounted first.
 fn start(count: u16, flags: &[&str]) -> Option<(Cluster, Vec<SmallDisk>)> {
     let flags = [flags, &["--balancer-disk-max-load=0.8"]].concat();
     let cluster = Cluster::prepared(count, &flags);
@@ -81,7 +82,7 @@ fn a_lost_broker_does_not_fill_the_survivors_and_gets_replicas_when_it_returns()
         let sizes = (1..=4).flat_map(|id| held_bytes(&cluster.address(id), "orders").into_values());
         sizes.filter(|bytes| *bytes > 10_000_000).count() == 12
     });
-    // The broker counts preallocated files as free, so its own figure is the one to go by.
+    // The broker counts preallocated files as free space, so use its own figure.
     for (disk, broker) in disks
         .iter()
         .zip(status(&cluster)["brokers"].as_array().unwrap())

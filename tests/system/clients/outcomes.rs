@@ -1,4 +1,5 @@
-//! Real clients see what they see with Apache Kafka, offset by offset and error by error: the quick part of `make compat`.
+//! Real clients get the same offsets and errors as with Apache Kafka. This is the quick part of
+//! `make compat`.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -6,7 +7,7 @@ use std::process::{Command, Stdio};
 use super::{compat, install};
 use crate::cluster;
 
-/// Clients, their toolchains, the kind of run, and which of its cases.
+/// Client, toolchain, kind of run, and selected cases.
 const RUNS: [(&str, &str, &str, &str); 4] = [
     ("java", "java", "transactions", ""),
     ("librdkafka", "python", "transactions", ""),
@@ -19,13 +20,13 @@ const CASES: &str = "classic-group static-member cooperative-group consumer-prot
     describe-cluster create-acls delete-topics delete-topics-unknown";
 
 #[test]
-fn clients_see_what_they_see_with_kafka() {
+fn clients_get_the_same_results_as_with_kafka() {
     let missing = install();
     let bootstrap = cluster::shared().bootstrap();
     let (mut equal, mut skipped, mut differences) = (0, 0, Vec::new());
     let mut errors = std::io::stderr();
     for (client, toolchain, kind, cases) in RUNS {
-        // The comparison itself is a program in Python.
+        // The comparison is a Python script.
         let needed = [toolchain, "python"];
         if let Some(reason) = needed.iter().find_map(|tool| missing.get(*tool)) {
             skipped += 1;

@@ -1,4 +1,5 @@
-//! Compacted topics on brokers that are killed during rounds, lose their disks, or read damaged ones.
+//! Compacted topics on brokers that are killed during rounds, lose their disks, or read corrupt
+//! data.
 
 use std::fs;
 use std::path::Path;
@@ -36,9 +37,10 @@ fn assert_agreed(cluster: &Cluster) {
 }
 
 #[test]
-fn brokers_killed_during_rounds_lose_no_key_and_revive_none() {
+fn kills_during_compaction_neither_lose_nor_resurrect_keys() {
     let mut cluster = Cluster::start_with(3, FLAGS);
-    // Deletions go with the next round: whatever keeps an older value for longer would revive it.
+    // The next round removes tombstones, so an older value that outlives its tombstone would
+    // reappear.
     let configs = [&COMPACTED[..], &[("delete.retention.ms", "1")]].concat();
     cluster.kafka().create(TOPIC, PARTITIONS, &configs);
     let mut writers = writers(&cluster);
@@ -72,7 +74,7 @@ fn brokers_killed_during_rounds_lose_no_key_and_revive_none() {
     assert_agreed(&cluster);
 }
 
-/// Deletes the first batch of each compacted log of a stopped broker, as a fault in its program could.
+/// Deletes the first batch of each compacted log of a stopped broker, as a bug could.
 fn forget_first_batches(data: &Path) -> usize {
     let store = Engine::open(&data.join("store"), EngineOptions::default()).expect("the store");
     let mut forgotten = 0;
@@ -89,7 +91,7 @@ fn forget_first_batches(data: &Path) -> usize {
 }
 
 #[test]
-fn a_replica_that_differs_from_the_others_is_named_and_rebuilt() {
+fn a_diverged_replica_is_reported_and_rebuilt() {
     let mut cluster = Cluster::start_with(3, FLAGS);
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 1, &COMPACTED);
@@ -103,7 +105,7 @@ fn a_replica_that_differs_from_the_others_is_named_and_rebuilt() {
         metrics.contains(compacted).then_some(())
     });
     assert!(cluster.node_mut(leader).terminate().success());
-    // What the round before has left may be there still.
+    // The result of the previous round may still exist.
     assert!((1..=2).contains(&forget_first_batches(&cluster.node(leader).data())));
     cluster.node_mut(leader).start();
     cluster.wait_ready();
@@ -133,7 +135,7 @@ fn wait_compacted(cluster: &Cluster, ids: &[i32], offset: i64) {
     });
 }
 
-/// Appends more than the log between two checkpoints.
+/// Appends more than one checkpoint interval of records.
 fn write_past_a_checkpoint(kafka: &Kafka) {
     for number in 0..24 {
         write(kafka, TOPIC, &[pair("large", &noise(number, 800_000))]);
@@ -210,7 +212,7 @@ fn a_corrupt_compacted_log_is_copied_only_after_every_replica_was_tried() {
     );
 }
 
-/// Directories that a broker has set aside.
+/// Number of data directories that a broker has quarantined.
 fn set_aside(data: &Path) -> usize {
     let beside = fs::read_dir(data.parent().expect("a folder")).expect("a folder");
     let names = beside.map(|entry| entry.expect("an entry").file_name());
@@ -219,12 +221,13 @@ fn set_aside(data: &Path) -> usize {
 }
 
 #[test]
-fn a_lost_disk_and_a_flipped_bit_are_healed_by_the_compacted_logs_of_the_others() {
+fn a_lost_disk_and_a_flipped_bit_are_repaired_from_other_compacted_logs() {
     let mut cluster = Cluster::start_with(3, FLAGS);
     let kafka = cluster.kafka();
     kafka.create(TOPIC, PARTITIONS, &COMPACTED);
     let mut writers = writers(&cluster);
-    // More than the log between two checkpoints: what precedes the second one is only in the compacted log.
+    // Write more than one checkpoint interval, so that the records before the second checkpoint
+    // exist only in the compacted log.
     for number in 0..48 {
         let value = noise(number, 800_000);
         writers[0].write(format!("k{}", number % 7), Some(value));
@@ -247,7 +250,7 @@ fn a_lost_disk_and_a_flipped_bit_are_healed_by_the_compacted_logs_of_the_others(
     wait_whole(&cluster, led);
     assert!(logged(&cluster, "copied the compacted log of the leader"));
 
-    // Twice, since a restart moves what is in the journal only to tables.
+    // Restart twice, because the first restart only moves the journal's entries to tables.
     for _ in 0..2 {
         assert!(cluster.node_mut(led).terminate().success());
         cluster.node_mut(led).start();
@@ -266,7 +269,7 @@ fn a_lost_disk_and_a_flipped_bit_are_healed_by_the_compacted_logs_of_the_others(
     });
     cluster.wait_ready();
     wait_whole(&cluster, led);
-    // It leads again what it preferred to lead, and another one is down.
+    // The broker regains its preferred leaderships, and another broker is down.
     let other = (1..=3).find(|id| *id != led).expect("another broker");
     cluster.node_mut(other).kill();
     for writer in &writers {

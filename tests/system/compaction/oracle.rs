@@ -1,22 +1,23 @@
-//! The same random histories in drave and in another cluster, such as one of Apache Kafka: the same records are left.
+//! The same random histories leave the same records in drave and in a reference cluster, such as
+//! Apache Kafka.
 //!
-//! `DRAVE_TEST_ORACLE=HOST:PORT` names that cluster; it should have `log.cleaner.backoff.ms=100`. `DRAVE_TEST_SEED`
-//! begins with another history.
+//! `DRAVE_TEST_ORACLE=HOST:PORT` names that cluster; it should have `log.cleaner.backoff.ms=100`.
+//! `DRAVE_TEST_SEED` selects the first history.
 
 use super::*;
 use crate::cluster::skipped;
 use crate::cluster::transactions::{Producer, Protocol};
 
 const HISTORIES: u64 = 16;
-/// Histories at the same time.
+/// Number of concurrent histories.
 const LANES: u64 = 4;
 const STEPS: usize = 30;
 const KEYS: usize = 9;
 const PRODUCERS: usize = 2;
-/// Written at the end of each history: Kafka cleans nothing before there is something newer.
+/// Written at the end of each history, because Kafka compacts records only when newer ones exist.
 const END: &str = "end";
 
-/// A random source that gives the same numbers for the same seed.
+/// A seeded random number generator.
 struct Chance(u64);
 
 impl Chance {
@@ -49,7 +50,7 @@ impl<'a> Side<'a> {
         }
     }
 
-    /// Ends a transaction, and waits for its marker: Kafka answers before it writes that.
+    /// Ends a transaction and waits for its marker, which Kafka writes after the response.
     fn end(&mut self, producer: usize, committed: bool) {
         let before = self.kafka.end(self.topic, 0);
         assert_eq!(self.producers[producer].end(committed), code::NONE);
@@ -58,7 +59,7 @@ impl<'a> Side<'a> {
         });
     }
 
-    /// Records that are left, without those at the end.
+    /// The remaining records, without the `END` records.
     fn left(&self) -> Vec<Pair> {
         let left = read(self.kafka, self.topic, 0).into_iter();
         let left = left.map(|left| left.pair);
@@ -67,7 +68,7 @@ impl<'a> Side<'a> {
     }
 }
 
-/// What was written to both clusters.
+/// The records that were written to both clusters.
 #[derive(Default)]
 struct History {
     /// Number of records.
@@ -142,7 +143,7 @@ impl History {
         }
     }
 
-    /// What has to be left, in the order of the log.
+    /// The records that must remain, in log order.
     fn expected(&self, keeps_deletions: bool) -> Vec<Pair> {
         let mut left: Vec<_> = self.newest.values().cloned().collect();
         left.retain(|(_, (_, value))| keeps_deletions || value.is_some());
@@ -151,10 +152,10 @@ impl History {
     }
 }
 
-/// Writes a history to both clusters, and waits until exactly what has to be left is left in both.
+/// Writes a history to both clusters, and waits until exactly the expected records remain in both.
 fn compare(seed: u64, ours: &Kafka, theirs: &Kafka) {
     let topic = unique(&format!("oracle-{seed}"));
-    // Half of the histories keep deletions, the others lose them with the next round.
+    // Half of the histories keep tombstones; in the others, the next round removes them.
     let keeps_deletions = seed.is_multiple_of(2);
     let retention = if keeps_deletions { "86400000" } else { "0" };
     let configs = [
@@ -193,7 +194,7 @@ fn compare(seed: u64, ours: &Kafka, theirs: &Kafka) {
 }
 
 #[test]
-fn the_same_records_are_left_as_in_another_cluster() {
+fn compaction_keeps_the_same_records_as_the_reference_cluster() {
     let Ok(address) = std::env::var("DRAVE_TEST_ORACLE") else {
         return skipped("compaction::oracle", "DRAVE_TEST_ORACLE names no cluster");
     };

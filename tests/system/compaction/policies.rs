@@ -1,4 +1,4 @@
-//! Topics whose `cleanup.policy` changes, or is both.
+//! Topics whose `cleanup.policy` changes, or is `compact,delete`.
 
 use super::*;
 use crate::topics::configs::alter;
@@ -8,7 +8,7 @@ fn set(kafka: &Kafka, topic: &str, name: &str, value: &str) {
     assert_eq!(error, code::NONE, "{name}={value}: {message}");
 }
 
-/// Appends a record without a key as soon as the topic takes it, or refuses it.
+/// Sends a record without a key until the error code is `expected`.
 fn wait_keyless(kafka: &Kafka, topic: &str, expected: i16) -> i64 {
     eventually("the policy to hold", || {
         let batch = KeyedBatch::of(&[(None, Some("no key".to_owned()))]).encode();
@@ -18,7 +18,7 @@ fn wait_keyless(kafka: &Kafka, topic: &str, expected: i16) -> i64 {
 }
 
 #[test]
-fn a_topic_with_records_is_compacted_when_its_policy_says_so_and_no_longer() {
+fn changing_cleanup_policy_starts_and_stops_compaction_of_existing_records() {
     let kafka = shared().kafka();
     let topic = unique("changing");
     kafka.create(&topic, 1, &[("max.compaction.lag.ms", "1")]);
@@ -26,7 +26,7 @@ fn a_topic_with_records_is_compacted_when_its_policy_says_so_and_no_longer() {
     assert_eq!(wait_keyless(&kafka, &topic, code::NONE), 2);
     assert_eq!(write(&kafka, &topic, &[pair("a", "2")]), 3);
     set(&kafka, &topic, "cleanup.policy", "compact");
-    // What has no key can't be compacted, and goes, as in Kafka.
+    // Compaction removes records without a key, as in Kafka.
     wait_left(&kafka, &topic, &[(1, pair("b", "1")), (3, pair("a", "2"))]);
     wait_keyless(&kafka, &topic, code::INVALID_RECORD);
     let end = kafka.end(&topic, 0);
@@ -49,7 +49,7 @@ fn a_topic_with_records_is_compacted_when_its_policy_says_so_and_no_longer() {
 }
 
 #[test]
-fn records_are_deleted_on_request_only_where_the_policy_deletes() {
+fn delete_records_requires_the_delete_policy() {
     let kafka = shared().kafka();
     let topic = unique("kept");
     kafka.create(&topic, 1, &COMPACTED[..1]);
@@ -62,7 +62,7 @@ fn records_are_deleted_on_request_only_where_the_policy_deletes() {
 }
 
 #[test]
-fn a_topic_that_is_compacted_and_deleted_keeps_new_records_of_each_key() {
+fn the_compact_and_delete_policy_keeps_recent_records_of_each_key() {
     let kafka = shared().kafka();
     let topic = unique("both");
     let configs = [
@@ -74,7 +74,7 @@ fn a_topic_that_is_compacted_and_deleted_keeps_new_records_of_each_key() {
     let value = |number: usize| format!("{number} {}", "x".repeat(5_000));
     let mut written = Vec::new();
     for number in 0..120 {
-        // Half of the records are of one key.
+        // Half of the records have the same key.
         let key = match number % 2 {
             0 => "often".to_owned(),
             _ => format!("once-{number}"),

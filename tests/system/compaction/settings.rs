@@ -1,4 +1,4 @@
-//! Settings that decide when a log is cleaned, and what operators see of it.
+//! Settings that determine when a log is compacted, and the compaction metrics.
 
 use serde_json::Value;
 
@@ -27,7 +27,7 @@ fn describe(topic: &str) -> Value {
 }
 
 #[test]
-fn a_lag_that_is_longer_than_the_longest_is_refused() {
+fn a_min_compaction_lag_above_the_max_is_rejected() {
     let kafka = shared().kafka();
     let topic = unique("lags");
     let (min, max) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
@@ -40,14 +40,15 @@ fn a_lag_that_is_longer_than_the_longest_is_refused() {
 }
 
 #[test]
-fn a_log_is_cleaned_when_its_configs_say_so_and_operators_see_it() {
+fn compaction_follows_the_topic_configs_and_is_visible_to_operators() {
     let Target::Own(brokers) = shared() else {
         return;
     };
     let kafka = shared().kafka();
     let (cleaned, recent, clean) = (unique("cleaned"), unique("recent"), unique("clean"));
     kafka.create(&cleaned, 1, &COMPACTED);
-    // Records stay for an hour; or until half of the log is new, which takes more than a few.
+    // One topic has a minimum lag of 1 hour. The other needs a dirty ratio of 50%, which a few
+    // records don't reach.
     let lag = [
         COMPACTED[0],
         ("segment.ms", "1"),
@@ -131,7 +132,7 @@ fn a_small_topic_with_short_segments_is_compacted_at_once() {
 }
 
 #[test]
-fn how_often_logs_are_cleaned_can_be_altered_while_brokers_run() {
+fn the_cleaner_backoff_can_be_altered_at_runtime() {
     let cluster = cluster::Cluster::start_with(1, &["--log-cleaner-backoff-ms=3600000"]);
     let kafka = cluster.kafka();
     let topic = unique("impatient");

@@ -1,4 +1,4 @@
-//! A share group reads a log with holes and transactions.
+//! A share group reads a log with gaps and transactions.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::cluster::transactions::{Producer, Protocol};
 use crate::share_groups::{has_java, java, start_offset};
 
 #[test]
-fn a_share_group_gets_what_is_left_and_committed_and_is_through_with_the_rest() {
+fn a_share_group_skips_compacted_and_aborted_records() {
     if !has_java("share consumers of a compacted topic") {
         return;
     }

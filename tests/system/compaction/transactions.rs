@@ -19,7 +19,7 @@ fn consume(topic: &str, isolation: &str) -> Vec<String> {
 }
 
 #[test]
-fn aborted_records_delete_nothing_and_go() {
+fn aborted_records_supersede_nothing_and_are_removed() {
     let kafka = shared().kafka();
     for (protocol, (codec, compression)) in [Protocol::One, Protocol::Two]
         .into_iter()
@@ -37,7 +37,7 @@ fn aborted_records_delete_nothing_and_go() {
         transact(&[pair("a", "1"), pair("b", "1"), pair("c", "1")], true);
         transact(&[pair("a", "aborted"), deleted("b")], false);
         transact(&[pair("c", "2")], true);
-        // 3, 6 and 8 are markers.
+        // Offsets 3, 6 and 8 are markers.
         let expected = [
             (0, pair("a", "1")),
             (1, pair("b", "1")),

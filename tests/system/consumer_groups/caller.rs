@@ -1,4 +1,4 @@
-//! Single requests of a member with the consumer protocol, with whatever the test wants in them.
+//! Individual requests of a consumer protocol member, with fields that the test controls.
 
 use bytes::Bytes;
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
@@ -23,7 +23,7 @@ use crate::cluster::groups;
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
 use crate::cluster::wire::Wire;
 
-/// Errors that pass: the coordinator is moving.
+/// Retriable errors while the coordinator is moving.
 const PASSING: [i16; 3] = [
     code::COORDINATOR_LOAD_IN_PROGRESS,
     code::COORDINATOR_NOT_AVAILABLE,
@@ -39,7 +39,7 @@ pub(super) struct Caller<'a> {
     pub request: Heartbeat,
 }
 
-/// Waits until a new cluster has the protocol.
+/// Waits until a new cluster has enabled the consumer protocol.
 pub(super) fn wait_for_protocol(kafka: &Kafka) {
     groups::wait_for_feature(kafka, "group.version");
 }
@@ -61,7 +61,7 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// The same with another request.
+    /// Modifies the member's next heartbeat.
     pub(super) fn with(mut self, change: impl FnOnce(&mut Heartbeat)) -> Caller<'a> {
         change(&mut self.request);
         self
@@ -71,7 +71,8 @@ impl<'a> Caller<'a> {
         self.request.member_epoch
     }
 
-    /// Asks the coordinator until it is there. `error` finds the error in the response.
+    /// Retries a request until the coordinator is available. `error` extracts the response's error
+    /// code.
     fn ask<R: Request>(
         &self,
         version: i16,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::java_members;
 
-/// What members have told.
+/// The state that the members have reported.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Seen {
     /// Partitions by member.
@@ -14,11 +14,11 @@ pub(super) struct Seen {
     /// Members that have read more than they have committed.
     behind: BTreeSet<String>,
     pub read_twice: usize,
-    /// How often any member has got, given up or lost partitions.
+    /// Number of times that any member was assigned, revoked or lost partitions.
     pub rebalances: usize,
-    /// All lines, for a test that fails.
+    /// All output lines, for failure messages.
     told: Vec<String>,
-    /// What went wrong.
+    /// Reported failures.
     failures: Vec<String>,
 }
 

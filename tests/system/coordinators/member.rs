@@ -1,4 +1,4 @@
-//! One member of a group of any kind, by single requests.
+//! A request-level member of a group of any type.
 
 use bytes::{Buf, Bytes};
 use drave_protocol::streams_groups::{
@@ -56,14 +56,14 @@ pub(super) struct Member {
     pub(super) kind: Kind,
     pub(super) group: String,
     id: String,
-    /// Of the member, or its generation.
+    /// The member epoch, or the generation in a classic group.
     epoch: i32,
 }
 
-/// Answer to a heartbeat.
+/// Response to a heartbeat.
 struct Beaten {
     epoch: i32,
-    /// How many partitions the member has from now on; `None`: those that it had.
+    /// Size of the member's new assignment; `None` if it is unchanged.
     partitions: Option<usize>,
 }
 
@@ -85,7 +85,7 @@ impl Member {
             _ => {}
         }
         if member.epoch == 0 {
-            // Its coordinator may not know the topic at first.
+            // The coordinator may not know the topic yet.
             eventually("a partition", || {
                 let beaten = member.heartbeat(kafka, Some(topic));
                 member.epoch = beaten.epoch;
@@ -96,7 +96,8 @@ impl Member {
         member
     }
 
-    /// Sends a heartbeat, until the coordinator is there. Nothing must have changed.
+    /// Retries a heartbeat until the coordinator is available, and asserts that nothing has
+    /// changed.
     pub(super) fn beat(&self, kafka: &Kafka) {
         let beaten = self.heartbeat(kafka, None);
         let (kind, epoch) = (self.kind, self.epoch);
@@ -104,7 +105,7 @@ impl Member {
         assert_eq!(beaten.partitions, None, "{kind:?} was assigned anew");
     }
 
-    /// Commits an offset as this member, until the coordinator is there.
+    /// Commits an offset as this member, retrying until the coordinator is available.
     pub(super) fn commit(&self, kafka: &Kafka, topic: &str, offset: i64) {
         let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = OffsetCommitRequestTopic::default()
@@ -208,7 +209,7 @@ impl Member {
         }
     }
 
-    /// Joins as the leader of the group, and assigns.
+    /// Joins as the group leader, and sends the assignment.
     fn join_classic(&mut self, kafka: &Kafka) {
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(text("own"))

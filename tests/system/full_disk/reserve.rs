@@ -51,7 +51,7 @@ fn the_reserve_follows_a_volume_that_grows() {
     fill(&mut [(&mut filler, 1)]);
     let small_reserve = reserve();
     disk.resize(1_000 * MIB);
-    // A twentieth of the disk.
+    // The reserve is 5% of the disk.
     eventually("the reserve to grow", || {
         (reserve() >= 50 * MIB).then_some(())
     });

@@ -1,5 +1,6 @@
-//! Copies of all disks of a cluster, started beside it at other addresses: a test environment from production's volumes.
-//! Neither cluster takes the other for an older or a later state of its own.
+//! Copies of all disks of a cluster run beside it at other addresses, as when a test environment is
+//! cloned from production volumes. Neither cluster mistakes the other for an older or newer state
+//! of itself.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,8 @@ use crate::cluster::kafka::Kafka;
 use crate::cluster::whole::wait_whole;
 use crate::cluster::{self, Cluster, Node};
 
-/// A cluster with some records that was stopped and goes on, and copies of its disks from between, by broker.
+/// Starts a cluster with records, copies its disks while it is stopped, and restarts it. Returns
+/// the cluster and the folder with each broker's copy.
 fn copied() -> (Cluster, PathBuf) {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
@@ -43,7 +45,7 @@ fn log(node: &Node) -> String {
     fs::read_to_string(node.log()).expect("a log")
 }
 
-/// Checks that a cluster goes on and has met nobody else.
+/// Checks that a cluster still works and has had no contact with foreign brokers.
 fn assert_undisturbed(cluster: &mut Cluster, end: i64) {
     let kafka = cluster.kafka();
     write(&kafka, end, end + EACH);
@@ -59,12 +61,12 @@ fn assert_undisturbed(cluster: &mut Cluster, end: i64) {
 }
 
 #[test]
-fn copies_of_all_disks_are_a_cluster_beside_the_original() {
+fn copies_of_all_disks_form_a_separate_cluster() {
     let (mut original, disks) = copied();
     let mut copies = Cluster::start_on_copies(3, &disks);
     assert_undisturbed(&mut copies, EACH);
     wait_whole(&copies, 1);
-    // Without the third one, of which they know the original's address only.
+    // Omit the third copy, for which the other copies know only the original's address.
     let mut two = Cluster::start_on_copies(2, &disks);
     assert_undisturbed(&mut two, EACH);
     for (cluster, end) in [(&mut copies, 2 * EACH), (&mut two, 2 * EACH)] {
@@ -100,7 +102,7 @@ fn clients_of_copies_are_never_sent_to_the_original() {
             answers
         })
     };
-    // Until the others are there, nobody can register.
+    // No broker can register until the other copies have started.
     copies.node_mut(1).start();
     std::thread::sleep(Duration::from_secs(3));
     copies.node_mut(2).start();
@@ -110,9 +112,9 @@ fn clients_of_copies_are_never_sent_to_the_original() {
     assert!(asking.join().expect("never the original") > 0);
 }
 
-/// The copies take the original's place: their registrations name its addresses, which are their own now.
+/// The copies replace the original, so the addresses in their registrations are now their own.
 #[test]
-fn copies_that_move_to_the_addresses_of_the_original_are_shown_to_clients() {
+fn copies_that_take_over_the_original_addresses_are_advertised_to_clients() {
     let (mut original, disks) = copied();
     let mut copies = Cluster::start_on_copies(3, &disks);
     assert_undisturbed(&mut copies, EACH);
@@ -157,10 +159,10 @@ fn cluster_id(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn copies_with_an_identity_of_their_own_are_refused_by_the_original_and_keep_what_they_have() {
+fn copies_with_a_new_cluster_id_are_refused_by_the_original_and_keep_their_data() {
     let (mut original, disks) = copied();
     let disk = |id: i32| disks.join(id.to_string());
-    // By mistake, a copy was told of the original's brokers.
+    // A copy is mistakenly configured with the original's brokers as peers.
     let refused = run_copy(&original, 3, &disk(3));
     assert!(refused.contains("new-cluster"), "{refused}");
 

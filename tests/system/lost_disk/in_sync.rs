@@ -1,4 +1,5 @@
-//! While a replica is rebuilt, no broker calls it in sync: who restarts brokers one after another goes by that list.
+//! No broker lists a replica as in sync while it is being rebuilt, because rolling restarts rely on
+//! the ISR.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use crate::cluster::{Cluster, drave};
 use crate::moves::{FILLED, fill};
 use crate::security::run;
 
-/// Batches of 500 kB, which take more than a moment.
+/// Enough batches of 500 kB that the rebuild takes noticeable time.
 const BATCHES: u64 = 200;
 
 /// HTTP status of a path on broker 3.
@@ -20,7 +21,7 @@ fn status(cluster: &Cluster, path: &str) -> String {
 }
 
 #[test]
-fn a_replica_on_an_empty_disk_is_in_sync_nowhere_until_it_has_everything() {
+fn a_replica_on_an_empty_disk_joins_the_isr_only_after_it_has_caught_up() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create(FILLED, 1, &[]);
@@ -52,13 +53,13 @@ fn a_replica_on_an_empty_disk_is_in_sync_nowhere_until_it_has_everything() {
 }
 
 #[test]
-fn health_in_sync_holds_up_the_next_restart_until_a_broker_has_caught_up() {
+fn the_in_sync_health_check_fails_until_the_broker_has_caught_up() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create(FILLED, 1, &[]);
     cluster.node_mut(3).terminate();
     fill(&Kafka::new(&cluster.bootstrap_without(3)), 0, 10);
-    // Without room it takes no records, and serves all the same.
+    // Without free space, the broker accepts no records but still serves requests.
     let all = (1u64 << 60).to_string();
     cluster.node_mut(3).set_flag("disk-reserve-bytes", &all);
     cluster.node_mut(3).start();

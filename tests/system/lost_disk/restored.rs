@@ -1,5 +1,5 @@
-//! Disks that come back as they were some time ago: put back from a copy, or copied to where another process
-//! runs. They have the right ids, but lack what was acknowledged since.
+//! Disks that return in an earlier state: restored from a backup, or copied for another process.
+//! They have the right ids, but lack the records that were acknowledged since.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,8 @@ use crate::cluster::{self, Cluster};
 pub(super) const TOPIC: &str = "promised";
 const RECORDS: i64 = 1_000;
 pub(super) const EACH: i64 = 50;
-/// A replica notes what is committed once a second, in the background. The others could take from it what it has not noted.
+/// A replica persists its commit index once a second, in the background. The other replicas could
+/// truncate entries after that index.
 const COMMITS_NOTED: Duration = Duration::from_secs(4);
 
 fn value(offset: i64) -> String {
@@ -43,7 +44,7 @@ pub(super) fn check(kafka: &Kafka, end: i64) {
     }
 }
 
-/// Waits until a broker ends with an error; returns the last line of its log.
+/// Waits until a broker exits with an error; returns the last line of its log.
 fn refusal(cluster: &mut Cluster, id: i32) -> String {
     let exit = cluster.node_mut(id).wait();
     assert_eq!(exit.code(), Some(1));
@@ -84,7 +85,7 @@ fn put_back(kept: &Path, data: &Path) {
 }
 
 #[test]
-fn an_older_copy_of_a_disk_costs_no_acknowledged_record() {
+fn restoring_an_old_copy_of_a_disk_loses_no_acknowledged_record() {
     let (mut cluster, kafka, data, kept) = stopped_and_copied();
     cluster.node_mut(3).start();
     cluster.wait_ready();
@@ -98,7 +99,7 @@ fn an_older_copy_of_a_disk_costs_no_acknowledged_record() {
     cluster.node_mut(2).start();
     cluster.node_mut(3).start();
     assert_names(&refusal(&mut cluster, 3), &data);
-    // It does not take part either while the brokers that know a later state are down.
+    // The restored broker also stays out while the brokers that know its later state are down.
     cluster.node_mut(2).kill();
     cluster.node_mut(3).start();
     assert_names(&refusal(&mut cluster, 3), &data);
@@ -118,7 +119,7 @@ fn an_older_copy_of_a_disk_costs_no_acknowledged_record() {
 }
 
 #[test]
-fn a_broker_on_an_older_copy_is_rebuilt_by_itself_once_the_others_have_everything() {
+fn a_broker_on_an_old_copy_is_rebuilt_once_the_others_have_all_records() {
     let (mut cluster, kafka, data, kept) = stopped_and_copied();
     let before = directory_id(&data);
     cluster.node_mut(3).start();
@@ -138,7 +139,7 @@ fn a_broker_on_an_older_copy_is_rebuilt_by_itself_once_the_others_have_everythin
 }
 
 #[test]
-fn a_broker_keeps_what_the_others_have_forgotten() {
+fn a_broker_keeps_committed_records_that_the_majority_has_lost() {
     let (mut cluster, kafka, data, kept) = stopped_and_copied();
     // Broker 2 is down during the next start of broker 3, so it does not know the later incarnation.
     assert!(cluster.node_mut(2).terminate().success());
@@ -160,7 +161,7 @@ fn a_broker_keeps_what_the_others_have_forgotten() {
         log.contains("error: data directory") && log.contains("the cluster has lost"),
         "{log}"
     );
-    // Broker 1 has all records, and goes on after `drave recover`.
+    // Broker 1 has all records, and continues after `drave recover`.
     cluster.node_mut(2).kill();
     cluster.node_mut(3).kill();
     let mut recover = Command::new(cluster::drave());

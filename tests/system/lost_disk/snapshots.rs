@@ -1,5 +1,6 @@
-//! A whole cluster whose volumes were snapshotted one after the other, each at one moment of its running broker, and
-//! that is put back from these snapshots. What came after the first one is not on all of them.
+//! Restores a whole cluster from point-in-time volume snapshots that were taken from its running
+//! brokers one after another. Records written after the first snapshot are missing from some
+//! volumes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,12 +18,12 @@ const TOPIC: &str = "snapshotted";
 const PARTITIONS: i32 = 4;
 /// Records between two snapshots, for each partition.
 const EACH: usize = 30;
-/// A replica notes what is committed once a second, in the background.
+/// A replica persists its commit index once a second, in the background.
 const COMMITS_NOTED: Duration = Duration::from_secs(4);
-/// Enough for the checkpoints that a log has now and then.
+/// Large enough for the logs to reach periodic checkpoints.
 const PADDING: usize = 20_000;
 
-/// Records of all partitions, and how many there were at certain moments.
+/// The records written to each partition.
 struct Records(Vec<Writer>);
 
 impl Records {
@@ -51,14 +52,15 @@ impl Records {
         });
     }
 
-    /// Takes back what was written after the first `count` records of each partition.
+    /// Discards the expected records after the first `count` of each partition.
     fn forget_after(&mut self, count: usize) {
         for writer in &mut self.0 {
             writer.values.truncate(count);
         }
     }
 
-    /// Checks that each partition begins with all records, and returns how many more there are.
+    /// Checks that each partition begins with the expected records. Returns the number of extra
+    /// records.
     fn check(&self, kafka: &Kafka) -> Vec<usize> {
         let more = self.0.iter().map(|writer| {
             let found = kafka.read_all(TOPIC, writer.partition);
@@ -71,7 +73,7 @@ impl Records {
     }
 }
 
-/// Copies the directory of a running broker as it is at one moment.
+/// Takes a point-in-time copy of a running broker's directory.
 fn snapshot(cluster: &Cluster, id: i32) -> PathBuf {
     let (node, kept) = (
         cluster.node(id),
@@ -114,7 +116,8 @@ fn reports(cluster: &Cluster) -> Vec<String> {
     written.collect()
 }
 
-/// Restores the cluster from what its stopped brokers have. Returns what the first one was told.
+/// Restores the cluster from the data of its stopped brokers. Returns the command's output for the
+/// first broker.
 fn restore(cluster: &mut Cluster) -> String {
     let reports = reports(cluster);
     let mut options: Vec<&str> = reports.iter().map(String::as_str).collect();
@@ -127,7 +130,7 @@ fn restore(cluster: &mut Cluster) -> String {
     String::from_utf8(told[0].clone()).expect("text")
 }
 
-/// The last line of a broker that ends by itself.
+/// Waits until a broker exits, and returns the last line of its log.
 fn refusal(cluster: &mut Cluster, id: i32) -> String {
     let exit = cluster.node_mut(id).wait();
     assert_eq!(exit.code(), Some(1));
@@ -139,8 +142,8 @@ fn last_line(log: &Path) -> String {
     log.lines().last().expect("a line").to_owned()
 }
 
-/// A cluster that is put back from snapshots, of which the last one has records that the others lack. The first two
-/// brokers run, and have gone on without them.
+/// Restores a cluster from snapshots, of which the last has records that the others lack. The first
+/// two brokers run, and have continued without those records.
 fn gone_on() -> (Cluster, Kafka, Records) {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
@@ -166,9 +169,9 @@ fn gone_on() -> (Cluster, Kafka, Records) {
 }
 
 #[test]
-fn a_broker_that_keeps_its_data_keeps_it_until_a_person_decides() {
+fn a_diverged_broker_keeps_its_data_until_the_operator_decides() {
     let (mut cluster, kafka, mut records) = gone_on();
-    // The others have what was there before the second snapshot.
+    // The other brokers have the records from before the second snapshot.
     records.forget_after(2 * EACH);
     assert_eq!(records.check(&kafka), [0; PARTITIONS as usize]);
     records.write(&kafka);
@@ -190,7 +193,7 @@ fn a_broker_that_keeps_its_data_keeps_it_until_a_person_decides() {
         records.write(&kafka);
     }
 
-    // One way on: without them.
+    // One remedy is to continue without the lost records.
     let before = directory_id(&cluster.node(3).data());
     recover(cluster.node(3), "set-aside", &["--yes"]);
     cluster.node_mut(3).start();
@@ -202,7 +205,7 @@ fn a_broker_that_keeps_its_data_keeps_it_until_a_person_decides() {
 }
 
 #[test]
-fn what_only_one_copy_has_can_be_brought_back() {
+fn records_that_only_one_snapshot_has_can_be_restored() {
     let (mut cluster, kafka, records) = gone_on();
     cluster.node_mut(3).start();
     refusal(&mut cluster, 3);
@@ -225,14 +228,14 @@ fn what_only_one_copy_has_can_be_brought_back() {
 }
 
 #[test]
-fn a_cluster_goes_on_from_the_copies_that_reach_furthest() {
+fn a_cluster_is_restored_from_the_most_complete_snapshots() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     let mut records = Records::new(&kafka);
     records.write(&kafka);
     wait_whole(&cluster, 1);
     let first = snapshot(&cluster, 1);
-    // The others have met a later process than this copy knows of.
+    // The other brokers know a later incarnation than this copy does.
     assert!(cluster.node_mut(1).terminate().success());
     cluster.node_mut(1).start();
     cluster.wait_ready();
@@ -250,7 +253,7 @@ fn a_cluster_goes_on_from_the_copies_that_reach_furthest() {
     put_back(&mut cluster, &[first, second, third]);
     let told = restore(&mut cluster);
     assert!(told.contains("All later writes are lost"), "{told}");
-    // Only what came after the last snapshot is lost.
+    // Only the records written after the last snapshot are lost.
     records.forget_after(3 * EACH);
     assert_eq!(records.check(&kafka), [0; PARTITIONS as usize]);
     kafka.wait_leaders("created-between", 2);

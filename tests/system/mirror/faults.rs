@@ -43,7 +43,7 @@ fn a_deleted_or_recreated_source_topic_keeps_its_copy() {
     mirror.fails("verify --topics recreated");
     mirror.fails("promote --yes --topics recreated");
 
-    // The two remedies.
+    // Apply the two remedies.
     ours.delete("recreated");
     mirror.run("promote --now --yes --topics deleted");
     assert_eq!(write(&ours, "deleted", 1), 13);

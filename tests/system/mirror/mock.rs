@@ -59,7 +59,7 @@ pub(super) struct Log {
     /// Encoded batches, by their last offset.
     pub batches: BTreeMap<i64, Vec<u8>>,
     pub configs: BTreeMap<&'static str, &'static str>,
-    /// By group.
+    /// Committed offsets, by group.
     pub committed: BTreeMap<&'static str, i64>,
     /// The last stable offset, if a transaction is open.
     pub stable: Option<i64>,

@@ -22,7 +22,7 @@ fn wait_offsets(kafka: &Kafka, topic: &str, expected: &[i64]) {
 #[test]
 fn a_copy_has_the_same_offsets_and_bytes_and_follows_the_source() {
     let ((source, theirs), (destination, ours)) = (start(1), start(1));
-    // Ten records in batches of two, and the log start offset.
+    // Each topic has 10 records in batches of 2, and the given log start offset.
     let topics = [
         ("m-plain", 0),
         ("m-trimmed", 4),

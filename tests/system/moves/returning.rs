@@ -1,4 +1,4 @@
-//! A partition comes back to a broker that it has left, slowly, while a broker is killed.
+//! A partition slowly moves back to a broker that it has left, while a broker is killed.
 
 use std::time::Duration;
 
@@ -9,21 +9,22 @@ use crate::cluster::moves::{
     held, held_bytes, ongoing, partitions, start_move, throttle, wait_moved,
 };
 
-/// Batches of 500 kB, which take some twenty seconds at [`SLOW`].
+/// Batches of 500 kB, which take about 20 s at [`SLOW`].
 const BATCHES: u64 = 20;
 /// Bytes per second.
 const SLOW: u64 = 500_000;
 const FAST: u64 = 1 << 40;
 
-/// Who is killed while the partition comes back.
+/// The broker to kill while the partition moves back.
 enum Victim {
     /// The broker that has all records.
     Source,
-    /// The one that they come back to.
+    /// The broker that the partition returns to.
     Target,
 }
 
-/// The group is new: the first membership that a replica learns anew is that of its founders.
+/// The Raft group is young, so the first membership that a new replica replays is that of the
+/// initial voters.
 fn returns_whole(replicas: i16, victim: Victim) {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
@@ -59,7 +60,7 @@ fn returns_whole(replicas: i16, victim: Victim) {
     cluster.node_mut(victim).kill();
     cluster.node_mut(victim).start();
     cluster.wait_ready();
-    // Long enough for a replica that takes itself for the only voter.
+    // Long enough for a replica to act if it mistakes itself for the only voter.
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(ongoing(&kafka, FILLED).len(), 1, "it still copies");
     throttle(&kafka, FILLED, FAST);
@@ -69,16 +70,16 @@ fn returns_whole(replicas: i16, victim: Victim) {
 }
 
 #[test]
-fn the_only_replica_returns_whole_though_its_source_is_killed() {
+fn a_single_replica_moves_back_intact_when_the_source_is_killed() {
     returns_whole(1, Victim::Source);
 }
 
 #[test]
-fn the_only_replica_returns_whole_though_it_is_killed() {
+fn a_single_replica_moves_back_intact_when_the_target_is_killed() {
     returns_whole(1, Victim::Target);
 }
 
 #[test]
-fn one_of_two_replicas_returns_whole_though_its_source_is_killed() {
+fn one_of_two_replicas_moves_back_intact_when_the_source_is_killed() {
     returns_whole(2, Victim::Source);
 }

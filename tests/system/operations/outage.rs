@@ -35,7 +35,7 @@ fn drave(bootstrap: &str, arguments: &[&str], input: &str) -> Printed {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // The command may end without reading its input.
+    // The command may exit without reading its input.
     process
         .stdin
         .take()
@@ -78,7 +78,7 @@ fn golden(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn an_outage_is_told_by_status_health_metrics_and_every_command() {
+fn status_health_metrics_and_every_command_report_an_outage() {
     let mut brokers = cluster::Cluster::start();
     let all = brokers.bootstrap();
     let created = drave(
@@ -152,7 +152,7 @@ fn an_outage_is_told_by_status_health_metrics_and_every_command() {
         "{rows:?}"
     );
 
-    // A command that waits says so, and ends at its time-out.
+    // A waiting command reports that it waits, and exits at its timeout.
     let began = Instant::now();
     let produced = drave(
         &survivor,
@@ -230,7 +230,8 @@ fn an_outage_is_told_by_status_health_metrics_and_every_command() {
         metrics["drave_request_errors_total{api=\"Metadata\",code=\"LeaderNotAvailable\"}"] > 0.0
     );
 
-    // After a restart without the others, the broker says that it does not know the cluster's state yet.
+    // After a restart without the other brokers, the broker reports that the cluster's state is not
+    // known yet.
     brokers.node_mut(1).kill();
     brokers.node_mut(1).start();
     cluster::kafka::eventually("broker 1 to listen", || {
@@ -259,7 +260,7 @@ fn an_outage_is_told_by_status_health_metrics_and_every_command() {
 }
 
 #[test]
-fn half_a_topic_is_no_success_and_no_write_waits_for_ever() {
+fn consume_and_produce_time_out_with_an_error_during_an_outage() {
     let mut brokers = cluster::Cluster::start();
     let all = brokers.bootstrap();
     let created = drave(

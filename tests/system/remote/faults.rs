@@ -33,7 +33,7 @@ fn fetch_both(site: &Site, topics: [&Topic; 2]) -> [Log; 2] {
     })
 }
 
-/// A broker repeats a failure for a short time.
+/// Retries a read, because a broker caches a failure for a short time.
 fn wait_readable(topic: &Topic, offset: i64) {
     eventually("a remote read to succeed", || topic.fetch(offset, 1).ok());
 }
@@ -127,7 +127,7 @@ fn a_changed_or_deleted_object_fails_only_its_own_offsets() {
 }
 
 #[test]
-fn damage_among_blocks_that_share_a_request_fails_only_its_own_offsets() {
+fn corruption_among_blocks_that_share_a_request_fails_only_its_own_offsets() {
     let mut site = Site::start(&[NO_BACKUP, "--memory-max-bytes=1073741824"]);
     let topic = site.create("orders", &[]);
     let written = topic.write_batches(40, 530_000);
@@ -242,7 +242,7 @@ fn uploaded_records_leave_a_nearly_full_disk_early() {
         Shape::LARGE,
         &[("remote.storage.enable", "true")],
     );
-    // More than the disk has room for.
+    // Write more than the free space.
     filler.write(30 * MIB);
     assert_eq!(
         site.topic("more").log().len() as u64,

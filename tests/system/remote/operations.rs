@@ -265,7 +265,7 @@ fn objects_that_are_collected_during_a_check_are_not_missing() {
 }
 
 #[test]
-fn all_but_the_status_needs_alter_and_alter_configs_and_actions_are_audited() {
+fn remote_actions_need_alter_and_alter_configs_and_are_audited() {
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         let path = folder.path().join(name);

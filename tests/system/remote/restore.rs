@@ -287,7 +287,7 @@ fn an_adopted_bucket_belongs_to_the_restored_cluster() {
 
     site.set("remote.deleted.topic.retention.ms", "0");
 
-    // The original returns, and must not take the new objects for orphans.
+    // The original returns, and must not treat the new objects as orphans.
     source.restart();
     let id = site.kafka.metadata(&[]).unwrap().cluster_id.unwrap();
     source.wait_logged(&["belongs to cluster", &id]);
@@ -445,7 +445,7 @@ fn a_transaction_is_restored_with_its_offsets_or_not_at_all() {
     source
         .kafka
         .produce(names[0], 0, Batch::of(&[("key", "plain")]).encode());
-    // The point still needs the deleted records, which the group had not consumed then.
+    // The restore point still needs the deleted records, which the group had not consumed then.
     source.topic(names[0]).wait_uploaded();
     assert_eq!(source.kafka.delete_before(names[0], 2).0, code::NONE);
     let has_all = |it: &PartitionBackup| {

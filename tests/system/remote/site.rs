@@ -42,7 +42,7 @@ impl Site {
         site
     }
 
-    /// Brokers that have not started yet.
+    /// Configures brokers without starting them.
     pub(super) fn prepared(brokers: u16, flags: &[&str]) -> Site {
         Site::of(Cluster::prepared(brokers, &[]), flags)
     }

@@ -37,7 +37,7 @@ fn search(site: &Site, mut query: String) -> Vec<i64> {
 }
 
 #[test]
-fn a_slow_store_is_not_taken_for_the_end_of_the_log() {
+fn a_slow_store_is_not_mistaken_for_the_end_of_the_log() {
     let site = Site::start(&[]);
     let topic = orders(&site);
     // All downloads after the first one wait.

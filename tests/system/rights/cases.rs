@@ -21,11 +21,11 @@ use crate::cluster::kafka::{code, eventually, fetch, text, topic_name};
 use crate::cluster::wire::Wire;
 
 #[test]
-fn hosts_topics_by_use_and_producers_follow_the_acls() {
+fn acls_apply_to_hosts_auto_created_topics_and_idempotent_producers() {
     let (_own, address, mut admin) = start();
     let admin = &mut admin;
 
-    // Whoever names a new topic needs the right to have it made, on the topic or on the cluster.
+    // Automatic topic creation needs the Create permission on the topic or on the cluster.
     for (number, on) in [(TOPIC, "new-1"), (CLUSTER, "kafka-cluster")]
         .into_iter()
         .enumerate()
@@ -54,7 +54,7 @@ fn hosts_topics_by_use_and_producers_follow_the_acls() {
         (metadata(&mut here, "new-1") == 0).then_some(())
     });
 
-    // Who may write somewhere may be an idempotent producer, and no longer than that.
+    // A client may be an idempotent producer only while it may write to some topic.
     let mut producer = user(admin, &address, "producer");
     let begin = InitProducerIdRequest::default()
         .with_transactional_id(None)
@@ -86,7 +86,7 @@ fn hosts_topics_by_use_and_producers_follow_the_acls() {
 }
 
 #[test]
-fn offsets_of_several_groups_are_told_as_far_as_the_acls_go() {
+fn a_multi_group_offset_fetch_is_filtered_by_acls() {
     let (_own, address, mut admin) = start();
     let admin = &mut admin;
     let topics = ["t1", "t2", "t3"];
@@ -142,7 +142,7 @@ fn offsets_of_several_groups_are_told_as_far_as_the_acls_go() {
         groups.collect::<Vec<_>>()
     };
     let topic = |name: &str, offset: i64, error: i16| (name.to_owned(), offset, error);
-    // In the order of errors.
+    // The results are sorted by error code.
     let expected = vec![
         (0, vec![topic("t1", 1, 0)]),
         (0, vec![topic("t1", 2, 0), topic("t2", -1, TOPIC_DENIED)]),
@@ -160,8 +160,8 @@ fn offsets_of_several_groups_are_told_as_far_as_the_acls_go() {
     assert_eq!(last, expected);
 }
 
-/// What each API says of a topic that does not exist: to whom may do nothing with it, who may only see it, and who may do all that the
-/// API needs.
+/// Each API's error for a nonexistent topic, for a user with no permission, with Describe only, and
+/// with all required permissions.
 const ABSENT: [(i16, [i16; 3]); 18] = [
     (0, [29, 29, 3]),
     (0, BY_ID),
@@ -182,11 +182,11 @@ const ABSENT: [(i16, [i16; 3]); 18] = [
     (33, [29, 29, 3]),
     (44, [29, 29, 3]),
 ];
-/// There is no name that could be kept secret.
+/// A request by topic id has no name to keep secret.
 const BY_ID: [i16; 3] = [code::UNKNOWN_TOPIC_ID; 3];
 
 #[test]
-fn that_a_topic_does_not_exist_is_told_to_who_may_use_it() {
+fn only_authorized_users_learn_that_a_topic_does_not_exist() {
     let (_own, address, mut admin) = start();
     let names = Names {
         topic: "absent".to_owned(),
@@ -222,7 +222,7 @@ fn that_a_topic_does_not_exist_is_told_to_who_may_use_it() {
 }
 
 #[test]
-fn a_list_of_topics_has_what_the_user_may_see_and_only_a_reader_reads() {
+fn listing_a_topic_needs_describe_and_fetching_needs_read() {
     const OFFSETS: &str = "__consumer_offsets";
     let (_own, address, mut admin) = start();
     let admin = &mut admin;
@@ -263,7 +263,7 @@ fn a_list_of_topics_has_what_the_user_may_see_and_only_a_reader_reads() {
 }
 
 #[test]
-fn a_user_is_told_what_it_may_do_to_the_cluster() {
+fn a_user_gets_its_authorized_cluster_operations() {
     let (_own, address, mut admin) = start();
     let mut operator = user(&mut admin, &address, "operator");
     let cluster = (CLUSTER, "kafka-cluster");

@@ -1,4 +1,4 @@
-//! Users, and the rights that an admin gives them and takes from them.
+//! Helpers that create users, and grant and revoke their permissions.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -23,10 +23,11 @@ pub(super) const ALLOW: i8 = 3;
 pub(super) const TOPIC_DENIED: i16 = 29;
 pub(super) const GROUP_DENIED: i16 = 30;
 pub(super) const CLUSTER_DENIED: i16 = 31;
-/// Of a topic that could be added to a transaction, beside one that can't.
+/// The error for an authorized topic in an AddPartitionsToTxn request that also has an unauthorized
+/// one.
 pub(super) const NOT_ATTEMPTED: i16 = 55;
 
-/// What an admin says of a user.
+/// User, operation, resource (type and name), host and permission type.
 pub(super) struct Acl<'a>(pub &'a str, pub i8, pub (i8, &'a str), pub &'a str, pub i8);
 
 pub(super) fn add(admin: &mut Wire, Acl(user, operation, (of, name), host, permission): &Acl<'_>) {

@@ -1,4 +1,4 @@
-//! Cases of Kafka's own tests about logins.
+//! Cases of Kafka's own authentication tests.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -19,10 +19,10 @@ use crate::cluster::Cluster;
 use crate::cluster::kafka::{code, eventually, text};
 use crate::cluster::wire::{Wire, frame};
 
-/// Error of a login that failed.
+/// SASL_AUTHENTICATION_FAILED.
 const FAILED: i16 = 58;
 
-/// The client's side of SCRAM (RFC 5802). `ask` sends a message and returns the answer.
+/// The client side of SCRAM (RFC 5802). `ask` sends a message and returns the response.
 fn prove_by_scram(
     mechanism: &str,
     (user, password): (&str, &str),
@@ -72,7 +72,7 @@ fn prove_by_scram(
     Ok(())
 }
 
-/// Logs in on a connection, by SCRAM or PLAIN. Returns how long that counts.
+/// Authenticates a connection with SCRAM or PLAIN. Returns the session lifetime.
 fn prove(wire: &mut Wire, mechanism: &str, user: &str) -> io::Result<i64> {
     let handshake = SaslHandshakeRequest::default().with_mechanism(text(mechanism));
     assert_eq!(wire.call(1, &handshake)?.error_code, code::NONE);
@@ -95,7 +95,7 @@ fn prove(wire: &mut Wire, mechanism: &str, user: &str) -> io::Result<i64> {
     Ok(lifetime)
 }
 
-/// A broker whose clients log in, in plaintext, with more flags.
+/// Starts a broker with a SASL_PLAINTEXT listener and additional flags.
 fn with_logins(more: &[&str]) -> (Cluster, tempfile::NamedTempFile) {
     let password = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&password, PASSWORD).unwrap();
@@ -107,7 +107,7 @@ fn with_logins(more: &[&str]) -> (Cluster, tempfile::NamedTempFile) {
 }
 
 #[test]
-fn a_client_logs_in_again_on_its_connection_as_often_as_it_has_to() {
+fn a_client_can_reauthenticate_repeatedly_on_one_connection() {
     let (cluster, _password) = with_logins(&["--connections-max-reauth-ms=6000"]);
     let address = cluster.address(1);
     eventually("an admin", || log_in(&address, "admin").ok());
@@ -135,7 +135,7 @@ fn a_client_logs_in_again_on_its_connection_as_often_as_it_has_to() {
 }
 
 #[test]
-fn scram_takes_any_name_and_only_the_mechanism_that_the_user_has() {
+fn scram_accepts_any_user_name_but_only_the_users_own_mechanism() {
     let (cluster, _password) = with_logins(&[]);
     let address = cluster.address(1);
     let mut admin = eventually("an admin", || log_in(&address, "admin").ok());
@@ -148,9 +148,9 @@ fn scram_takes_any_name_and_only_the_mechanism_that_the_user_has() {
     }
 }
 
-/// As clients do that know no SaslAuthenticate: kafka-python before 2.1, say.
+/// Some clients, such as kafka-python before 2.1, do not support SaslAuthenticate.
 #[test]
-fn a_client_of_before_kafka_1_0_logs_in_by_messages_without_headers() {
+fn a_client_older_than_kafka_1_0_authenticates_with_raw_sasl_messages() {
     let (cluster, _password) = with_logins(&[]);
     let address = cluster.address(1);
     eventually("an admin", || log_in(&address, "admin").ok());
@@ -191,7 +191,7 @@ fn a_client_of_before_kafka_1_0_logs_in_by_messages_without_headers() {
 }
 
 #[test]
-fn bad_messages_at_a_login_close_their_own_connection_only() {
+fn invalid_sasl_messages_close_only_their_own_connection() {
     let (cluster, _password) = with_logins(&[]);
     let address = cluster.address(1);
     eventually("an admin", || log_in(&address, "admin").ok());
@@ -214,17 +214,17 @@ fn bad_messages_at_a_login_close_their_own_connection_only() {
             log_in(&address, "admin").unwrap();
         }
     }
-    // What somebody says in the middle of a login ends it.
+    // Any other request during the SASL exchange closes the connection.
     let versions = ApiVersionsRequest::default();
     let mut wire = Wire::connect(&address).unwrap();
     assert_eq!(wire.call(1, &handshake).unwrap().error_code, 0);
     assert!(wire.call(0, &versions).is_err(), "the connection is closed");
-    // Before it, they may have asked for versions in a wrong way.
+    // An invalid ApiVersions request before the handshake does not prevent authentication.
     let mut wire = Wire::connect(&address).unwrap();
     let nameless = wire.call(3, &versions).unwrap();
     assert_eq!(nameless.error_code, code::INVALID_REQUEST);
     prove(&mut wire, "PLAIN", "admin").unwrap();
-    // Newer clients ask by a version that nobody here knows, and go on with the answer.
+    // Newer clients send an unsupported ApiVersions version, and continue after the response.
     let mut wire = Wire::connect(&address).unwrap();
     wire.send_bytes(&frame(ApiVersionsRequest::KEY, i16::MAX, 1, &[]))
         .unwrap();

@@ -1,4 +1,4 @@
-//! Cases of Kafka's own tests that the table does not have: producers, idempotent ones and those with transactions.
+//! Cases of Kafka's own tests that the table does not have: idempotent and transactional producers.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ fn begin(wire: &mut Wire, id: Option<&TransactionalId>) -> InitProducerIdRespons
 }
 
 #[test]
-fn an_idempotent_producer_writes_as_long_as_it_may() {
+fn an_idempotent_producer_writes_only_while_it_is_authorized() {
     let (_own, address, mut admin) = start();
     eventually("a topic", || {
         (metadata(&mut admin, "orders") == 0).then_some(())
@@ -59,7 +59,7 @@ fn an_idempotent_producer_writes_as_long_as_it_may() {
 }
 
 #[test]
-fn a_transaction_that_was_denied_a_topic_can_be_aborted_and_hides_what_others_may_not_see() {
+fn a_transaction_with_a_denied_topic_can_abort_and_its_description_is_filtered() {
     let (_own, address, mut admin) = start();
     let admin = &mut admin;
     for topic in ["orders", "invoices", "salaries"] {
@@ -77,7 +77,7 @@ fn a_transaction_that_was_denied_a_topic_can_be_aborted_and_hides_what_others_ma
     ] {
         add(admin, &Acl(who, operation, on, "*", ALLOW));
     }
-    // Kafka makes the coordinators' topic when somebody asks for it.
+    // Kafka creates the coordinators' topic on first use.
     eventually("a coordinator", || {
         let found = admin.call(4, &find_coordinator(1, "copier")).unwrap();
         (found.coordinators[0].error_code == code::NONE).then_some(())

@@ -1,4 +1,4 @@
-//! The table: what is asked for by each API, and which ACLs that needs.
+//! The table of each API's request and the ACLs that it needs.
 
 use std::fmt::Debug;
 use std::io;
@@ -18,14 +18,14 @@ use crate::cluster::batch::{Batch, now_ms};
 use crate::cluster::kafka::{produce_request, text, topic_name};
 use crate::cluster::wire::Wire;
 
-/// Kafka's numbers of resources with configs.
+/// Kafka's config resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const LOGGER: i8 = 8;
 const GROUP: i8 = 32;
 /// Attribute of a batch in a transaction.
 const TRANSACTIONAL: i16 = 0x10;
-/// A producer that nobody knows.
+/// An unknown producer id.
 const PRODUCER: i64 = 1 << 40;
 
 fn row<R: Request<Response: Debug> + 'static>(
@@ -45,7 +45,7 @@ fn row<R: Request<Response: Debug> + 'static>(
 }
 
 impl Row {
-    /// Has a super user ask for something before, until there is no error.
+    /// Adds a request that a superuser sends first, and repeats until it succeeds.
     fn after<R: Request<Response: Debug> + 'static>(
         mut self,
         version: i16,
@@ -56,9 +56,10 @@ impl Row {
     }
 }
 
-/// All rows. A need is an operation and what it is done to; `new` is a topic that does not exist. One that ends in `?` is no error when
-/// it is missing, but hides names. Others have the error of their resource, or the error or text after `=`.
-#[rustfmt::skip] // a case is a paragraph
+/// All rows. A need is an operation and a resource; `new` is a topic that does not exist. A missing
+/// need that ends in `?` hides names instead of causing an error. Any other causes the
+/// authorization error of its resource, or the error or text after `=`.
+#[rustfmt::skip] // one case per paragraph
 pub(super) fn rows() -> Vec<Row> {
     vec![
         // Records.
@@ -174,7 +175,7 @@ pub(super) fn rows() -> Vec<Row> {
         row("read group, read topic", 1, share_fetch).after(1, join_sharing),
         Row {
             ask: Box::new(|wire, names| {
-                // It has to have a session.
+                // The member needs a share session.
                 wire.call(1, &share_fetch(names))?;
                 let batch = share_acknowledge_request::AcknowledgementBatch::default().with_acknowledge_types(vec![1]);
                 let partition = share_acknowledge_request::AcknowledgePartition::default().with_acknowledgement_batches(vec![batch]);
@@ -283,7 +284,7 @@ pub(super) fn rows() -> Vec<Row> {
             AlterClientQuotasRequest::default().with_entries(vec![entry])
         }),
         row("describe cluster", 0, |_| {
-            // Without names, Kafka does not answer a client without the right.
+            // Without user names, Kafka sends no response to an unauthorized client.
             let user = describe_user_scram_credentials_request::UserName::default().with_name(text("nobody"));
             DescribeUserScramCredentialsRequest::default().with_users(Some(vec![user]))
         }),
@@ -312,7 +313,7 @@ pub(super) fn rows() -> Vec<Row> {
     ]
 }
 
-/// Members of share groups and clients with the consumer protocol have such ids.
+/// A member id in the format of share groups and the consumer protocol.
 const MEMBER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 
 fn topic(names: &Names) -> TopicName {
@@ -364,7 +365,7 @@ fn epochs(names: &Names) -> OffsetForLeaderEpochRequest {
         .with_topics(vec![topic])
 }
 
-/// About all topics, or one.
+/// A Metadata request for one topic or all topics.
 fn metadata(topic: Option<&str>) -> MetadataRequest {
     let topics = topic.map(|name| {
         let name = Some(topic_name(name));
@@ -432,7 +433,7 @@ pub(super) fn find_coordinator(kind: i8, key: &str) -> FindCoordinatorRequest {
         .with_coordinator_keys(vec![text(key)])
 }
 
-/// What the coordinator of share groups keeps for a partition.
+/// The share coordinator's key for a partition.
 pub(super) fn share_key(names: &Names) -> String {
     format!(
         "{}:{}:0",
@@ -450,7 +451,8 @@ fn join(names: &Names) -> ConsumerGroupHeartbeatRequest {
         .with_topic_partitions(Some(Vec::new()))
 }
 
-/// Joins with a pattern that nobody has used, and returns the answer that has partitions, or the last one.
+/// Joins with a new pattern. Returns the first response with an assignment, or else the last
+/// response.
 fn join_by_pattern(wire: &mut Wire, names: &Names) -> io::Result<String> {
     let pattern = format!("{}|{}", names.topic, now_ms());
     let request = join(names)

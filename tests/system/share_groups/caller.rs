@@ -1,4 +1,4 @@
-//! Single requests of a member of a share group, with whatever the test wants in them.
+//! Individual requests of a share group member, with fields that the test controls.
 
 use kafka_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
@@ -12,7 +12,7 @@ use crate::cluster::groups::at_coordinator;
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
 use crate::cluster::wire::Wire;
 
-/// First and last offset, and what happened to the records.
+/// First offset, last offset and acknowledgement types.
 pub(crate) type Acknowledgement<'a> = (i64, i64, &'a [i8]);
 
 /// A member with a connection to the leader of a partition.
@@ -52,8 +52,8 @@ impl Caller {
         }
     }
 
-    /// Sends a ShareFetch in the next epoch of the session, which names the partition if it is the first one. Returns the
-    /// request's error, or the partition.
+    /// Sends a ShareFetch with the next session epoch; the first request names the partition.
+    /// Returns the top-level error or the partition's data.
     pub(crate) fn fetch(&mut self, wait_ms: i32) -> Result<PartitionData, i16> {
         let partitions = self.fetch_from(&[self.partition], wait_ms)?;
         Ok(partitions.into_iter().next().unwrap_or_default())
@@ -136,7 +136,7 @@ impl Caller {
     }
 }
 
-/// The error if it passes: the coordinator is moving.
+/// Returns the error if it is retriable because the coordinator is moving.
 fn passing(error: i16) -> i16 {
     let errors = [
         code::COORDINATOR_LOAD_IN_PROGRESS,
@@ -146,12 +146,12 @@ fn passing(error: i16) -> i16 {
     if errors.contains(&error) { error } else { 0 }
 }
 
-/// Answer to a heartbeat.
+/// Response to a heartbeat.
 #[derive(Debug)]
 pub(super) struct Beaten {
     pub error: i16,
     pub epoch: i32,
-    /// How many partitions the member has got.
+    /// Number of partitions assigned to the member.
     pub partitions: usize,
 }
 
@@ -245,7 +245,7 @@ pub(super) fn delete(kafka: &Kafka, group: &str) -> i16 {
     })
 }
 
-/// Has the group forget how far it has come in a topic. Returns the error of the request, or else of the topic.
+/// Deletes the group's offsets for a topic. Returns the error of the request, or else of the topic.
 pub(super) fn forget(kafka: &Kafka, group: &str, topic: &str) -> i16 {
     use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic as Topic;
     let topic = Topic::default().with_topic_name(topic_name(topic));

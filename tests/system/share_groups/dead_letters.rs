@@ -1,5 +1,5 @@
-//! Dead-letter queues of share groups (KIP-1191): what is in them, when records are dropped instead, and that none is lost
-//! with the brokers that it passes.
+//! Dead-letter queues of share groups (KIP-1191): their content, when records are dropped instead,
+//! and their durability when brokers fail.
 
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{
@@ -22,7 +22,7 @@ const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
 struct Letter {
     key: Option<String>,
     value: Option<String>,
-    /// In order.
+    /// The record's headers, in order.
     headers: Vec<(String, String)>,
 }
 
@@ -59,9 +59,10 @@ fn letters(kafka: &Kafka, topic: &str) -> Vec<Letter> {
     letters
 }
 
-/// A topic and a member of a share group with the same name that reads it from the beginning. Its dead letters go to `queue`.
+/// Creates a topic, and a member of a share group with the same name that reads it from the
+/// beginning. Dead letters go to `queue`.
 fn member(kafka: &Kafka, topic: &str, queue: &str, copies: bool) -> Caller {
-    // The leader of a topic knows what was configured before.
+    // Set the configs before creating the topic, so that its leader is sure to know them.
     for (name, value) in [
         ("share.auto.offset.reset", "earliest"),
         (TOPIC, queue),
@@ -73,7 +74,7 @@ fn member(kafka: &Kafka, topic: &str, queue: &str, copies: bool) -> Caller {
     another(kafka, topic, "member")
 }
 
-/// Has the group process the records with the next two offsets, and checks that nothing before them is left.
+/// Processes the next two offsets, and checks that the start offset has passed all earlier records.
 fn goes_on(kafka: &Kafka, member: &mut Caller, next: i64) {
     let topic = member.group.clone();
     for next in [next, next + 1] {
@@ -81,7 +82,7 @@ fn goes_on(kafka: &Kafka, member: &mut Caller, next: i64) {
         assert_eq!(member.acquire(5_000), [(next, next, 1)]);
         assert_eq!(member.acknowledge(&[(next, next, &[ACCEPT])]), code::NONE);
     }
-    // Kafka stores with each acknowledgement how far the group had come before.
+    // With each acknowledgement, Kafka stores the start offset from before it.
     eventually("the start offset behind the first of them", || {
         (start_offset(kafka, &topic, &topic) > next).then_some(())
     });
@@ -138,7 +139,7 @@ fn rejected_and_exhausted_records_are_in_the_dead_letter_queue() {
 }
 
 #[test]
-fn records_are_dropped_whose_dead_letter_queue_is_not_allowed() {
+fn records_are_dropped_if_their_dead_letter_queue_is_not_allowed() {
     let kafka = shared();
     let internal = configure(&kafka, &unique("internal"), TOPIC, Some("__internal"));
     assert_eq!(internal, code::INVALID_CONFIG);
@@ -168,10 +169,10 @@ fn records_are_dropped_whose_dead_letter_queue_is_not_allowed() {
 }
 
 #[test]
-fn an_original_that_is_too_large_for_the_queue_is_left_out() {
+fn an_original_record_that_is_too_large_for_the_queue_is_omitted() {
     let kafka = shared();
     if shared_cluster().is_given() {
-        // Kafka drops the letter.
+        // Kafka drops the whole dead letter.
         return;
     }
     let topic = unique("large");
@@ -196,7 +197,7 @@ fn an_original_that_is_too_large_for_the_queue_is_left_out() {
 }
 
 #[test]
-fn the_queue_is_created_if_the_brokers_may_do_that() {
+fn the_dead_letter_queue_is_auto_created_if_that_is_enabled() {
     let enable = "--errors-deadletterqueue-auto-create-topics-enable=true";
     let cluster = Cluster::start_with(1, &[enable]);
     let kafka = cluster.kafka();
@@ -238,7 +239,7 @@ fn create_on(kafka: &Kafka, topic: &str, broker: i32) {
 }
 
 #[test]
-fn dead_letters_arrive_though_the_queue_is_down_and_the_leader_is_killed_before() {
+fn dead_letters_survive_a_queue_outage_and_a_leader_kill() {
     let mut cluster = Cluster::start_with(3, &[]);
     let kafka = cluster.kafka();
     wait_for_feature(&kafka, "share.version");
@@ -258,7 +259,7 @@ fn dead_letters_arrive_though_the_queue_is_down_and_the_leader_is_killed_before(
     assert_eq!(first.acknowledge(&[(10, 10, &[ACCEPT])]), code::NONE);
 
     cluster.node_mut(leader).kill();
-    // The other brokers don't know how little it takes: less than ten records at once.
+    // The other brokers don't know this broker's lower size limit, which is below 10 records.
     let keeper = cluster.node_mut(keeper);
     keeper.set_flag("message-max-bytes", "1024");
     keeper.start();
@@ -276,7 +277,7 @@ fn dead_letters_arrive_though_the_queue_is_down_and_the_leader_is_killed_before(
     assert_eq!(second.acquire(0), [], "none is delivered again");
 }
 
-/// Restarts the only broker, with room for records or without.
+/// Restarts the only broker, with or without free space for records.
 fn restart(cluster: &mut Cluster, has_room: bool) {
     let reserve: u64 = if has_room { 0 } else { 1 << 50 };
     let broker = cluster.node_mut(1);
@@ -286,7 +287,8 @@ fn restart(cluster: &mut Cluster, has_room: bool) {
     cluster.wait_ready();
 }
 
-/// Has a share group reject all `count` records of its topic, while the dead-letter queue takes none.
+/// Makes a share group reject all `count` records of its topic while the dead-letter queue accepts
+/// none.
 fn leave(cluster: &mut Cluster, topic: &str, queue: &str, count: usize) {
     let kafka = cluster.kafka();
     wait_for_feature(&kafka, "share.version");
@@ -312,7 +314,7 @@ fn a_group_is_neither_reset_nor_deleted_before_its_dead_letters_are_in_the_queue
     assert_eq!(delete(&kafka, topic), NON_EMPTY_GROUP);
     assert_eq!(kafka.end(queue, 0), 0);
     restart(&mut cluster, true);
-    // That waits for them.
+    // The deletion waits for the dead letters.
     assert_eq!(delete(&kafka, topic), code::NONE);
     let mut offsets: Vec<i64> = letters(&kafka, queue).iter().map(Letter::offset).collect();
     offsets.dedup();
@@ -325,7 +327,7 @@ pub(crate) fn leave_one(cluster: &mut Cluster) {
     assert_eq!(cluster.kafka().end("dlq.left", 0), 0);
 }
 
-/// Checks that it comes when it can.
+/// Checks that the record from `leave_one` reaches its queue.
 pub(crate) fn has_left_one(kafka: &Kafka) {
     let letters = eventually("the dead letter", || {
         let letters = letters(kafka, "dlq.left");

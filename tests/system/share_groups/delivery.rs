@@ -12,7 +12,7 @@ use crate::cluster::kafka::{code, eventually, topic_name};
 use crate::cluster::{self, Cluster, drave};
 
 #[test]
-fn a_poison_record_gets_no_record_of_any_partition_archived() {
+fn a_poison_record_causes_no_other_record_to_be_archived() {
     const RECORDS: usize = 6;
     const POISON: (i32, i64) = (0, 3);
     // One broker, so that a response has records of both partitions.

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::java_members;
 
-/// What members have told.
+/// The state that the members have reported.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
-    /// Delivery counts of each value, in the order in which it came.
+    /// Delivery counts of each value, in order of arrival.
     pub deliveries: BTreeMap<String, Vec<u16>>,
     /// Values whose acceptance is committed.
     pub accepted: BTreeSet<String>,
-    /// Why acknowledgements were refused.
+    /// Errors of rejected acknowledgements.
     pub refused: Vec<String>,
-    /// Members that have got something.
+    /// Members that have received records.
     pub busy: BTreeSet<String>,
-    /// What went wrong.
+    /// Reported failures.
     failures: Vec<String>,
 }
 

@@ -15,15 +15,15 @@ use crate::cluster::kafka::{Kafka, code, eventually, text};
 
 /// Resource type of a topic in the config APIs.
 const TOPIC_RESOURCE: i8 = 2;
-/// Of a broker.
+/// Resource type of a broker.
 const BROKER_RESOURCE: i8 = 4;
-/// Of the levels of a broker's log.
+/// Resource type of a broker's log levels.
 const LOGGER_RESOURCE: i8 = 8;
-/// Of a consumer group.
+/// Resource type of a consumer group.
 const GROUP_RESOURCE: i8 = 32;
 
 #[test]
-fn configs_that_do_nothing_here_are_refused_by_name() {
+fn unsupported_configs_are_rejected_by_name() {
     let kafka = shared();
     let topic = unique("configured");
     for (name, value) in [
@@ -68,7 +68,7 @@ pub(crate) fn alter(kafka: &Kafka, topic: &str, name: &str, value: &str) -> (i16
     alter_resource(kafka, (TOPIC_RESOURCE, topic), name, value)
 }
 
-/// The same for all brokers.
+/// IncrementalAlterConfigs: sets one config of all brokers.
 pub(crate) fn alter_brokers(kafka: &Kafka, name: &str, value: &str) -> (i16, String) {
     alter_resource(kafka, (BROKER_RESOURCE, ""), name, value)
 }
@@ -181,7 +181,7 @@ fn describe_resource(kafka: &Kafka, kind: i8, name: &str) -> DescribeConfigsResu
 }
 
 #[test]
-fn tools_find_the_brokers_configs_with_the_names_and_types_of_kafka() {
+fn broker_configs_are_described_with_kafkas_names_and_types() {
     let kafka = shared();
     let configs = broker_configs(&kafka);
     for (number, names) in KAFKA_TYPES {
@@ -205,7 +205,7 @@ fn tools_find_the_brokers_configs_with_the_names_and_types_of_kafka() {
 }
 
 #[test]
-fn a_group_has_configs_and_no_group_is_without_a_name() {
+fn group_configs_are_described_unless_the_group_name_is_empty() {
     let kafka = shared();
     let answer = describe_resource(&kafka, GROUP_RESOURCE, "readers");
     assert_eq!(answer.error_code, code::NONE);
@@ -216,7 +216,7 @@ fn a_group_has_configs_and_no_group_is_without_a_name() {
 }
 
 #[test]
-fn the_levels_of_a_brokers_log_are_altered_while_it_runs() {
+fn log_levels_can_be_altered_at_runtime() {
     if cluster::shared().is_given() {
         return; // Kafka's loggers have other names.
     }
@@ -245,7 +245,7 @@ fn the_levels_of_a_brokers_log_are_altered_while_it_runs() {
 }
 
 #[test]
-fn the_number_of_cleaners_is_altered_while_brokers_run() {
+fn the_number_of_cleaners_can_be_altered_at_runtime() {
     let kafka = shared();
     let name = "log.cleaner.threads";
     let (refused, _) = alter_brokers(&kafka, name, "0");

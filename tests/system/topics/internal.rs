@@ -1,4 +1,5 @@
-//! `__consumer_offsets`: Kafka's users find the coordinators of their groups under this name, and operate them as partitions.
+//! `__consumer_offsets`: the group coordinators appear as the partitions of this topic, as in
+//! Kafka, and are managed like partitions.
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -80,7 +81,7 @@ fn coordinators_are_the_partitions_of_an_internal_topic() {
 }
 
 #[test]
-fn the_internal_topic_reads_as_an_empty_log_and_takes_no_records() {
+fn the_internal_topic_reads_as_an_empty_log_and_rejects_records() {
     if cluster::shared().is_given() {
         return;
     }
@@ -123,7 +124,7 @@ fn the_internal_topic_reads_as_an_empty_log_and_takes_no_records() {
     assert_eq!(partitions(&kafka, OFFSETS).len(), PARTITIONS as usize);
 }
 
-/// A consumer that is assigned the topic commits where it is, as for any other.
+/// A consumer that is assigned this topic commits its position, as for any other topic.
 #[test]
 fn a_group_commits_offsets_of_the_internal_topic() {
     if cluster::shared().is_given() {
@@ -137,8 +138,8 @@ fn a_group_commits_offsets_of_the_internal_topic() {
 }
 
 #[test]
-fn coordinators_are_moved_and_elected_as_partitions() {
-    // Coordinators keep three replicas, so that moves take another broker.
+fn coordinators_are_reassigned_and_elected_like_partitions() {
+    // Coordinators keep three replicas, so a reassignment needs a fourth broker.
     let mut cluster = Cluster::start_with(4, &[]);
     let kafka = cluster.kafka();
     wait_led(&kafka);

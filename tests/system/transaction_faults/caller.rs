@@ -1,4 +1,4 @@
-//! Single requests of a transactional producer, with whatever ids and epochs the test wants.
+//! Individual requests of a transactional producer, with ids and epochs that the test controls.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ use crate::cluster::wire::Wire;
 const TRANSACTIONAL: i16 = 0x10;
 pub(super) const CONTROL: i16 = 0x20;
 
-/// Errors that pass: the coordinator is moving, or the last transaction still ends.
+/// Retriable errors: the coordinator is moving, or the previous transaction is still completing.
 const PASSING: [i16; 4] = [
     code::COORDINATOR_LOAD_IN_PROGRESS,
     code::COORDINATOR_NOT_AVAILABLE,
@@ -42,7 +42,7 @@ pub(super) struct Caller<'a> {
 }
 
 impl<'a> Caller<'a> {
-    /// Without a producer id yet.
+    /// Creates a producer that has no producer id yet.
     pub(super) fn new(kafka: &'a Kafka, id: &str) -> Caller<'a> {
         Caller {
             kafka,
@@ -52,14 +52,14 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// The producer that has initialised its transactional id.
+    /// Creates a producer and initializes its transactional id.
     pub(super) fn started(kafka: &'a Kafka, id: &str, timeout_ms: i32) -> Caller<'a> {
         let mut caller = Caller::new(kafka, id);
         assert_eq!(caller.init(timeout_ms), code::NONE, "InitProducerId");
         caller
     }
 
-    /// The same transactional id, with another producer.
+    /// Returns a copy with another producer id and epoch.
     pub(super) fn but(&self, producer_id: i64, epoch: i16) -> Caller<'a> {
         Caller {
             producer_id,
@@ -68,7 +68,7 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// The same producer, with another epoch.
+    /// Returns a copy whose epoch is increased by `epochs`.
     pub(super) fn later(&self, epochs: i16) -> Caller<'a> {
         self.but(self.producer_id, self.epoch + epochs)
     }
@@ -84,7 +84,7 @@ impl<'a> Caller<'a> {
         error: impl Fn(&R::Response) -> i16,
     ) -> R::Response {
         eventually("the transaction's coordinator to answer", || {
-            // An empty id has none.
+            // An empty id has no coordinator.
             let address = if self.id.is_empty() {
                 coordinator(self.kafka, "any")?.1
             } else {
@@ -97,7 +97,7 @@ impl<'a> Caller<'a> {
         })
     }
 
-    /// InitProducerId, which gives another producer id or epoch.
+    /// Sends InitProducerId, which assigns a new producer id or epoch.
     pub(super) fn init(&mut self, timeout_ms: i32) -> i16 {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(self.transactional_id()))
@@ -111,7 +111,7 @@ impl<'a> Caller<'a> {
         answer.error_code
     }
 
-    /// AddPartitionsToTxn. Returns the error of the last partition.
+    /// Sends AddPartitionsToTxn. Returns the error of the last partition.
     pub(super) fn add(&self, topic: &str, partitions: &[i32]) -> i16 {
         let added = AddPartitionsToTxnTopic::default()
             .with_name(topic_name(topic))
@@ -155,7 +155,7 @@ impl<'a> Caller<'a> {
                 errors.insert(answered.index, answered.error_code);
             }
             let passes = |error| PASSING.contains(error) || code::RETRIABLE.contains(error);
-            // Only what was refused for now is sent again.
+            // Resend only the batches that got a retriable error.
             missing.retain(|(partition, _)| passes(&errors[partition]));
             missing.is_empty().then_some(())
         });
@@ -180,7 +180,7 @@ impl<'a> Caller<'a> {
             .with_topic_data(vec![topic_data])
     }
 
-    /// TxnOffsetCommit of partition 0, by a member of the group or by nobody (generation -1).
+    /// Sends TxnOffsetCommit for partition 0, as a group member or without one (generation -1).
     pub(super) fn commit_offset(
         &self,
         version: i16,
@@ -209,7 +209,7 @@ impl<'a> Caller<'a> {
         })
     }
 
-    /// EndTxn. Version 5 returns another epoch.
+    /// Sends EndTxn. Version 5 returns a new epoch.
     pub(super) fn end(&mut self, version: i16, committed: bool) -> i16 {
         let request = EndTxnRequest::default()
             .with_transactional_id(self.transactional_id())

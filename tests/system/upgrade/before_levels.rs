@@ -1,5 +1,5 @@
-//! The directories that three brokers have left which ran the last program without feature levels. Its cluster had a past:
-//! retention has removed the beginning of a log, and a broker has lost its disk.
+//! Data directories of three brokers from the last version without feature levels. In that cluster,
+//! retention had trimmed a log, and a broker had lost its disk.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -11,16 +11,17 @@ use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::ledger::wait_in_sync;
 
-/// Path of that program, which makes the test write the directories first: `scripts/earlier fdec004` builds it.
+/// Environment variable with the path of that version's binary, which `scripts/earlier fdec004`
+/// builds. If it is set, the test first rewrites the directories.
 const BEFORE_LEVELS: &str = "TEST_BEFORE_LEVELS";
 const TRIMMED: &str = "trimmed";
-/// Its records; the first ones are deleted.
+/// Number of records in the trimmed log, including the deleted ones.
 const RECORDS: i64 = 50;
 const DELETED: i64 = 40;
 const VALUE_BYTES: usize = 900_000;
 /// The broker that has lost its disk.
 const WIPED: i32 = 3;
-/// ListOffsets: where the log starts.
+/// The ListOffsets timestamp for the log start offset.
 const EARLIEST: i64 = -2;
 
 fn archive(broker: i32) -> PathBuf {
@@ -31,14 +32,14 @@ fn value(offset: i64) -> String {
     format!("{offset}:{}", "0".repeat(VALUE_BYTES))
 }
 
-/// Writes the directories with that program.
+/// Writes the directories with the old binary.
 fn keep(program: &Path) {
     let mut cluster = Cluster::start_program(program, 3);
     let kafka = cluster.kafka();
     kafka.create(TRIMMED, 1, &[("retention.ms", "-1")]);
     let append = |offset: i64| {
         let mut batch = Batch::of(&[("k", &value(offset))]);
-        // In the past of every broker.
+        // This timestamp is in the past for every broker.
         batch.base_timestamp = 1;
         let produced = kafka.produce(TRIMMED, 0, batch.encode());
         assert_eq!(
@@ -71,7 +72,7 @@ fn keep(program: &Path) {
     }
 }
 
-/// Checks all that was written, whoever leads.
+/// Checks all written data, on whichever broker leads.
 fn is_all_there(kafka: &Kafka) {
     is_whole(kafka);
     assert_eq!(kafka.offset(TRIMMED, 0, EARLIEST).offset, DELETED);
@@ -83,7 +84,7 @@ fn is_all_there(kafka: &Kafka) {
 }
 
 #[test]
-fn directories_from_before_levels_open_whole() {
+fn directories_from_before_feature_levels_open_without_loss() {
     if let Some(program) = std::env::var_os(BEFORE_LEVELS) {
         keep(Path::new(&program));
     }
@@ -115,7 +116,7 @@ fn directories_from_before_levels_open_whole() {
     is_all_there(&cluster.kafka());
     upgrade(&cluster, "finalize");
     assert_eq!(level(&cluster), newest_level());
-    // Each broker has everything: without any one of them, it is there.
+    // Every broker has all data, so it stays available with any one broker down.
     for broker in 1..=3 {
         cluster.node_mut(broker).kill();
         let others = Kafka::new(&cluster.bootstrap_without(broker));

@@ -1,4 +1,4 @@
-//! The calls of rskafka's controller and partition clients, one by one.
+//! One test case for each call of rskafka's controller and partition clients.
 
 use std::fmt::Display;
 
@@ -10,7 +10,7 @@ use crate::roundtrip::record;
 
 const TIMEOUT_MS: i32 = 10_000;
 
-/// Prints "CASE: OUTCOME", if the case is wanted.
+/// Prints "CASE: OUTCOME" if the case is selected.
 fn say<T: Display>(case: &str, wanted: &[String], seen: Result<T, Error>) {
     if !wanted.is_empty() && !wanted.iter().any(|each| each == case) {
         return;

@@ -1,4 +1,4 @@
-//! Ten thousand records there and back, read partition by partition.
+//! Produces 10,000 records and reads them back, partition by partition.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -38,7 +38,7 @@ fn compression(name: &str) -> Compression {
     }
 }
 
-/// Every partition gets each so many-th record.
+/// Distributes the records round-robin over the partitions.
 pub(crate) async fn run(client: &Client, topic: &str, codec: &str, partitions: i32) {
     let controller = client.controller_client().expect("a controller");
     let created = controller.create_topic(topic, partitions, 3, 10_000).await;
