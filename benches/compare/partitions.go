@@ -32,6 +32,27 @@ func idleMemory(s *side) (round, error) {
 	}, nil
 }
 
+// firstWrite measures one record to each of 20 parked partitions, and then a second one to each.
+func firstWrite(s *side) (round, error) {
+	const partitions = 20
+	p, err := s.newProducer(load{partitions: partitions, valueBytes: 100,
+		options: []kgo.Opt{kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerLinger(0)}})
+	return func() (sample, error) {
+		if err := sleep(s.ctx, 3*time.Second); err != nil {
+			return nil, err
+		}
+		var ms [2][]float64
+		for i := range 2 * partitions {
+			start := time.Now()
+			if err := p.sendAll(1); err != nil {
+				return nil, err
+			}
+			ms[i/partitions] = append(ms[i/partitions], 1000*time.Since(start).Seconds())
+		}
+		return sample{"running_ms": median(ms[1]), "wake_ms": median(ms[0]) - median(ms[1])}, p.checkEndOffsets()
+	}, err
+}
+
 // manyPartitions measures a cluster of 100 topics, of which one is active.
 func manyPartitions(s *side) (round, error) {
 	// The default intervals would add up to 5 s to the failover time.
@@ -74,7 +95,7 @@ func manyPartitions(s *side) (round, error) {
 		if err := s.startBroker(0); err != nil {
 			return nil, err
 		}
-		err = eventually(s.ctx, func() error { return p.checkInSync(1) })
+		err = eventually(s.ctx, func() error { return errors.Join(writeToEach(), sleep(s.ctx, time.Second), p.checkInSync(1)) })
 		result["restart_s"] = time.Since(start).Seconds()
 		return result, errors.Join(err, writeToEach(), eventually(s.ctx, p.checkEndOffsets))
 	}, nil

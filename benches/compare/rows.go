@@ -213,6 +213,13 @@ var rows = []row{
 		metrics: []metric{p50, p99, cores, machineCPU},
 	},
 	{
+		name: "first-write", title: "First write to a parked partition",
+		method: "A new cluster has `replica.park.after.ms=1000`. After 3 s without writes, each of 20 partitions receives one record, " +
+			"and then a second one (`ProducerLinger(0)`).",
+		systems: []string{drave}, prepare: firstWrite, flags: []string{memoryFlag, "--replica-park-after-ms=1000"},
+		metrics: []metric{less("running_ms", "Second write, median, ms"), less("wake_ms", "Added to the first write, ms").aim(10, "")},
+	},
+	{
 		name: "idle-memory", title: "Memory of an idle replica that was busy",
 		method: "New clusters write 2,000 small batches to each of 200 partitions, and are idle for the time of `--settle`. They repeat " +
 			"that with a second topic. The figure is the growth of anonymous memory in the second pass, which includes any growth of caches.",
@@ -223,7 +230,7 @@ var rows = []row{
 		name: "100k-partitions", title: "100,000 partitions, 1% of them active",
 		method: "A new cluster with the default memory budget has 100 topics of 1,000 partitions, and one topic receives records. Failover lasts from " +
 			"`kill -9` of a broker until each active partition has acknowledged a record (`MetadataMinAge` and `RetryBackoffFn` of 100 ms). " +
-			"The restart lasts until that broker reports the active replicas as in sync.",
+			"The restart lasts until that broker reports the active replicas as in sync. Meanwhile, each active partition receives a record per second.",
 		systems: []string{drave}, prepare: manyPartitions, isSingle: true, isOptional: true, flags: []string{"--partitions-max=200000"},
 		metrics: []metric{less("create_s", "Creation, s"), less("broker_gb", "Resident memory per broker, GB").aim(4, ""),
 			less("idle_cores", "Idle CPU cores per broker").aim(0.1, ""), less("failover_s", "Failover, s").aim(5, ""), less("restart_s", "Restart, s").aim(60, "")},
