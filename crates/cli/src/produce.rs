@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
 use drave_admin::inspect::times;
 use drave_admin::records::{InputFormat, InputOptions, copy_records};
@@ -33,6 +33,14 @@ pub struct ProduceArgs {
     /// Write the whole input as one record
     #[arg(long)]
     whole: bool,
+    /// Split lines at LF and change nothing else: keep the CR of CRLF and a byte order mark, and do
+    /// not convert UTF-16
+    #[arg(long, conflicts_with = "whole")]
+    keep_bytes: bool,
+    /// Ignore the partitions in JSON input, and partition by key. Without this option, the topic
+    /// needs as many partitions as the source
+    #[arg(long, conflicts_with = "partition")]
+    repartition: bool,
     /// Key of every record
     #[arg(long, value_name = "KEY", conflicts_with = "key_separator")]
     key: Option<String>,
@@ -113,6 +121,10 @@ struct Counters {
 
 /// Runs `drave produce`.
 pub async fn run(args: ProduceArgs) -> anyhow::Result<()> {
+    match args.input {
+        Input::Lines => ensure!(!args.repartition, "--repartition requires --input json"),
+        Input::Json => ensure!(!args.keep_bytes, "--keep-bytes requires --input lines"),
+    }
     let timeout = args.connect.timeout;
     let defaults = ProducerConfig::default();
     let config = ProducerConfig {
@@ -182,6 +194,8 @@ fn input_options(args: &ProduceArgs) -> InputOptions {
         },
         key_separator: args.key_separator.clone(),
         tombstones: args.tombstones,
+        keep_bytes: args.keep_bytes,
+        repartition: args.repartition,
         key: args.key.clone(),
         headers: args.header.iter().map(header).collect(),
         timestamp: args.timestamp,

@@ -12,6 +12,9 @@ use super::input::{InputOptions, RecordReader};
 /// larger batches.
 const RECORDS_PER_TURN: u64 = 500;
 const RECORDS_PER_PROGRESS: u64 = 1_024;
+/// Advice for input that names a partition which the topic lacks.
+const MORE_PARTITIONS: &str =
+    ": use a topic with as many partitions as the source, or pass --repartition";
 
 /// Sends all records of the input to `topic`, without flushing the producer. `rate` limits the
 /// records per second. `progress` is called from time to time.
@@ -35,9 +38,10 @@ pub fn copy_records<'a>(
             };
             anyhow::ensure!(
                 partition < partitions,
-                "line {}: topic {topic} has partitions 0 to {}, not {partition}",
+                "line {}: topic {topic} has partitions 0 to {}, not {partition}{}",
                 record.line,
-                partitions - 1
+                partitions - 1,
+                options.partition.map_or(MORE_PARTITIONS, |_| "")
             );
             if let Some(rate) = rate {
                 let due = Duration::from_secs_f64(number as f64 / rate as f64);

@@ -36,6 +36,10 @@ pub struct InputOptions {
     pub key_separator: Option<String>,
     /// Whether each line is the key of a tombstone.
     pub tombstones: bool,
+    /// Whether lines are left undecoded, with their byte order mark and the CR of CRLF.
+    pub keep_bytes: bool,
+    /// Whether the partitions in the input are ignored.
+    pub repartition: bool,
     /// Replaces the key.
     pub key: Option<String>,
     /// Headers to append to the record's own headers.
@@ -80,6 +84,7 @@ impl<'a> RecordReader<'a> {
         let input: Pin<Box<dyn AsyncRead + Send>> = match options.format {
             // The input may be binary, so it is not decoded.
             InputFormat::Whole => input,
+            InputFormat::Lines if options.keep_bytes => input,
             InputFormat::Lines => Box::pin(TextReader::new(input, Marks::Only)),
             InputFormat::Json => Box::pin(TextReader::new(input, Marks::AndGuess)),
         };
@@ -134,8 +139,10 @@ impl<'a> RecordReader<'a> {
         }
         self.line += 1;
         self.check_size()?;
-        if self.text.last() == Some(&b'\n') {
-            self.text.pop();
+        self.text.pop_if(|last| *last == b'\n');
+        // The last line can end in CR without LF, for example after a shell's `$(…)`.
+        if !self.options.keep_bytes {
+            self.text.pop_if(|last| *last == b'\r');
         }
         Ok(Some(self.of_text()))
     }
@@ -203,7 +210,8 @@ fn complete<'a>(
         "line {}: the timestamp must not be before 1970",
         record.line
     );
-    record.partition = options.partition.or(record.partition);
+    let own = record.partition.filter(|_| !options.repartition);
+    record.partition = options.partition.or(own);
     Ok(record)
 }
 
