@@ -26,28 +26,39 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("recover new-cluster", &["drave recover new-cluster --config copy1.toml"]),
     ("topic create", &[
         "drave topic create orders --partitions 6 --if-not-exists",
-        "drave topic create clicks views --replication-factor 3 --config retention.ms=3600000",
+        "drave topic create clicks views --config retention.ms=3600000",
     ]),
-    ("topic list", &["drave topic list", "drave topic list 'orders-*' --output json"]),
+    ("topic list", &["drave topic list", "drave topic list 'orders*' --output json"]),
     ("topic describe", &["drave topic describe orders"]),
+    ("topic config", &["drave topic config orders"]),
+    ("topic sizes", &[
+        "drave topic sizes orders",
+        "drave topic sizes --by topic --broker 1",
+        "drave topic sizes --by broker --output json",
+    ]),
     ("topic alter", &[
         "drave topic alter orders --partitions 12",
-        "drave topic alter 'logs-*' --config retention.ms=86400000 --delete-config retention.bytes",
+        "drave topic alter 'orders*' --config retention.ms=86400000 --delete-config retention.bytes",
     ]),
     ("topic reassign", &[
-        "drave topic reassign orders --brokers 2,3,4,5",
+        "drave topic reassign orders --brokers 1,2,3",
         "drave topic reassign orders --brokers 1,2,3 --replication-factor 3",
-        "drave topic reassign orders --partitions 0-3 --replicas 4,5,6",
+        "drave topic reassign orders --partitions 0-3 --replicas 3,1,2",
         "drave topic reassign orders --status",
         "drave topic reassign orders --cancel",
     ]),
     ("topic elect", &["drave topic elect orders"]),
-    ("topic delete", &["drave topic delete orders clicks", "drave topic delete 'test-*'"]),
+    ("topic trim", &[
+        "drave topic trim orders --before-time 7d --dry-run",
+        "drave topic trim orders --partitions 0-2 --before-time 15m",
+        "drave topic trim orders --all",
+    ]),
+    ("topic delete", &["drave topic delete 'orders*' --dry-run", "drave topic delete clicks views"]),
     ("produce", &[
         "echo hello | drave produce orders",
-        "drave produce orders --file orders.txt --key-separator : --header source=import --rate 1000",
+        "echo customer-7:paid | drave produce orders --key-separator : --header source=import",
         "echo customer-7 | drave produce customers --tombstones",
-        "drave consume orders --from beginning --timeout-ms 1000 --output json | drave produce copy --input json",
+        "drave consume orders --from beginning --committed-only --timeout-ms 3000 --output json | drave produce copy --input json --repartition",
     ]),
     ("consume", &[
         "drave consume orders --from beginning",
@@ -56,10 +67,10 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "drave consume orders --group billing",
     ]),
     ("doctor", &[
-        "drave doctor --bootstrap kafka-1.example.com:9092",
+        "drave doctor --bootstrap 127.0.0.1:9092",
         "drave doctor --bundle cluster.tar.gz --anonymize",
     ]),
-    ("cluster status", &["drave cluster status --bootstrap 10.0.0.1:9092,10.0.0.2:9092"]),
+    ("cluster status", &["drave cluster status --bootstrap 127.0.0.1:9092"]),
     ("cluster health", &["drave cluster health || echo 'cluster is unhealthy'"]),
     ("cluster features", &["drave cluster features"]),
     ("cluster config", &[
@@ -106,7 +117,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("group list", &["drave group list"]),
     ("group describe", &["drave group describe billing"]),
     ("group reset-offsets", &[
-        "drave group reset-offsets billing --to-earliest --dry-run",
+        "drave group reset-offsets billing --topic orders --to-earliest --dry-run",
         "drave group reset-offsets billing --topic orders --to-datetime 2026-12-17T18:00:00Z",
         "drave group reset-offsets billing --shift-by -100",
         "drave group reset-offsets billing --from-file offsets.csv",
@@ -143,8 +154,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("producers", &["drave producers orders", "drave producers orders --open"]),
     ("bench produce", &[
         "drave bench produce load",
-        "drave bench produce load --records 1000000 --record-bytes 100 --bootstrap kafka:9092",
-        "drave bench produce load --rate 2000 --linger-ms 0 --pid 4711 --output json",
+        "drave bench produce load --records 1000000 --record-bytes 100",
+        "drave bench produce load --rate 2000 --linger-ms 0 --output json",
     ]),
     ("bench consume", &["drave bench consume load"]),
     ("bench share", &["drave bench share load --members 6"]),
@@ -152,6 +163,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("bench durability", &["drave bench durability", "drave bench durability --target drave"]),
     ("bench judge", &["drave bench judge histories/drave.jsonl"]),
     ("bench chaos", &["drave bench chaos", "drave bench chaos --seconds 30 --seed 7"]),
+    ("version", &["drave version"]),
     ("completion", &[
         "drave completion bash > /etc/bash_completion.d/drave",
         "drave completion zsh > ~/.zfunc/_drave",
@@ -189,7 +201,7 @@ fn text(path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::Cli;
+    use crate::cli::{Cli, command_line};
     use clap::CommandFactory;
 
     use super::*;
@@ -245,7 +257,7 @@ mod tests {
                 let shows = |command: &Vec<String>| command[1..].join(" ").starts_with(path);
                 assert!(commands.iter().any(shows), "{line}");
                 for command in commands {
-                    let read = Cli::command().try_get_matches_from(command);
+                    let read = command_line().try_get_matches_from(command);
                     assert!(read.is_ok(), "{line}: {}", read.unwrap_err());
                 }
             }

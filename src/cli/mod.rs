@@ -5,6 +5,7 @@
 //! command waits for the cluster, it reports the reason, and it fails after `--timeout`: see
 //! `drave_cli::waiting`.
 
+mod aliases;
 mod examples;
 mod recover;
 mod server;
@@ -60,7 +61,7 @@ enum Command {
     Down(up::DownArgs),
     /// Recover stopped brokers after disks were lost or restored from a backup
     Recover(recover::RecoverArgs),
-    /// Create, list, describe, alter, reassign and delete topics
+    /// Create, list, describe, alter, reassign, trim and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
     /// Produce records to a topic from standard input or a file
@@ -104,6 +105,8 @@ enum Command {
     /// Benchmark a cluster
     #[command(subcommand)]
     Bench(bench::BenchCommand),
+    /// Print the version
+    Version,
     /// Print a shell completion script
     Completion {
         /// The shell
@@ -117,9 +120,21 @@ enum Command {
     },
 }
 
+/// All commands, with their aliases and examples.
+fn command_line() -> clap::Command {
+    let command = Cli::command().mut_subcommands(|command| {
+        if command.get_name() == "server" {
+            server::shorten_help(command)
+        } else {
+            command
+        }
+    });
+    examples::add(aliases::add(command))
+}
+
 /// Runs the command given in the process arguments.
 pub fn main() -> ExitCode {
-    let matches = examples::add(Cli::command()).get_matches();
+    let matches = command_line().get_matches();
     output::set_message_format(output_of(&matches));
     let command = match Cli::from_arg_matches(&matches) {
         Ok(cli) => cli.command,
@@ -183,13 +198,14 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Cert(command) => cert::run(command),
         Command::Producers(args) => client(producers::run(args)),
         Command::Bench(command) => bench::run(command),
+        Command::Version => output::print_line(Cli::command().render_version().trim_end()),
         Command::Completion { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "drave", &mut script);
+            clap_complete::generate(shell, &mut command_line(), "drave", &mut script);
             (std::io::stdout().write_all(&script)).map_err(Into::into)
         }
         Command::Man { folder } => {
-            let pages = examples::add(Cli::command());
+            let pages = command_line();
             clap_mangen::generate_to(pages, &folder).with_context(|| folder.display().to_string())
         }
     };
@@ -216,6 +232,6 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
+        command_line().debug_assert();
     }
 }

@@ -20,6 +20,31 @@ use tracing_subscriber::filter::LevelFilter;
 /// Time limit for blocking tasks when the broker stops.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 
+/// The options that `drave server -h` shows.
+const COMMON_OPTIONS: &[&str] = &[
+    "config",
+    "node-id",
+    "data",
+    "listen",
+    "advertise",
+    "peer-listen",
+    "peers",
+    "http-listen",
+    "rack",
+    "log",
+];
+
+/// Leaves all but the common options to `--help`.
+pub(super) fn shorten_help(command: clap::Command) -> clap::Command {
+    let command = command.about("Run one broker; --help lists all settings");
+    command.mut_args(|arg| {
+        let is_common = arg
+            .get_long()
+            .is_some_and(|long| COMMON_OPTIONS.contains(&long));
+        arg.hide_short_help(!is_common)
+    })
+}
+
 /// Arguments of `drave server`.
 #[derive(Args)]
 pub(crate) struct ServerArgs {

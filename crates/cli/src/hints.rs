@@ -1,13 +1,14 @@
-//! Prints a hint after a command has failed: the advice of `drave doctor` if the brokers are
-//! unreachable, or a suggestion for a misspelled topic or config.
+//! Prints hints: the advice of `drave doctor` if the brokers are unreachable, or a suggestion for a
+//! misspelled topic or config.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use drave_admin::inspect::configs::Owner;
 use drave_admin::inspect::topics;
 use drave_base::spelling::nearest;
-use drave_client::{ClientError, Cluster};
+use drave_client::{ClientError, Cluster, WaitReason};
 use drave_metadata::state::topic_configs::{BROKER_CONFIGS, TOPIC_CONFIGS};
 use kafka_protocol::ResponseError;
 
@@ -17,24 +18,47 @@ use super::output::print_message;
 
 /// Timeout for listing the topics.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long connections must have failed before a command that still waits prints a hint.
+const UNREACHABLE_FOR: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Prints a hint for the error, at most once per process, because one fault may fail several steps
-/// of a command.
+/// Prints a hint for the error. Each kind of hint is printed at most once per process, because one
+/// fault may fail several steps of a command.
 pub(crate) async fn print(cluster: &Cluster, error: &anyhow::Error) {
     static IS_PRINTED: AtomicBool = AtomicBool::new(false);
-    if IS_PRINTED.load(Ordering::Relaxed) {
-        return;
-    }
-    let missing = client_error(error).and_then(ClientError::missing_topic);
-    let hint = if let Some(missing) = missing {
-        other_topic(cluster, missing).await
+    if let Some(missing) = client_error(error).and_then(ClientError::missing_topic) {
+        print_once(&IS_PRINTED, other_topic(cluster, missing)).await;
     } else if cluster.is_unreachable() {
-        doctor::hint(cluster).await
-    } else {
-        None
-    };
-    if let Some(hint) = hint {
-        IS_PRINTED.store(true, Ordering::Relaxed);
+        print_connection_advice(cluster).await;
+    }
+}
+
+/// Runs beside a command, and prints a hint as soon as the command cannot connect to its bootstrap
+/// brokers. Never returns.
+pub(crate) async fn print_while_waiting(cluster: &Cluster) -> Infallible {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        if let Some(WaitReason::Failed(ClientError::Unreachable { address, .. })) =
+            cluster.waits().longest(UNREACHABLE_FOR)
+            && cluster.bootstrap().contains(&address)
+        {
+            print_connection_advice(cluster).await;
+            return std::future::pending().await;
+        }
+    }
+}
+
+async fn print_connection_advice(cluster: &Cluster) {
+    static IS_PRINTED: AtomicBool = AtomicBool::new(false);
+    // Boxed, because the future is large and would be part of every command's future.
+    print_once(&IS_PRINTED, Box::pin(doctor::hint(cluster))).await;
+}
+
+async fn print_once(is_printed: &AtomicBool, hint: impl Future<Output = Option<String>>) {
+    if !is_printed.load(Ordering::Relaxed)
+        && let Some(hint) = hint.await
+    {
+        is_printed.store(true, Ordering::Relaxed);
         print_message("hint", &hint);
     }
 }

@@ -5,11 +5,13 @@
 pub mod acl;
 mod balance;
 pub mod bench;
+mod cancellation;
 pub mod cert;
 pub mod cluster;
 mod command_config;
 pub mod config;
 mod configs;
+mod confirm;
 mod connect;
 pub mod consume;
 pub mod doctor;
@@ -32,10 +34,13 @@ pub mod remote;
 mod remove;
 mod roles;
 mod secrets;
+mod sizes;
 mod spread;
 pub mod tenant;
 pub mod topic;
+mod topic_names;
 pub mod transactions;
+mod trim;
 pub mod unsafe_change;
 pub mod up;
 mod upgrade;
@@ -49,6 +54,7 @@ use self::connect::Connect;
 
 /// Runs a client command on a single thread.
 pub fn client<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    cancellation::ensure_default_action()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

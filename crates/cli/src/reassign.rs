@@ -83,16 +83,21 @@ pub struct ElectArgs {
 
 /// Ranges of partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct PartitionList(Vec<(i32, i32)>);
+pub(crate) struct PartitionList(Vec<(i32, i32)>);
 
 impl PartitionList {
-    fn contains(&self, partition: i32) -> bool {
+    /// The highest partition in the list.
+    pub(crate) fn highest(&self) -> Option<i32> {
+        self.0.iter().map(|(_, to)| *to).max()
+    }
+
+    pub(crate) fn contains(&self, partition: i32) -> bool {
         let mut ranges = self.0.iter();
         ranges.any(|(from, to)| (*from..=*to).contains(&partition))
     }
 }
 
-fn partitions(text: &str) -> Result<PartitionList, String> {
+pub(crate) fn partitions(text: &str) -> Result<PartitionList, String> {
     let range = |part: &str| {
         let (from, to) = part.split_once('-').unwrap_or((part, part));
         let (from, to) = (from.trim().parse().ok()?, to.trim().parse().ok()?);
@@ -101,6 +106,17 @@ fn partitions(text: &str) -> Result<PartitionList, String> {
     let ranges = text.split(',').map(range).collect::<Option<Vec<_>>>();
     let ranges = ranges.ok_or_else(|| "expected a list of partitions such as 0-3,7".to_owned());
     ranges.map(PartitionList)
+}
+
+/// Warns if `replicas` is 2, which tolerates a failure in Kafka but not with Raft.
+pub(crate) fn warn_of_two_replicas(topic: &str, replicas: usize) {
+    if replicas == 2 {
+        let warning = format!(
+            "topic {topic}: a replication factor of 2 tolerates no broker failure, because a \
+             partition needs a majority of its replicas: use 3"
+        );
+        super::output::print_message("warning", &warning);
+    }
 }
 
 pub(crate) async fn reassign(args: ReassignArgs) -> anyhow::Result<()> {
@@ -112,6 +128,10 @@ pub(crate) async fn reassign(args: ReassignArgs) -> anyhow::Result<()> {
     }
     let begun = connect.run(async |cluster| begin(cluster, &args).await);
     let begun = begun.await?;
+    let replicas = args
+        .replication_factor
+        .map_or(args.replicas.len(), usize::from);
+    warn_of_two_replicas(&args.topic, replicas);
     if !args.no_wait && !args.cancel {
         let cluster = connect.cluster();
         let done = follow(&cluster, &args.topic, &begun);

@@ -1,6 +1,6 @@
 //! `drave topic`: creates, lists, describes, changes and deletes topics.
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use clap::{Args, Subcommand};
 use drave_admin::inspect::configs::{self, InForce};
 use drave_admin::inspect::topics::{self, PartitionLine};
@@ -8,6 +8,7 @@ use drave_admin::operate;
 use drave_admin::operate::topics::Wanted;
 use drave_client::Cluster;
 use drave_metadata::audit_topic::AUDIT_TOPIC;
+use serde::Serialize;
 use serde_json::json;
 
 use super::Connect;
@@ -17,8 +18,9 @@ use super::hints;
 use super::output::{
     Output, OutputArgs, commas, count, print_done, print_json, print_line, print_list, table,
 };
-use super::reassign;
+use super::topic_names::{confirm_patterns, matching};
 use super::waiting::warn_if_outdated;
+use super::{reassign, sizes, trim};
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
@@ -51,14 +53,9 @@ pub enum TopicCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Change topics' configs or add partitions
-    Alter(AlterArgs),
-    /// Reassign partitions to other brokers, or show or cancel reassignments
-    Reassign(reassign::ReassignArgs),
-    /// Wait until each partition is led by its preferred leader
-    Elect(reassign::ElectArgs),
-    /// Delete topics and their records
-    Delete {
+    /// Show topics' effective configs, including defaults, and where each value is set
+    #[command(alias = "configs")]
+    Config {
         /// The topics; * matches any characters, ? matches one
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
@@ -69,6 +66,37 @@ pub enum TopicCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
+    /// Show the sizes of partitions on the live brokers, the largest first
+    Sizes(sizes::SizesArgs),
+    /// Change topics' configs or add partitions
+    Alter(AlterArgs),
+    /// Reassign partitions to other brokers, or show or cancel reassignments
+    Reassign(reassign::ReassignArgs),
+    /// Wait until each partition is led by its preferred leader
+    Elect(reassign::ElectArgs),
+    /// Permanently delete the oldest records of a topic
+    #[command(visible_aliases = ["trim-prefix", "delete-records"])]
+    Trim(trim::TrimArgs),
+    /// Delete topics and their records
+    Delete(DeleteArgs),
+}
+
+/// Arguments of `drave topic delete`.
+#[derive(Args)]
+pub struct DeleteArgs {
+    /// The topics; * matches any characters, ? matches one
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Show the topics without deleting them
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask on a terminal before deleting the topics that match a pattern
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of `drave topic create`.
@@ -110,6 +138,9 @@ pub struct AlterArgs {
     /// New number of partitions, which must be larger than the current one
     #[arg(long, value_name = "N")]
     partitions: Option<i32>,
+    /// Do not ask on a terminal before changing the retention of the topics that match a pattern
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     connect: Connect,
     #[command(flatten)]
@@ -147,65 +178,22 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
             };
             connect.run(describe_all).await
         }
-        TopicCommand::Alter(args) => {
-            let connect = args.connect.clone();
-            connect
-                .run(async |cluster| alter(cluster, args).await)
-                .await
-        }
-        TopicCommand::Reassign(args) => reassign::reassign(args).await,
-        TopicCommand::Elect(args) => reassign::elect(args).await,
-        TopicCommand::Delete {
+        TopicCommand::Config {
             names,
             connect,
             output,
         } => {
-            let delete_all = async |cluster: &Cluster| {
-                for name in matching(cluster, &names).await? {
-                    delete(cluster, &name, output).await?;
-                }
-                anyhow::Ok(())
-            };
-            connect.run(delete_all).await
+            connect
+                .run(async |cluster| show_configs(cluster, &names, output).await)
+                .await
         }
+        TopicCommand::Sizes(args) => sizes::run(args).await,
+        TopicCommand::Alter(args) => alter(args).await,
+        TopicCommand::Reassign(args) => reassign::reassign(args).await,
+        TopicCommand::Elect(args) => reassign::elect(args).await,
+        TopicCommand::Trim(args) => trim::run(args).await,
+        TopicCommand::Delete(args) => delete(args).await,
     }
-}
-
-/// Expands patterns to the names of existing topics.
-async fn matching(cluster: &Cluster, names: &[String]) -> anyhow::Result<Vec<String>> {
-    let is_pattern = |name: &&String| name.contains(['*', '?']);
-    let mut found: Vec<String> = Vec::new();
-    let mut add = |name: &str| {
-        if !found.iter().any(|known| known == name) {
-            found.push(name.to_owned());
-        }
-    };
-    if !names.iter().any(|name| is_pattern(&name)) {
-        names.iter().for_each(|name| add(name));
-        return Ok(found);
-    }
-    let metadata = cluster.metadata_with_retry(None).await?;
-    let topics = metadata.topics.iter().filter(|topic| !topic.is_internal);
-    let mut topics: Vec<&str> = topics
-        .filter_map(|topic| topic.name.as_ref().map(|name| name.as_str()))
-        .collect();
-    topics.sort_unstable();
-    for name in names {
-        if !is_pattern(&name) {
-            add(name);
-            continue;
-        }
-        let pattern = glob::Pattern::new(name).with_context(|| format!("pattern {name}"))?;
-        let mut matches = topics
-            .iter()
-            .filter(|topic| pattern.matches(topic))
-            .peekable();
-        if matches.peek().is_none() {
-            bail!("no topic matches {name}");
-        }
-        matches.for_each(|topic| add(topic));
-    }
-    Ok(found)
 }
 
 async fn create(cluster: &Cluster, args: CreateArgs) -> anyhow::Result<()> {
@@ -228,6 +216,12 @@ async fn create_one(cluster: &Cluster, name: &str, args: &CreateArgs) -> anyhow:
         })?,
     };
     let partitions = operate::topics::wait_for_leaders(cluster, name).await?;
+    // The replication factor may be the brokers' default.
+    if !exists && let Ok(metadata) = cluster.metadata(Some(&[name]), false).await {
+        for line in topics::list(&metadata) {
+            reassign::warn_of_two_replicas(name, line.replication_factor);
+        }
+    }
     let counted = count(partitions, "partition");
     let sentence = if exists {
         format!("topic {name} already exists with {counted}")
@@ -338,14 +332,64 @@ fn print_partitions(lines: &[PartitionLine]) -> anyhow::Result<()> {
     print_line(&table(&header, rows).trim_fmt())
 }
 
-async fn alter(cluster: &Cluster, args: AlterArgs) -> anyhow::Result<()> {
+/// One row of `drave topic config`.
+#[derive(Serialize)]
+struct ConfigLine {
+    topic: String,
+    #[serde(flatten)]
+    config: InForce,
+}
+
+async fn show_configs(
+    cluster: &Cluster,
+    names: &[String],
+    output: OutputArgs,
+) -> anyhow::Result<()> {
+    let mut lines = Vec::new();
+    for topic in matching(cluster, names).await? {
+        for config in configs::all(cluster, configs::Owner::Topic(&topic)).await? {
+            let topic = topic.clone();
+            lines.push(ConfigLine { topic, config });
+        }
+    }
+    let header = ["TOPIC", "CONFIG", "VALUE", "SOURCE"];
+    print_list(output, &lines, &header, |line| {
+        vec![
+            line.topic.clone(),
+            line.config.name.clone(),
+            line.config.value.clone(),
+            line.config.source.to_string(),
+        ]
+    })
+}
+
+/// Whether a change of this config can make the brokers delete records.
+fn affects_retention(key: &str) -> bool {
+    key.contains("retention.") || key.starts_with("remote.") || key == "cleanup.policy"
+}
+
+async fn alter(args: AlterArgs) -> anyhow::Result<()> {
     if args.config.is_empty() && args.delete_config.is_empty() && args.partitions.is_none() {
         bail!("nothing to change: specify --config, --delete-config or --partitions");
     }
-    for name in matching(cluster, &args.names).await? {
-        alter_one(cluster, &name, &args).await?;
+    let find = async |cluster: &Cluster| matching(cluster, &args.names).await;
+    let names = args.connect.run(find).await?;
+    let mut keys = args
+        .config
+        .iter()
+        .map(|(key, _)| key)
+        .chain(&args.delete_config);
+    if !args.yes && keys.any(|key| affects_retention(key)) {
+        let action = "This can delete records. Change the retention of";
+        confirm_patterns(action, &args.names, &names)?;
     }
-    Ok(())
+    let alter_all = async |cluster: &Cluster| {
+        for name in &names {
+            alter_one(cluster, name, &args).await?;
+        }
+        anyhow::Ok(())
+    };
+    args.connect.run(alter_all).await
 }
 
 async fn alter_one(cluster: &Cluster, name: &str, args: &AlterArgs) -> anyhow::Result<()> {
@@ -365,11 +409,25 @@ async fn alter_one(cluster: &Cluster, name: &str, args: &AlterArgs) -> anyhow::R
     )
 }
 
-async fn delete(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::Result<()> {
-    operate::topics::delete(cluster, name).await?;
-    print_done(
-        output,
-        &format!("deleted topic {name}"),
-        json!({ "topic": name }),
-    )
+async fn delete(args: DeleteArgs) -> anyhow::Result<()> {
+    let find = async |cluster: &Cluster| matching(cluster, &args.names).await;
+    let names = args.connect.run(find).await?;
+    if !args.yes && !args.dry_run {
+        confirm_patterns("Permanently delete", &args.names, &names)?;
+    }
+    let delete_all = async |cluster: &Cluster| {
+        for name in &names {
+            let (verb, done) = if args.dry_run {
+                // Fails if the topic does not exist, as the deletion would.
+                cluster.leaders_with_retry(name).await?;
+                ("would delete", json!({ "topic": name, "dry_run": true }))
+            } else {
+                operate::topics::delete(cluster, name).await?;
+                ("deleted", json!({ "topic": name }))
+            };
+            print_done(args.output, &format!("{verb} topic {name}"), done)?;
+        }
+        anyhow::Ok(())
+    };
+    args.connect.run(delete_all).await
 }

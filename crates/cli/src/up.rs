@@ -12,8 +12,8 @@ use anyhow::{Context, bail};
 use clap::Args;
 use drave_admin::inspect::overview::{BrokerLine, visible_overview};
 use drave_client::Cluster;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use super::cancellation::Signals;
 use super::local_bucket;
 use super::local_cluster::{Directory, Partial, Plan, Process, Running, last_line, stop};
 use super::output::{count, print_line, table};
@@ -75,30 +75,6 @@ enum State {
     Ended(Option<Instant>),
 }
 
-struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-    hangup: Signal,
-}
-
-impl Signals {
-    fn new() -> anyhow::Result<Signals> {
-        Ok(Signals {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hangup: signal(SignalKind::hangup())?,
-        })
-    }
-
-    async fn any(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-            _ = self.hangup.recv() => {}
-        }
-    }
-}
-
 /// Runs `drave up`: starts a local cluster.
 pub async fn up(args: UpArgs) -> anyhow::Result<()> {
     let directory = Directory(args.data.clone());
@@ -139,7 +115,7 @@ pub async fn up(args: UpArgs) -> anyhow::Result<()> {
     if let Some(partial) = partial {
         return complete(plan, partial, &args.data).await;
     }
-    let mut signals = Signals::new()?;
+    let mut signals = Signals::for_supervisor()?;
     let mut started = Vec::new();
     let outcome = run(&plan, &mut started, &mut signals, &args.data).await;
     if plan.detach && outcome.is_ok() {
@@ -158,7 +134,7 @@ pub async fn up(args: UpArgs) -> anyhow::Result<()> {
     let processes: Vec<Process> = started.iter().map(|node| node.process.clone()).collect();
     let killed = tokio::select! {
         killed = stop(&processes, STOP_TIMEOUT) => killed,
-        () = signals.any() => stop(&processes, Duration::ZERO).await,
+        _ = signals.any() => stop(&processes, Duration::ZERO).await,
     };
     for node in &mut started {
         drop(node.child.wait());
@@ -227,7 +203,7 @@ async fn run(
     let cluster = plan.client(&plan.bootstrap())?;
     tokio::select! {
         ready = wait_until_ready(plan, nodes, &cluster) => ready?,
-        () = signals.any() => return Ok(()),
+        _ = signals.any() => return Ok(()),
     }
     if plan.detach {
         // Ignore a closed pipe, because the cluster is up: `grep -q` stops at the first match.
@@ -254,7 +230,7 @@ async fn run(
         ticks += 1;
         tokio::select! {
             () = tokio::time::sleep(REFRESH) => {}
-            () = signals.any() => return Ok(()),
+            _ = signals.any() => return Ok(()),
         }
         if supervise(plan, nodes)? {
             // The messages are above the table, so it must not be overwritten.

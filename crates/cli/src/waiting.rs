@@ -36,7 +36,7 @@ pub(crate) async fn with_messages<T>(
     cluster: &Cluster,
     work: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
-    with_hint(cluster, run(cluster, None, pin!(work)).await).await
+    with_hints(cluster, None, pin!(work)).await
 }
 
 /// Like [`with_messages`], but gives up after `timeout`.
@@ -45,10 +45,19 @@ pub(crate) async fn with_timeout<T>(
     timeout: Duration,
     work: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
-    with_hint(cluster, run(cluster, Some(timeout), pin!(work)).await).await
+    with_hints(cluster, Some(timeout), pin!(work)).await
 }
 
-async fn with_hint<T>(cluster: &Cluster, outcome: anyhow::Result<T>) -> anyhow::Result<T> {
+async fn with_hints<T>(
+    cluster: &Cluster,
+    timeout: Option<Duration>,
+    work: Pin<&mut dyn Future<Output = anyhow::Result<T>>>,
+) -> anyhow::Result<T> {
+    let outcome = tokio::select! {
+        biased;
+        outcome = run(cluster, timeout, work) => outcome,
+        never = hints::print_while_waiting(cluster) => match never {},
+    };
     if let Err(error) = &outcome {
         hints::print(cluster, error).await;
     }

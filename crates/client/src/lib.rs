@@ -53,7 +53,7 @@ pub use group_admin::{delete_group, set_group_config};
 pub use group_member::GroupMember;
 pub use offsets::{
     Committer, EARLIEST, LATEST, available_offsets, commit_offsets, last_stable_offsets,
-    leader_epochs, list_offsets, stable_offsets,
+    leader_epochs, list_offsets, list_offsets_of, stable_offsets,
 };
 pub use producer::{BatchReport, NewRecord, Producer, ProducerConfig};
 pub use record_time::record_time;

@@ -36,7 +36,17 @@ pub async fn list_offsets(
     topic: &str,
     timestamp: i64,
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
-    retry_list_offsets(cluster, topic, timestamp, false).await
+    retry_list_offsets(cluster, topic, timestamp, false, None).await
+}
+
+/// Like [`list_offsets`], for some partitions. The other partitions need no leader.
+pub async fn list_offsets_of(
+    cluster: &Cluster,
+    topic: &str,
+    partitions: &[i32],
+    timestamp: i64,
+) -> Result<BTreeMap<i32, i64>, ClientError> {
+    retry_list_offsets(cluster, topic, timestamp, false, Some(partitions)).await
 }
 
 /// Lists the last stable offset of each partition, which is where a `read_committed` consumer
@@ -45,7 +55,7 @@ pub async fn last_stable_offsets(
     cluster: &Cluster,
     topic: &str,
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
-    retry_list_offsets(cluster, topic, LATEST, true).await
+    retry_list_offsets(cluster, topic, LATEST, true, None).await
 }
 
 /// Like [`list_offsets`], but leaves out partitions that have no leader or whose leader does
@@ -136,10 +146,11 @@ async fn retry_list_offsets(
     topic: &str,
     timestamp: i64,
     read_committed: bool,
+    only: Option<&[i32]>,
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
     cluster
         .retry(cluster.retry_timeout(), || {
-            list_offsets_once(cluster, topic, timestamp, read_committed)
+            list_offsets_once(cluster, topic, timestamp, read_committed, only)
         })
         .await
 }
@@ -149,10 +160,14 @@ async fn list_offsets_once(
     topic: &str,
     timestamp: i64,
     read_committed: bool,
+    only: Option<&[i32]>,
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
     let mut by_leader: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
     for (partition, leader) in cluster.leaders(topic, false).await?.into_iter().enumerate() {
         let partition = partition as i32;
+        if only.is_some_and(|only| !only.contains(&partition)) {
+            continue;
+        }
         if leader < 0 {
             return Err(cluster.no_leader(topic, partition));
         }

@@ -1,13 +1,49 @@
-//! Queries the size of each partition on its leader.
+//! Queries the sizes of partitions with DescribeLogDirs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drave_client::{Cluster, topic_name};
+use drave_client::{ClientError, Cluster, check, topic_name};
 use futures_util::future::join_all;
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use kafka_protocol::messages::{DescribeLogDirsRequest, MetadataResponse};
+use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, MetadataResponse};
 
+use super::all_brokers::{self, Listed};
 use super::controller::ASK_TIMEOUT;
+
+/// The size of a partition on one broker.
+pub struct ReplicaSize {
+    /// The topic name.
+    pub topic: String,
+    /// The partition index.
+    pub partition: i32,
+    /// The broker's id.
+    pub broker: i32,
+    /// Bytes on the broker's disk.
+    pub bytes: u64,
+}
+
+/// The sizes of all replicas on the live brokers.
+pub async fn of_replicas(cluster: &Cluster) -> anyhow::Result<Listed<ReplicaSize>> {
+    let request = DescribeLogDirsRequest::default().with_topics(None);
+    let read =
+        |broker: i32, response: DescribeLogDirsResponse| -> Result<Vec<ReplicaSize>, ClientError> {
+            check(response.error_code, || "log directories".to_owned(), None)?;
+            let mut sizes = Vec::new();
+            for directory in response.results {
+                check(directory.error_code, || directory.log_dir.to_string(), None)?;
+                for topic in &directory.topics {
+                    sizes.extend(topic.partitions.iter().map(|partition| ReplicaSize {
+                        topic: topic.name.to_string(),
+                        partition: partition.partition_index,
+                        broker,
+                        bytes: u64::try_from(partition.partition_size).unwrap_or(0),
+                    }));
+                }
+            }
+            Ok(sizes)
+        };
+    all_brokers::list(cluster, "replicas", &request, read).await
+}
 
 /// Size of each partition on its leader in bytes, by topic. Omits partitions whose leaders do not
 /// respond.

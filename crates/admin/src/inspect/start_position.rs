@@ -33,9 +33,13 @@ impl FromStr for StartPosition {
     type Err = StartPositionError;
 
     fn from_str(text: &str) -> Result<StartPosition, StartPositionError> {
+        // kcat's form of a timestamp.
+        if let Some(Ok(time @ 0..)) = text.strip_prefix("s@").map(str::parse::<i64>) {
+            return Ok(StartPosition::Time(time));
+        }
         match (text, text.parse::<i64>()) {
-            ("beginning" | "earliest", _) => Ok(StartPosition::Beginning),
-            ("end" | "latest", _) => Ok(StartPosition::End),
+            ("beginning" | "earliest" | "start" | "oldest", _) => Ok(StartPosition::Beginning),
+            ("end" | "latest" | "newest", _) => Ok(StartPosition::End),
             (_, Ok(offset @ 0..)) if !text.starts_with('-') => Ok(StartPosition::Offset(offset)),
             (_, Ok(last)) => Ok(StartPosition::Last(last.saturating_neg())),
             _ => times::time(text)
@@ -104,6 +108,9 @@ mod tests {
         for (text, start) in [
             ("beginning", StartPosition::Beginning),
             ("latest", StartPosition::End),
+            ("start", StartPosition::Beginning),
+            ("newest", StartPosition::End),
+            ("s@1500", StartPosition::Time(1_500)),
             ("0", StartPosition::Offset(0)),
             ("120", StartPosition::Offset(120)),
             ("-10", StartPosition::Last(10)),

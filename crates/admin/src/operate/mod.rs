@@ -8,6 +8,7 @@ pub mod reassignments;
 pub mod records;
 pub mod remote;
 pub mod topics;
+pub mod trim;
 
 use drave_client::Cluster;
 

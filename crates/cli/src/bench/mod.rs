@@ -10,12 +10,12 @@ mod scenario_report;
 
 use anyhow::{bail, ensure};
 use clap::Subcommand;
-use tokio::signal::unix::{SignalKind, signal};
 
 use self::arguments::DurabilityArgs;
 use self::chaos::{ChaosArgs, CopyArgs};
 use self::judge::JudgeArgs;
 use self::load::{ConsumeBenchArgs, LatencyBenchArgs, ProduceBenchArgs, ShareBenchArgs};
+use super::cancellation::Signals;
 use super::client;
 
 const INTERRUPTED: &str = "interrupted; all processes of the benchmark were stopped";
@@ -70,17 +70,11 @@ fn until_signal<T>(run: impl Future<Output = anyhow::Result<T>>) -> anyhow::Resu
         .enable_all()
         .build()?;
     runtime.block_on(async {
-        let (mut interrupt, mut terminate, mut hangup) = (
-            signal(SignalKind::interrupt())?,
-            signal(SignalKind::terminate())?,
-            signal(SignalKind::hangup())?,
-        );
+        let mut signals = Signals::for_supervisor()?;
         // Dropping the future stops all processes and removes the simulated disks and networks.
         tokio::select! {
             outcome = run => outcome,
-            _ = interrupt.recv() => bail!(INTERRUPTED),
-            _ = terminate.recv() => bail!(INTERRUPTED),
-            _ = hangup.recv() => bail!(INTERRUPTED),
+            _ = signals.any() => bail!(INTERRUPTED),
         }
     })
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use clap::Args;
 use drave_admin::records::{Columns, Escaping, FORMAT_HELP, Format, Printer, Style};
 use drave_client::{GroupMember, HEARTBEAT_INTERVAL, MemberState};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use self::topic_reader::TopicReader;
 use super::Connect;
+use super::cancellation::Cancellation;
 use super::output::{Output, OutputArgs};
 use super::start_position::StartPosition;
 use super::waiting::{with_messages, with_timeout};
@@ -59,7 +59,8 @@ pub struct ConsumeArgs {
     /// Print the timestamp of each record, in ms since 1970
     #[arg(long)]
     print_timestamp: bool,
-    /// Skip records of open and aborted transactions
+    /// Skip aborted records, and stop before open transactions. Use this option to copy a topic:
+    /// otherwise the copy has the aborted records as committed ones
     #[arg(long)]
     committed_only: bool,
     #[command(flatten)]
@@ -71,17 +72,14 @@ pub struct ConsumeArgs {
 /// Runs `drave consume`.
 pub async fn run(args: ConsumeArgs) -> anyhow::Result<()> {
     let cluster = args.connect.cluster();
-    let mut signals = Signals {
-        interrupt: signal(SignalKind::interrupt())?,
-        terminate: signal(SignalKind::terminate())?,
-    };
     let mut reader = TopicReader::new(&args, &cluster);
     // `--timeout-ms` also limits the time to find the topics.
     let idle = args.timeout_ms.map(Duration::from_millis);
     let patience = idle.map_or(args.connect.timeout, |idle| idle.min(args.connect.timeout));
     let Some(group) = &args.group else {
         with_timeout(&cluster, patience, reader.read_all(&args)).await?;
-        let printing = print_records(&args, &mut reader, None, &mut signals);
+        let cancellation = Cancellation::start()?;
+        let printing = print_records(&args, &mut reader, None, &cancellation);
         return with_messages(&cluster, printing).await;
     };
     // Joining may be slow, because it depends on the other members. A missing topic or coordinator
@@ -93,14 +91,15 @@ pub async fn run(args: ConsumeArgs) -> anyhow::Result<()> {
     };
     with_timeout(&cluster, patience, findable).await?;
     let mut member = GroupMember::new(&cluster, group, &args.topics).await?;
+    let cancellation = Cancellation::start()?;
     let joined = tokio::select! {
         joined = with_timeout(&cluster, args.connect.timeout, reader.join_group(&mut member, group)) => joined.map(|()| true),
-        () = signals.any() => Ok(false),
+        () = cancellation.requested() => Ok(false),
     };
     let outcome = match joined {
         Ok(true) => {
             let shared = Some((&mut member, group.as_str()));
-            let printing = print_records(&args, &mut reader, shared, &mut signals);
+            let printing = print_records(&args, &mut reader, shared, &cancellation);
             let printed = with_messages(&cluster, printing).await;
             let commit = async { Ok(member.commit_with_retry(&reader.offsets).await?) };
             printed.and(with_messages(&cluster, commit).await.map(|_| ()))
@@ -113,28 +112,13 @@ pub async fn run(args: ConsumeArgs) -> anyhow::Result<()> {
     outcome.and(with_messages(&cluster, leave).await)
 }
 
-/// Signals that stop the command.
-struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    async fn any(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
-}
-
 /// Prints records until one of the limits is reached. As a group member, also sends heartbeats,
 /// commits offsets and rejoins after a rebalance.
 async fn print_records(
     args: &ConsumeArgs,
     reader: &mut TopicReader,
     mut group: Option<(&mut GroupMember, &str)>,
-    signals: &mut Signals,
+    cancellation: &Cancellation,
 ) -> anyhow::Result<()> {
     let mut printer = printer(args);
     let idle = args.timeout_ms.map(Duration::from_millis);
@@ -171,7 +155,7 @@ async fn print_records(
                 if state == MemberState::Rebalancing {
                     tokio::select! {
                         shared = reader.join_group(member, name) => shared?,
-                        () = signals.any() => break,
+                        () = cancellation.requested() => break,
                     }
                     commit_at = Instant::now();
                     idle_since = Instant::now();
@@ -179,9 +163,10 @@ async fn print_records(
             }
             () = idle_end => {
                 reader.check_end(idle.unwrap_or_default())?;
+                reader.warn_of_open_transactions().await;
                 break;
             }
-            () = signals.any() => break,
+            () = cancellation.requested() => break,
         }
     }
     Ok(())

@@ -8,12 +8,16 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use drave_client::{
-    ByTopic, ClientError, Cluster, Consumer, ConsumerConfig, Fetched, GroupMember, stable_offsets,
+    ByTopic, ClientError, Cluster, Consumer, ConsumerConfig, Fetched, GroupMember, LATEST,
+    last_stable_offsets, list_offsets, stable_offsets,
 };
 
 use super::ConsumeArgs;
 use crate::output::{commas, print_message};
 use crate::start_position::StartPosition;
+
+/// Time limit for the search for open transactions.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One consumer for each topic, and the next offsets.
 pub(super) struct TopicReader {
@@ -139,6 +143,32 @@ impl TopicReader {
             "no records received for {seconds} s before reaching the end of \
              {topic}-{partition}{reason}"
         )
+    }
+
+    /// Warns if an open transaction hides the end of a partition, because committed records may
+    /// follow the transaction's first record.
+    pub(super) async fn warn_of_open_transactions(&self) {
+        if !self.config.read_committed {
+            return;
+        }
+        let check = async {
+            for (topic, read) in &self.offsets {
+                let ends = list_offsets(&self.cluster, topic, LATEST).await?;
+                for (partition, stable) in last_stable_offsets(&self.cluster, topic).await? {
+                    let is_hidden = ends.get(&partition).is_some_and(|end| stable < *end);
+                    if is_hidden && read.contains_key(&partition) {
+                        let warning = format!(
+                            "{topic}-{partition} was not read from offset {stable} on, where an \
+                             open transaction begins: see `drave txn list`"
+                        );
+                        print_message("warning", &warning);
+                    }
+                }
+            }
+            Ok::<(), ClientError>(())
+        };
+        // The records are already printed, so a failed check does not fail the command.
+        drop(tokio::time::timeout(CHECK_TIMEOUT, check).await);
     }
 
     fn sentence(&self) -> String {

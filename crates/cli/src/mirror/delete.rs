@@ -9,7 +9,8 @@ use drave_metadata::state::feature_level::MIRROR_COPIES;
 use drave_metadata::state::mirrors::Phase;
 use serde_json::json;
 
-use super::session::{MirrorArgs, Session, confirm, listed, names};
+use super::session::{MirrorArgs, Session, listed, names};
+use crate::confirm::confirm;
 use crate::output::{count, print_done, print_message};
 use crate::unsafe_change::UnsafeChange;
 use crate::waiting;

@@ -16,9 +16,8 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::readiness::{self, NotReady};
-use super::session::{
-    MirrorArgs, Selection, Session, confirm, listed, names, progress_bar, show_lag,
-};
+use super::session::{MirrorArgs, Selection, Session, listed, names, progress_bar, show_lag};
+use crate::confirm::confirm;
 use crate::output::{Output, count, print_done, print_json, print_line, print_message, table};
 use crate::unsafe_change::UnsafeChange;
 

@@ -5,7 +5,8 @@ use clap::Args;
 use drave_metadata::mirror_api::Action;
 use serde_json::json;
 
-use super::session::{MirrorArgs, Selection, confirm, listed};
+use super::session::{MirrorArgs, Selection, listed};
+use crate::confirm::confirm;
 use crate::output::{count, print_done, print_message};
 
 /// Arguments of `drave mirror resync`.

@@ -1,6 +1,5 @@
 //! The arguments, requests and terminal interaction that the mirror commands share.
 
-use std::io::{IsTerminal, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use drave_metadata::mirror_api::{Action, Description, TopicStatus};
 use drave_metadata::state::names::summarize;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
-use crate::output::{OutputArgs, count, printable};
+use crate::output::{OutputArgs, count};
 use crate::{Connect, unsafe_change, waiting};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -142,19 +141,4 @@ pub(super) fn show_lag(bar: &ProgressBar, lag: inspect::mirrors::Lag) {
         bar.set_position(total - left);
     }
     bar.set_message(format!("lag: {lag}"));
-}
-
-/// On a terminal, fails unless the operator agrees.
-pub(crate) fn confirm(question: &str) -> anyhow::Result<()> {
-    if !std::io::stdin().is_terminal() {
-        return Ok(());
-    }
-    write!(std::io::stderr(), "{} [y/N] ", printable(question))?;
-    let mut reply = String::new();
-    std::io::stdin().read_line(&mut reply)?;
-    ensure!(
-        matches!(&*reply.trim().to_lowercase(), "y" | "yes"),
-        "cancelled: nothing was changed"
-    );
-    Ok(())
 }

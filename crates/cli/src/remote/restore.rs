@@ -17,7 +17,8 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::session::{POLL_INTERVAL, RemoteArgs, Session};
-use crate::mirror::session::{confirm, progress_bar};
+use crate::confirm::confirm;
+use crate::mirror::session::progress_bar;
 use crate::output::{Output, count, print_done, print_json, print_line, print_message, table};
 use crate::unsafe_change::UnsafeChange;
 

@@ -1,0 +1,127 @@
+//! Ctrl-C and SIGTERM for all client commands.
+//!
+//! By default a signal ends a command immediately, by the signal's default action, so that a shell
+//! also stops the script around the command. There are two exceptions:
+//!
+//! - A command with a last step, such as committing offsets, starts a [`Cancellation`] once that
+//!   step becomes necessary. The step gets [`GRACE`], or the time until a second signal.
+//! - A command that must stop its child processes takes over the [`Signals`].
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::output::print_message;
+
+/// Time limit for the last step of a cancelled command.
+const GRACE: Duration = Duration::from_secs(10);
+/// Time limit for the last message, because standard error may be a full pipe.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Whether the command has replaced the default reaction to signals.
+static IS_HANDLED: AtomicBool = AtomicBool::new(false);
+
+/// The signals that stop a command. Their default action stays disabled until the process exits.
+pub(crate) struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+    hangup: Option<Signal>,
+}
+
+impl Signals {
+    /// For a command with child processes, which must also stop when the terminal is closed.
+    pub(crate) fn for_supervisor() -> io::Result<Signals> {
+        let mut signals = Signals::without_hangup()?;
+        signals.hangup = Some(signal(SignalKind::hangup())?);
+        IS_HANDLED.store(true, Ordering::Relaxed);
+        Ok(signals)
+    }
+
+    /// Leaves SIGHUP alone, so that `nohup` works.
+    fn without_hangup() -> io::Result<Signals> {
+        Ok(Signals {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+            hangup: None,
+        })
+    }
+
+    /// Waits for the next signal, and returns the exit status that a shell reports for it.
+    pub(crate) async fn any(&mut self) -> i32 {
+        let hangup = &mut self.hangup;
+        let hangup = async move { hangup.as_mut()?.recv().await };
+        let kind = tokio::select! {
+            _ = self.interrupt.recv() => SignalKind::interrupt(),
+            _ = self.terminate.recv() => SignalKind::terminate(),
+            Some(()) = hangup => SignalKind::hangup(),
+        };
+        128 + kind.as_raw_value()
+    }
+}
+
+/// Tells a command to begin its last step, and ends the process if that step takes too long.
+pub(crate) struct Cancellation(watch::Receiver<bool>);
+
+impl Cancellation {
+    /// Replaces the default action of SIGINT and SIGTERM.
+    pub(crate) fn start() -> io::Result<Cancellation> {
+        let (request, requested) = watch::channel(false);
+        watch_signals(move |mut signals| async move {
+            let status = signals.any().await;
+            request.send_replace(true);
+            timeout(GRACE, signals.any()).await.ok();
+            let message = tokio::task::spawn_blocking(|| {
+                print_message("error", "interrupted before the command could stop cleanly");
+            });
+            drop(timeout(MESSAGE_TIMEOUT, message).await);
+            std::process::exit(status);
+        })?;
+        IS_HANDLED.store(true, Ordering::Relaxed);
+        Ok(Cancellation(requested))
+    }
+
+    /// Resolves once a signal has arrived.
+    pub(crate) async fn requested(&self) {
+        let mut requested = self.0.clone();
+        drop(requested.wait_for(|is_requested| *is_requested).await);
+    }
+}
+
+/// Emulates the default action in the first process of a container, where the kernel omits it.
+pub(crate) fn ensure_default_action() -> io::Result<()> {
+    if std::process::id() != 1 {
+        return Ok(());
+    }
+    watch_signals(|mut signals| async move {
+        let status = signals.any().await;
+        if !IS_HANDLED.load(Ordering::Relaxed) {
+            std::process::exit(status);
+        }
+    })
+}
+
+/// Runs `react` on its own thread, because the command's thread can block on a full pipe or on a
+/// prompt. Returns when the signal handlers are installed.
+fn watch_signals<F: Future<Output = ()>>(
+    react: impl FnOnce(Signals) -> F + Send + 'static,
+) -> io::Result<()> {
+    let (report, installed) = std::sync::mpsc::channel::<io::Result<()>>();
+    let thread = std::thread::Builder::new().name("signals".to_owned());
+    thread.spawn(move || {
+        let built = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        let watched = built.and_then(|runtime| {
+            let signals = runtime.block_on(async { Signals::without_hangup() })?;
+            drop(report.send(Ok(())));
+            runtime.block_on(react(signals));
+            Ok(())
+        });
+        drop(report.send(watched));
+    })?;
+    installed.recv().map_err(io::Error::other)?
+}

@@ -1,0 +1,61 @@
+//! Selects topics by names and patterns.
+
+use anyhow::{Context, bail};
+use drave_client::Cluster;
+
+use super::confirm::confirm;
+use super::output::count;
+
+fn is_pattern(name: &str) -> bool {
+    name.contains(['*', '?'])
+}
+
+/// Asks whether to apply `action` to the `matched` topics, if a pattern in `names` selected them.
+/// Call it outside of `--timeout`, which must not include the time to answer.
+pub(crate) fn confirm_patterns(
+    action: &str,
+    names: &[String],
+    matched: &[String],
+) -> anyhow::Result<()> {
+    if !names.iter().any(|name| is_pattern(name)) {
+        return Ok(());
+    }
+    let topics = count(matched.len(), "topic");
+    confirm(&format!("{action} {topics} ({})?", matched.join(", ")))
+}
+
+/// Expands patterns to the names of existing topics.
+pub(crate) async fn matching(cluster: &Cluster, names: &[String]) -> anyhow::Result<Vec<String>> {
+    let mut found: Vec<String> = Vec::new();
+    let mut add = |name: &str| {
+        if !found.iter().any(|known| known == name) {
+            found.push(name.to_owned());
+        }
+    };
+    if !names.iter().any(|name| is_pattern(name)) {
+        names.iter().for_each(|name| add(name));
+        return Ok(found);
+    }
+    let metadata = cluster.metadata_with_retry(None).await?;
+    let topics = metadata.topics.iter().filter(|topic| !topic.is_internal);
+    let mut topics: Vec<&str> = topics
+        .filter_map(|topic| topic.name.as_ref().map(|name| name.as_str()))
+        .collect();
+    topics.sort_unstable();
+    for name in names {
+        if !is_pattern(name) {
+            add(name);
+            continue;
+        }
+        let pattern = glob::Pattern::new(name).with_context(|| format!("pattern {name}"))?;
+        let mut matches = topics
+            .iter()
+            .filter(|topic| pattern.matches(topic))
+            .peekable();
+        if matches.peek().is_none() {
+            bail!("no topic matches {name}");
+        }
+        matches.for_each(|topic| add(topic));
+    }
+    Ok(found)
+}
