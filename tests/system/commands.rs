@@ -1,5 +1,9 @@
 //! The client commands, as operators and scripts use them. All tests share one cluster.
 
+mod cancellation;
+mod deletion;
+mod everyday;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Write;

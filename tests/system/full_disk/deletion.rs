@@ -97,3 +97,33 @@ fn deleting_a_corrupt_entry_frees_a_full_disk() {
     let expected = (50..80).map(|offset| (offset, super::value(offset).into_bytes()));
     assert!(records.map(|it| (it.offset, it.value)).eq(expected));
 }
+
+#[test]
+fn the_commands_find_and_trim_the_topic_that_fills_the_disk() {
+    let Some((cluster, _disk)) = small_disk::start(DISK, &[]) else {
+        return;
+    };
+    let kafka = cluster.kafka();
+    kafka.create("kept", 1, &[]);
+    kafka.create("filler", 1, &[]);
+    assert_eq!(super::fill(&kafka, "kept", 0, 3), (3, None));
+    let (end, refusal) = super::fill(&kafka, "filler", 0, super::BATCHES);
+    assert!(refusal.is_some());
+    let sizes = super::drave(&cluster, &["topic", "sizes", "--by", "topic"]);
+    assert!(
+        sizes.lines().nth(1).unwrap().starts_with("filler"),
+        "{sizes}"
+    );
+    let last = (end - 1).to_string();
+    super::drave(
+        &cluster,
+        &["topic", "trim", "filler", "--before-offset", &last],
+    );
+    eventually("free space", || {
+        let batch = Batch::of(&[("k", &super::value(end))]).encode();
+        (kafka.produce("filler", 0, batch).error_code == code::NONE).then_some(())
+    });
+    let records = kafka.read_all("filler", 0).into_iter();
+    assert!(records.map(|it| it.offset).eq([end - 1, end]));
+    super::check(&kafka, "kept", 0, 3);
+}
