@@ -8,10 +8,10 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use drave_primitives::HostPort;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
-use crate::address::HostPort;
 use crate::replication::messages::{concat_payload, kind};
 use crate::transport::Message;
 use crate::transport::frames::{Frame, FrameType, WireError};

@@ -8,7 +8,6 @@
 #[cfg(feature = "simulation")]
 extern crate drave_simulation as tokio;
 
-pub mod address;
 pub mod blocking;
 pub mod codec;
 mod config;
@@ -31,8 +30,8 @@ pub mod types;
 
 pub use recovery::{quorum_loss, restoration, rewrite};
 
-pub use address::{HostPort, HostPortError};
 pub use codec::FormatError;
+pub use drave_primitives::HostPort;
 pub use drave_storage::GroupId;
 pub use flow::throttle::Throttle;
 pub use flow::window::Credit;

@@ -6,8 +6,6 @@ const MIB: usize = 1 << 20;
 
 // Peer connections.
 
-/// Length of a host's name, as in DNS.
-pub(crate) const HOST_BYTES_MAX: usize = 255;
 /// Concurrent incoming handshakes. One more closes the oldest connection.
 pub const PEER_HANDSHAKES_MAX: usize = 256;
 /// Faults of incoming connections that are remembered, so that each is logged once a minute.

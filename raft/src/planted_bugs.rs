@@ -1,6 +1,10 @@
-//! Deliberate bugs of this crate, for tests; see [`drave_storage::planted_bugs`].
+//! Deliberate bugs of this crate, for tests; see [`drave_planted_bugs`].
 
-use drave_storage::planted_bugs::PlantedBug;
+use drave_planted_bugs::PlantedBug;
+use drave_storage::planted_bugs::ACKNOWLEDGE_BEFORE_SYNC;
+
+/// The bugs of Raft and storage that a broker process accepts.
+pub const IN_BROKER: [PlantedBug; 3] = [ACKNOWLEDGE_BEFORE_SYNC, FORGET_VOTE, REUSE_REPLICA_ID];
 
 /// A replica that is opened has forgotten its vote and its term.
 pub const FORGET_VOTE: PlantedBug = PlantedBug::named("forget-vote");

@@ -125,7 +125,8 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli.command,
         Err(error) => error.exit(),
     };
-    let outcome = planted_bugs::check().and_then(|()| run(command));
+    let outcome =
+        planted_bugs::check(&drave_raft::planted_bugs::IN_BROKER).and_then(|()| run(command));
     match outcome {
         Ok(code) => code,
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,

@@ -20,6 +20,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use drave_primitives::Unpoisoned;
 use uuid::Uuid;
 
 use crate::directory::identity::{IDENTITY, Identity, lost, refused};
@@ -29,7 +30,6 @@ use crate::engine;
 use crate::error::StorageError;
 use crate::files::sync_directory;
 use crate::journal::is_out_of_space;
-use crate::poison::Unpoisoned;
 
 /// The error message for a directory whose newer incarnations are known to other brokers.
 const OUTDATED: &str = "\

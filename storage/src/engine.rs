@@ -36,6 +36,8 @@ use std::sync::{Arc, Mutex, RwLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use drave_primitives::Unpoisoned;
+
 use crate::background::failures::Failures;
 use crate::background::housekeeper::Housekeeper;
 use crate::background::reclaim::Reclaimer;
@@ -59,7 +61,6 @@ use crate::index::reader::{Reader, io_error};
 use crate::index::run_table;
 use crate::journal::{Ballast, Device, DirectWrites, FileSystem, Journal, Segments};
 use crate::log::{Completion, SharedLog};
-use crate::poison::Unpoisoned;
 use crate::scrub::cursor::{ScrubCursor, ScrubStep};
 use crate::space::ledger::Ledger;
 use crate::space::sizes::Sizes;

@@ -1,21 +1,9 @@
-//! Aborts the process after an unrecoverable error.
+//! Aborts the process after an unrecoverable storage error.
 
 use std::fmt::Display;
-use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Logs the reason and aborts the process.
-pub fn abort(reason: &dyn Display) -> ! {
-    tracing::error!(%reason, "fatal error, aborting");
-    if !tracing::enabled!(tracing::Level::ERROR) {
-        // Avoids `eprintln!`, whose output the test harness captures until a test ends.
-        drop(writeln!(
-            std::io::stderr(),
-            "fatal error, aborting: {reason}"
-        ));
-    }
-    std::process::abort()
-}
+use drave_primitives::abort;
 
 /// Logs the error and aborts, because the state on disk is no longer known.
 pub(crate) fn fatal(doing: &'static str, error: &dyn Display) -> ! {

@@ -24,6 +24,7 @@ pub(crate) mod unreadable;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use drave_primitives::Unpoisoned;
 use rocksdb::{
     ColumnFamilyRef, DB, DEFAULT_COLUMN_FAMILY_NAME, Error, FlushOptions, ReadOptions, WriteBatch,
     WriteOptions,
@@ -33,7 +34,6 @@ use crate::group_id::GroupId;
 use crate::index::keys::Kind;
 use crate::journal::{Content, Held, Occupancy, Position, Segments};
 use crate::planted_bugs::last_step;
-use crate::poison::Unpoisoned;
 use crate::space::sizes::Sizes;
 
 /// The database and the segments that it refers to.

@@ -26,7 +26,6 @@ mod index;
 mod journal;
 mod limits;
 mod pack;
-mod poison;
 mod scrub;
 #[cfg(test)]
 mod simulation;
@@ -37,17 +36,16 @@ pub use block::{Block, BlockEntry};
 pub use directory::incarnations::Incarnations;
 pub use directory::unusable_directory::UnusableDirectory;
 pub use directory::{DataDirectory, incarnations, unusable_directory};
+pub use drave_primitives::{Unpoisoned, abort};
 pub use durations::{DurationCounts, DurationHistogram};
 pub use engine::{Engine, EngineOptions};
 pub use error::StorageError;
-pub use fatal::abort;
 pub use group_id::GroupId;
 pub use log::{
     Checkpoint, Completion, Entry, GroupState, Log, RunRecord, SharedLog, TermStart, WouldBlock,
     Write,
 };
 pub use memory::MemoryDisk;
-pub use poison::Unpoisoned;
 pub use scrub::cursor::{ScrubCursor, ScrubStep};
 pub use space::disk_space::DiskSpace;
 pub use space::ledger::{Ledger, Priority, Reservation};

@@ -13,11 +13,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use bytes::Bytes;
+use drave_primitives::Unpoisoned;
 
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::log::{Checkpoint, Completion, Entry, GroupState, SharedLog, Write};
-use crate::poison::Unpoisoned;
 use crate::store::{LogStore, StoreActivity};
 
 /// When a [`MemoryDisk`] syncs.

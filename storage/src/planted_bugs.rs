@@ -1,9 +1,7 @@
-//! Deliberate bugs, used to prove that the tests detect them.
-//!
-//! A build with the feature `planted-bugs` enables the bug that `DRAVE_PLANTED_BUG` names. Any
-//! other build contains neither the bugs nor their names, because [`PlantedBug::is_planted`] is a
-//! constant there. Each crate declares its own bugs in a file like this one. This crate's unit
-//! tests enable a bug for a single thread.
+//! Deliberate bugs of this crate, for tests; see [`drave_planted_bugs`].
+
+#[cfg(not(test))]
+pub use drave_planted_bugs::PlantedBug;
 
 /// Completes writes up to a second before they are synced.
 pub const ACKNOWLEDGE_BEFORE_SYNC: PlantedBug = PlantedBug::named("acknowledge-before-sync");
@@ -136,73 +134,30 @@ pub mod last_step {
     ];
 }
 
-/// A bug that can be selected by name.
+/// Unit tests run in parallel, so they enable a bug for a single thread.
+#[cfg(test)]
 #[derive(Clone, Copy)]
-pub struct PlantedBug(#[cfg(any(test, feature = "planted-bugs"))] &'static str);
+pub struct PlantedBug(&'static str);
 
+#[cfg(test)]
 impl PlantedBug {
-    /// Declares the bug of this name.
-    #[cfg(any(test, feature = "planted-bugs"))]
-    pub const fn named(name: &'static str) -> PlantedBug {
+    const fn named(name: &'static str) -> PlantedBug {
         PlantedBug(name)
     }
 
-    /// Declares a bug; this build does not keep its name.
-    #[cfg(not(any(test, feature = "planted-bugs")))]
-    pub const fn named(_: &'static str) -> PlantedBug {
-        PlantedBug()
-    }
-
-    /// The bug's name.
-    #[cfg(any(test, feature = "planted-bugs"))]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         self.0
     }
 
-    /// Kills the process with SIGKILL if this crash point is selected. `DRAVE_LAST_STEP_COUNT` is
-    /// the number of times that the point is passed first.
-    #[cfg(feature = "planted-bugs")]
-    pub(crate) fn end_here(self) {
-        use std::sync::atomic::{AtomicU64, Ordering};
-        static TIMES: AtomicU64 = AtomicU64::new(0);
-        let count = std::env::var("DRAVE_LAST_STEP_COUNT").map(|count| count.parse());
-        if self.is_planted()
-            && TIMES.fetch_add(1, Ordering::Relaxed) >= count.unwrap_or(Ok(0)).unwrap_or(0)
-        {
-            let killed = rustix::process::kill_process(
-                rustix::process::getpid(),
-                rustix::process::Signal::KILL,
-            );
-            assert!(killed.is_err(), "the signal kills the process");
-        }
-    }
-
-    /// Does nothing in this build.
-    #[cfg(not(feature = "planted-bugs"))]
-    #[inline]
+    /// Crash points need their own process: see `tests/crashes.rs`.
     pub(crate) const fn end_here(self) {}
 
-    /// Whether this process has the bug.
-    #[cfg(not(any(test, feature = "planted-bugs")))]
-    #[inline]
-    pub const fn is_planted(self) -> bool {
-        false
-    }
-
-    /// Whether this process has the bug.
-    #[cfg(all(feature = "planted-bugs", not(test)))]
-    pub fn is_planted(self) -> bool {
-        chosen() == Some(self.0)
-    }
-
     /// Whether this thread has the bug.
-    #[cfg(test)]
-    pub fn is_planted(self) -> bool {
+    pub(crate) fn is_planted(self) -> bool {
         PLANTED.get() == Some(self.0)
     }
 
     /// Runs `test` with the bug on this thread.
-    #[cfg(test)]
     pub(crate) fn planted_in<T>(self, test: impl FnOnce() -> T) -> T {
         PLANTED.set(Some(self.0));
         let result = test();
@@ -214,13 +169,4 @@ impl PlantedBug {
 #[cfg(test)]
 thread_local! {
     static PLANTED: std::cell::Cell<Option<&'static str>> = const { std::cell::Cell::new(None) };
-}
-
-/// Value of `DRAVE_PLANTED_BUG`.
-#[cfg(feature = "planted-bugs")]
-pub fn chosen() -> Option<&'static str> {
-    static CHOSEN: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
-    CHOSEN
-        .get_or_init(|| std::env::var("DRAVE_PLANTED_BUG").ok())
-        .as_deref()
 }

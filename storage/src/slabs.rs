@@ -4,9 +4,8 @@
 
 use std::sync::{Arc, Mutex};
 
+use drave_primitives::Unpoisoned;
 use memmap2::{Advice, MmapMut};
-
-use crate::poison::Unpoisoned;
 
 /// The size of a huge page.
 pub(crate) const SLAB_BYTES: usize = 2 << 20;

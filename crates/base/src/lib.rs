@@ -1,5 +1,5 @@
-//! Utilities for all layers of drave: limits, logging, version information, parsers for text files
-//! and Java's configuration formats, an HTTP client, and the messages of `drave cluster verify`.
+//! Utilities for the broker and the commands: limits, logging, version information, parsers for text files
+//! and Java's configuration formats, and an HTTP client. It depends on neither Raft nor storage.
 
 // The simulation can pause the tasks of a broker.
 #[cfg(feature = "simulation")]
@@ -22,5 +22,4 @@ pub mod planted_bugs;
 pub mod spelling;
 pub mod text;
 pub mod utc;
-pub mod verify_message;
 pub mod version;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use drave_storage::Unpoisoned;
+use drave_primitives::Unpoisoned;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::Mutex;
 
-use drave_storage::Unpoisoned;
+use drave_primitives::Unpoisoned;
 
 use crate::limits::REPORT_FILE_BYTES_MAX;
 

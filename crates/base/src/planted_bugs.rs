@@ -1,7 +1,7 @@
 //! Bugs of this crate that a test build can switch on, to check that the tests find them; see
-//! [`drave_storage::planted_bugs`].
+//! [`drave_planted_bugs`].
 
-use drave_storage::planted_bugs::PlantedBug;
+use drave_planted_bugs::PlantedBug;
 use rustix::process::{Signal, getpid, kill_process};
 
 /// A leader serves records that are not committed.
@@ -103,20 +103,15 @@ pub fn end_after(step: PlantedBug) {
 
 /// Builds without the feature have no planted bugs.
 #[cfg(not(feature = "planted-bugs"))]
-pub fn check() -> anyhow::Result<()> {
+pub fn check(_: &[PlantedBug]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the bug that is switched on; an unknown name is an error.
+/// Prints the bug that is switched on; a name that is neither in this file nor in `others` is an
+/// error.
 #[cfg(feature = "planted-bugs")]
-pub fn check() -> anyhow::Result<()> {
-    use drave_raft::planted_bugs::{FORGET_VOTE, REUSE_REPLICA_ID};
-    use drave_storage::planted_bugs::{ACKNOWLEDGE_BEFORE_SYNC, chosen};
-
+pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
     let bugs = [
-        ACKNOWLEDGE_BEFORE_SYNC,
-        FORGET_VOTE,
-        REUSE_REPLICA_ID,
         READ_UNCOMMITTED,
         FORGET_PRODUCERS,
         ACKNOWLEDGE_MARKER_EARLY,
@@ -142,9 +137,9 @@ pub fn check() -> anyhow::Result<()> {
         SKIP_COMMIT_PAUSE,
         TRUST_LISTING,
     ];
-    let all = [&bugs[..], &last_step::ALL].concat();
+    let all = [others, &bugs[..], &last_step::ALL[..]].concat();
     let all: Vec<_> = all.into_iter().map(PlantedBug::name).collect();
-    match chosen() {
+    match drave_planted_bugs::chosen() {
         Some(name) if all.contains(&name) => eprintln!("planted bug is active: {name}"),
         Some(name) => anyhow::bail!(
             "DRAVE_PLANTED_BUG: unknown bug `{name}`, expected one of {}",

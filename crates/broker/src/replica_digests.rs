@@ -8,10 +8,10 @@ use std::io::{self, BufRead};
 use std::ops::Range;
 
 use drave_base::limits::{VERIFY_READ_BYTES, VERIFY_SCAN_BYTES_MAX, VERIFY_SPANS_MAX};
-use drave_base::verify_message::{
+use drave_metadata::state::feature_level::ARRIVALS;
+use drave_metadata::verify_message::{
     Content, ReplicaState, Request, Response, Scan, ScanRequest, Span,
 };
-use drave_metadata::state::feature_level::ARRIVALS;
 use drave_partition::Partition;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::ReadError;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-pub use drave_raft::HostPort;
+pub use drave_primitives::HostPort;
 
 use crate::protocol::SecurityProtocol;
 

@@ -34,6 +34,7 @@ pub mod placement;
 pub mod remote_api;
 pub mod restore_api;
 pub mod state;
+pub mod verify_message;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use drave_primitives::HostPort;
 use drave_storage::{DataDirectory, GroupId, SharedStore, StorageError, Unpoisoned};
 use futures_util::future::BoxFuture;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::warn;
 
-use crate::address::HostPort;
 use crate::blocking;
 use crate::flow::Flow;
 use crate::flow::throttle::Throttle;

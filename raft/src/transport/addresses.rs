@@ -1,6 +1,6 @@
 //! Chooses which of a peer's known addresses to dial.
 
-use crate::address::HostPort;
+use drave_primitives::HostPort;
 
 /// Dials to the preferred address before the others are tried.
 const DIALS_FIRST: u32 = 2;

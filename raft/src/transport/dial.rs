@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use drave_primitives::HostPort;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -17,7 +18,6 @@ use super::handshake::{HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hell
 use super::peer::{Peer, Rejected};
 use super::secured::Channel;
 use super::{Shared, connection, lock};
-use crate::address::HostPort;
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -18,11 +18,11 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut};
+use drave_primitives::HostPort;
 use drave_storage::Incarnations;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
 use super::secured::{Channel, MAGIC, hang_up};
-use crate::address::HostPort;
 use crate::limits::HELLO_FIELDS_BYTES_MAX;
 use crate::types::{Levels, ReplicaId};
 

@@ -5,13 +5,13 @@
 
 use std::io;
 
+use drave_primitives::HostPort;
 use drave_storage::{DataDirectory, StorageError};
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::Shared;
 use super::handshake::{HandshakeError, Hello};
-use crate::address::HostPort;
 use crate::types::ReplicaId;
 
 impl Shared {

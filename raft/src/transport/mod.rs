@@ -37,6 +37,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use drave_primitives::HostPort;
 use drave_storage::{DataDirectory, Unpoisoned};
 use futures_util::FutureExt;
 use tokio::sync::{Notify, watch};
@@ -51,7 +52,6 @@ use self::peer::Peer;
 use self::pending::ReplyReceiver;
 use self::secured::Security;
 use self::sockets::TcpListener;
-use crate::address::HostPort;
 use crate::flow::window::Credit;
 use crate::node::clock::Clock;
 use crate::runtime::scheduler::Scheduler;

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use drave_primitives::HostPort;
 use tokio::sync::Notify;
 
 use super::addresses::Addresses;
@@ -16,7 +17,6 @@ use super::frames::Heartbeat;
 use super::handshake::Identity;
 use super::link::{Incoming, Outgoing};
 use super::lock;
-use crate::address::HostPort;
 use crate::limits::OUTBOX_BYTES_MAX;
 use crate::node::clock::Clock;
 use crate::types::{Levels, ReplicaId};

@@ -10,12 +10,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_primitives::HostPort;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::sockets::{TcpStream, connect};
-use crate::address::HostPort;
 
 /// The first bytes of a hello. No secured connection starts with them.
 pub(crate) const MAGIC: [u8; 8] = *b"dravpeer";

@@ -12,7 +12,7 @@ pub use turmoil::net::TcpListener;
 #[cfg(feature = "simulation")]
 pub use turmoil::net::TcpStream;
 
-use crate::address::HostPort;
+use drave_primitives::HostPort;
 
 /// Connects. A host name is resolved each time, and each of its addresses is tried.
 pub(crate) async fn connect(address: &HostPort) -> io::Result<TcpStream> {

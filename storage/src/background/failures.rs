@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Mutex;
 
-use crate::poison::Unpoisoned;
+use drave_primitives::Unpoisoned;
 
 /// The last error of each failing job.
 #[derive(Default)]

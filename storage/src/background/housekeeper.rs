@@ -13,13 +13,13 @@ use std::path::PathBuf;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use drave_primitives::Unpoisoned;
 use rocksdb::DB;
 
 use crate::engine::watermark::{self, Synced, Watermark};
 use crate::index::change::Garbage;
 use crate::index::manifest::{self, Manifest};
 use crate::journal::Position;
-use crate::poison::Unpoisoned;
 use crate::space::ledger::Pressure;
 
 #[derive(Default)]

@@ -14,6 +14,8 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use drave_primitives::Unpoisoned;
+
 use crate::background::pack_batch::{Batch, Pass, Stop, visit_log};
 use crate::background::pack_segment::PackSegment;
 use crate::background::rewrite::Rewrite;
@@ -25,7 +27,6 @@ use crate::group_id::GroupId;
 use crate::index::change::PackChange;
 use crate::index::reader::io_error;
 use crate::planted_bugs::{EARLY_PASS_FINISHES_LOG, last_step};
-use crate::poison::Unpoisoned;
 use crate::space::ledger::Pressure;
 
 /// Full packs per chunk. A sync of the journal can wait for one chunk.

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 
+use drave_primitives::Unpoisoned;
+
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
@@ -16,7 +18,6 @@ use crate::index::reader::{Reader, io_error};
 use crate::journal::{Baseline, Held, Place, RECORDS_START};
 use crate::limits::{ENTRY_DISK_OVERHEAD_BYTES, PUNCHED_BYTES_MAX};
 use crate::planted_bugs::PUNCH_ACROSS_WINDOWS;
-use crate::poison::Unpoisoned;
 
 /// The cost of a seek, in keys.
 pub(super) const SEEK_KEYS: usize = 8;

@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
+use drave_primitives::Unpoisoned;
 use rocksdb::WriteBatch;
 
 use crate::engine::writer::Item;
 use crate::journal::{Content, Position};
 use crate::limits::INDEX_DELAY_BYTES_MAX;
-use crate::poison::Unpoisoned;
 
 /// Maximum time for which appends wait for the indexer.
 const DELAY_MAX: Duration = Duration::from_millis(50);

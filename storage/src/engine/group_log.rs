@@ -5,11 +5,12 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use drave_primitives::Unpoisoned;
+
 use crate::engine::tail_cache::Tail;
 use crate::group_id::GroupId;
 use crate::index::checkpoint_list::Corrections;
 use crate::log::GroupState;
-use crate::poison::Unpoisoned;
 
 pub(crate) struct GroupLog {
     pub(crate) id: GroupId,

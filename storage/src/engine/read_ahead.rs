@@ -7,6 +7,8 @@ use std::ops::Range;
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
+use drave_primitives::Unpoisoned;
+
 use crate::fatal::AbortOnPanic;
 use crate::group_id::GroupId;
 use crate::index::Index;
@@ -15,7 +17,6 @@ use crate::index::piece::Piece;
 use crate::index::reader::Reader;
 use crate::journal::Segments;
 use crate::limits::{DISK_DEPTH_BYTES_MAX, DISK_DEPTH_BYTES_MIN};
-use crate::poison::Unpoisoned;
 
 /// Requests beyond this number are dropped.
 const REQUESTS_MAX: usize = 128;

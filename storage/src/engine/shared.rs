@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use bytes::Bytes;
+use drave_primitives::Unpoisoned;
 use rocksdb::Options;
 
 use crate::background::failures::Failures;
@@ -32,7 +33,6 @@ use crate::index::run_table::RunTable;
 use crate::journal::{Ballast, Device};
 use crate::limits::{CORRUPT_ENTRIES_REPORTED_MAX, PLACED_BYTES_MIN, RECORD_OVERHEAD_BYTES};
 use crate::log::{Completion, Entry, GroupState, WouldBlock, Write};
-use crate::poison::Unpoisoned;
 use crate::space::ledger::Ledger;
 use crate::space::sizes::Sizes;
 

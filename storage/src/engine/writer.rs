@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
+use drave_primitives::Unpoisoned;
+
 use crate::durations::DurationHistogram;
 use crate::engine::batch;
 use crate::index::change::Change;
 use crate::log::Completion;
-use crate::poison::Unpoisoned;
 use crate::store::StoreActivity;
 
 /// An element of the queue. An item without a change only waits for the preceding items.

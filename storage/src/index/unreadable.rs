@@ -11,8 +11,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Mutex;
 
+use drave_primitives::Unpoisoned;
+
 use crate::error::{ReadFailure, StorageError, unreadable_table};
-use crate::poison::Unpoisoned;
 
 const READ_BYTES: usize = 256 << 10;
 

@@ -10,9 +10,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use drave_primitives::Unpoisoned;
+
 use super::device::{Device, is_out_of_space};
 use crate::planted_bugs::KEEP_BALLAST;
-use crate::poison::Unpoisoned;
 
 /// The ballast is created when this multiple of its size is free.
 const FREE_MULTIPLE_MIN: u64 = 3;

@@ -5,8 +5,9 @@
 
 use std::sync::{Condvar, Mutex};
 
+use drave_primitives::Unpoisoned;
+
 use super::Place;
-use crate::poison::Unpoisoned;
 
 #[derive(Default)]
 pub(super) struct Claims {

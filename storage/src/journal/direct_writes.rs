@@ -12,11 +12,11 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use bytes::Bytes;
+use drave_primitives::Unpoisoned;
 
 use super::device::DeviceFile;
 use crate::fatal::AbortOnPanic;
 use crate::planted_bugs::SYNC_BEFORE_CHUNKS;
-use crate::poison::Unpoisoned;
 use crate::slabs::{SLAB_BYTES, Slabs};
 
 /// The buffers are freed after twice this time without a write.

@@ -9,11 +9,12 @@ use std::io;
 use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
+use drave_primitives::Unpoisoned;
+
 use super::read_depth::ReadDepth;
 use crate::limits::{
     DISK_DEPTH_BYTES_INITIAL, DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX,
 };
-use crate::poison::Unpoisoned;
 
 /// Writes count as active if the last one was at most this long ago.
 const WRITES_PRESENT: Duration = Duration::from_millis(200);

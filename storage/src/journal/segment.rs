@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
+use drave_primitives::Unpoisoned;
 use uuid::Uuid;
 
 use super::device::{Device, DeviceFile, FileSize, is_out_of_space};
 use super::{PAGE_BYTES, Position};
 use crate::limits::SEGMENT_ALLOCATION_BYTES;
 use crate::planted_bugs::REUSE_UNRECOGNIZED_FILES;
-use crate::poison::Unpoisoned;
 
 /// The magic includes the format version.
 const MAGIC: [u8; 8] = *b"DRAVEJR1";

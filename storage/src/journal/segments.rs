@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
+use drave_primitives::Unpoisoned;
+
 use super::Position;
 use super::claims::Claims;
 use super::device::{Device, DeviceFile, FileSize};
@@ -14,7 +16,6 @@ use super::segment::{Found, Segment};
 use super::sharing::Sharing;
 use super::windows::Windows;
 use crate::planted_bugs::{SPARE_FILES_COUNT_AS_FREE, last_step};
-use crate::poison::Unpoisoned;
 use crate::slabs::Slabs;
 use crate::space::ledger::Pressure;
 

@@ -6,8 +6,9 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
+use drave_primitives::Unpoisoned;
+
 use super::Place;
-use crate::poison::Unpoisoned;
 
 /// A read is a repeat if it covers one of this many previous distinct ranges.
 const RANGES_MAX: usize = 64;

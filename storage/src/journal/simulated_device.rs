@@ -10,9 +10,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use drave_primitives::Unpoisoned;
+
 use super::device::{Device, DeviceFile, FileSize};
 use super::{PAGE_BYTES, Route};
-use crate::poison::Unpoisoned;
 use crate::space::disk_space::DiskSpace;
 
 const SECTOR_BYTES: usize = 512;

@@ -8,9 +8,10 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use drave_primitives::Unpoisoned;
+
 use super::Place;
 use crate::limits::{DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN};
-use crate::poison::Unpoisoned;
 
 /// A window is one request at any limit on device reads.
 const WINDOW_BYTES: u32 = DISK_DEPTH_BYTES_MIN as u32;

@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
+use drave_primitives::Unpoisoned;
+
 use super::cases::entry;
 use super::oracle::GROUPS;
 use super::process::Job;
@@ -12,7 +14,6 @@ use crate::journal::RECORDS_START;
 use crate::journal::simulated_device::SimulatedDevice;
 use crate::limits::WRITE_BUFFER_BYTES_DEFAULT;
 use crate::log::{Entry, Write};
-use crate::poison::Unpoisoned;
 use crate::space::sizes::Sizes;
 use crate::store::LogStore;
 

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use drave_primitives::Unpoisoned;
+
 use super::process::Process;
 use crate::block::Block;
 use crate::error::StorageError;
@@ -11,7 +13,6 @@ use crate::group_id::GroupId;
 use crate::journal::simulated_device::Random;
 use crate::log::{Completion, Entry, SharedLog, Write};
 use crate::memory::{MemoryDisk, Sync};
-use crate::poison::Unpoisoned;
 use crate::store::LogStore;
 
 pub(super) const GROUPS: [GroupId; 3] = [GroupId(1), GroupId(2), GroupId(3)];

@@ -4,6 +4,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drave_primitives::Unpoisoned;
+
 use crate::background::collector::Collector;
 use crate::background::packer::Packer;
 use crate::background::reclaim::Reclaimer;
@@ -16,7 +18,6 @@ use crate::error::StorageError;
 use crate::index::reader::io_error;
 use crate::journal::Route;
 use crate::journal::simulated_device::SimulatedDevice;
-use crate::poison::Unpoisoned;
 use crate::space::ledger::Pressure;
 use crate::space::sizes::Sizes;
 

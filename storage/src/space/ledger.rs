@@ -12,10 +12,11 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use drave_primitives::Unpoisoned;
+
 use crate::limits::{
     CONTROL_FLOOR_BYTES_MAX, ENTRY_DISK_OVERHEAD_BYTES, PLACED_BYTES_MIN, RESERVE_BYTES_MAX,
 };
-use crate::poison::Unpoisoned;
 use crate::space::disk_space::DiskSpace;
 
 /// The default reserve is this fraction of the disk, up to [`RESERVE_BYTES_MAX`].

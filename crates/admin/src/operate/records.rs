@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use drave_client::{BatchReport, Cluster, NewRecord, Producer, ProducerConfig};
-use drave_storage::Unpoisoned;
+use drave_primitives::Unpoisoned;
 
 use crate::inspect::json_fields::JsonFields;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use drave_base::verify_message::{self, Request, Response, ScanRequest};
 use drave_client::{ClientError, Cluster, check};
-use drave_storage::Unpoisoned;
+use drave_metadata::verify_message::{self, Request, Response, ScanRequest};
+use drave_primitives::Unpoisoned;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeLogDirsRequest;
 

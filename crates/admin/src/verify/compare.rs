@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use drave_base::limits::VERIFY_DIFFERENCES_MAX;
-use drave_base::verify_message::{Content, Span};
+use drave_metadata::verify_message::{Content, Span};
 use serde::Serialize;
 
 /// How a replica differs in a range of offsets.

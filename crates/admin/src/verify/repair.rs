@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use drave_base::verify_message::Response;
+use drave_metadata::verify_message::Response;
 use tokio::time::{Instant, sleep};
 
 use super::check::{Checked, check};

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drave_auth::authorizer::Resource;
-use drave_base::verify_message;
 use drave_kafka_server::CloseConnection;
 use drave_metadata::broker::progress;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::names::kafka_uuid;
+use drave_metadata::verify_message;
 use drave_protocol::extensions::EXPOSED_DIRECTORIES;
 use drave_protocol::stalled_replicas;
 use drave_protocol::{

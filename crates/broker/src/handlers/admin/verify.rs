@@ -1,8 +1,8 @@
 //! The variant of DescribeLogDirs that `drave cluster verify` sends.
 
 use drave_auth::authorizer::Resource;
-use drave_base::verify_message::{self, Request};
 use drave_metadata::state::acls::Operation;
+use drave_metadata::verify_message::{self, Request};
 use drave_raft::FormatError;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeLogDirsResponse;
