@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_bench::proxy::{Affected, Proxy, RequestFaults};
-use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -26,7 +25,7 @@ async fn answer(mut client: TcpStream, effects: Effects) -> io::Result<()> {
         let mut frame = vec![0; client.read_u32().await? as usize];
         client.read_exact(&mut frame).await?;
         let id = i32::from_be_bytes([frame[4], frame[5], frame[6], frame[7]]);
-        *effects.lock().entry(id).or_default() += 1;
+        *effects.lock().expect("no panic").entry(id).or_default() += 1;
         client.write_all(&4u32.to_be_bytes()).await?;
         client.write_all(&id.to_be_bytes()).await?;
     }
@@ -78,7 +77,10 @@ async fn a_request_with_a_dropped_response_takes_effect_and_can_be_retried() {
     proxy.set(RequestFaults::default());
     let mut client = TcpStream::connect(proxy.address()).await.unwrap();
     assert_eq!(ask(&mut client, END_TXN, 2).await.unwrap(), 2);
-    assert_eq!(*effects.lock(), BTreeMap::from([(1, 1), (2, 2)]));
+    assert_eq!(
+        *effects.lock().expect("no panic"),
+        BTreeMap::from([(1, 1), (2, 2)])
+    );
     let affected = Affected {
         lost: 1,
         ..Affected::default()
@@ -99,7 +101,7 @@ async fn a_duplicated_request_gets_one_response() {
     }
     assert_eq!(ask(&mut client, FETCH, 4).await.unwrap(), 4);
     let expected = BTreeMap::from([(1, 2), (2, 2), (3, 2), (4, 1)]);
-    assert_eq!(*effects.lock(), expected);
+    assert_eq!(*effects.lock().expect("no panic"), expected);
     assert_eq!(proxy.affected().twice, 3);
 }
 
@@ -115,7 +117,7 @@ async fn a_delayed_request_arrives_and_stays_in_order() {
     for id in 1..=3 {
         assert_eq!(ask(&mut client, PRODUCE, id).await.unwrap(), id);
     }
-    assert_eq!(effects.lock().len(), 3);
+    assert_eq!(effects.lock().expect("no panic").len(), 3);
     assert_eq!(proxy.affected().delayed, 3);
 }
 
@@ -135,7 +137,7 @@ async fn requests_sent_before_the_client_disconnects_are_delivered() {
     }
     drop(client);
     let all = async {
-        while effects.lock().len() < 3 {
+        while effects.lock().expect("no panic").len() < 3 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };

@@ -2,8 +2,8 @@
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -11,8 +11,8 @@ use clap::{Args, ValueEnum};
 use drave_admin::inspect::times;
 use drave_admin::records::{InputFormat, InputOptions, copy_records};
 use drave_client::{Compression, Producer, ProducerConfig};
+use drave_primitives::Unpoisoned;
 use indicatif::{ProgressBar, ProgressStyle};
-use parking_lot::Mutex;
 use serde_json::json;
 
 use super::Connect;
@@ -137,7 +137,11 @@ pub async fn run(args: ProduceArgs) -> anyhow::Result<()> {
                 .fetch_add(batch.bytes as u64, Ordering::Relaxed);
         }
         Err(error) => {
-            counted.failure.lock().get_or_insert(error.to_string());
+            counted
+                .failure
+                .lock()
+                .unpoisoned()
+                .get_or_insert(error.to_string());
         }
     };
     let cluster = args.connect.cluster();
@@ -153,7 +157,7 @@ pub async fn run(args: ProduceArgs) -> anyhow::Result<()> {
     };
     let outcome = with_messages(&cluster, copy).await;
     let records = counters.records.load(Ordering::Relaxed);
-    let failure = counters.failure.lock().take();
+    let failure = counters.failure.lock().unpoisoned().take();
     if let Some(failure) = failure.or(outcome.err().map(|error| format!("{error:#}"))) {
         let written = count(records as usize, "record");
         anyhow::bail!("{failure} ({written} written before the error)");

@@ -3,18 +3,18 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use drave_primitives::Unpoisoned;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
     FindCoordinatorRequest, MetadataRequest, MetadataResponse, TopicName,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
-use parking_lot::Mutex;
 
 use super::connection::Connection;
 use super::error::{ClientError, check, check_topic};
@@ -120,7 +120,8 @@ impl Cluster {
 
     /// Whether no broker has returned metadata yet, or the latest connection attempt failed.
     pub fn is_unreachable(&self) -> bool {
-        self.0.is_unreachable.load(Ordering::Relaxed) || self.0.brokers.lock().is_empty()
+        self.0.is_unreachable.load(Ordering::Relaxed)
+            || self.0.brokers.lock().unpoisoned().is_empty()
     }
 
     /// Bootstrap addresses, in the given order.
@@ -131,7 +132,7 @@ impl Cluster {
     /// Bootstrap addresses, followed by the other brokers of the newest metadata.
     pub fn addresses(&self) -> Vec<String> {
         let mut addresses = self.0.bootstrap.clone();
-        for known in self.0.brokers.lock().values() {
+        for known in self.0.brokers.lock().unpoisoned().values() {
             if !addresses.contains(known) {
                 addresses.push(known.clone());
             }
@@ -151,7 +152,7 @@ impl Cluster {
             bootstrap: self.0.bootstrap.clone(),
             client_id: client_id.to_owned(),
             security: self.0.security.clone(),
-            brokers: Mutex::new(self.0.brokers.lock().clone()),
+            brokers: Mutex::new(self.0.brokers.lock().unpoisoned().clone()),
             connections: Mutex::new(HashMap::new()),
             first: AtomicUsize::new(0),
             leaderless: Mutex::default(),
@@ -163,7 +164,7 @@ impl Cluster {
 
     /// Returns the open connection to an address, or connects.
     pub async fn connection(&self, address: &str) -> Result<Connection, ClientError> {
-        let open = self.0.connections.lock().get(address).cloned();
+        let open = self.0.connections.lock().unpoisoned().get(address).cloned();
         if let Some(connection) = open.filter(Connection::is_reusable) {
             return Ok(connection);
         }
@@ -194,7 +195,7 @@ impl Cluster {
         if let Some(sasl) = &security.sasl {
             log_in(&connection, sasl, CONNECT_TIMEOUT).await?;
         }
-        let mut connections = self.0.connections.lock();
+        let mut connections = self.0.connections.lock().unpoisoned();
         connections.retain(|_, it| !it.is_lost());
         connections.insert(address.to_owned(), connection.clone());
         Ok(connection)
@@ -202,7 +203,7 @@ impl Cluster {
 
     /// Returns a connection to a broker of the newest metadata.
     pub async fn broker(&self, id: i32) -> Result<Connection, ClientError> {
-        let address = self.0.brokers.lock().get(&id).cloned();
+        let address = self.0.brokers.lock().unpoisoned().get(&id).cloned();
         let address = address.ok_or_else(|| ClientError::Unreachable {
             address: format!("broker {id}"),
             reason: "the broker is not in the cluster metadata".to_owned(),
@@ -256,7 +257,7 @@ impl Cluster {
     }
 
     fn is_connected(&self, address: &str) -> bool {
-        let connections = self.0.connections.lock();
+        let connections = self.0.connections.lock().unpoisoned();
         let open = connections.get(address);
         open.is_some_and(|connection| !connection.is_lost())
     }
@@ -298,10 +299,10 @@ impl Cluster {
             return Err(ClientError::NotReady(connection.address().to_owned()));
         }
         let brokers = answer.brokers.iter();
-        *self.0.brokers.lock() = brokers
+        *self.0.brokers.lock().unpoisoned() = brokers
             .map(|broker| (*broker.node_id, host_port(&broker.host, broker.port)))
             .collect();
-        *self.0.leaderless.lock() = leaderless(&answer);
+        *self.0.leaderless.lock().unpoisoned() = leaderless(&answer);
         Ok(answer)
     }
 
@@ -346,7 +347,7 @@ impl Cluster {
 
     /// Builds the error for a partition without a leader, with its offline replicas.
     pub(super) fn no_leader(&self, topic: &str, partition: i32) -> ClientError {
-        let leaderless = self.0.leaderless.lock();
+        let leaderless = self.0.leaderless.lock().unpoisoned();
         let mut known = leaderless.iter();
         let known = known.find(|(name, index, _)| name == topic && *index == partition);
         ClientError::NoLeader {

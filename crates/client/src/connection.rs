@@ -6,15 +6,15 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use drave_primitives::Unpoisoned;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -180,20 +180,21 @@ impl Connection {
 
     /// Whether the connection is closed or has failed.
     pub fn is_lost(&self) -> bool {
-        self.0.waiting.requests.lock().is_err()
+        self.0.waiting.requests.lock().unpoisoned().is_err()
     }
 
     /// Records the lifetime of the SASL session, after which the broker closes the connection.
     pub(super) fn begin_session(&self, lifetime: Duration) {
-        *self.0.replace_at.lock() = Instant::now().checked_add(lifetime.mul_f64(0.85));
+        *self.0.replace_at.lock().unpoisoned() = Instant::now().checked_add(lifetime.mul_f64(0.85));
     }
 
     /// Whether the connection is open, and its SASL session is not about to expire. A connection
     /// with pending requests is kept, because requests on a new one could overtake them.
     pub fn is_reusable(&self) -> bool {
-        let is_expiring = (self.0.replace_at.lock()).is_some_and(|at| at <= Instant::now());
+        let is_expiring =
+            (self.0.replace_at.lock().unpoisoned()).is_some_and(|at| at <= Instant::now());
         let is_queued = self.0.outgoing.capacity() < REQUESTS_QUEUED_MAX;
-        let requests = self.0.waiting.requests.lock();
+        let requests = self.0.waiting.requests.lock().unpoisoned();
         (requests.as_ref()).is_ok_and(|sent| !is_expiring || is_queued || !sent.is_empty())
     }
 
@@ -414,7 +415,7 @@ impl Inner {
     }
 
     fn failure(&self) -> ClientError {
-        match &*self.waiting.requests.lock() {
+        match &*self.waiting.requests.lock().unpoisoned() {
             Err(error) => error.clone(),
             Ok(_) => lost(&self.address, &std::io::Error::other("closed")),
         }

@@ -4,15 +4,15 @@
 //! leads and queues the batches, so that fetching and processing overlap.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use drave_primitives::Unpoisoned;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{BrokerId, FetchRequest};
-use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -149,7 +149,7 @@ impl Consumer {
     /// Returns a partition that is not known to be fully read, because it has more records or its
     /// broker does not respond.
     pub fn unfinished(&self) -> Option<i32> {
-        let positions = self.shared.positions.lock();
+        let positions = self.shared.positions.lock().unpoisoned();
         let mut unfinished = positions.iter().filter(|(_, position)| !position.at_end);
         unfinished.next().map(|(partition, _)| *partition)
     }
@@ -177,7 +177,7 @@ impl Shared {
         let mut running: HashMap<i32, tokio::task::AbortHandle> = HashMap::new();
         let mut unread: Option<Wait> = None;
         loop {
-            let positions = self.positions.lock().clone();
+            let positions = self.positions.lock().unpoisoned().clone();
             let leaders: Vec<i32> = positions.values().map(|position| position.leader).collect();
             let without_leader = positions.iter().find(|(_, position)| position.leader < 0);
             let missing =
@@ -204,7 +204,7 @@ impl Shared {
             tokio::time::sleep(REFRESH_PAUSE).await;
             match self.cluster.leaders(&self.topic, false).await {
                 Ok(leaders) => {
-                    for (partition, position) in self.positions.lock().iter_mut() {
+                    for (partition, position) in self.positions.lock().unpoisoned().iter_mut() {
                         let leader = leaders.get(*partition as usize).copied().unwrap_or(-1);
                         position.leader = self.config.only_from.unwrap_or(leader);
                     }
@@ -247,7 +247,7 @@ impl Shared {
                     }
                 }
                 Err(error) => {
-                    for position in self.positions.lock().values_mut() {
+                    for position in self.positions.lock().unpoisoned().values_mut() {
                         position.at_end &= position.leader != broker;
                     }
                     if !error.is_retriable() {
@@ -272,13 +272,14 @@ impl Shared {
         let at = self
             .positions
             .lock()
+            .unpoisoned()
             .get(&partition)
             .map(|position| position.offset);
         if at != Some(from_offset) {
             return Ok(());
         }
         queue.send(Ok(fetched)).await.map_err(|_| ())?;
-        if let Some(position) = self.positions.lock().get_mut(&partition) {
+        if let Some(position) = self.positions.lock().unpoisoned().get_mut(&partition) {
             position.offset = next;
             position.at_end = next >= end;
         }
@@ -288,7 +289,7 @@ impl Shared {
     /// Sends one Fetch. The flag is set when the broker no longer leads one of the partitions.
     async fn fetch(&self, broker: i32) -> Result<(Vec<Fetched>, bool), ClientError> {
         let wanted: BTreeMap<i32, i64> = {
-            let positions = self.positions.lock();
+            let positions = self.positions.lock().unpoisoned();
             let led = positions
                 .iter()
                 .filter(|(_, position)| position.leader == broker);
@@ -349,7 +350,11 @@ impl Shared {
                 Err(error) if error.is_retriable() => {
                     if error.code() == Some(KAFKA_STORAGE_ERROR) {
                         let begin = || self.cluster.waits().begin(error);
-                        self.unreadable.lock().entry(index).or_insert_with(begin);
+                        self.unreadable
+                            .lock()
+                            .unpoisoned()
+                            .entry(index)
+                            .or_insert_with(begin);
                     }
                     moved = true;
                     self.update_at_end(index, from_offset, i64::MAX);
@@ -365,7 +370,7 @@ impl Shared {
             let bytes = partition.records.unwrap_or_default();
             let size = bytes.len();
             if size > 0 || from_offset >= end {
-                self.unreadable.lock().remove(&index);
+                self.unreadable.lock().unpoisoned().remove(&index);
             }
             let mut batches = decode_batches(bytes, connection.address())?;
             let Some(last) = batches.last() else {
@@ -391,7 +396,7 @@ impl Shared {
 
     /// Updates `at_end` of a partition, unless its position has moved on from `offset`.
     fn update_at_end(&self, partition: i32, offset: i64, end: i64) {
-        if let Some(position) = self.positions.lock().get_mut(&partition)
+        if let Some(position) = self.positions.lock().unpoisoned().get_mut(&partition)
             && position.offset == offset
         {
             position.at_end = offset >= end;
@@ -413,7 +418,7 @@ impl Shared {
                 found.get(&partition).copied().ok_or(error)?
             }
         };
-        if let Some(position) = self.positions.lock().get_mut(&partition) {
+        if let Some(position) = self.positions.lock().unpoisoned().get_mut(&partition) {
             position.offset = earliest;
         }
         Ok(())

@@ -1,8 +1,8 @@
 //! A Kafka client for the command line, the benchmarks and mirrors.
 //!
 //! The client works with any Kafka broker, and negotiates versions with ApiVersions. Apart from
-//! TLS, it shares no code with drave's broker, so that a bug in one is not hidden by the same bug
-//! in the other.
+//! TLS and the handling of poisoned locks, it shares no code with drave's broker, so that a bug in
+//! one is not hidden by the same bug in the other.
 //!
 //! - [`Connection`] pipelines requests over one socket.
 //! - [`Security`] configures TLS and SASL.

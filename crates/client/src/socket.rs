@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -59,7 +59,7 @@ impl InFlight {
     }
 
     pub(super) fn fail(&self, error: ClientError) {
-        let mut waiting = self.requests.lock();
+        let mut waiting = self.requests.lock().unpoisoned();
         if let Ok(queue) = &mut *waiting {
             for (_, answer) in queue.drain(..) {
                 drop(answer.send(Err(error.clone())));
@@ -120,7 +120,7 @@ async fn write_requests(
 ) {
     while let Some(request) = queue.recv().await {
         if let Some(answer) = request.answer {
-            match &mut *waiting.requests.lock() {
+            match &mut *waiting.requests.lock().unpoisoned() {
                 Ok(waiting) => waiting.push_back((request.correlation_id, answer)),
                 Err(error) => drop(answer.send(Err(error.clone()))),
             }
@@ -176,6 +176,7 @@ async fn read_responses(mut socket: impl AsyncRead + Unpin, waiting: &InFlight, 
         let first = waiting
             .requests
             .lock()
+            .unpoisoned()
             .as_mut()
             .ok()
             .and_then(VecDeque::pop_front);
@@ -289,7 +290,9 @@ mod tests {
         for buffer in [1, 4096] {
             let (own, mut peer) = tokio::io::duplex(buffer);
             let own = Mutex::new(Some(own));
-            let security = Security::dialed(Arc::new(move |_| Ok(own.lock().take().unwrap())));
+            let security = Security::dialed(Arc::new(move |_| {
+                Ok(own.lock().unpoisoned().take().unwrap())
+            }));
             let connected = Connection::connect("a:1", "test", &security, Arc::default(), LINGER);
             assert!(connected.await.is_err());
             all_tasks_exit().await;

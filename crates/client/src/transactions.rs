@@ -10,9 +10,10 @@
 //! aborts its open transaction.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drave_primitives::Unpoisoned;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -22,7 +23,6 @@ use kafka_protocol::messages::{
     InitProducerIdRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
-use parking_lot::Mutex;
 
 use super::cluster::{Cluster, str_bytes, topic_name};
 use super::connection::Connection;
@@ -61,23 +61,23 @@ pub(super) struct ProducerEpoch {
 
 impl ProducerIdentity {
     fn current(&self) -> ProducerEpoch {
-        self.state.lock().current
+        self.state.lock().unpoisoned().current
     }
 
     /// Marks the transaction as begun, and returns the epoch for its records or offsets.
     pub(super) fn begin(&self) -> ProducerEpoch {
-        let mut state = self.state.lock();
+        let mut state = self.state.lock().unpoisoned();
         state.has_begun = true;
         state.current
     }
 
     fn has_begun(&self) -> bool {
-        self.state.lock().has_begun
+        self.state.lock().unpoisoned().has_begun
     }
 
     /// Ends the transaction. `next` is the epoch for the next transaction.
     fn end(&self, next: ProducerEpoch) {
-        *self.state.lock() = IdentityState {
+        *self.state.lock().unpoisoned() = IdentityState {
             current: next,
             has_begun: false,
         };
@@ -122,7 +122,7 @@ impl TransactionManager {
             current: current.await?,
             has_begun: false,
         };
-        let connection = coordinator.connection.lock().clone();
+        let connection = coordinator.connection.lock().unpoisoned().clone();
         let identity = ProducerIdentity {
             transactional_id: coordinator.transactional_id.clone(),
             is_protocol_2: connection.is_some_and(|it| it.transaction_version() >= 2),
@@ -309,7 +309,7 @@ impl Coordinator {
     ) -> Result<T, ClientError> {
         let check = &check;
         let attempt = || async move {
-            let known = self.connection.lock().take();
+            let known = self.connection.lock().unpoisoned().take();
             let connection = match known {
                 Some(connection) => connection,
                 None => {
@@ -320,7 +320,7 @@ impl Coordinator {
             let answer = connection.call_up_to(request, version_max, REQUEST_TIMEOUT);
             let answer = answer.await?;
             let done = check(answer)?;
-            *self.connection.lock() = Some(connection);
+            *self.connection.lock().unpoisoned() = Some(connection);
             Ok(done)
         };
         self.cluster.retry(within, attempt).await

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 use tokio::time::Instant;
 
 use super::error::ClientError;
@@ -69,7 +69,7 @@ pub(super) struct Wait {
 impl Waits {
     /// Begins a wait.
     pub(super) fn begin(self: &Arc<Self>, reason: impl Into<WaitReason>) -> Wait {
-        let mut table = self.0.lock();
+        let mut table = self.0.lock().unpoisoned();
         table.next += 1;
         let id = table.next;
         table.waits.insert(id, (Instant::now(), reason.into()));
@@ -79,7 +79,7 @@ impl Waits {
 
     /// Returns the reason of the oldest wait, if it has lasted for `at_least`.
     pub fn longest(&self, at_least: Duration) -> Option<WaitReason> {
-        let table = self.0.lock();
+        let table = self.0.lock().unpoisoned();
         let (since, reason) = table.waits.values().next()?;
         (since.elapsed() >= at_least).then(|| reason.clone())
     }
@@ -88,7 +88,7 @@ impl Waits {
 impl Wait {
     /// Replaces the reason.
     pub(super) fn because(&self, reason: impl Into<WaitReason>) {
-        if let Some((_, known)) = self.waits.0.lock().waits.get_mut(&self.id) {
+        if let Some((_, known)) = self.waits.0.lock().unpoisoned().waits.get_mut(&self.id) {
             *known = reason.into();
         }
     }
@@ -96,7 +96,7 @@ impl Wait {
 
 impl Drop for Wait {
     fn drop(&mut self) {
-        self.waits.0.lock().waits.remove(&self.id);
+        self.waits.0.lock().unpoisoned().waits.remove(&self.id);
     }
 }
 

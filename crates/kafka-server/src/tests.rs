@@ -4,12 +4,13 @@ mod certificates;
 mod listeners;
 mod secured;
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{BufMut, BytesMut};
 use drave_auth::login::{Proof, Rule, Step};
+use drave_storage::Unpoisoned;
 use kafka_protocol::messages::ApiKey;
-use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -34,7 +35,7 @@ impl Dispatch for Arc<Echo> {
     fn dispatch(&self, connection: &Arc<Connection>, mut request: Request) -> Dispatched {
         self.dispatched.fetch_add(1, Ordering::SeqCst);
         let correlation_id = request.header.correlation_id;
-        self.order.lock().push(correlation_id);
+        self.order.lock().unpoisoned().push(correlation_id);
         if let Some(user) = request.body.strip_prefix(b"log in") {
             let user = String::from_utf8(user.trim_ascii().to_vec()).unwrap();
             connection.login.put(Step::Proven(Proof::of(user)), None);
@@ -65,7 +66,7 @@ impl Dispatch for Arc<Echo> {
     }
 
     fn completed(&self, request: &CompletedRequest) {
-        self.completed.lock().push(*request);
+        self.completed.lock().unpoisoned().push(*request);
     }
 }
 
@@ -171,14 +172,14 @@ async fn size_and_duration_of_a_request_are_reported_when_it_is_complete() {
     until(|| echo.dispatched.load(Ordering::SeqCst) == 1).await;
     assert_eq!(budget.in_use(), produce.len() - 4);
     tokio::time::sleep(Duration::from_millis(20)).await;
-    assert!(echo.completed.lock().is_empty());
+    assert!(echo.completed.lock().unpoisoned().is_empty());
     echo.gate.add_permits(1);
     assert_eq!(reply(&mut client).await, (1, b"records".to_vec()));
     client.write_all(&close).await.unwrap();
     assert!(is_closed(&mut client).await);
     until(|| budget.in_use() == 0).await;
 
-    let completed = echo.completed.lock().clone();
+    let completed = echo.completed.lock().unpoisoned().clone();
     let sizes: Vec<_> = (completed.iter())
         .map(|request| {
             (
@@ -221,7 +222,7 @@ async fn produce_requests_overlap_and_their_responses_are_in_order() {
     for id in 0..7 {
         assert_eq!(reply(&mut client).await.0, id);
     }
-    assert_eq!(*echo.order.lock(), [0, 1, 2, 3, 4, 5, 6]);
+    assert_eq!(*echo.order.lock().unpoisoned(), [0, 1, 2, 3, 4, 5, 6]);
 }
 
 #[tokio::test]

@@ -2,12 +2,11 @@
 
 use std::io::{self, Write};
 use std::process::Command;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use drave_client::{ClientError, Cluster as Brokers};
-use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::runtime;
 use tokio::sync::watch;
@@ -91,7 +90,7 @@ impl Gathering {
             self.kind,
             storm.members.load(Ordering::Relaxed),
             self.lasts,
-            storm.claims.lock().count,
+            storm.claims.lock().expect("no panic").count,
             more_bytes >> 20,
         ));
         assert!(settled <= SETTLED_MAX, "settled after {settled:?}");
@@ -128,9 +127,13 @@ impl Gathering {
             if let Some(ended) = places.try_join_next() {
                 panic!("a member ended: {ended:?}");
             }
-            let are_balanced = storm.claims.lock().are_balanced(self.members, PARTITIONS);
+            let are_balanced = storm
+                .claims
+                .lock()
+                .expect("no panic")
+                .are_balanced(self.members, PARTITIONS);
             if are_balanced && block_in_place(|| describe(cluster)) == settled {
-                return storm.claims.lock().changed_at.elapsed();
+                return storm.claims.lock().expect("no panic").changed_at.elapsed();
             }
             assert!(storm.ends_at.elapsed() < GIVE_UP, "never settled");
             tokio::time::sleep(Duration::from_millis(20)).await;

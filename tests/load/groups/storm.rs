@@ -1,10 +1,10 @@
 //! Members that join and leave at random, until the membership becomes stable.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use drave_client::{ClientError, Cluster, HEARTBEAT_INTERVAL, MemberState};
-use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
@@ -44,7 +44,10 @@ impl Storm {
             let Ok(mut member) = self.member().await else {
                 continue; // no broker responds
             };
-            self.claims.lock().note_change(Duration::ZERO);
+            self.claims
+                .lock()
+                .expect("no panic")
+                .note_change(Duration::ZERO);
             if leaves_at >= self.ends_at {
                 let mut is_over = self.is_over.clone();
                 tokio::select! {
@@ -57,7 +60,10 @@ impl Storm {
                 lived?;
             }
             if id.is_multiple_of(self.kind.vanishes_one_in()) {
-                self.claims.lock().note_change(self.session_timeout);
+                self.claims
+                    .lock()
+                    .expect("no panic")
+                    .note_change(self.session_timeout);
             } else {
                 self.leave(member, id).await?;
             }
@@ -65,7 +71,7 @@ impl Storm {
     }
 
     async fn leave(&self, member: AnyMember, id: u64) -> Result<(), ClientError> {
-        self.claims.lock().release(id);
+        self.claims.lock().expect("no panic").release(id);
         let left = member.leave().await;
         let removed_after = match &left {
             Ok(()) => Duration::ZERO,
@@ -73,7 +79,10 @@ impl Storm {
             Err(error) if error.is_retriable() => self.session_timeout,
             Err(_) => return left,
         };
-        self.claims.lock().note_change(removed_after);
+        self.claims
+            .lock()
+            .expect("no panic")
+            .note_change(removed_after);
         Ok(())
     }
 
@@ -98,10 +107,13 @@ impl Storm {
                 if member.heartbeat().await? == MemberState::Rebalancing {
                     break;
                 }
-                self.claims.lock().confirm(id, &partitions, sent);
+                self.claims
+                    .lock()
+                    .expect("no panic")
+                    .confirm(id, &partitions, sent);
                 sleep(HEARTBEAT_INTERVAL).await;
             }
-            self.claims.lock().release(id);
+            self.claims.lock().expect("no panic").release(id);
         }
     }
 }

@@ -3,14 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_client::{
     BatchReport, Cluster, Consumer, ConsumerConfig, Producer, ProducerConfig, records,
 };
-use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{interval, timeout};
@@ -98,7 +97,7 @@ impl Traffic {
         let producers = (0..PRODUCERS).map(|share| {
             let (stops, reported) = (stops.clone(), reported.clone());
             let cluster = Cluster::new(bootstrap, "load");
-            let report = move |batch| reported.lock().take(batch);
+            let report = move |batch| reported.lock().expect("no panic").take(batch);
             let topic = topic.to_owned();
             runtime.spawn(async move {
                 let config = ProducerConfig::default();
@@ -118,7 +117,7 @@ impl Traffic {
 
     /// Returns the latencies since the last call.
     pub(crate) fn latencies(&self) -> Latencies {
-        let mut latencies = std::mem::take(&mut self.reported.lock().latencies);
+        let mut latencies = std::mem::take(&mut self.reported.lock().expect("no panic").latencies);
         assert!(!latencies.is_empty(), "nothing is acknowledged any more");
         latencies.sort_unstable();
         Latencies(latencies)
@@ -135,7 +134,7 @@ impl Traffic {
                 *retries.entry(error).or_default() += count;
             }
         }
-        let failures = &self.reported.lock().failures;
+        let failures = &self.reported.lock().expect("no panic").failures;
         assert!(failures.is_empty(), "{failures:#?}");
         Written {
             runtime: self.runtime,

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Weak};
+use std::ops::{Deref, DerefMut};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
@@ -30,7 +31,6 @@ use kafka_protocol::messages::{
     ResponseHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
-use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{code, text, topic_name};
@@ -167,29 +167,46 @@ impl Mock {
 
     /// Makes another broker the leader of all topics.
     pub(super) fn advertise(&self, leader: &Mock) {
-        self.state.lock().advertised = Some(leader.address);
+        self.state.lock().expect("no panic").advertised = Some(leader.address);
     }
 
     /// Reports that the client has no permission on the cluster.
     pub(super) fn deny_cluster(&self) {
-        self.state.lock().denies_cluster = true;
+        self.state.lock().expect("no panic").denies_cluster = true;
     }
 
     /// Locks a topic, and creates it if necessary.
-    pub(super) fn log(&self, topic: &str) -> MappedMutexGuard<'_, Log> {
-        MutexGuard::map(self.state.lock(), |it| {
-            it.logs.entry(topic.to_owned()).or_default()
-        })
+    pub(super) fn log(&self, topic: &str) -> LogGuard<'_> {
+        let mut state = self.state.lock().expect("no panic");
+        state.logs.entry(topic.to_owned()).or_default();
+        LogGuard(state, topic.to_owned())
     }
 
     /// Sets the throttle time. As in Kafka, a throttled Fetch response has no partitions.
     pub(super) fn throttle(&self, time: Duration) {
-        self.state.lock().throttle = time;
+        self.state.lock().expect("no panic").throttle = time;
     }
 
     /// The arrival times of throttled requests.
     pub(super) fn throttled_at(&self) -> Vec<Instant> {
-        self.state.lock().throttled_at.clone()
+        self.state.lock().expect("no panic").throttled_at.clone()
+    }
+}
+
+/// The locked state of a mock, and the topic whose log it dereferences to.
+pub(super) struct LogGuard<'a>(MutexGuard<'a, State>, String);
+
+impl Deref for LogGuard<'_> {
+    type Target = Log;
+
+    fn deref(&self) -> &Log {
+        &self.0.logs[&self.1]
+    }
+}
+
+impl DerefMut for LogGuard<'_> {
+    fn deref_mut(&mut self) -> &mut Log {
+        self.0.logs.get_mut(&self.1).expect("created by `log`")
     }
 }
 
@@ -211,6 +228,7 @@ fn serve(mut stream: TcpStream, state: &Weak<Mutex<State>>) -> io::Result<()> {
         let state = state.upgrade().ok_or(io::ErrorKind::NotConnected)?;
         let response = state
             .lock()
+            .expect("no panic")
             .respond(request.into(), stream.local_addr()?)
             .unwrap();
         stream.write_all(&(response.len() as u32).to_be_bytes())?;

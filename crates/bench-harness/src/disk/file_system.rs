@@ -11,8 +11,8 @@ use super::rate::Device;
 use super::space::Space;
 use super::tree::{Folder, NodeKind, ROOT, Tree, make_hidden, remove_hidden};
 use super::{Loss, Options};
+use drave_primitives::Unpoisoned;
 use fuser::{FileAttr, FileType, INodeNo};
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use rand::rngs::StdRng;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
@@ -21,8 +21,8 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -91,18 +91,18 @@ impl FileSystem {
 
     /// Returns a guard that delays a power cut. Fails while the power is off.
     fn power(&self) -> io::Result<RwLockReadGuard<'_, bool>> {
-        let on = self.on.read();
+        let on = self.on.read().unpoisoned();
         if *on { Ok(on) } else { Err(Errno::IO.into()) }
     }
 
     /// Turns the power off and reverts everything that is not durable.
     pub(super) fn cut(&self, chance: &mut StdRng) -> io::Result<Loss> {
-        let mut on = self.on.write();
+        let mut on = self.on.write().unpoisoned();
         if !*on {
             return Err(io::Error::other("the disk is already powered off"));
         }
         *on = false;
-        let mut tree = self.tree.lock();
+        let mut tree = self.tree.lock().unpoisoned();
         let mut files: Vec<(PathBuf, Arc<FileNode>)> = Vec::new();
         for (id, node) in &tree.nodes {
             if let NodeKind::File(file) = &node.kind
@@ -135,13 +135,13 @@ impl FileSystem {
 
     /// Turns the power off without a power cut: everything written stays.
     pub(super) fn end(&self) -> io::Result<()> {
-        *self.on.write() = false;
+        *self.on.write().unpoisoned() = false;
         remove_hidden(&self.root)
     }
 
     /// Whether the power is on.
     pub(super) fn is_on(&self) -> bool {
-        *self.on.read()
+        *self.on.read().unpoisoned()
     }
 
     /// Number of bytes that a power cut would revert.
@@ -150,7 +150,7 @@ impl FileSystem {
             return 0;
         };
         let files: Vec<Arc<FileNode>> = {
-            let tree = self.tree.lock();
+            let tree = self.tree.lock().unpoisoned();
             let named = tree.nodes.values().filter(|node| !node.names.is_empty());
             named
                 .filter_map(|node| match &node.kind {
@@ -165,7 +165,7 @@ impl FileSystem {
 
     pub(super) fn lookup(&self, folder: u64, name: &OsStr) -> io::Result<FileAttr> {
         let _power = self.power()?;
-        let id = self.tree.lock().child(folder, name)?;
+        let id = self.tree.lock().unpoisoned().child(folder, name)?;
         self.attr(id)
     }
 
@@ -176,7 +176,7 @@ impl FileSystem {
 
     fn attr(&self, id: u64) -> io::Result<FileAttr> {
         let (meta, nlink, file) = {
-            let tree = self.tree.lock();
+            let tree = self.tree.lock().unpoisoned();
             let node = tree.node(id)?;
             let meta = fs::symlink_metadata(tree.path(id))?;
             match &node.kind {
@@ -209,7 +209,7 @@ impl FileSystem {
         let _power = self.power()?;
         if let Some(size) = change.size {
             let (file, backing) = {
-                let tree = self.tree.lock();
+                let tree = self.tree.lock().unpoisoned();
                 let file = tree.file(id)?;
                 let backing = file.backing(&tree.path(id))?;
                 (file, backing)
@@ -217,7 +217,7 @@ impl FileSystem {
             file.with(|content| content.truncate(&backing, size, &self.shared))?;
         }
         {
-            let tree = self.tree.lock();
+            let tree = self.tree.lock().unpoisoned();
             tree.node(id)?;
             set_attributes(&tree.path(id), change)?;
         }
@@ -238,7 +238,7 @@ impl FileSystem {
 
     pub(super) fn readlink(&self, id: u64) -> io::Result<PathBuf> {
         let _power = self.power()?;
-        let tree = self.tree.lock();
+        let tree = self.tree.lock().unpoisoned();
         tree.node(id)?;
         fs::read_link(tree.path(id))
     }
@@ -267,24 +267,28 @@ impl FileSystem {
         make: impl FnOnce(&Path) -> io::Result<()>,
     ) -> io::Result<FileAttr> {
         let _power = self.power()?;
-        let id = self.tree.lock().make(folder, name, kind, make)?;
+        let id = self
+            .tree
+            .lock()
+            .unpoisoned()
+            .make(folder, name, kind, make)?;
         self.attr(id)
     }
 
     pub(super) fn link(&self, id: u64, folder: u64, name: &OsStr) -> io::Result<FileAttr> {
         let _power = self.power()?;
-        self.tree.lock().link(id, folder, name)?;
+        self.tree.lock().unpoisoned().link(id, folder, name)?;
         self.attr(id)
     }
 
     pub(super) fn unlink(&self, folder: u64, name: &OsStr) -> io::Result<()> {
         let _power = self.power()?;
-        self.tree.lock().unlink(folder, name, false)
+        self.tree.lock().unpoisoned().unlink(folder, name, false)
     }
 
     pub(super) fn rmdir(&self, folder: u64, name: &OsStr) -> io::Result<()> {
         let _power = self.power()?;
-        self.tree.lock().unlink(folder, name, true)
+        self.tree.lock().unpoisoned().unlink(folder, name, true)
     }
 
     pub(super) fn rename(
@@ -294,22 +298,22 @@ impl FileSystem {
         replace: bool,
     ) -> io::Result<()> {
         let _power = self.power()?;
-        self.tree.lock().rename(from, to, replace)
+        self.tree.lock().unpoisoned().rename(from, to, replace)
     }
 
     pub(super) fn open(&self, id: u64) -> io::Result<()> {
         let _power = self.power()?;
-        self.tree.lock().opened(id)
+        self.tree.lock().unpoisoned().opened(id)
     }
 
     pub(super) fn close(&self, id: u64) -> io::Result<()> {
         let _power = self.power()?;
-        self.tree.lock().closed(id)
+        self.tree.lock().unpoisoned().closed(id)
     }
 
     pub(super) fn read(&self, id: u64, offset: u64, size: u32) -> io::Result<Vec<u8>> {
         let _power = self.power()?;
-        let file = self.tree.lock().file(id)?;
+        let file = self.tree.lock().unpoisoned().file(id)?;
         let mut bytes = vec![0; size as usize];
         let read = read_to_end(&*file.open_file()?, &mut bytes, offset)?;
         bytes.truncate(read);
@@ -318,12 +322,12 @@ impl FileSystem {
 
     pub(super) fn write(&self, id: u64, offset: u64, data: &[u8]) -> io::Result<u32> {
         let _power = self.power()?;
-        let file = self.tree.lock().file(id)?;
+        let file = self.tree.lock().unpoisoned().file(id)?;
         let backing = file.open_file()?;
         let written = file.with(|content| content.write(&backing, offset, data, &self.shared))?;
         let counter = &self.control.bytes_written;
         counter.fetch_add(written as u64, Ordering::Relaxed);
-        let wait = (self.control.device.lock()).written(Instant::now(), written);
+        let wait = (self.control.device.lock().unpoisoned()).written(Instant::now(), written);
         if !wait.is_zero() {
             thread::sleep(wait);
         }
@@ -338,7 +342,7 @@ impl FileSystem {
         length: u64,
     ) -> io::Result<()> {
         let _power = self.power()?;
-        let file = self.tree.lock().file(id)?;
+        let file = self.tree.lock().unpoisoned().file(id)?;
         let backing = file.open_file()?;
         if mode.contains(FallocateFlags::PUNCH_HOLE)
             && self.control.refuse_holes.load(Ordering::Relaxed)
@@ -351,13 +355,13 @@ impl FileSystem {
     /// Finds the next data or hole of a file.
     pub(super) fn seek(&self, id: u64, offset: u64, finds_data: bool) -> io::Result<u64> {
         let _power = self.power()?;
-        let file = self.tree.lock().file(id)?;
+        let file = self.tree.lock().unpoisoned().file(id)?;
         file.with(|content| content.seek(offset, finds_data))
     }
 
     pub(super) fn sync(&self, id: u64) -> io::Result<()> {
         let _power = self.power()?;
-        let file = self.tree.lock().file(id)?;
+        let file = self.tree.lock().unpoisoned().file(id)?;
         let backing = file.open_file()?;
         if self.syncs_fail() {
             file.with(|content| content.fail_sync(&backing, &self.shared.images))?;
@@ -373,7 +377,7 @@ impl FileSystem {
         if self.syncs_fail() {
             return Err(Errno::IO.into());
         }
-        self.tree.lock().sync_folder(id)?;
+        self.tree.lock().unpoisoned().sync_folder(id)?;
         self.control.syncs.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
@@ -381,7 +385,7 @@ impl FileSystem {
     /// Open files, as paths relative to the root directory.
     pub(super) fn in_use(&self) -> io::Result<Vec<PathBuf>> {
         let _power = self.power()?;
-        let tree = self.tree.lock();
+        let tree = self.tree.lock().unpoisoned();
         let open = |id: &u64| tree.nodes[id].is_open() && !tree.nodes[id].names.is_empty();
         let paths = tree.nodes.keys().filter(|id| open(id));
         let paths = paths.map(|id| tree.path(*id));
@@ -393,7 +397,7 @@ impl FileSystem {
     /// Makes everything durable.
     pub(super) fn sync_all(&self) -> io::Result<()> {
         let _power = self.power()?;
-        let mut tree = self.tree.lock();
+        let mut tree = self.tree.lock().unpoisoned();
         let mut folders = Vec::new();
         for (id, node) in &tree.nodes {
             match &node.kind {
@@ -418,7 +422,7 @@ impl FileSystem {
     /// Lists a directory.
     pub(super) fn entries(&self, id: u64) -> io::Result<Vec<Entry>> {
         let _power = self.power()?;
-        let tree = self.tree.lock();
+        let tree = self.tree.lock().unpoisoned();
         let above = tree
             .node(id)?
             .names

@@ -2,12 +2,12 @@
 
 use super::content::{Content, Shared};
 use super::space::Space;
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 use rustix::io::Errno;
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// A file, independent of its names.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl FileNode {
 
     /// Opens the backing file and keeps it open.
     pub(super) fn open_backing(&self, path: &Path) -> io::Result<()> {
-        let mut held = self.open.lock();
+        let mut held = self.open.lock().unpoisoned();
         if held.is_none() {
             *held = Some(open(path)?);
         }
@@ -51,17 +51,17 @@ impl FileNode {
 
     /// Closes the backing file.
     pub(super) fn close_backing(&self) {
-        *self.open.lock() = None;
+        *self.open.lock().unpoisoned() = None;
     }
 
     /// Returns the backing file of an open file. Fails if the file is not open.
     pub(super) fn open_file(&self) -> io::Result<Arc<File>> {
-        Ok(self.open.lock().clone().ok_or(Errno::BADF)?)
+        Ok(self.open.lock().unpoisoned().clone().ok_or(Errno::BADF)?)
     }
 
     /// Returns the backing file, which is opened temporarily if the file is not open.
     pub(super) fn backing(&self, path: &Path) -> io::Result<Arc<File>> {
-        match self.open.lock().clone() {
+        match self.open.lock().unpoisoned().clone() {
             Some(file) => Ok(file),
             None => open(path),
         }
@@ -69,12 +69,12 @@ impl FileNode {
 
     /// Locks the content for `work`.
     pub(super) fn with<T>(&self, work: impl FnOnce(&mut Content) -> T) -> T {
-        work(&mut self.content.lock())
+        work(&mut self.content.lock().unpoisoned())
     }
 
     /// Drops the saved pages of a deleted file and frees its space.
     pub(super) fn remove(&self, shared: &Shared) {
-        let mut content = self.content.lock();
+        let mut content = self.content.lock().unpoisoned();
         content.forget(&shared.images);
         content.free_all(&shared.space);
     }

@@ -4,21 +4,21 @@
 
 use super::file_system::{Change, Creation, Entry, FileSystem};
 use super::images::PAGE_BYTES;
+use drave_primitives::Unpoisoned;
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo,
     InitFlags, KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
     ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite,
     Request, TimeOrNow, WriteFlags,
 };
-use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 use tracing::warn;
@@ -64,7 +64,8 @@ impl FuseHandler {
         sync: impl FnOnce(&FileSystem) -> io::Result<()> + Send + 'static,
     ) {
         let control = &self.file_system.control;
-        let delay = *control.sync_delay.lock() + control.device.lock().synced(Instant::now());
+        let delay = *control.sync_delay.lock().unpoisoned()
+            + control.device.lock().unpoisoned().synced(Instant::now());
         let file_system = Arc::clone(&self.file_system);
         let request = move || reply_empty(reply, sync(&file_system));
         if delay.is_zero() {
@@ -357,7 +358,10 @@ impl Filesystem for FuseHandler {
         match self.file_system.entries(ino.0) {
             Ok(entries) => {
                 let handle = self.last_listing.fetch_add(1, Ordering::Relaxed);
-                self.listings.lock().insert(handle, Arc::new(entries));
+                self.listings
+                    .lock()
+                    .unpoisoned()
+                    .insert(handle, Arc::new(entries));
                 reply.opened(FileHandle(handle), FopenFlags::empty());
             }
             Err(error) => reply.error(error.into()),
@@ -376,12 +380,12 @@ impl Filesystem for FuseHandler {
             match self.file_system.entries(ino.0) {
                 Ok(entries) => {
                     let entries = Arc::new(entries);
-                    self.listings.lock().insert(handle.0, entries);
+                    self.listings.lock().unpoisoned().insert(handle.0, entries);
                 }
                 Err(error) => return reply.error(error.into()),
             }
         }
-        let Some(entries) = self.listings.lock().get(&handle.0).cloned() else {
+        let Some(entries) = self.listings.lock().unpoisoned().get(&handle.0).cloned() else {
             return reply.error(Errno::EBADF);
         };
         for ((id, kind, name), next) in entries.iter().zip(1..).skip(offset as usize) {
@@ -400,7 +404,7 @@ impl Filesystem for FuseHandler {
         _: OpenFlags,
         reply: ReplyEmpty,
     ) {
-        self.listings.lock().remove(&handle.0);
+        self.listings.lock().unpoisoned().remove(&handle.0);
         reply.ok();
     }
 

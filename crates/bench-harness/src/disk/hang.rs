@@ -2,8 +2,9 @@
 //! keeps serving other requests.
 
 use std::fmt;
+use std::sync::Mutex;
 
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 
 type Request = Box<dyn FnOnce() + Send>;
 
@@ -13,22 +14,22 @@ pub(super) struct Hang(Mutex<Option<Vec<Request>>>);
 
 impl Hang {
     pub(super) fn begin(&self) {
-        self.0.lock().get_or_insert_default();
+        self.0.lock().unpoisoned().get_or_insert_default();
     }
 
     /// Executes the held requests.
     pub(super) fn end(&self) {
-        let held = self.0.lock().take();
+        let held = self.0.lock().unpoisoned().take();
         held.into_iter().flatten().for_each(|request| request());
     }
 
     pub(super) fn is_active(&self) -> bool {
-        self.0.lock().is_some()
+        self.0.lock().unpoisoned().is_some()
     }
 
     /// Executes a request now, or when the hang ends.
     pub(super) fn submit(&self, request: impl FnOnce() + Send + 'static) {
-        if let Some(held) = &mut *self.0.lock() {
+        if let Some(held) = &mut *self.0.lock().unpoisoned() {
             return held.push(Box::new(request));
         }
         request();

@@ -1,11 +1,12 @@
 //! Stores the old content of changed pages in an unlinked temporary file, so that memory holds
 //! only a map entry for each page. Syncs free the space.
 
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Mutex;
 
 /// Size of a page, the unit in which changes are saved and reverted.
 pub(super) const PAGE_BYTES: u64 = 4096;
@@ -57,7 +58,7 @@ impl Images {
             return Ok(SavedPage::Zeros);
         }
         let slot = {
-            let mut slots = self.slots.lock();
+            let mut slots = self.slots.lock().unpoisoned();
             slots.free.pop().unwrap_or_else(|| {
                 slots.used_to += 1;
                 slots.used_to - 1
@@ -84,7 +85,7 @@ impl Images {
         let SavedPage::Slot(slot) = before else {
             return;
         };
-        let mut slots = self.slots.lock();
+        let mut slots = self.slots.lock().unpoisoned();
         slots.free.push(slot);
         let idle = slots.free.len() as u64 == slots.used_to;
         // If truncation fails, the free slots are reused instead.

@@ -6,8 +6,8 @@
 use super::file_system::{Control, FileSystem};
 use super::fuse::FuseHandler;
 use super::{Loss, Options, Rate, Stats};
+use drave_primitives::Unpoisoned;
 use fuser::{BackgroundSession, Config, Session, SessionACL};
-use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rustix::io::Errno;
@@ -18,8 +18,8 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 use tracing::warn;
@@ -98,7 +98,7 @@ impl Disk {
     /// # Errors
     /// When the power is already off, and on errors of the backing directory.
     pub fn power_cut(&self) -> io::Result<Loss> {
-        let mut running = self.running.lock();
+        let mut running = self.running.lock().unpoisoned();
         let Running {
             file_system,
             chance,
@@ -113,7 +113,7 @@ impl Disk {
     /// # Errors
     /// When the power is already on, and when the disk can't be mounted.
     pub fn power_on(&self) -> io::Result<()> {
-        let mut running = self.running.lock();
+        let mut running = self.running.lock().unpoisoned();
         if running.file_system.is_on() {
             return Err(io::Error::other("the disk is already powered on"));
         }
@@ -140,7 +140,7 @@ impl Disk {
     ///
     /// Fails if the power is off, if syncs are set to fail, and on errors of the backing directory.
     pub fn sync_all(&self) -> io::Result<()> {
-        let running = self.running.lock();
+        let running = self.running.lock().unpoisoned();
         // Data written through shared mappings is still in the kernel, and syncfs(2) does not
         // wait for it on FUSE file systems.
         for path in running.file_system.in_use()? {
@@ -156,13 +156,13 @@ impl Disk {
     /// Delays every sync by this time. The default is zero, as on a disk with a battery-backed
     /// cache.
     pub fn set_sync_delay(&self, delay: Duration) {
-        *self.control.sync_delay.lock() = delay;
+        *self.control.sync_delay.lock().unpoisoned() = delay;
     }
 
     /// Limits the disk's throughput and IOPS, so that syncs wait for earlier writes. `None` removes
     /// the limits.
     pub fn set_rate(&self, rate: Option<Rate>) {
-        self.control.device.lock().rate = rate;
+        self.control.device.lock().unpoisoned().rate = rate;
     }
 
     /// Blocks all writes and syncs, or completes the blocked ones. Reads and directory operations
@@ -198,7 +198,12 @@ impl Disk {
         Stats {
             syncs: self.control.syncs.load(Ordering::Relaxed),
             bytes_written: self.control.bytes_written.load(Ordering::Relaxed),
-            bytes_not_durable: self.running.lock().file_system.bytes_not_durable(),
+            bytes_not_durable: self
+                .running
+                .lock()
+                .unpoisoned()
+                .file_system
+                .bytes_not_durable(),
         }
     }
 
@@ -211,7 +216,7 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         self.set_hung(false);
-        let running = self.running.get_mut();
+        let running = self.running.get_mut().unpoisoned();
         if let Some(session) = running.session.take() {
             // A plain unmount first writes back data from shared mappings.
             let unmounted = unmount(&self.at, UnmountFlags::empty())

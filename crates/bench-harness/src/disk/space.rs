@@ -2,10 +2,11 @@
 
 use super::extents::Extents;
 use super::images::PAGE_BYTES;
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 use std::collections::HashMap;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
+use std::sync::Mutex;
 
 /// The space accounting that all files of a disk share.
 #[derive(Debug, Default)]
@@ -44,12 +45,12 @@ impl Usage {
 impl Space {
     /// Sets the capacity; `None`: unlimited.
     pub(super) fn set_capacity(&self, bytes: Option<u64>) {
-        self.usage.lock().capacity = bytes.map(|bytes| bytes / PAGE_BYTES);
+        self.usage.lock().unpoisoned().capacity = bytes.map(|bytes| bytes / PAGE_BYTES);
     }
 
     /// Allocates up to `wanted` pages. Returns how many were free.
     pub(super) fn allocate(&self, wanted: u64) -> u64 {
-        let mut usage = self.usage.lock();
+        let mut usage = self.usage.lock().unpoisoned();
         let granted = wanted.min(usage.available());
         usage.used += granted;
         if usage.available() < usage.uncommitted {
@@ -61,12 +62,12 @@ impl Space {
 
     /// Allocates pages for existing files, even beyond the capacity.
     pub(super) fn allocate_existing(&self, pages: u64) {
-        self.usage.lock().used += pages;
+        self.usage.lock().unpoisoned().used += pages;
     }
 
     /// Frees pages.
     pub(super) fn free(&self, pages: u64) {
-        let mut usage = self.usage.lock();
+        let mut usage = self.usage.lock().unpoisoned();
         usage.used = usage
             .used
             .checked_sub(pages)
@@ -75,7 +76,7 @@ impl Space {
 
     /// Frees the pages of a hole that is not durable yet. Returns [`Space::commits`].
     pub(super) fn free_uncommitted(&self, pages: u64) -> u64 {
-        let mut usage = self.usage.lock();
+        let mut usage = self.usage.lock().unpoisoned();
         usage.used = (usage.used.checked_sub(pages)).expect("pages are released only once");
         usage.uncommitted += pages;
         usage.commits
@@ -84,7 +85,7 @@ impl Space {
     /// Records that a sync made holes durable, which were punched when [`Space::commits`] was
     /// `punched_in`.
     pub(super) fn commit(&self, pages: u64, punched_in: u64) {
-        let mut usage = self.usage.lock();
+        let mut usage = self.usage.lock().unpoisoned();
         if usage.commits == punched_in {
             usage.uncommitted -= pages;
         }
@@ -92,28 +93,28 @@ impl Space {
 
     /// How often all holes became durable because their space was needed.
     pub(super) fn commits(&self) -> u64 {
-        self.usage.lock().commits
+        self.usage.lock().unpoisoned().commits
     }
 
     /// Saves the pages that a power cut leaves of a backing file.
     pub(super) fn save(&self, file: &Metadata, pages: Extents) {
-        self.saved.lock().insert(version(file), pages);
+        self.saved.lock().unpoisoned().insert(version(file), pages);
     }
 
     /// Returns the saved pages of a backing file, unless it has changed since the power cut.
     pub(super) fn take_saved(&self, file: &Metadata) -> Option<Extents> {
-        self.saved.lock().remove(&version(file))
+        self.saved.lock().unpoisoned().remove(&version(file))
     }
 
     /// Resets the used space before the disk is loaded again.
     pub(super) fn clear(&self) {
-        let mut usage = self.usage.lock();
+        let mut usage = self.usage.lock().unpoisoned();
         (usage.used, usage.uncommitted) = (0, 0);
     }
 
     /// Capacity and free pages; `None` without a capacity.
     pub(super) fn limit(&self) -> Option<(u64, u64)> {
-        let usage = *self.usage.lock();
+        let usage = *self.usage.lock().unpoisoned();
         Some((usage.capacity?, usage.available()))
     }
 }

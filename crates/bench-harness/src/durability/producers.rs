@@ -1,13 +1,13 @@
 //! Producers that record the result of every record.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::history::{Key, Outcome, ProducerKind, Transaction, Transforms, Write};
 use crate::record::{self, RecordId};
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
@@ -121,7 +121,7 @@ impl ProducerHistory {
         error: &str,
         now_us: u64,
     ) {
-        let mut recorded = recorded.lock();
+        let mut recorded = recorded.lock().unpoisoned();
         recorded.fail_pending(error, now_us);
         self.kinds.push(kind);
         self.writes.append(&mut recorded.writes);
@@ -212,7 +212,7 @@ async fn run_producer(
         _ = stop.changed() => return "stopped".to_owned(),
     };
     let ended = write(task, kind, recorded, &producer, stop).await;
-    recorded.lock().repeated = producer.retries();
+    recorded.lock().unpoisoned().repeated = producer.retries();
     match ended {
         Ok(()) => "stopped".to_owned(),
         Err(error) => error,
@@ -308,7 +308,7 @@ pub(super) fn send_record(
     let deletes = key.is_some_and(|key| key.deletion() == id);
     let value = (!deletes).then(|| record::encode(id, task.value_bytes));
     {
-        let mut recorded = recorded.lock();
+        let mut recorded = recorded.lock().unpoisoned();
         let position = recorded.writes.len();
         recorded.sent[index].push(position);
         recorded.writes.push(Write {
@@ -325,7 +325,7 @@ pub(super) fn send_record(
     let key = key.map(Key::encode);
     let sent = producer.try_send(index, key.as_ref().map(|key| &key[..]), value.as_deref());
     if !matches!(sent, Ok(true)) {
-        let mut recorded = recorded.lock();
+        let mut recorded = recorded.lock().unpoisoned();
         recorded.sent[index].pop();
         recorded.writes.pop();
     }
@@ -344,7 +344,7 @@ pub(super) fn reporter(
         if report.outcome.is_ok() {
             counters.count(partition, records, now_us);
         }
-        let mut recorded = recorded.lock();
+        let mut recorded = recorded.lock().unpoisoned();
         for n in 0..records {
             let position = recorded.sent[partition][report.first as usize + n];
             // A producer that was dropped may still report, after its writes were taken.

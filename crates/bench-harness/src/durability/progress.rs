@@ -1,11 +1,11 @@
 //! Progress display of the durability benchmark.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drave_primitives::Unpoisoned;
 use indicatif::{ProgressBar, ProgressStyle};
-use parking_lot::Mutex;
 
 use super::producers::Counters;
 
@@ -45,7 +45,7 @@ impl Progress {
             let mut before = 0;
             loop {
                 tokio::time::sleep(TICK).await;
-                bar.set_message(now.lock().line(&mut before));
+                bar.set_message(now.lock().unpoisoned().line(&mut before));
                 bar.tick();
             }
         })
@@ -53,7 +53,7 @@ impl Progress {
 
     /// Begins a scenario.
     pub(super) fn scenario(&self, name: &str, counters: &Arc<Counters>) {
-        *self.now.lock() = Now {
+        *self.now.lock().unpoisoned() = Now {
             scenario: name.to_owned(),
             fault: String::new(),
             counters: Some(counters.clone()),
@@ -62,7 +62,7 @@ impl Progress {
 
     /// Shows the current fault; an empty name means none.
     pub(super) fn fault(&self, name: &str) {
-        self.now.lock().fault = name.to_owned();
+        self.now.lock().unpoisoned().fault = name.to_owned();
     }
 
     /// Ends a scenario and prints its result.

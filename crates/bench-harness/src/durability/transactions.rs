@@ -4,13 +4,13 @@
 //! After an error, the producer initialises its transactional id again. The cluster then aborts the
 //! open transaction, or completes it if the commit request had arrived.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::history::{Ending, ProducerKind, Transaction};
 use crate::record::RecordId;
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -116,7 +116,7 @@ async fn run_producer(
         .await
         .map_err(|error| error.to_string())?;
     let ended = write(task, kind, recorded, manager, &producer, transactions, stop).await;
-    recorded.lock().repeated = producer.retries();
+    recorded.lock().unpoisoned().repeated = producer.retries();
     ended
 }
 

@@ -1,12 +1,12 @@
 //! Measures how fast records are acknowledged, at full speed or at a fixed rate.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use drave_primitives::Unpoisoned;
 use futures_util::future::LocalBoxFuture;
 use hdrhistogram::Histogram;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Measurement, Progress, ProgressReporter, RandomValues, Usage, histogram};
@@ -105,7 +105,7 @@ async fn produce_records(
         failure: None,
     }));
     let reported = counted.clone();
-    let report = move |batch| reported.lock().report(batch);
+    let report = move |batch| reported.lock().unpoisoned().report(batch);
     let config = load.producer.clone();
     let producer = Producer::new(cluster.clone(), &load.topic, config, report).await?;
     let values = RandomValues::new(load.record_bytes);
@@ -113,7 +113,7 @@ async fn produce_records(
     let start = Instant::now();
     let (from, until) = (start + load.warm_up, start + load.warm_up + load.measured);
     {
-        let mut counted = counted.lock();
+        let mut counted = counted.lock().unpoisoned();
         (counted.from, counted.until) = (Some(from), until);
     }
     let mut reporter = ProgressReporter::new(on_progress);
@@ -160,7 +160,7 @@ async fn produce_records(
     let after = Usage::of(&load.pids)?;
     producer.flush().await.context("flush")?;
     drop(producer);
-    let counted = counted.lock();
+    let counted = counted.lock().unpoisoned();
     if let Some(failure) = &counted.failure {
         return Err(failure.clone().into());
     }

@@ -2,13 +2,13 @@
 //! sleeps until a packet arrives or is due, and ends when its [`Switch`] is dropped.
 
 use super::links::{Direction, Links};
-use parking_lot::{Mutex, MutexGuard};
+use drave_primitives::Unpoisoned;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use rustix::io::{Errno, write};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 use tracing::{error, warn};
@@ -49,7 +49,7 @@ impl Switch {
 
     /// Locks the links. No packets are forwarded until the guard is dropped.
     pub(super) fn links(&self) -> MutexGuard<'_, Links> {
-        self.links.lock()
+        self.links.lock().unpoisoned()
     }
 }
 
@@ -101,7 +101,7 @@ impl Ports {
 
     /// Delivers all packets whose delay is over. Returns when the next one is due.
     fn deliver_due(&self) -> Option<Instant> {
-        let mut links = self.links.lock();
+        let mut links = self.links.lock().unpoisoned();
         let now = Instant::now();
         while let Some((direction, packet)) = links.due(now) {
             deliver(&self.devices, &mut links, direction, &packet);
@@ -139,7 +139,7 @@ impl Ports {
     /// Reads packets that a broker sent. Delivers or queues them.
     fn receive(&mut self, id: u32) {
         let index = id as usize - 1;
-        let mut links = self.links.lock();
+        let mut links = self.links.lock().unpoisoned();
         for _ in 0..BATCH_PACKETS {
             let Some(device) = &self.devices[index] else {
                 return;

@@ -3,9 +3,9 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -58,7 +58,9 @@ async fn requests(
                 Fate::Passes => {}
                 Fate::Delayed(delay) => sleep(delay).await,
                 Fate::AnswerLost => {
-                    lost.lock().insert(i32::from_be_bytes([a, b, c, d]));
+                    lost.lock()
+                        .unpoisoned()
+                        .insert(i32::from_be_bytes([a, b, c, d]));
                 }
                 // Fails if the broker has exited, which closes this connection too.
                 Fate::Twice => drop(deliver_copy(shared, &frame).await),
@@ -85,7 +87,7 @@ async fn answers(broker: OwnedReadHalf, client: OwnedWriteHalf, lost: &Lost) -> 
         let frame = read_frame(&mut broker).await?;
         let is_lost = frame.first_chunk::<8>().is_some_and(|start| {
             let [_, _, _, _, id @ ..] = *start;
-            lost.lock().remove(&i32::from_be_bytes(id))
+            lost.lock().unpoisoned().remove(&i32::from_be_bytes(id))
         });
         if is_lost {
             client = None;

@@ -10,10 +10,10 @@ mod connection;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::net::TcpListener;
@@ -107,12 +107,12 @@ impl Proxy {
 
     /// Sets the faults for later requests.
     pub fn set(&self, faults: RequestFaults) {
-        self.shared.state.lock().faults = faults;
+        self.shared.state.lock().unpoisoned().faults = faults;
     }
 
     /// Number of affected requests so far.
     pub fn affected(&self) -> Affected {
-        self.shared.state.lock().affected
+        self.shared.state.lock().unpoisoned().affected
     }
 }
 
@@ -143,7 +143,7 @@ impl Shared {
         if !AFFECTED.contains(&api_key) {
             return Fate::Passes;
         }
-        let mut state = self.state.lock();
+        let mut state = self.state.lock().unpoisoned();
         let State {
             faults,
             affected,

@@ -2,6 +2,7 @@
 //! source.
 
 use std::process::ExitCode;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -9,9 +10,9 @@ use clap::Args;
 use drave_admin::inspect::mirrors;
 use drave_client::{ClientError, Cluster};
 use drave_metadata::mirror_api::{Difference, Query, Verified};
+use drave_primitives::Unpoisoned;
 use futures_util::future::join_all;
 use indicatif::ProgressBar;
-use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -78,7 +79,8 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<ExitCode> {
     let (partitions, bar) = (queue.len(), progress_bar());
     bar.set_length(partitions as u64 * STEPS);
     let queue = Mutex::new(queue.into_iter());
-    let workers = (0..CONCURRENT_PARTITIONS).map(|_| work(&session, || queue.lock().next(), &bar));
+    let workers = (0..CONCURRENT_PARTITIONS)
+        .map(|_| work(&session, || queue.lock().unpoisoned().next(), &bar));
     let compared = join_all(workers).await;
     drop(bar);
     let report = Report::new(

@@ -19,13 +19,13 @@ mod worker;
 
 use std::collections::{BTreeMap, HashMap};
 use std::iter::Peekable;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use drave_primitives::Unpoisoned;
 use kafka_protocol::messages::{InitProducerIdRequest, ProducerId};
-use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
@@ -199,7 +199,7 @@ impl Producer {
 
     /// Number of batches that were sent again so far, by [`ClientError::kind`].
     pub fn retries(&self) -> BTreeMap<String, u64> {
-        self.shared.state.lock().retries.clone()
+        self.shared.state.lock().unpoisoned().retries.clone()
     }
 
     /// Chooses the partition for a key as Kafka's default partitioner does.
@@ -284,7 +284,7 @@ impl Producer {
         let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let timestamp = since_1970.map_or(0, |since| since.as_millis() as i64);
         let mut wake = false;
-        let mut state = self.shared.state.lock();
+        let mut state = self.shared.state.lock().unpoisoned();
         if let Some(error) = &state.failed {
             return Err(error.clone());
         }
@@ -312,7 +312,7 @@ impl Producer {
             tokio::pin!(progress);
             progress.as_mut().enable();
             {
-                let state = self.shared.state.lock();
+                let state = self.shared.state.lock().unpoisoned();
                 if let Some(error) = &state.failed {
                     break Err(error.clone());
                 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use drave_primitives::Unpoisoned;
 use kafka_protocol::messages::ProduceResponse;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -115,7 +116,7 @@ impl Sender {
             let mut overdue = None;
             let deadline = now.checked_sub(config.delivery_timeout);
             {
-                let mut state = shared.state.lock();
+                let mut state = shared.state.lock().unpoisoned();
                 if state.failed.is_some() {
                     return None;
                 }
@@ -250,7 +251,7 @@ impl Sender {
             Event::Leaders(outcome) => {
                 self.refreshing = false;
                 if let Ok(leaders) = outcome {
-                    let mut state = self.shared.state.lock();
+                    let mut state = self.shared.state.lock().unpoisoned();
                     let buffered = state.buffered > 0;
                     let partitions = state.partitions.iter_mut().zip(leaders);
                     for (partition, (accumulator, leader)) in partitions.enumerate() {
@@ -328,7 +329,7 @@ impl Sender {
         (asked, named): (i32, (i32, i32)),
     ) {
         let shared = self.shared.clone();
-        let mut state = shared.state.lock();
+        let mut state = shared.state.lock().unpoisoned();
         let accumulator = &mut state.partitions[batch.partition];
         accumulator.in_flight.remove(&batch.order);
         let error = match outcome {
@@ -371,12 +372,17 @@ impl Sender {
     fn report(&self, batch: Batch, outcome: Result<i64, ClientError>) {
         let buffered = batch.buffered;
         (self.report)(into_report(batch, outcome));
-        self.shared.state.lock().buffered -= buffered;
+        self.shared.state.lock().unpoisoned().buffered -= buffered;
         self.shared.progress.notify_waiters();
     }
 
     fn fail(&self, error: ClientError) {
-        self.shared.state.lock().failed.get_or_insert(error);
+        self.shared
+            .state
+            .lock()
+            .unpoisoned()
+            .failed
+            .get_or_insert(error);
         self.shared.progress.notify_waiters();
     }
 

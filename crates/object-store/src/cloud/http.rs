@@ -7,12 +7,13 @@ use std::future::poll_fn;
 use std::io;
 use std::net::ToSocketAddrs;
 use std::pin::Pin;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drave_base::http_client::{Client, Transport};
 use drave_base::limits::REMOTE_TEXT_BYTES_MAX;
+use drave_primitives::Unpoisoned;
 use drave_tls::{Connector, Trust, Truststore};
 use hyper::body::{Body, Incoming};
 use hyper::{HeaderMap, StatusCode};
@@ -20,7 +21,6 @@ use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
-use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -163,7 +163,7 @@ impl Http {
         // still hold its payload.
         if head.status.is_success() || !(head.status.is_server_error() || has_payload) {
             let used_at = Instant::now();
-            IDLE.lock().push(Connection {
+            IDLE.lock().unpoisoned().push(Connection {
                 origin,
                 client,
                 used_at,
@@ -204,7 +204,7 @@ impl Http {
 
 /// Takes the newest idle connection to `origin`, or frees a descriptor for a new connection.
 fn take_idle(origin: &str) -> Option<Client> {
-    let mut idle = IDLE.lock();
+    let mut idle = IDLE.lock().unpoisoned();
     idle.retain(|it| it.used_at.elapsed() < IDLE_MAX);
     if let Some(position) = idle.iter().rposition(|it| it.origin == origin) {
         return Some(idle.remove(position).client);

@@ -12,15 +12,15 @@ mod session;
 mod variables;
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use drave_config::Config;
 use drave_config::remote::BucketUrl;
+use drave_primitives::Unpoisoned;
 use futures_util::stream::{self, BoxStream, TryStreamExt};
-use parking_lot::Mutex;
 use tracing::{info, warn};
 
 use self::http::Http;
@@ -94,10 +94,10 @@ impl Cloud {
 
     /// Returns the current session, and triggers a background check of the credentials file.
     fn session(&self) -> Arc<Session> {
-        if let Some(file) = self.0.file.lock().take() {
+        if let Some(file) = self.0.file.lock().unpoisoned().take() {
             tokio::spawn(self.0.clone().check_file(file));
         }
-        self.0.session.lock().clone()
+        self.0.session.lock().unpoisoned().clone()
     }
 }
 
@@ -110,7 +110,7 @@ impl Shared {
         }
         file.refusal = refusal;
         tokio::time::sleep(RELOAD_INTERVAL).await;
-        *self.file.lock() = Some(file);
+        *self.file.lock().unpoisoned() = Some(file);
     }
 
     async fn reload(self: &Arc<Self>, file: &mut CredentialsFile) -> Result<(), StoreError> {
@@ -123,7 +123,7 @@ impl Shared {
             session
                 .probe(self.has_written.load(Ordering::Relaxed))
                 .await?;
-            *self.session.lock() = Arc::new(session);
+            *self.session.lock().unpoisoned() = Arc::new(session);
             file.accepted = text;
             info!(file = file.path, "reloaded the object store credentials");
         }

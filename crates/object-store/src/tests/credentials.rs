@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use drave_config::Config;
+use drave_primitives::Unpoisoned;
 
 use super::mock::{Mock, S3_KEYS, error, response};
 use crate::{StoreError, connect};
@@ -33,7 +34,7 @@ async fn credentials_files_are_read_as_their_tools_write_them() {
             for bytes in [text.as_bytes(), windows.as_bytes(), &utf16] {
                 let mock = Mock::scripted(&[response(200, "", "")]).await;
                 mock.open(scheme, bytes).unwrap().get("k", 0).await.unwrap();
-                let request = mock.server.requests.lock().pop().unwrap();
+                let request = mock.server.requests.lock().unpoisoned().pop().unwrap();
                 assert!(
                     request.contains(expected) && !request.contains("token"),
                     "{text}"

@@ -1,10 +1,10 @@
 //! An HTTP server on loopback whose responses a test writes byte by byte.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use drave_config::Config;
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -112,6 +112,7 @@ impl Mock {
         self.server
             .requests
             .lock()
+            .unpoisoned()
             .iter()
             .filter(|it| it.contains(text))
             .count()
@@ -147,7 +148,7 @@ impl Server {
             {
                 response.truncate(end + 4);
             }
-            self.requests.lock().push(request);
+            self.requests.lock().unpoisoned().push(request);
             stream
                 .write_all(response.trim_end_matches(RESET).as_bytes())
                 .await?;

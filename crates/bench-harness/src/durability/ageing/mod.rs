@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use drave_client::Cluster;
+use drave_primitives::Unpoisoned;
 use futures_util::future::{join_all, try_join_all};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -133,7 +134,7 @@ impl Ageing {
         let deadline = Instant::now() + self.duration;
         loop {
             testbed.pause(3_000, 8_000).await;
-            if Instant::now() >= deadline || state.results.lock().has_stalled {
+            if Instant::now() >= deadline || state.results.lock().unpoisoned().has_stalled {
                 break;
             }
             if let Err(error) = inject_fault(testbed, state).await {
@@ -169,9 +170,12 @@ impl Ageing {
         stopped_us: u64,
     ) -> anyhow::Result<Aged> {
         report_exited(&mut testbed, state);
-        let mut results = std::mem::take(&mut *state.results.lock());
+        let mut results = std::mem::take(&mut *state.results.lock().unpoisoned());
         for ledger in results.topics.iter().flat_map(|topic| &topic.ledgers) {
-            ledger.lock().check_log_starts(&mut results.findings);
+            ledger
+                .lock()
+                .unpoisoned()
+                .check_log_starts(&mut results.findings);
         }
         let mut counts = results.counts;
         counts.given_up = counts.sent - counts.acknowledged;
@@ -269,6 +273,7 @@ fn report_exited(testbed: &mut Testbed<'_>, state: &State) -> Vec<u32> {
             state
                 .results
                 .lock()
+                .unpoisoned()
                 .findings
                 .violation(FindingKind::BrokerExited, sample);
             exited.push(id);

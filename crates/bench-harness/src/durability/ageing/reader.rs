@@ -11,6 +11,7 @@ use anyhow::{Context, bail, ensure};
 use drave_client::{
     Cluster, EARLIEST, Record, batches, check, records, remove_aborted, topic_name,
 };
+use drave_primitives::Unpoisoned;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -87,6 +88,7 @@ pub(super) async fn read_replica(state: &State, cluster: &Cluster, topic: &Topic
             state
                 .results
                 .lock()
+                .unpoisoned()
                 .findings
                 .violation(FindingKind::Unreadable, sample);
         }
@@ -106,7 +108,7 @@ impl<'a> Cursor<'a> {
     }
 
     fn end(&self) -> i64 {
-        self.topic.ledgers[self.partition].lock().end()
+        self.topic.ledgers[self.partition].lock().unpoisoned().end()
     }
 
     async fn audit(mut self) {
@@ -120,7 +122,7 @@ impl<'a> Cursor<'a> {
             let mut pass = Pass::new(self.state.clock.now_us());
             // Errors are expected during faults; the final reads report the permanent ones.
             if let Ok(served) = self.advance(leader, &mut pass).await {
-                self.state.results.lock().counts.seen_live += served;
+                self.state.results.lock().unpoisoned().counts.seen_live += served;
             }
             if self.position >= self.end() {
                 self.position = 0;
@@ -146,7 +148,7 @@ impl<'a> Cursor<'a> {
         while self.position < end {
             let before = self.position;
             match self.advance(broker, &mut pass).await {
-                Ok(served) => self.state.results.lock().counts.read_back += served,
+                Ok(served) => self.state.results.lock().unpoisoned().counts.read_back += served,
                 Err(_) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
                 Err(error) => return Err(error.context(format!("at offset {before} of {end}"))),
             }
@@ -170,6 +172,7 @@ impl<'a> Cursor<'a> {
             let start = self.list_offset(broker, EARLIEST).await?;
             ledger
                 .lock()
+                .unpoisoned()
                 .observe_log_start(broker, start, clock.now_us());
             ensure!(
                 start > self.position,
@@ -182,6 +185,7 @@ impl<'a> Cursor<'a> {
         let (start, stable) = (data.log_start_offset, data.last_stable_offset);
         ledger
             .lock()
+            .unpoisoned()
             .observe_log_start(broker, start, clock.now_us());
         self.position = self.position.max(start);
         if self.position >= end {
@@ -196,11 +200,12 @@ impl<'a> Cursor<'a> {
             }
             Ok(_) => (Vec::new(), stable),
             Err(error) => {
-                let name = ledger.lock().name().to_owned();
+                let name = ledger.lock().unpoisoned().name().to_owned();
                 let sample = || format!("{name}, offset {}: {error:#}", self.position);
                 self.state
                     .results
                     .lock()
+                    .unpoisoned()
                     .findings
                     .violation(FindingKind::Corrupted, sample);
                 self.position = end;
@@ -217,11 +222,15 @@ impl<'a> Cursor<'a> {
         if let Some(local_start) = local_start {
             let remote = read.offsets.start..read.offsets.end.min(local_start);
             let records = served.iter().filter(|it| remote.contains(&it.offset));
-            let counts = &mut self.state.results.lock().remote_reads;
+            let counts = &mut self.state.results.lock().unpoisoned().remote_reads;
             *counts.entry(self.topic.workload.name).or_default() += records.count() as u64;
         }
-        let mut ledger = ledger.lock();
-        Ok(ledger.check_read(&read, pass, &mut self.state.results.lock().findings))
+        let mut ledger = ledger.lock().unpoisoned();
+        Ok(ledger.check_read(
+            &read,
+            pass,
+            &mut self.state.results.lock().unpoisoned().findings,
+        ))
     }
 
     async fn fetch(&self, broker: i32) -> anyhow::Result<PartitionData> {

@@ -1,9 +1,9 @@
 //! The state that the scenario's writers and readers share: the ledgers and the findings.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 
 use super::ledger::Ledger;
 use super::topics::Workload;
@@ -50,7 +50,7 @@ impl State {
     /// Reports work that failed or did not complete within its time limit.
     pub(super) fn stalled(&self, what: &str, error: &anyhow::Error) {
         let seconds = self.clock.now_us() / 1_000_000;
-        let mut results = self.results.lock();
+        let mut results = self.results.lock().unpoisoned();
         results.has_stalled = true;
         let sample = || format!("{what}, after {seconds} s: {error:#}");
         results.findings.violation(FindingKind::Stalled, sample);

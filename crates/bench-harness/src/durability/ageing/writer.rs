@@ -2,15 +2,15 @@
 //! time, and sends the topic's admin requests in between. Every request is recorded in the ledgers
 //! before it is sent.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use drave_client::{
     BatchReport, ClientError, Cluster, NewRecord, Producer, ProducerConfig, TransactionManager,
 };
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
@@ -193,7 +193,7 @@ impl Writer {
                 topic
                     .ledgers
                     .iter()
-                    .for_each(|ledger| ledger.lock().request_commit());
+                    .for_each(|ledger| ledger.lock().unpoisoned().request_commit());
                 outcome = Outcome::Unknown;
             }
             manager.end(commits, STALL_LIMIT).await?;
@@ -204,7 +204,7 @@ impl Writer {
         };
         let result = result.await;
         self.settle(outcome);
-        let counts = &mut self.state.results.lock().counts;
+        let counts = &mut self.state.results.lock().unpoisoned().counts;
         match outcome {
             Outcome::Committed => counts.transactions_committed += 1,
             Outcome::Aborted => counts.transactions_aborted += 1,
@@ -216,7 +216,7 @@ impl Writer {
 
     fn settle(&self, outcome: Outcome) {
         for ledger in &self.topic().ledgers {
-            ledger.lock().settle(outcome);
+            ledger.lock().unpoisoned().settle(outcome);
         }
     }
 
@@ -241,7 +241,7 @@ impl Writer {
         };
         let reports = Arc::new(Mutex::new(Vec::new()));
         let reported = Arc::clone(&reports);
-        let report = move |report| reported.lock().push(report);
+        let report = move |report| reported.lock().unpoisoned().push(report);
         let producer = Producer::new(cluster, &topic.name, config, report).await?;
         Ok(Session {
             producer,
@@ -259,12 +259,12 @@ impl Writer {
         let mut batches = Vec::new();
         for (partition, ledger) in topic.ledgers.iter().enumerate() {
             let shape = shape.unwrap_or_else(|| self.choose_shape());
-            let (sent, contents) = ledger.lock().send(shape, sent_us);
+            let (sent, contents) = ledger.lock().unpoisoned().send(shape, sent_us);
             if session.transactions.is_none() {
-                ledger.lock().request_commit();
+                ledger.lock().unpoisoned().request_commit();
             }
             self.bytes += shape.bytes();
-            self.state.results.lock().counts.sent += u64::from(shape.records);
+            self.state.results.lock().unpoisoned().counts.sent += u64::from(shape.records);
             let records: Vec<_> = (contents.iter())
                 .map(|content| NewRecord {
                     key: Some(&content.key),
@@ -278,7 +278,7 @@ impl Writer {
         }
         let flushed = session.producer.flush().await;
         let retries = retries() - retries_before;
-        let reports = std::mem::take(&mut *session.reports.lock());
+        let reports = std::mem::take(&mut *session.reports.lock().unpoisoned());
         let mut acknowledged = 0;
         for report in reports {
             let partition = report.partition as usize;
@@ -290,12 +290,12 @@ impl Writer {
                 shape.records as usize,
                 "the producer split a batch"
             );
-            let mut ledger = topic.ledgers[partition].lock();
+            let mut ledger = topic.ledgers[partition].lock().unpoisoned();
             ledger.acknowledge(
                 sent,
                 offset,
                 retries,
-                &mut self.state.results.lock().findings,
+                &mut self.state.results.lock().unpoisoned().findings,
             );
             self.count(partition, shape.records, offset, sent_us);
             acknowledged += 1;
@@ -310,7 +310,7 @@ impl Writer {
     /// Counts an acknowledged batch for the report.
     fn count(&self, partition: usize, records: u32, offset: i64, sent_us: u64) {
         let (counters, answered_us) = (&self.state.counters, self.state.clock.now_us());
-        let mut results = self.state.results.lock();
+        let mut results = self.state.results.lock().unpoisoned();
         results.counts.acknowledged += u64::from(records);
         if self.workload.name != STEADY {
             counters
@@ -395,14 +395,17 @@ impl Writer {
     async fn configure(&mut self, cleanup: Cleanup) -> Result<(), ClientError> {
         let (topic, clock) = (self.topic(), self.state.clock);
         for ledger in &topic.ledgers {
-            ledger.lock().request_config(cleanup, clock.now_us());
+            ledger
+                .lock()
+                .unpoisoned()
+                .request_config(cleanup, clock.now_us());
         }
         admin::configure(&self.cluster, &topic.name, cleanup).await?;
         for ledger in &topic.ledgers {
-            ledger.lock().confirm_config(clock.now_us());
+            ledger.lock().unpoisoned().confirm_config(clock.now_us());
         }
         self.cleanup = cleanup;
-        self.state.results.lock().config_changes += 1;
+        self.state.results.lock().unpoisoned().config_changes += 1;
         Ok(())
     }
 
@@ -412,7 +415,7 @@ impl Writer {
         let topic = self.topic();
         for (partition, ledger) in topic.ledgers.iter().enumerate() {
             let offset = {
-                let mut ledger = ledger.lock();
+                let mut ledger = ledger.lock().unpoisoned();
                 let (start, end) = (ledger.log_start(), ledger.end());
                 let records = (end - start).max(0);
                 let kept_max = [0, records.min(10), records][self.rng.random_range(0..3)];
@@ -421,7 +424,7 @@ impl Writer {
                 offset
             };
             admin::delete_records(&self.cluster, &topic.name, partition, offset).await?;
-            self.state.results.lock().record_deletions += 1;
+            self.state.results.lock().unpoisoned().record_deletions += 1;
         }
         Ok(())
     }
@@ -429,7 +432,7 @@ impl Writer {
     /// The new topic has another name, because a paused broker may still serve the old one.
     async fn replace_topic(&mut self) -> Result<(), ClientError> {
         let old = self.topic();
-        let number = self.state.results.lock().topic_deletions + 1;
+        let number = self.state.results.lock().unpoisoned().topic_deletions + 1;
         let name = format!("{}-{number}", self.workload.name);
         let stream = self.rng.random();
         let new = create_topic(&self.state, &self.cluster, &name, &self.workload, stream).await?;
@@ -438,10 +441,11 @@ impl Writer {
         for ledger in &old.ledgers {
             ledger
                 .lock()
+                .unpoisoned()
                 .request_deletion(i64::MAX, self.state.clock.now_us());
         }
         admin::delete(&self.cluster, &old.name).await?;
-        self.state.results.lock().topic_deletions += 1;
+        self.state.results.lock().unpoisoned().topic_deletions += 1;
         Ok(())
     }
 }
@@ -467,6 +471,11 @@ async fn create_topic(
         workload: *workload,
         ledgers: ledgers.collect(),
     });
-    state.results.lock().topics.push(Arc::clone(&topic));
+    state
+        .results
+        .lock()
+        .unpoisoned()
+        .topics
+        .push(Arc::clone(&topic));
     Ok(topic)
 }

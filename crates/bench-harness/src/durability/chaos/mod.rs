@@ -8,12 +8,12 @@ use std::collections::HashMap;
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use drave_primitives::Unpoisoned;
 use futures_util::future::LocalBoxFuture;
-use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
@@ -234,7 +234,7 @@ async fn write(
         delivery_timeout: END_TIMEOUT,
         ..ProducerConfig::default()
     };
-    let report = move |report| collected.lock().push(report);
+    let report = move |report| collected.lock().unpoisoned().push(report);
     let producer = Producer::new(cluster, FROM, config, report).await?;
     let began = Instant::now();
     let mut sent: Vec<Vec<RecordId>> = vec![Vec::new(); PARTITIONS as usize];
@@ -257,7 +257,7 @@ async fn write(
     }
     producer.flush().await?;
     let mut acknowledged = Vec::new();
-    for report in reports.lock().iter() {
+    for report in reports.lock().unpoisoned().iter() {
         let first = report.first as usize;
         if report.outcome.is_ok() {
             let of = &sent[report.partition as usize];

@@ -9,11 +9,11 @@ mod fate;
 mod source;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use drave_primitives::Unpoisoned;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -373,7 +373,7 @@ impl Transformer {
     }
 
     fn finish(mut self, produced: &mut ProducerHistory, error: &str) -> Member {
-        self.recorded.lock().repeated = self.producer.retries();
+        self.recorded.lock().unpoisoned().repeated = self.producer.retries();
         drop(self.producer);
         produced.add(self.kind, &self.recorded, error, self.task.clock.now_us());
         produced.transactions.append(&mut self.transactions);
