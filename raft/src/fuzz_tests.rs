@@ -107,7 +107,7 @@ fn append() -> Message {
             term: 3,
             tag,
             stamp: 1_700_000_000_000,
-            checksum: crc32c::crc32c(&payload),
+            checksum: crc_fast::crc32_iscsi(&payload),
             payload,
         })
     };
@@ -131,7 +131,7 @@ fn entries() -> [Entry; 2] {
             term: 3,
             tag: 16,
             stamp: 1_700_000_000_000,
-            checksum: crc32c::crc32c(&payload),
+            checksum: crc_fast::crc32_iscsi(&payload),
             payload,
         }
     })

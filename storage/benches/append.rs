@@ -124,7 +124,7 @@ struct Window {
 /// Appends until the time is up. Returns the number of entries and the latencies.
 fn append(engine: &Arc<Engine>, load: &Load) -> (usize, Vec<Duration>) {
     let payload = Bytes::from(noise(load.entry_bytes));
-    let checksum = crc32c::crc32c(&payload);
+    let checksum = crc_fast::crc32_iscsi(&payload);
     let window = Arc::new(Window {
         bytes: Mutex::default(),
         less: Condvar::new(),

@@ -25,7 +25,7 @@ fn main() {
                 term: 1,
                 tag: 1,
                 stamp: 0,
-                checksum: crc32c::crc32c(&payload),
+                checksum: crc_fast::crc32_iscsi(&payload),
                 payload: payload.clone(),
             };
             let log = engine.log(GroupId(group)).unwrap();

@@ -95,7 +95,7 @@ pub fn base_offset_of(sent: &[u8], mut fetched: &[u8]) -> Option<i64> {
 
 /// Updates the checksum after a manual change.
 pub fn seal(batch: &mut [u8]) {
-    let checksum = crc32c::crc32c(&batch[21..]);
+    let checksum = crc_fast::crc32_iscsi(&batch[21..]);
     batch[17..21].copy_from_slice(&checksum.to_be_bytes());
 }
 
@@ -142,7 +142,7 @@ pub fn batches(mut bytes: &[u8]) -> Vec<(Header, &[u8])> {
         assert_eq!(batch[16], 2, "magic");
         assert_eq!(
             (&batch[17..]).get_u32(),
-            crc32c::crc32c(&batch[21..]),
+            crc_fast::crc32_iscsi(&batch[21..]),
             "checksum of a batch that was read back"
         );
         let header = Header {

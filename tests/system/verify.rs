@@ -93,7 +93,7 @@ fn forge(log: &SharedLog, offset: i64, word: &[u8]) {
     let at = find(&payload).unwrap();
     payload[at..at + word.len()].copy_from_slice(word);
     batch::seal(&mut payload);
-    (entry.checksum, entry.payload) = (crc32c::crc32c(&payload), payload.into());
+    (entry.checksum, entry.payload) = (crc_fast::crc32_iscsi(&payload), payload.into());
     log.submit(Write::Truncate { last: Some(0) }, None);
     log.submit(Write::Append(entries), None);
 }

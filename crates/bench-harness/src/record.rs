@@ -32,7 +32,7 @@ pub fn encode(id: RecordId, bytes: usize) -> Vec<u8> {
         let left = (bytes - 4 - value.len()).min(word.len());
         value.extend(&word[..left]);
     }
-    value.extend(crc32c::crc32c(&value).to_be_bytes());
+    value.extend(crc_fast::crc32_iscsi(&value).to_be_bytes());
     value
 }
 
@@ -54,7 +54,7 @@ pub fn decode(value: &[u8]) -> Result<RecordId, String> {
         producer: u32::from_be_bytes(*producer),
         sequence: u64::from_be_bytes(*sequence),
     };
-    if u32::from_be_bytes(*crc) != crc32c::crc32c(body) || value != encode(id, value.len()) {
+    if u32::from_be_bytes(*crc) != crc_fast::crc32_iscsi(body) || value != encode(id, value.len()) {
         return Err(format!(
             "a value of {} bytes whose checksum does not match",
             value.len()

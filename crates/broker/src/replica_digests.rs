@@ -16,6 +16,7 @@ use drave_partition::Partition;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::ReadError;
 use drave_partition::log::read::{ReadRange, Records};
+use drave_primitives::crc32c_append;
 use drave_protocol::batch_layout::{ATTRIBUTES, CHECKED_FROM, HEADER_BYTES};
 use drave_protocol::batches::{Batch, Batches};
 use drave_protocol::unpack;
@@ -301,7 +302,7 @@ fn digest_of(batch: &Batch<'_>, is_compacted: bool) -> u64 {
     let decompressed = (is_compacted && compression != 0)
         .then(|| decompressed_checksum(compression, records).ok())
         .flatten();
-    let checksum = decompressed.unwrap_or_else(|| crc32c::crc32c(records));
+    let checksum = decompressed.unwrap_or_else(|| crc_fast::crc32_iscsi(records));
     let mut hasher = SipHasher24::new();
     hasher.write(&batch.base_offset().to_be_bytes());
     hasher.write(&batch.leader_epoch().to_be_bytes());
@@ -319,7 +320,7 @@ fn decompressed_checksum(compression: i16, records: &[u8]) -> io::Result<u32> {
         if piece.is_empty() {
             return Ok(checksum);
         }
-        checksum = crc32c::crc32c_append(checksum, piece);
+        checksum = crc32c_append(checksum, piece);
         let length = piece.len();
         records.consume(length);
     }

@@ -331,7 +331,7 @@ impl Groups {
 
 /// Position of the coordinator of a group or transactional id. Persisted: see the crate's documentation.
 pub fn position(id: &str, count: usize) -> Option<usize> {
-    usize::try_from(crc32c::crc32c(id.as_bytes()))
+    usize::try_from(crc_fast::crc32_iscsi(id.as_bytes()))
         .ok()?
         .checked_rem(count)
 }

@@ -4,10 +4,12 @@
 //! belong in `drave-base`.
 
 mod address;
+mod crc;
 mod fatal;
 mod limits;
 mod poison;
 
 pub use address::{HostPort, HostPortError};
+pub use crc::crc32c_append;
 pub use fatal::abort;
 pub use poison::Unpoisoned;

@@ -47,7 +47,7 @@ fn sealed(mut batch: Vec<u8>) -> Vec<u8> {
     if batch.len() >= HEADER_BYTES {
         let length = (batch.len() - LENGTH_OVERHEAD) as i32;
         BATCH_LENGTH.put(&mut batch, length);
-        let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
+        let crc = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
         CRC.put(&mut batch, crc);
     }
     batch
@@ -103,7 +103,7 @@ fn counts_and_lengths_beyond_the_batch_are_refused() {
         for claim in [i32::MAX, i32::MIN, -1, 0] {
             let mut batch = good.clone();
             batch[at..at + 4].copy_from_slice(&claim.to_be_bytes());
-            let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
+            let crc = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
             CRC.put(&mut batch, crc);
             assert!(!judge(&batch), "{claim} at {at}");
         }

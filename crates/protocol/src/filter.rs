@@ -304,7 +304,7 @@ pub fn without_records(batch: &[u8]) -> Vec<u8> {
 
 /// Corrects the CRC of a batch.
 fn seal(batch: &mut [u8]) {
-    let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
+    let crc = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
     CRC.put(batch, crc);
 }
 

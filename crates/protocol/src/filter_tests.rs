@@ -151,7 +151,7 @@ fn a_batch_without_records_still_has_offsets_and_sequence() {
         (header.base_timestamp, header.max_timestamp),
         (NO_TIMESTAMP, NOW + 5)
     );
-    assert_eq!(crc32c::crc32c(&written[CHECKED_FROM..]), header.crc);
+    assert_eq!(crc_fast::crc32_iscsi(&written[CHECKED_FROM..]), header.crc);
     assert!(decoded(&written).is_empty());
 }
 

@@ -28,7 +28,7 @@ pub fn fill(offsets: Range<i64>, payload: &mut Vec<u8>) {
         PRODUCER_ID.put(&mut batch, -1);
         PRODUCER_EPOCH.put(&mut batch, -1);
         BASE_SEQUENCE.put(&mut batch, -1);
-        let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
+        let crc = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
         CRC.put(&mut batch, crc);
         payload.extend_from_slice(&batch);
     }

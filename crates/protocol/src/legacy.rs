@@ -183,7 +183,7 @@ fn to_batch(entry: &[u8]) -> Option<Vec<u8>> {
     PRODUCER_EPOCH.put(&mut batch, -1);
     BASE_SEQUENCE.put(&mut batch, -1);
     RECORD_COUNT.put(&mut batch, count);
-    let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
+    let crc = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
     CRC.put(&mut batch, crc);
     Some(batch)
 }
@@ -241,7 +241,7 @@ mod tests {
             ATTRIBUTES.put(&mut plain, 0);
             let (length, crc) = (
                 plain.len() - LENGTH_OVERHEAD,
-                crc32c::crc32c(&plain[CHECKED_FROM..]),
+                crc_fast::crc32_iscsi(&plain[CHECKED_FROM..]),
             );
             BATCH_LENGTH.put(&mut plain, length as i32);
             CRC.put(&mut plain, crc);

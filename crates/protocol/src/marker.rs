@@ -57,7 +57,7 @@ impl Marker {
         batch.put_i16(0);
         batch.put_i32(self.coordinator_epoch);
         batch.put_u8(0);
-        let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
+        let crc = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
         CRC.put(&mut batch, crc);
         batch.freeze()
     }

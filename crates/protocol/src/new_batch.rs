@@ -87,7 +87,7 @@ impl NewBatch {
         PRODUCER_EPOCH.put(&mut batch, -1);
         BASE_SEQUENCE.put(&mut batch, -1);
         RECORD_COUNT.put(&mut batch, self.count);
-        let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
+        let crc = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
         CRC.put(&mut batch, crc);
         batch.into()
     }

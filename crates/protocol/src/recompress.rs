@@ -44,7 +44,7 @@ impl Recompression {
         BATCH_LENGTH.put(&mut batch, length);
         let attributes = ATTRIBUTES.of(&batch) & !COMPRESSION_MASK;
         ATTRIBUTES.put(&mut batch, attributes | self.to.number());
-        let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
+        let crc = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
         CRC.put(&mut batch, crc);
         // The batch may stay in memory for a long time.
         batch.shrink_to_fit();

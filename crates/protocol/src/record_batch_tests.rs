@@ -48,7 +48,7 @@ fn batch() -> Bytes {
 fn resealed(batch: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
     let mut changed = BytesMut::from(&batch[..]);
     changed[at..at + bytes.len()].copy_from_slice(bytes);
-    let crc = crc32c::crc32c(&changed[CHECKED_FROM..]);
+    let crc = crc_fast::crc32_iscsi(&changed[CHECKED_FROM..]);
     CRC.put(&mut changed, crc);
     changed.freeze()
 }
@@ -275,7 +275,7 @@ fn log_append_time_replaces_max_timestamp_and_crc() {
     let header = BatchHeader::parse(&patched).unwrap();
     assert!(header.is_log_append_time());
     assert_eq!(header.max_timestamp, 1_800_000_000_000);
-    assert_eq!(crc32c::crc32c(&patched[CHECKED_FROM..]), header.crc);
+    assert_eq!(crc_fast::crc32_iscsi(&patched[CHECKED_FROM..]), header.crc);
     assert_eq!(
         RecordBatchDecoder::decode(&mut patched.clone())
             .unwrap()

@@ -428,7 +428,7 @@ mod tests {
             term: 3,
             tag: 16,
             stamp: 9,
-            checksum: crc32c::crc32c(&payload),
+            checksum: crc_fast::crc32_iscsi(&payload),
             payload,
         };
         let append = Append {
@@ -460,7 +460,7 @@ mod tests {
             term: 3,
             tag: 16,
             stamp: 9,
-            checksum: crc32c::crc32c(payload),
+            checksum: crc_fast::crc32_iscsi(payload),
             payload: Bytes::from_static(payload),
         };
         let wanted = encode_entries_request(9, 5, 300);
@@ -486,7 +486,7 @@ mod tests {
             term: 1,
             tag: 16,
             stamp: 0,
-            checksum: crc32c::crc32c(&payload),
+            checksum: crc_fast::crc32_iscsi(&payload),
             payload,
         };
         let append = Append {

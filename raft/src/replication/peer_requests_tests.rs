@@ -83,7 +83,7 @@ fn append(first: u64, end: u64) -> Message {
             term: TERM,
             tag: 16,
             stamp: 0,
-            checksum: crc32c::crc32c(&payload),
+            checksum: crc_fast::crc32_iscsi(&payload),
             payload: payload.clone(),
         })
     };

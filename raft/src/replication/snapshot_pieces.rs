@@ -11,6 +11,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drave_primitives::crc32c_append;
 use drave_storage::{GroupId, Unpoisoned};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -48,7 +49,7 @@ pub(crate) fn split(group: GroupId, header: &SnapshotHeader, state: &Bytes) -> V
     let whole = Whole {
         header: header.clone(),
         bytes: state.len() as u64,
-        checksum: crc32c::crc32c(state),
+        checksum: crc_fast::crc32_iscsi(state),
     };
     let message = |start: usize| Message {
         kind: kind::SNAPSHOT_PIECE,
@@ -95,7 +96,7 @@ impl Assembly {
             return Err(PieceError::Unexpected(piece.offset));
         }
         self.state.extend_from_slice(bytes);
-        self.checksum = crc32c::crc32c_append(self.checksum, bytes);
+        self.checksum = crc32c_append(self.checksum, bytes);
         let received = self.state.len() as u64;
         if received < self.whole.bytes {
             return Ok(false);

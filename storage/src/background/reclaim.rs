@@ -379,7 +379,7 @@ mod tests {
             term: 1,
             tag: 0,
             stamp: 0,
-            checksum: crc32c::crc32c(&payload),
+            checksum: crc_fast::crc32_iscsi(&payload),
             payload: payload.clone(),
         };
         commit(Write::Append((0..1_000).map(entry).collect()));

@@ -199,7 +199,7 @@ impl Identity {
                     ..self.clone()
                 };
                 // Serialising these types to JSON never fails.
-                crc32c::crc32c(&serde_json::to_vec(&rest).unwrap_or_default())
+                crc_fast::crc32_iscsi(&serde_json::to_vec(&rest).unwrap_or_default())
             }
         }
     }
@@ -213,7 +213,7 @@ impl Identity {
             &[u8::from(self.cluster_id.is_some())],
             cluster_id.as_bytes(),
         ];
-        crc32c::crc32c(&fields.concat())
+        crc_fast::crc32_iscsi(&fields.concat())
     }
 
     fn is_sound(&self) -> bool {

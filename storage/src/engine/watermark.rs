@@ -54,7 +54,7 @@ fn encode(mark: Watermark) -> [u8; RECORD_BYTES] {
     record[16..24].copy_from_slice(&mark.manifest.number.to_be_bytes());
     record[24..32].copy_from_slice(&mark.manifest.bytes.to_be_bytes());
     record[32..36].copy_from_slice(&mark.manifest.checksum.to_be_bytes());
-    let checksum = crc32c::crc32c(&record[..36]);
+    let checksum = crc_fast::crc32_iscsi(&record[..36]);
     record[36..].copy_from_slice(&checksum.to_be_bytes());
     record
 }
@@ -63,7 +63,7 @@ fn decode(record: &[u8; RECORD_BYTES]) -> Option<Watermark> {
     let number = |at: usize| Some(u64::from_be_bytes(record[at..at + 8].try_into().ok()?));
     let sum = |at: usize| Some(u32::from_be_bytes(record[at..at + 4].try_into().ok()?));
     if record[..8] == MAGIC_1 {
-        let sound = crc32c::crc32c(&record[..16]) == sum(RECORD_1_BYTES - 4)?;
+        let sound = crc_fast::crc32_iscsi(&record[..16]) == sum(RECORD_1_BYTES - 4)?;
         return sound.then_some(Watermark {
             synced: Synced::Sequence(number(8)?),
             manifest: Manifest::default(),
@@ -178,7 +178,7 @@ mod tests {
     fn a_version_1_record_is_read() {
         let mut record = [0; RECORD_BYTES];
         record[..16].copy_from_slice(b"DRAVEWM1\0\0\0\0\0\0\x01\x02");
-        let checksum = crc32c::crc32c(&record[..16]);
+        let checksum = crc_fast::crc32_iscsi(&record[..16]);
         record[16..20].copy_from_slice(&checksum.to_be_bytes());
         let expected = Watermark {
             synced: Synced::Sequence(258),

@@ -137,7 +137,7 @@ impl Reader<'_> {
         // Index and end of the entry before the next one, if known.
         let mut before: Option<(u64, u64)> = None;
         for (place, entry) in entries.iter().enumerate() {
-            let sound = crc32c::crc32c(&entry.payload) == entry.checksum;
+            let sound = crc_fast::crc32_iscsi(&entry.payload) == entry.checksum;
             if !sound
                 || state.term_at(entry.index) != Some(entry.term)
                 || entry.index < state.first_index()

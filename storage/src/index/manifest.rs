@@ -9,6 +9,8 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
+use drave_primitives::crc32c_append;
+
 use crate::files::sync_directory;
 
 /// The part of a manifest that is known to be synced.
@@ -42,7 +44,7 @@ fn read_to_end(mut file: impl Read, mut checksum: u32) -> io::Result<(u64, u32)>
         match file.read(&mut buffer)? {
             0 => return Ok((bytes, checksum)),
             count => {
-                checksum = crc32c::crc32c_append(checksum, &buffer[..count]);
+                checksum = crc32c_append(checksum, &buffer[..count]);
                 bytes += count as u64;
             }
         }
@@ -117,11 +119,11 @@ mod tests {
         write("MANIFEST-000012", b"first");
         let first = sync(path, Manifest::default()).unwrap();
         assert_eq!((first.number, first.bytes), (12, 5));
-        assert_eq!(first.checksum, crc32c::crc32c(b"first"));
+        assert_eq!(first.checksum, crc_fast::crc32_iscsi(b"first"));
         write("MANIFEST-000012", b"first, second");
         assert_eq!(check(path, first), Ok(()));
         let second = sync(path, first).unwrap();
-        assert_eq!(second.checksum, crc32c::crc32c(b"first, second"));
+        assert_eq!(second.checksum, crc_fast::crc32_iscsi(b"first, second"));
         assert_eq!(check(path, second), Ok(()));
         for damaged in [&b"first, secon"[..], b"fIrst, second", b""] {
             write("MANIFEST-000012", damaged);

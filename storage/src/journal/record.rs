@@ -4,6 +4,7 @@
 use std::io;
 
 use bytes::Bytes;
+use drave_primitives::crc32c_append;
 
 use super::segment::Segment;
 use super::{Content, Position, content};
@@ -167,9 +168,9 @@ impl<'a> Record<'a> {
 /// The checksum covers the segment's seed and the offset, so a stale or misplaced record fails it.
 /// Payloads have their own checksums.
 fn checksum(seed: u32, offset: u32, header: &[u8; HEADER_BYTES], parts: &[&[u8]]) -> u32 {
-    let place = crc32c::crc32c_append(seed, &offset.to_be_bytes());
-    let header = crc32c::crc32c_append(place, &header[4..]);
-    (parts.iter()).fold(header, |sum, part| crc32c::crc32c_append(sum, part))
+    let place = crc32c_append(seed, &offset.to_be_bytes());
+    let header = crc32c_append(place, &header[4..]);
+    (parts.iter()).fold(header, |sum, part| crc32c_append(sum, part))
 }
 
 /// A record that was read, without its payloads.
@@ -267,4 +268,18 @@ fn frame_bytes(header: &[u8], room: usize) -> Option<usize> {
         && (payloads == 0 || contents > 0)
         && HEADER_BYTES + payloads + contents + changes <= room;
     is_plausible.then_some(contents + changes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_checksum_of_a_record_is_golden() {
+        let parts = ["contents", "", "changes"].map(str::as_bytes);
+        assert_eq!(
+            checksum(0x1234_5678, 4_096, &[7; HEADER_BYTES], &parts),
+            0xe386_3f28
+        );
+    }
 }

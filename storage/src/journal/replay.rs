@@ -134,7 +134,7 @@ fn has_payloads(segments: &Segments, record: &ReadRecord) -> io::Result<bool> {
         if let Content::Payload {
             place, checksum, ..
         } = *content
-            && crc32c::crc32c(&segments.payload(place)?) != checksum
+            && crc_fast::crc32_iscsi(&segments.payload(place)?) != checksum
         {
             return Ok(false);
         }

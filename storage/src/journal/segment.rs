@@ -59,7 +59,7 @@ fn number_at(header: &Header, at: usize) -> u32 {
 }
 
 fn is_valid(header: &Header) -> bool {
-    let checksum = crc32c::crc32c(&header[..HEADER_BYTES - 4]);
+    let checksum = crc_fast::crc32_iscsi(&header[..HEADER_BYTES - 4]);
     (header[..8] == MAGIC || header[..8] == PACKS_MAGIC)
         && checksum == number_at(header, HEADER_BYTES - 4)
 }
@@ -151,7 +151,7 @@ impl Segment {
         header[12..16].copy_from_slice(&previous.segment.to_be_bytes());
         header[16..20].copy_from_slice(&previous.offset.to_be_bytes());
         header[20..36].copy_from_slice(Uuid::new_v4().as_bytes());
-        let seed = crc32c::crc32c(&header[..HEADER_BYTES - 4]);
+        let seed = crc_fast::crc32_iscsi(&header[..HEADER_BYTES - 4]);
         header[HEADER_BYTES - 4..].copy_from_slice(&seed.to_be_bytes());
         // Writes the header's whole page: see [`super::Journal::write`].
         let mut page = [0; RECORDS_START as usize];

@@ -56,7 +56,7 @@ pub(super) fn write(journal: &mut Journal, numbers: std::ops::Range<u64>) {
             term: 1,
             tag: 0,
             stamp: 0,
-            checksum: crc32c::crc32c(&payload),
+            checksum: crc_fast::crc32_iscsi(&payload),
             end: 0,
         };
         let mut record = journal.record(2 * payload.len()).unwrap();
@@ -102,7 +102,7 @@ fn the_layout_is_golden() {
         term: 1,
         tag: 0,
         stamp: 0,
-        checksum: crc32c::crc32c(b"payload"),
+        checksum: crc_fast::crc32_iscsi(b"payload"),
         end: 0,
     };
     let payload = Bytes::from_static(b"payload");
@@ -128,7 +128,10 @@ fn the_layout_is_golden() {
             1, 0, 0, 0, 0, 0, 0, 0, 0x11, 0, 0, 0, 0, 0, 0, 0, 0x22, 0, 0, 0, 7
         ]
     );
-    assert_eq!(contents[21..25], crc32c::crc32c(b"payload").to_be_bytes());
+    assert_eq!(
+        contents[21..25],
+        crc_fast::crc32_iscsi(b"payload").to_be_bytes()
+    );
     assert_eq!((contents[25], contents[33], contents[41]), (2, 0x33, 0x44));
     assert_eq!((contents[50], contents[58]), (3, 0x55));
     assert_eq!(record[98..], *b"changes");
@@ -401,7 +404,7 @@ fn write_direct(journal: &mut Journal, lengths: &[usize]) -> (Route, Vec<(Place,
     let mut record = journal.record(lengths.iter().sum()).unwrap();
     let mut places = Vec::new();
     for payload in &payloads {
-        places.push(record.add_payload(GroupId(7), 0, crc32c::crc32c(payload), payload));
+        places.push(record.add_payload(GroupId(7), 0, crc_fast::crc32_iscsi(payload), payload));
     }
     let route = journal.write(&record, &[0; 8], Route::Direct).unwrap();
     journal.sync().unwrap();
@@ -468,7 +471,7 @@ fn the_failure_of_any_direct_write_fails_the_record() {
         let device = SimulatedDevice::new(chunk, 1 << 30);
         let (_, mut journal) = simulated_journal(&device);
         let mut record = journal.record(payload.len()).unwrap();
-        record.add_payload(GroupId(7), 0, crc32c::crc32c(&payload), &payload);
+        record.add_payload(GroupId(7), 0, crc_fast::crc32_iscsi(&payload), &payload);
         device.state().fails_after = Some(chunk);
         journal.write(&record, &[0; 8], Route::Direct).unwrap_err();
     }

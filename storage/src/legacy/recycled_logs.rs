@@ -57,7 +57,7 @@ fn predecessor(log: &Path) -> io::Result<Option<(u64, u64)>> {
     }
     let (stored, checked) = record.split_at(4);
     // RocksDB masks checksums that are stored among the bytes they cover.
-    let checksum = crc32c::crc32c(&checked[2..]).rotate_right(15);
+    let checksum = crc_fast::crc32_iscsi(&checked[2..]).rotate_right(15);
     let checksum = checksum.wrapping_add(0xa282_ead8).to_le_bytes();
     if record[6] != PREDECESSOR || stored != checksum {
         return Ok(None);

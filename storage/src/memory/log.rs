@@ -69,11 +69,11 @@ impl Log for MemoryLog {
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         let mut entries = self.with(|group| read(group, from, to, bytes_max));
-        let sound = |entry: &Entry| crc32c::crc32c(&entry.payload) == entry.checksum;
+        let sound = |entry: &Entry| crc_fast::crc32_iscsi(&entry.payload) == entry.checksum;
         let first_damaged = entries.iter().position(|entry| !sound(entry));
         if let Some(place) = first_damaged {
             if place == 0 {
-                let (entry, found) = (&entries[0], crc32c::crc32c(&entries[0].payload));
+                let (entry, found) = (&entries[0], crc_fast::crc32_iscsi(&entries[0].payload));
                 return Err(StorageError::Corrupt {
                     group: self.group,
                     index: entry.index,

@@ -13,6 +13,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use drave_primitives::crc32c_append;
 
 use super::{Pack, tag_bit};
 use crate::group_id::GroupId;
@@ -30,8 +31,8 @@ pub(crate) struct Encoded {
 }
 
 fn table_checksum(group: GroupId, term: u64, table: &[u8]) -> u32 {
-    let seed = crc32c::crc32c([group.0.to_be_bytes(), term.to_be_bytes()].as_flattened());
-    crc32c::crc32c_append(seed, &table[4..])
+    let seed = crc_fast::crc32_iscsi([group.0.to_be_bytes(), term.to_be_bytes()].as_flattened());
+    crc32c_append(seed, &table[4..])
 }
 
 fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
@@ -93,7 +94,7 @@ pub(crate) fn encode(group: GroupId, entries: &[Entry], end: u64) -> Encoded {
         end,
         tags,
         payload_bytes: narrow(payload_bytes),
-        checksum: crc32c::crc32c(&extent),
+        checksum: crc_fast::crc32_iscsi(&extent),
         place: Place {
             segment: 0,
             offset: 0,
@@ -195,7 +196,7 @@ mod tests {
             term: 3,
             tag,
             stamp,
-            checksum: crc32c::crc32c(&payload),
+            checksum: crc_fast::crc32_iscsi(&payload),
             payload: payload.into(),
         }
     }

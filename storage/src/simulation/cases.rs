@@ -26,7 +26,7 @@ pub(super) fn entry(index: u64, term: u64, bytes: usize) -> Entry {
         term,
         tag: 3,
         stamp: 0,
-        checksum: crc32c::crc32c(&payload),
+        checksum: crc_fast::crc32_iscsi(&payload),
         payload,
     }
 }

@@ -46,7 +46,7 @@ impl Workload {
                 term: self.term,
                 tag: random.pick(&[3, 3, 3, 4, 68]),
                 stamp: random.below(1_000) as i64 - 500,
-                checksum: crc32c::crc32c(&payload),
+                checksum: crc_fast::crc32_iscsi(&payload),
                 payload,
             }
         };

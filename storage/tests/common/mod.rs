@@ -39,7 +39,7 @@ pub(crate) fn entry_of(index: u64, term: u64, payload: Vec<u8>) -> Entry {
         term,
         tag: 3,
         stamp: 1_000 + i64::try_from(index).unwrap(),
-        checksum: crc32c::crc32c(&payload),
+        checksum: crc_fast::crc32_iscsi(&payload),
         payload: Bytes::from(payload),
     }
 }

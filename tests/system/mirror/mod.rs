@@ -88,7 +88,7 @@ fn assert_same(theirs: &Kafka, ours: &Kafka, topic: &str, partition: i32) {
                 log.push((
                     header.base_offset,
                     bytes.len(),
-                    crc32c::crc32c(&bytes[16..]),
+                    crc_fast::crc32_iscsi(&bytes[16..]),
                 ));
                 next = header.base_offset + i64::from(header.last_offset_delta) + 1;
             }

@@ -27,7 +27,12 @@ impl Bucket {
 
     /// The checksum of every file. No broker may be writing.
     pub(super) fn fingerprint(&self) -> BTreeMap<PathBuf, u32> {
-        let entry = |path: PathBuf| (path.clone(), crc32c::crc32c(&fs::read(path).unwrap()));
+        let entry = |path: PathBuf| {
+            (
+                path.clone(),
+                crc_fast::crc32_iscsi(&fs::read(path).unwrap()),
+            )
+        };
         files(&self.0).into_iter().map(entry).collect()
     }
 

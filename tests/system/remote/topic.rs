@@ -31,7 +31,7 @@ pub(super) type Log = Vec<(Range<i64>, u32)>;
 pub(super) fn log_of(fetched: &[u8]) -> Log {
     let entry = |(header, bytes): (batch::Header, &[u8])| {
         let end = header.base_offset + i64::from(header.last_offset_delta) + 1;
-        (header.base_offset..end, crc32c::crc32c(&bytes[16..]))
+        (header.base_offset..end, crc_fast::crc32_iscsi(&bytes[16..]))
     };
     batch::batches(fetched).into_iter().map(entry).collect()
 }
@@ -75,7 +75,7 @@ impl Topic {
             ..Batch::of(&[])
         }
         .encode();
-        let checksum = crc32c::crc32c(&batch[16..]);
+        let checksum = crc_fast::crc32_iscsi(&batch[16..]);
         assert_eq!(append(&self.kafka, self.name, batch), end);
         vec![(end..end + count, checksum)]
     }

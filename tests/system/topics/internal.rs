@@ -37,7 +37,7 @@ fn shown(kafka: &Kafka, asked: Option<MetadataRequestTopic>) -> Option<MetadataR
 
 /// The partition that keeps a group's offsets.
 fn partition_of(group: &str) -> i32 {
-    (crc32c::crc32c(group.as_bytes()) % PARTITIONS as u32) as i32
+    (crc_fast::crc32_iscsi(group.as_bytes()) % PARTITIONS as u32) as i32
 }
 
 fn wait_led(kafka: &Kafka) {

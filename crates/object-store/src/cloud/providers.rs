@@ -12,6 +12,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use drave_config::Config;
 use drave_config::remote::{BucketUrl, Location, Provider};
+use drave_primitives::crc32c_append;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Builder;
 use hyper::{Method, Request, Uri};
@@ -351,7 +352,7 @@ impl Account {
         known_crc: Option<u32>,
     ) -> hyper::http::Result<HttpRequest> {
         let crc32c = || {
-            let append = |crc, part: &Bytes| crc32c::crc32c_append(crc, part);
+            let append = |crc, part: &Bytes| crc32c_append(crc, part);
             let crc = known_crc.unwrap_or_else(|| parts.iter().fold(0, append));
             BASE64_STANDARD.encode(crc.to_be_bytes())
         };

@@ -225,7 +225,7 @@ impl SourceLog {
             RECORD_COUNT.put(bytes, records.len() as i32);
             let (length, crc) = (
                 bytes.len() - LENGTH_OVERHEAD,
-                crc32c::crc32c(&bytes[CHECKED_FROM..]),
+                crc_fast::crc32_iscsi(&bytes[CHECKED_FROM..]),
             );
             BATCH_LENGTH.put(bytes, length as i32);
             CRC.put(bytes, crc);

@@ -355,7 +355,7 @@ impl Connection {
 impl Backend for Connection {
     fn put<'a>(&'a self, key: &'a str, parts: Vec<Bytes>, crc: Option<u32>) -> Call<'a, ()> {
         assert!(
-            crc.is_none_or(|it| it == crc32c::crc32c(&parts.concat())),
+            crc.is_none_or(|it| it == crc_fast::crc32_iscsi(&parts.concat())),
             "{key} has a wrong checksum"
         );
         self.state().unverified.insert(key.to_owned());

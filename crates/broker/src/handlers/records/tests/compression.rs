@@ -125,7 +125,7 @@ async fn bad_compressed_data_is_corrupt_if_the_topic_recompresses_or_compacts() 
         let length = batch.len() as i32 - 12;
         BATCH_LENGTH.put(&mut batch, length);
         ATTRIBUTES.put(&mut batch, number);
-        let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
+        let crc = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
         CRC.put(&mut batch, crc);
         let batch = batch.freeze();
         for (topic, error) in [
