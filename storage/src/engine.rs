@@ -171,9 +171,9 @@ impl Parts {
         })?;
         let database = path.join(DATABASE);
         if let Some(known) = watermark {
-            manifest::check(&database, known.manifest).map_err(|reason| StorageError::Damaged {
+            manifest::check(&database, known.manifest).map_err(|error| StorageError::Damaged {
                 path: database.display().to_string(),
-                reason,
+                reason: error.to_string(),
             })?;
         }
         let synced = watermark.map(|known| known.synced);

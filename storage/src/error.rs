@@ -1,4 +1,4 @@
-//! Errors of the store.
+//! Errors of the store. RocksDB reports its errors only as text, which this module classifies.
 
 use std::io;
 
@@ -76,7 +76,13 @@ impl StorageError {
 
     /// Whether the device failed to read a table: see [`crate::LogStore::unreadable_tables`].
     pub fn is_unreadable_table(&self) -> bool {
-        matches!(self, StorageError::Io { source, .. } if unreadable_table(&source.to_string()).is_some())
+        let StorageError::Io { source, .. } = self else {
+            return false;
+        };
+        let cause = source
+            .get_ref()
+            .and_then(|it| it.downcast_ref::<rocksdb::Error>());
+        cause.is_some_and(|it| unreadable_table(it.as_ref()).is_some())
     }
 
     /// Describes the corruption if it requires [`StorageError::RECOVERY_ADVICE`].
@@ -91,9 +97,27 @@ impl StorageError {
     }
 }
 
-/// Describes a payload whose checksum differs from the one in its key.
-pub(crate) fn wrong_checksum(found: u32, expected: u32) -> String {
-    format!("its checksum is {found:08x}, not {expected:08x}")
+/// Why an entry cannot be served.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EntryError {
+    #[error("its checksum is {found:08x}, not {expected:08x}")]
+    Checksum { found: u32, expected: u32 },
+    #[error("the table of its pack is corrupt")]
+    PackTable,
+    #[error("it is a truncated entry of term {0}")]
+    Truncated(u64),
+    #[error(transparent)]
+    Journal(#[from] io::Error),
+    #[error(transparent)]
+    Database(#[from] rocksdb::Error),
+}
+
+/// Verifies a payload against its stored checksum.
+pub(crate) fn verify(payload: &[u8], expected: u32) -> Result<(), EntryError> {
+    match crc_fast::crc32_iscsi(payload) {
+        found if found == expected => Ok(()),
+        found => Err(EntryError::Checksum { found, expected }),
+    }
 }
 
 /// What a failed read implies about the stored data, in the journal and in RocksDB alike.
@@ -146,6 +170,12 @@ impl ReadFailure {
     }
 }
 
+/// Whether an error is about a table, which has the keys of many entries. A blob file has only
+/// payloads.
+pub(crate) fn is_table_error(error: &rocksdb::Error) -> bool {
+    error.as_ref().contains(".sst")
+}
+
 /// The number of the table that an error of RocksDB reports as unreadable.
 pub(crate) fn unreadable_table(message: &str) -> Option<u64> {
     let (path, _) = message.rsplit_once(".sst")?;
@@ -156,6 +186,17 @@ pub(crate) fn unreadable_table(message: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_error_of_rocksdb_reports_an_unreadable_table() {
+        let source = io::Error::other(format!(
+            "IO error: /d/000012.sst: {}",
+            io::Error::from(Errno::IO)
+        ));
+        assert_eq!(unreadable_table(&source.to_string()), Some(12));
+        let doing = "reading";
+        assert!(!StorageError::Io { doing, source }.is_unreadable_table());
+    }
 
     #[test]
     fn an_error_code_has_the_same_class_in_the_journal_and_in_rocksdb() {

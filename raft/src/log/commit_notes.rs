@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drave_storage::{GroupId, SharedLog, Unpoisoned, Write};
+use drave_storage::{GroupId, SharedLog, StorageError, Unpoisoned, Write};
 
 /// Key of the commit index: a big-endian u64, in the key space that the log shares with its state
 /// machine.
@@ -24,8 +24,8 @@ pub(crate) fn pair(index: u64) -> (Bytes, Option<Bytes>) {
 }
 
 /// Reads the last persisted commit index of a log. Blocks.
-pub(crate) fn read(log: &SharedLog) -> Result<Option<u64>, String> {
-    let noted = log.get(KEY).map_err(|error| error.to_string())?;
+pub(crate) fn read(log: &SharedLog) -> Result<Option<u64>, StorageError> {
+    let noted = log.get(KEY)?;
     Ok(noted.and_then(|noted| Some(u64::from_be_bytes(noted[..].try_into().ok()?))))
 }
 

@@ -12,7 +12,7 @@ use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, LogId, Membership};
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
+use crate::codec::{self, FormatError};
 use crate::flow::window::Credit;
 use crate::machine::state_machine::{Applied, COMMAND_TAG_MIN};
 use crate::types::{RawCommand, ReplicaId};
@@ -163,9 +163,10 @@ pub(crate) fn membership_entry(
     index: u64,
     term: u64,
     voters: BTreeSet<ReplicaId>,
-) -> Result<Entry, String> {
+) -> Result<Entry, FormatError> {
     let nodes: BTreeMap<_, _> = voters.iter().map(|id| (*id, EmptyNode::new())).collect();
-    let membership = Membership::new(vec![voters], nodes).map_err(|error| error.to_string())?;
+    let membership = Membership::new(vec![voters], nodes)
+        .map_err(|error| FormatError::Malformed(error.to_string()))?;
     let payload = encode_membership(&membership);
     Ok(Entry {
         index,
@@ -196,12 +197,13 @@ pub(crate) fn encode_membership(membership: &GroupMembership) -> Bytes {
     codec::encode(MEMBERSHIP_VERSION, &record)
 }
 
-pub(crate) fn decode_membership(bytes: &[u8]) -> Result<GroupMembership, String> {
+pub(crate) fn decode_membership(bytes: &[u8]) -> Result<GroupMembership, FormatError> {
     let record: MembershipRecord = codec::decode(MEMBERSHIP_VERSION, bytes)?;
     let nodes: BTreeMap<ReplicaId, EmptyNode> = record
         .nodes
         .into_iter()
         .map(|id| (id, EmptyNode::new()))
         .collect();
-    Membership::new(record.configs, nodes).map_err(|error| error.to_string())
+    Membership::new(record.configs, nodes)
+        .map_err(|error| FormatError::Malformed(error.to_string()))
 }

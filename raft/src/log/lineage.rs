@@ -6,7 +6,7 @@
 //! stored separately, for comparisons with replicas that return after a long absence.
 
 use bytes::Bytes;
-use drave_storage::{GroupState, SharedLog};
+use drave_storage::{GroupState, SharedLog, StorageError};
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
@@ -39,8 +39,8 @@ impl TermHistory {
     }
 
     /// Reads the term history of a log. Blocks.
-    pub(crate) fn read(log: &SharedLog, state: &GroupState) -> Result<TermHistory, String> {
-        let stored = log.get(KEY).map_err(|error| error.to_string())?;
+    pub(crate) fn read(log: &SharedLog, state: &GroupState) -> Result<TermHistory, StorageError> {
+        let stored = log.get(KEY)?;
         let stored = stored.and_then(|bytes| codec::decode::<TermHistory>(VERSION, &bytes).ok());
         let purged = match (state.purged, stored) {
             (None, _) => TermHistory::default(),

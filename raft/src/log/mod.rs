@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub(crate) mod commit_notes;
 pub(crate) mod entry;
+pub(crate) mod error;
 pub(crate) mod lineage;
 pub(crate) mod owner;
 pub(crate) mod repairs;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use drave_storage::{SharedLog, Write};
 
 use crate::codec;
+use crate::log::error::LogError;
 use crate::types::ReplicaId;
 
 /// Key of the replica, in the key space that the log shares with its state machine. Persisted.
@@ -27,7 +28,7 @@ pub enum StoredLog {
 }
 
 /// Determines the owner of the log. Blocks.
-pub(crate) fn find(log: &SharedLog, replica: ReplicaId) -> Result<StoredLog, String> {
+pub(crate) fn find(log: &SharedLog, replica: ReplicaId) -> Result<StoredLog, LogError> {
     Ok(match log.state().last {
         None => StoredLog::Empty,
         Some(_) if is_of(log, replica)? => StoredLog::Own,
@@ -36,8 +37,8 @@ pub(crate) fn find(log: &SharedLog, replica: ReplicaId) -> Result<StoredLog, Str
 }
 
 /// A log without an owner record belongs to the group's original replica on this node.
-fn is_of(log: &SharedLog, replica: ReplicaId) -> Result<bool, String> {
-    let noted = log.get(KEY).map_err(|error| error.to_string())?;
+fn is_of(log: &SharedLog, replica: ReplicaId) -> Result<bool, LogError> {
+    let noted = log.get(KEY)?;
     let noted = noted.map(|bytes| codec::decode::<ReplicaId>(VERSION, &bytes));
     Ok(match noted.transpose()? {
         Some(noted) => noted == replica,
@@ -46,7 +47,7 @@ fn is_of(log: &SharedLog, replica: ReplicaId) -> Result<bool, String> {
 }
 
 /// Records this replica as the owner of the log. Blocks.
-pub(crate) fn note(log: &SharedLog, replica: ReplicaId) -> Result<(), String> {
+pub(crate) fn note(log: &SharedLog, replica: ReplicaId) -> Result<(), LogError> {
     if !is_of(log, replica)? {
         let noted = codec::encode(VERSION, &replica);
         let pair = (Bytes::from_static(KEY), Some(noted));

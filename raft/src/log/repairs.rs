@@ -28,7 +28,7 @@ use tracing::{debug, error, info, warn};
 use crate::limits::{
     REPAIR_BYTES_MAX, REPAIR_ENTRIES_MAX, REPAIR_READS_MAX, REPAIRS_PER_GROUP_MAX,
 };
-use crate::replication::messages;
+use crate::replication::messages::{self, EntriesError};
 use crate::retries::Retries;
 use crate::transport::{Message, ReplySender, Transport};
 
@@ -340,7 +340,7 @@ impl Repairs {
     pub(crate) async fn answer(self: Arc<Self>, message: Message, reply: ReplySender) {
         let request = match messages::decode_entries_request(&message) {
             Ok(request) => request,
-            Err(reason) => return warn!(reason, "rejected a malformed repair request"),
+            Err(reason) => return warn!(%reason, "rejected a malformed repair request"),
         };
         let Ok(_permit) = self.answers.try_acquire() else {
             return;
@@ -480,7 +480,7 @@ impl Task {
                 Ok(entries) => entries,
                 Err(reason) => {
                     debug!(
-                        %group, index, broker = peer.broker, reason,
+                        %group, index, broker = peer.broker, %reason,
                         "failed to fetch entries for a repair"
                     );
                     continue;
@@ -505,11 +505,10 @@ impl Task {
         Err(Obstacle::NoPeerHasIt)
     }
 
-    async fn request(&self, broker: u32, from: u64, to: u64) -> Result<Vec<Entry>, String> {
+    async fn request(&self, broker: u32, from: u64, to: u64) -> Result<Vec<Entry>, EntriesError> {
         let request = messages::encode_entries_request(self.group.0, from, to);
         let transport = &self.repairs.transport;
-        let answer = transport.request(broker, request, ANSWER_TIMEOUT).await;
-        let answer = answer.map_err(|error| error.to_string())?;
+        let answer = transport.request(broker, request, ANSWER_TIMEOUT).await?;
         messages::decode_entries(&answer, from)
     }
 

@@ -24,6 +24,7 @@ use crate::limits::{APPEND_BYTES_MAX, APPLY_READ_BYTES_MAX};
 use crate::log::activity::{Activity, Pulse};
 use crate::log::commit_notes::{self, CommitNote, CommitNotes};
 use crate::log::entry::{EntryId, LogEntry, TAG_MEMBERSHIP, entry_id};
+use crate::log::error::LogError;
 use crate::log::lineage::TermHistory;
 use crate::log::repairs::{Lifecycle, Repairs};
 use crate::planted_bugs;
@@ -131,7 +132,7 @@ impl LogStorage {
         services: LogServices,
         lifecycle: Lifecycle,
         state: &GroupState,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, LogError> {
         let vote = state
             .vote
             .as_deref()

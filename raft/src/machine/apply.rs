@@ -30,6 +30,7 @@ use crate::codec::FormatError;
 use crate::config::Types;
 use crate::log::commit_notes;
 use crate::log::entry::{EntryId, entry_id};
+use crate::log::error::LogError;
 use crate::machine::checkpoint::{self, GroupSnapshot, StoredMembership, snapshot_of};
 use crate::machine::checkpoints::Checkpoints;
 use crate::machine::state_machine::{AnyMachine, Parts};
@@ -154,7 +155,7 @@ impl Driver {
         policy: CheckpointPolicy,
         purge_due: mpsc::Sender<PurgeDue>,
         state: &drave_storage::GroupState,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, LogError> {
         let mut applied = None;
         let (mut membership, mut in_parts) = (StoredMembership::default(), false);
         if let Some(newest) = checkpoint::newest(&log, state)? {

@@ -12,9 +12,10 @@ use openraft::storage::SnapshotMeta;
 use openraft::type_config::alias::{SnapshotOf, StoredMembershipOf};
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::codec;
+use crate::codec::{self, FormatError};
 use crate::config::Types;
 use crate::log::entry::{decode_membership, encode_membership, entry_id};
+use crate::log::error::LogError;
 use crate::machine::state_machine::{AnyMachine, Parts};
 use crate::replication::messages;
 
@@ -71,7 +72,7 @@ pub(crate) fn encode(membership: &StoredMembership, state: Option<&[u8]>) -> Byt
     }
 }
 
-pub(crate) fn decode(bytes: &[u8]) -> Result<Record<'_>, String> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Record<'_>, FormatError> {
     let (members, state) = match codec::version_of(bytes)? {
         IN_PARTS => (codec::decode(IN_PARTS, bytes)?, None),
         _ => {
@@ -95,14 +96,14 @@ pub(crate) fn stored_parts(parts: Parts) -> Parts {
 }
 
 /// Reads the newest checkpoint of a group, if it has one. Blocks.
-pub(crate) fn newest(log: &SharedLog, state: &GroupState) -> Result<Option<Checkpoint>, String> {
+pub(crate) fn newest(log: &SharedLog, state: &GroupState) -> Result<Option<Checkpoint>, LogError> {
     let Some(&index) = state.checkpoints.last() else {
         return Ok(None);
     };
-    let checkpoint = log.checkpoint(index);
-    let checkpoint = checkpoint.map_err(|error| error.to_string())?;
-    let missing = || format!("checkpoint {index} is missing");
-    checkpoint.ok_or_else(missing).map(Some)
+    let checkpoint = log.checkpoint(index)?;
+    checkpoint
+        .ok_or(LogError::MissingCheckpoint(index))
+        .map(Some)
 }
 
 /// Restores a machine from the newest checkpoint of its group. Returns the membership, and whether
@@ -111,21 +112,20 @@ pub(crate) fn restore(
     log: &SharedLog,
     newest: &Checkpoint,
     machine: &mut dyn AnyMachine,
-) -> Result<(StoredMembership, bool), String> {
+) -> Result<(StoredMembership, bool), LogError> {
     let record = decode(&newest.bytes)?;
     if let Some(state) = record.state {
         machine.restore(newest.index, state)?;
         return Ok((record.membership, false));
     }
-    let parts = log.scan(PART, PARTS_END, usize::MAX);
-    let parts = parts.map_err(|error| error.to_string())?.into_iter();
+    let parts = log.scan(PART, PARTS_END, usize::MAX)?.into_iter();
     let parts = parts.map(|(key, value)| (key.slice(PART.len()..), value));
     machine.restore_parts(newest.index, parts.collect())?;
     Ok((record.membership, true))
 }
 
 /// Converts a checkpoint to openraft's snapshot.
-pub(crate) fn snapshot_of(checkpoint: Checkpoint) -> Result<GroupSnapshot, String> {
+pub(crate) fn snapshot_of(checkpoint: Checkpoint) -> Result<GroupSnapshot, FormatError> {
     let last_membership = decode(&checkpoint.bytes)?.membership;
     Ok(GroupSnapshot {
         meta: SnapshotMeta {

@@ -14,6 +14,7 @@ use tracing::warn;
 
 use crate::blocking;
 use crate::log::entry::membership_entry;
+use crate::log::error::LogError;
 use crate::log::owner::{self, StoredLog};
 use crate::log::storage::{LogServices, LogStorage};
 use crate::machine::apply::{CheckpointPolicy, Driver};
@@ -129,7 +130,7 @@ async fn open(
     let founders: BTreeSet<ReplicaId> = spec.voters.iter().copied().collect();
     let store = inner.store.clone();
     let opened = blocking::run(store.never_blocks(), move || {
-        let stored = store.log(id).map_err(|error| error.to_string())?;
+        let stored = store.log(id)?;
         let may_open =
             with == OpenWith::Any || owner::find(&stored, spec.replica)? == StoredLog::Own;
         if !may_open {
@@ -161,7 +162,7 @@ async fn open(
         let log = LogStorage::new(id, stored.clone(), services, log_lifecycle, &state)?;
         let driver = Driver::open(id, stored.clone(), machine, policy, purge_due, &state)?;
         let floor = restoration::floor(&stored)?;
-        Ok::<_, String>(Some((stored, log, driver, is_new, floor)))
+        Ok::<_, LogError>(Some((stored, log, driver, is_new, floor)))
     });
     let opened = match opened.await {
         Ok(opened) => opened.map_err(|reason| anyhow!("cannot open {id}: {reason}")),

@@ -195,7 +195,7 @@ impl RaftNode {
     pub async fn stored_log(&self, group: GroupId, replica: ReplicaId) -> StoredLog {
         let store = self.inner.store.clone();
         let found = blocking::run(store.never_blocks(), move || {
-            let log = store.log(group).map_err(|error| error.to_string())?;
+            let log = store.log(group)?;
             owner::find(&log, replica)
         });
         match found.await {

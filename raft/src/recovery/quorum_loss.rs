@@ -12,9 +12,9 @@ use crate::limits::OFFLINE_READ_BYTES_MAX;
 use crate::log::entry::{
     GroupMembership, LogEntry, TAG_MEMBERSHIP, decode_membership, membership_entry,
 };
+use crate::log::error::LogError;
 use crate::machine::checkpoint;
 use crate::machine::state_machine::{AnyMachine, COMMAND_TAG_MIN, Erased, StateMachine};
-use crate::recovery::error::RecoveryError;
 use crate::replication::messages::{self, RaftVote};
 use crate::types::ReplicaId;
 
@@ -44,7 +44,7 @@ pub fn orphaned(
     group: GroupId,
     node: ReplicaId,
     lost: &[u32],
-) -> Result<Option<Orphan>, RecoveryError> {
+) -> Result<Option<Orphan>, LogError> {
     let log = store.log(group)?;
     let state = log.state();
     let membership = membership(&log, &state)?;
@@ -78,7 +78,7 @@ pub fn orphaned(
 pub(crate) fn membership(
     log: &SharedLog,
     state: &GroupState,
-) -> Result<Option<GroupMembership>, String> {
+) -> Result<Option<GroupMembership>, LogError> {
     let newest = checkpoint::newest(log, state)?;
     let mut membership = None;
     if let Some(newest) = &newest {
@@ -95,11 +95,10 @@ pub(crate) fn membership(
 }
 
 /// When the last command was proposed, in ms since 1970; 0 if the last entries have none.
-pub(crate) fn last_ms(log: &SharedLog, state: &GroupState) -> Result<i64, String> {
+pub(crate) fn last_ms(log: &SharedLog, state: &GroupState) -> Result<i64, LogError> {
     let end = state.next_index();
     for index in (state.first_index()..end).rev().take(LAST_ENTRIES) {
-        let entry = log.read(index, index + 1, OFFLINE_READ_BYTES_MAX);
-        let entry = entry.map_err(|error| error.to_string())?;
+        let entry = log.read(index, index + 1, OFFLINE_READ_BYTES_MAX)?;
         if let Some(entry) = entry.first()
             && entry.tag >= COMMAND_TAG_MIN
         {
@@ -115,7 +114,7 @@ pub fn make_only_voter(
     store: &SharedStore,
     group: GroupId,
     replica: ReplicaId,
-) -> Result<(), RecoveryError> {
+) -> Result<(), LogError> {
     let log = store.log(group)?;
     let state = log.state();
     let last_vote = state.vote.as_deref().map(messages::decode_vote);
@@ -134,7 +133,7 @@ pub fn replay<M: StateMachine>(
     store: &SharedStore,
     group: GroupId,
     machine: M,
-) -> Result<(), RecoveryError> {
+) -> Result<(), LogError> {
     let mut machine = Erased(machine);
     let log = store.log(group)?;
     let state = log.state();
@@ -156,16 +155,15 @@ pub(crate) fn read_after(
     log: &SharedLog,
     state: &GroupState,
     newest: Option<&Checkpoint>,
-    mut show: impl FnMut(Entry) -> Result<(), String>,
-) -> Result<(), String> {
+    mut show: impl FnMut(Entry) -> Result<(), LogError>,
+) -> Result<(), LogError> {
     let checkpointed = newest.map_or(0, |newest| newest.index + 1);
     let mut next = state.first_index().max(checkpointed);
     let end = state.last.map_or(0, |(index, _)| index + 1);
     while next < end {
-        let entries = log.read(next, end, OFFLINE_READ_BYTES_MAX);
-        let entries = entries.map_err(|error| error.to_string())?;
+        let entries = log.read(next, end, OFFLINE_READ_BYTES_MAX)?;
         if entries.is_empty() {
-            return Err(format!("entry {next} is missing"));
+            return Err(LogError::MissingEntry(next));
         }
         for entry in entries {
             next = entry.index + 1;

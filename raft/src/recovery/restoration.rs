@@ -13,8 +13,8 @@ use drave_storage::{GroupId, SharedLog, SharedStore, Write};
 use crate::codec;
 use crate::log::commit_notes;
 use crate::log::entry::{EntryId, entry_id};
+use crate::log::error::LogError;
 use crate::log::lineage::TermHistory;
-use crate::recovery::error::RecoveryError;
 use crate::recovery::quorum_loss;
 use crate::types::ReplicaId;
 
@@ -47,7 +47,7 @@ pub enum Adapted {
 }
 
 /// Reads a replica; `None` if the store has none of the group.
-pub fn read(store: &SharedStore, group: GroupId) -> Result<Option<StoredReplica>, RecoveryError> {
+pub fn read(store: &SharedStore, group: GroupId) -> Result<Option<StoredReplica>, LogError> {
     let log = store.log(group)?;
     let state = log.state();
     if state.last.is_none() {
@@ -63,7 +63,7 @@ pub fn read(store: &SharedStore, group: GroupId) -> Result<Option<StoredReplica>
 }
 
 /// Index after the last entry that is known to be committed. Blocks.
-pub(crate) fn committed_end(log: &SharedLog) -> Result<u64, String> {
+pub(crate) fn committed_end(log: &SharedLog) -> Result<u64, LogError> {
     let state = log.state();
     let known = commit_notes::read(log)?.max(state.checkpoints.last().copied());
     Ok(known.map_or(0, |index| index + 1).min(state.next_index()))
@@ -76,7 +76,7 @@ pub fn follow(
     group: GroupId,
     fork: u64,
     last: (u64, u64),
-) -> Result<Adapted, RecoveryError> {
+) -> Result<Adapted, LogError> {
     let mut log = store.log(group)?;
     let state = log.state();
     let adapted = if fork >= state.next_index() {
@@ -103,8 +103,8 @@ pub fn follow(
 }
 
 /// Reads the entry that every leader of the group must have. Blocks.
-pub(crate) fn floor(log: &SharedLog) -> Result<Option<EntryId>, String> {
-    let stored = log.get(KEY).map_err(|error| error.to_string())?;
+pub(crate) fn floor(log: &SharedLog) -> Result<Option<EntryId>, LogError> {
+    let stored = log.get(KEY)?;
     let stored = stored.map(|bytes| codec::decode::<(u64, u64)>(VERSION, &bytes));
     let floor = stored.transpose()?;
     Ok(floor.map(|(index, term)| entry_id(term, index)))

@@ -7,10 +7,10 @@ use drave_storage::{Checkpoint, GroupId, SharedStore, Write};
 
 use crate::log::commit_notes;
 use crate::log::entry::{LogEntry, TAG_MEMBERSHIP, decode_membership, entry_id};
+use crate::log::error::LogError;
 use crate::log::lineage::TermHistory;
 use crate::machine::checkpoint::{self, StoredMembership};
 use crate::machine::state_machine::{AnyMachine, Erased, StateMachine};
-use crate::recovery::error::RecoveryError;
 use crate::recovery::quorum_loss::read_after;
 
 /// Applies the group's known committed entries to `machine`, and further entries until it
@@ -22,7 +22,7 @@ pub fn rewrite<M: StateMachine>(
     machine: M,
     is_complete: impl Fn(&M) -> bool,
     change: impl FnOnce(&mut M),
-) -> Result<(), RecoveryError> {
+) -> Result<(), LogError> {
     let mut machine = Erased(machine);
     let log = store.log(group)?;
     let state = log.state();
@@ -48,7 +48,7 @@ pub fn rewrite<M: StateMachine>(
         Ok(())
     })?;
     let Some((index, term)) = end.filter(|_| is_complete(&machine.0)) else {
-        return Err(RecoveryError("its log is incomplete".to_owned()));
+        return Err(LogError::Incomplete);
     };
     change(&mut machine.0);
     let bytes = checkpoint::encode(&membership, Some(&machine.checkpoint()));

@@ -9,10 +9,10 @@ use drave_storage::Entry;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::codec::{self, decode_message, encode_message};
+use crate::codec::{self, FormatError, decode_message, encode_message};
 use crate::config::Types;
 use crate::log::entry::{EntryId, LogEntry, TAG_MEMBERSHIP, decode_membership, entry_id};
-use crate::transport::Message;
+use crate::transport::{Message, TransportError};
 use crate::types::ReplicaId;
 
 /// Kinds of messages. Those below 16 are small, and overtake bulk messages in the transport.
@@ -88,7 +88,7 @@ pub(crate) fn encode_vote(vote: &RaftVote) -> Bytes {
 }
 
 /// Decodes the output of [`encode_vote`].
-pub(crate) fn decode_vote(bytes: &[u8]) -> Result<RaftVote, String> {
+pub(crate) fn decode_vote(bytes: &[u8]) -> Result<RaftVote, FormatError> {
     let record: VoteRecord = codec::decode(VOTE_VERSION, bytes)?;
     Ok(record.into())
 }
@@ -160,22 +160,37 @@ fn split_entries<'a>(
     (heads, payload)
 }
 
+/// Why a peer's entries were not received.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum EntriesError {
+    #[error(transparent)]
+    Transport(#[from] TransportError),
+    #[error(transparent)]
+    Format(#[from] FormatError),
+    #[error("entry {index} of term {term} does not follow the previous entry")]
+    OutOfOrder { index: u64, term: u64 },
+    #[error("entry {0} is truncated")]
+    Truncated(u64),
+    #[error("entry {0} arrived with a wrong checksum")]
+    Checksum(u64),
+}
+
 /// Reassembles entries from their heads and payloads. Checks that they are contiguous from
 /// `before`, that the payloads match their checksums, and that membership changes can be decoded.
 fn join_entries(
     heads: Vec<EntryHead>,
     payload: &[Bytes],
     mut before: Option<IdRecord>,
-) -> Result<Vec<Entry>, String> {
+) -> Result<Vec<Entry>, EntriesError> {
     let mut rest = concat_payload(payload);
     let mut entries = Vec::with_capacity(heads.len().min(4_096));
     for head in heads {
         let (index_next, term_min) = before.map_or((0, 0), |id| (id.index + 1, id.term));
         if head.index != index_next || head.term < term_min {
-            return Err(format!(
-                "entry {} of term {} does not follow the one before",
-                head.index, head.term
-            ));
+            return Err(EntriesError::OutOfOrder {
+                index: head.index,
+                term: head.term,
+            });
         }
         before = Some(IdRecord {
             term: head.term,
@@ -183,14 +198,11 @@ fn join_entries(
         });
         let length = head.payload_bytes as usize;
         if length > rest.len() {
-            return Err(format!("entry {} is truncated", head.index));
+            return Err(EntriesError::Truncated(head.index));
         }
         let payload = rest.split_to(length);
         if crc_fast::crc32_iscsi(&payload) != head.checksum {
-            return Err(format!(
-                "entry {} arrived with a wrong checksum",
-                head.index
-            ));
+            return Err(EntriesError::Checksum(head.index));
         }
         if head.tag == TAG_MEMBERSHIP {
             decode_membership(&payload)?;
@@ -239,7 +251,7 @@ pub(crate) fn encode_append(group: u64, to: ReplicaId, append: Append) -> Messag
 /// Decodes an append, and returns it with the `directory` of the replica that it is for. Each payload
 /// is a slice of the message. The entries can be stored: they have passed the checks of
 /// [`join_entries`].
-pub(crate) fn decode_append(message: &Message) -> Result<(u128, Append), String> {
+pub(crate) fn decode_append(message: &Message) -> Result<(u128, Append), EntriesError> {
     let header: AppendHeader = decode_message(&message.header)?;
     let entries = join_entries(header.entries, &message.payload, header.previous)?;
     let append = Append {
@@ -283,11 +295,11 @@ pub(crate) fn encode_entries_request(group: u64, from: u64, to: u64) -> Message 
     }
 }
 
-pub(crate) fn decode_entries_request(message: &Message) -> Result<EntriesHeader, String> {
+pub(crate) fn decode_entries_request(message: &Message) -> Result<EntriesHeader, FormatError> {
     let header: EntriesHeader = decode_message(&message.header)?;
     match header.version {
         ENTRIES_VERSION => Ok(header),
-        version => Err(format!("unsupported repair request version {version}")),
+        version => Err(FormatError::Version(version)),
     }
 }
 
@@ -307,13 +319,10 @@ pub(crate) fn encode_entries(group: u64, entries: &[Entry]) -> Message {
 }
 
 /// Decodes entries for a repair. They must be intact and contiguous, starting at `from`.
-pub(crate) fn decode_entries(message: &Message, from: u64) -> Result<Vec<Entry>, String> {
+pub(crate) fn decode_entries(message: &Message, from: u64) -> Result<Vec<Entry>, EntriesError> {
     let reply: EntriesReply = decode_message(&message.header)?;
     if reply.version != ENTRIES_VERSION {
-        return Err(format!(
-            "unsupported repair response version {}",
-            reply.version
-        ));
+        return Err(FormatError::Version(reply.version).into());
     }
     let before = from.checked_sub(1).map(|index| IdRecord { term: 0, index });
     join_entries(reply.entries, &message.payload, before)
@@ -472,9 +481,12 @@ mod tests {
         let mut message = encode_entries(9, &entries);
         assert_eq!(message.header[..2], [1, 3]);
         assert_eq!(decode_entries(&message, 5), Ok(entries.to_vec()));
-        assert!(decode_entries(&message, 4).is_err(), "another entry");
+        assert!(matches!(
+            decode_entries(&message, 4),
+            Err(EntriesError::OutOfOrder { index: 5, .. })
+        ));
         message.payload[0] = Bytes::from_static(b"fi7e");
-        assert!(decode_entries(&message, 5).is_err(), "a flipped byte");
+        assert_eq!(decode_entries(&message, 5), Err(EntriesError::Checksum(5)));
         assert_eq!(decode_entries(&encode_entries(9, &[]), 0), Ok(Vec::new()));
     }
 

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::limits::OFFLINE_READ_BYTES_MAX;
+use crate::log::error::LogError;
 use crate::log::lineage::TermHistory;
 use crate::log::storage::LogStorage;
 use crate::machine::state_machine::COMMAND_TAG_MIN;
@@ -91,8 +92,8 @@ pub(crate) struct Committed {
 
 impl Committed {
     /// Reads the committed history of a log in the store, whether its group is open or not. Blocks.
-    pub(crate) fn read(store: &SharedStore, group: GroupId) -> Result<Committed, String> {
-        let log = store.log(group).map_err(|error| error.to_string())?;
+    pub(crate) fn read(store: &SharedStore, group: GroupId) -> Result<Committed, LogError> {
+        let log = store.log(group)?;
         let end = restoration::committed_end(&log)?;
         Ok(Committed {
             end,

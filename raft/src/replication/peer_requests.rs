@@ -73,7 +73,7 @@ impl Receiver {
         let mut append = match messages::decode_append(message) {
             Ok((to, append)) if to == group.replica.directory => append,
             Ok(_) => return debug!(%from, "append for another replica refused"),
-            Err(reason) => return warn!(%from, group = %group.id, reason, "append refused"),
+            Err(reason) => return warn!(%from, group = %group.id, %reason, "append refused"),
         };
         // Earlier versions send such a commit index.
         messages::drop_foreign_commit(&mut append);

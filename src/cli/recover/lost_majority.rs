@@ -12,7 +12,7 @@ use drave_metadata::name_brokers;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::stored_image;
 use drave_raft::quorum_loss::{self, Orphan};
-use drave_raft::{GroupId, RecoveryError, ReplicaId};
+use drave_raft::{GroupId, LogError, ReplicaId};
 use drave_storage::SharedStore;
 
 use super::{BrokerArgs, confirm, open};
@@ -99,7 +99,7 @@ fn left_with_nothing(
     group: GroupId,
     node: ReplicaId,
     lost: &[u32],
-) -> Result<Option<Orphan>, RecoveryError> {
+) -> Result<Option<Orphan>, LogError> {
     let replica = stored_image::left_with_nothing(image, store, group, node, lost)?;
     Ok(replica.map(|replica| Orphan {
         replica,

@@ -8,7 +8,7 @@ use crate::background::rewrite::Rewrite;
 use crate::background::slices::Progress;
 use crate::background::survey::{Live, SEEK_KEYS, Survey, freeing, release, write_watermark};
 use crate::engine::shared::Shared;
-use crate::error::StorageError;
+use crate::error::{EntryError, StorageError};
 use crate::group_id::GroupId;
 use crate::index::change::PackChange;
 use crate::index::damage::Repair;
@@ -48,7 +48,11 @@ pub(super) struct Evacuation {
 }
 
 /// Adds the move of a pack, without its purged entries. The error names a corrupt entry.
-fn add_pack(reader: &Reader<'_>, rewrite: &mut Rewrite, pack: &Pack) -> Result<(), (u64, String)> {
+fn add_pack(
+    reader: &Reader<'_>,
+    rewrite: &mut Rewrite,
+    pack: &Pack,
+) -> Result<(), (u64, EntryError)> {
     let live = pack.first.max(rewrite.state.first_index())..pack.last + 1;
     if live.is_empty() {
         return Ok(());
@@ -187,7 +191,7 @@ impl Evacuation {
                 Piece::Pack(pack) => add_pack(&reader, rewrite, pack),
                 Piece::Inline(key, _) | Piece::Placed(key, _) => {
                     let read = payloads.next().expect("each place is read");
-                    (read.map_err(|error| error.to_string()))
+                    (read.map_err(EntryError::Journal))
                         .and_then(|payload| check(key, &payload).map(|_| payload))
                         .map(|payload| rewrite.moves.push(Repair { key: *key, payload }))
                         .map_err(|reason| (key.index, reason))

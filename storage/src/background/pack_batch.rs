@@ -100,7 +100,7 @@ fn read_log(
         let Some((key, value)) = iterator.item() else {
             stop = Stop::EndOfIndex;
             if let Err(error) = iterator.status() {
-                match reader.damaged(group, next, error.into_string()) {
+                match reader.damaged(group, next, error.into()) {
                     corrupt @ StorageError::Corrupt { .. } => shared.report_corrupt(corrupt),
                     error => return Err(error),
                 }

@@ -19,7 +19,7 @@ use crate::engine::backlog::Backlog;
 use crate::engine::group_log::{GroupLog, Inner};
 use crate::engine::read_ahead::ReadAhead;
 use crate::engine::writer::Writer;
-use crate::error::StorageError;
+use crate::error::{EntryError, StorageError};
 use crate::group_id::GroupId;
 use crate::index::Index;
 use crate::index::change::{Change, Garbage, Preread};
@@ -441,8 +441,7 @@ impl Shared {
                 if !out.entries.is_empty() {
                     return Ok(out.entries);
                 }
-                let reason = format!("it is a truncated entry of term {term}");
-                return Err(reader.damaged(group.id, index, reason));
+                return Err(reader.damaged(group.id, index, EntryError::Truncated(term)));
             }
             let is_purged = next < inner.state.first_index();
             drop(inner);

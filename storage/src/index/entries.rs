@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::error::{StorageError, wrong_checksum};
+use crate::error::{EntryError, StorageError, verify};
 use crate::group_id::GroupId;
 use crate::index::keys::EntryKey;
 use crate::index::piece::Piece;
@@ -78,7 +78,7 @@ impl Collected {
         self.entries.push(entry);
     }
 
-    fn push_verified(&mut self, key: &EntryKey, payload: Bytes) -> Result<(), String> {
+    fn push_verified(&mut self, key: &EntryKey, payload: Bytes) -> Result<(), EntryError> {
         check(key, &payload)?;
         self.push(Entry {
             index: key.index,
@@ -97,7 +97,7 @@ pub(crate) struct Failure {
     /// Position of its piece in the list.
     pub(crate) at: usize,
     pub(crate) index: u64,
-    pub(crate) reason: String,
+    pub(crate) reason: EntryError,
 }
 
 /// Consecutive pieces of a log.
@@ -107,7 +107,7 @@ pub(crate) struct Listing {
     /// The list ends before a piece that does not fit.
     is_full: bool,
     /// Why the record after the last piece cannot be read.
-    unreadable: Option<String>,
+    unreadable: Option<EntryError>,
 }
 
 impl Reader<'_> {
@@ -151,7 +151,7 @@ impl Reader<'_> {
             iterator.next();
         }
         // An iterator ends at an unreadable payload of a blob file.
-        listing.unreadable = iterator.status().err().map(rocksdb::Error::into_string);
+        listing.unreadable = iterator.status().err().map(EntryError::Database);
         Ok(listing)
     }
 
@@ -241,7 +241,7 @@ impl Reader<'_> {
             let read = match piece {
                 Piece::Inline(key, payload) => out.push_verified(key, payload.clone()),
                 Piece::Placed(key, _) => (extent.expect("each place is read"))
-                    .map_err(|error| error.to_string())
+                    .map_err(EntryError::Journal)
                     .and_then(|payload| out.push_verified(key, payload)),
                 Piece::Pack(pack) => {
                     self.read_pack(pack, extent.and_then(Result::ok), next..range.end, out)
@@ -268,7 +268,7 @@ impl Reader<'_> {
         extent: Option<Bytes>,
         range: Range<u64>,
         out: &mut Collected,
-    ) -> Result<(), String> {
+    ) -> Result<(), EntryError> {
         let table = match &extent {
             Some(extent) => Table::decode(pack, extent)?,
             None => self.table(pack)?,
@@ -296,10 +296,7 @@ impl Reader<'_> {
                 None => self.payload_of(pack, row)?,
             };
             if !is_verified {
-                let found = crc_fast::crc32_iscsi(&payload);
-                if found != row.checksum {
-                    return Err(wrong_checksum(found, row.checksum));
-                }
+                verify(&payload, row.checksum)?;
             }
             out.push(Entry {
                 index,
@@ -314,8 +311,8 @@ impl Reader<'_> {
     }
 
     /// Reads and verifies the table of a pack.
-    pub(crate) fn table(&self, pack: &Pack) -> Result<Table, String> {
-        let read = |bytes| self.part_of(pack, 0..bytes).map_err(|it| it.to_string());
+    pub(crate) fn table(&self, pack: &Pack) -> Result<Table, EntryError> {
+        let read = |bytes| self.part_of(pack, 0..bytes);
         let start = read(pack.place.bytes.min(TABLE_READ_BYTES))?;
         match Table::bytes(pack, &start) {
             Some(bytes) if bytes as usize > start.len() => Table::decode(pack, &read(bytes)?),
@@ -324,9 +321,8 @@ impl Reader<'_> {
     }
 
     /// Reads a payload of a pack, without verifying it.
-    pub(crate) fn payload_of(&self, pack: &Pack, row: &Row) -> Result<Bytes, String> {
-        let payload = self.part_of(pack, row.offset..row.offset + row.bytes);
-        payload.map_err(|error| error.to_string())
+    pub(crate) fn payload_of(&self, pack: &Pack, row: &Row) -> Result<Bytes, EntryError> {
+        Ok(self.part_of(pack, row.offset..row.offset + row.bytes)?)
     }
 
     fn part_of(&self, pack: &Pack, bytes: Range<u32>) -> io::Result<Bytes> {

@@ -24,6 +24,15 @@ pub(crate) struct Manifest {
     pub(crate) checksum: u32,
 }
 
+/// The manifest in use lacks changes that were synced.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ManifestError {
+    #[error("CURRENT names manifest {found}, but manifest {known} was in use")]
+    Older { found: u64, known: u64 },
+    #[error("the first {bytes} bytes of MANIFEST-{number:06} have changed")]
+    Changed { number: u64, bytes: u64 },
+}
+
 /// Number of the manifest in use.
 fn current(database: &Path) -> io::Result<u64> {
     let name = fs::read_to_string(database.join("CURRENT"))?;
@@ -79,15 +88,15 @@ pub(crate) fn sync(database: &Path, known: Manifest) -> io::Result<Manifest> {
 }
 
 /// Checks that the manifest in use still starts with `known`. If it can't be found or read, RocksDB reports it.
-pub(crate) fn check(database: &Path, known: Manifest) -> Result<(), String> {
+pub(crate) fn check(database: &Path, known: Manifest) -> Result<(), ManifestError> {
     let Ok(number) = current(database) else {
         return Ok(());
     };
     if number < known.number {
-        return Err(format!(
-            "CURRENT names manifest {number}, but manifest {} was in use",
-            known.number
-        ));
+        return Err(ManifestError::Older {
+            found: number,
+            known: known.number,
+        });
     }
     if number > known.number {
         return Ok(());
@@ -99,10 +108,10 @@ pub(crate) fn check(database: &Path, known: Manifest) -> Result<(), String> {
     if found == (known.bytes, known.checksum) {
         Ok(())
     } else {
-        Err(format!(
-            "the first {1} bytes of MANIFEST-{0:06} have changed",
-            number, known.bytes
-        ))
+        Err(ManifestError::Changed {
+            number,
+            bytes: known.bytes,
+        })
     }
 }
 

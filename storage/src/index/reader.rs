@@ -6,7 +6,7 @@ use std::path::Path;
 use bytes::Bytes;
 use rocksdb::{ColumnFamilyRef, DB, DBRawIterator, ErrorKind, ReadOptions};
 
-use crate::error::{ReadFailure, StorageError, wrong_checksum};
+use crate::error::{EntryError, ReadFailure, StorageError, is_table_error, verify};
 use crate::group_id::GroupId;
 use crate::index::keys::{self, EntryKey, Kind};
 use crate::index::log_ends::LogEnd;
@@ -37,12 +37,7 @@ pub(crate) enum StoredEntry {
 }
 
 /// The table of a pack, or why it is corrupt.
-type TableRead = Result<Table, String>;
-
-/// Whether an error is about a table, which has the keys of many entries. A blob file has only payloads.
-fn is_table_error(reason: &str) -> bool {
-    reason.contains(".sst")
-}
+type TableRead = Result<Table, EntryError>;
 
 /// Reads from the database and the journal. Cheap to create.
 pub(crate) struct Reader<'a> {
@@ -62,7 +57,7 @@ pub(crate) fn io_error(path: &Path, doing: &'static str, error: rocksdb::Error) 
         },
         _ => StorageError::Io {
             doing,
-            source: std::io::Error::other(error.into_string()),
+            source: std::io::Error::other(error),
         },
     }
 }
@@ -79,23 +74,22 @@ impl<'a> Reader<'a> {
     }
 
     /// Describes an entry that can't be served.
-    pub(crate) fn damaged(&self, group: GroupId, index: u64, reason: String) -> StorageError {
+    pub(crate) fn damaged(&self, group: GroupId, index: u64, cause: EntryError) -> StorageError {
         let file = self.db.path().display().to_string();
-        if is_table_error(&reason) {
-            if ReadFailure::of_rocksdb(&reason) != ReadFailure::Corrupt {
-                self.unreadable.note(&reason);
-                return StorageError::Io {
-                    doing: "reading a table",
-                    source: std::io::Error::other(reason),
-                };
+        match cause {
+            EntryError::Database(error) if is_table_error(&error) => {
+                if ReadFailure::of_rocksdb(error.as_ref()) != ReadFailure::Corrupt {
+                    return self.failed("reading a table", error);
+                }
+                let reason = error.into_string();
+                StorageError::Damaged { path: file, reason }
             }
-            return StorageError::Damaged { path: file, reason };
-        }
-        StorageError::Corrupt {
-            group,
-            index,
-            file,
-            reason,
+            cause => StorageError::Corrupt {
+                group,
+                index,
+                file,
+                reason: cause.to_string(),
+            },
         }
     }
 
@@ -111,7 +105,7 @@ impl<'a> Reader<'a> {
     /// entry with an unreadable payload in a blob file.
     pub(crate) fn piece(&self, group: GroupId, index: u64) -> Result<Option<Piece>, StorageError> {
         let iterator = self.pieces_from(group, index);
-        (iterator.status()).map_err(|error| self.damaged(group, index, error.into_string()))?;
+        (iterator.status()).map_err(|error| self.damaged(group, index, error.into()))?;
         let piece = (iterator.item()).map(|(key, value)| Piece::decode(group, key, value));
         Ok(piece.transpose()?.filter(|piece| piece.first() <= index))
     }
@@ -378,9 +372,8 @@ impl<'a> Reader<'a> {
             }
             (None, Ok(())) => Ok(None),
             (None, Err(error)) => {
-                let reason = error.into_string();
-                if is_table_error(&reason) {
-                    return Err(self.damaged(group, 0, reason));
+                if is_table_error(&error) {
+                    return Err(self.damaged(group, 0, error.into()));
                 }
                 let (index, term) = self.last_unreadable(group, state)?;
                 let end = self.estimated_end(group, index, state.first_index());
@@ -475,12 +468,9 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Verifies a payload. Returns its length, or a description of the corruption.
-pub(crate) fn check(header: &EntryKey, payload: &[u8]) -> Result<u64, String> {
-    match crc_fast::crc32_iscsi(payload) {
-        sum if sum == header.checksum => Ok(payload.len() as u64),
-        sum => Err(wrong_checksum(sum, header.checksum)),
-    }
+/// Verifies a payload, and returns its length.
+pub(crate) fn check(header: &EntryKey, payload: &[u8]) -> Result<u64, EntryError> {
+    verify(payload, header.checksum).map(|()| payload.len() as u64)
 }
 
 fn own_pair((key, value): (&[u8], &[u8])) -> (Bytes, Bytes) {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 
 use super::{Group, Inner, MemoryDisk, Sync, Unsynced};
-use crate::error::{StorageError, wrong_checksum};
+use crate::error::{EntryError, StorageError};
 use crate::group_id::GroupId;
 use crate::limits::RECORD_OVERHEAD_BYTES;
 use crate::log::{Checkpoint, Completion, Entry, GroupState, Log, RunRecord, Write};
@@ -78,7 +78,11 @@ impl Log for MemoryLog {
                     group: self.group,
                     index: entry.index,
                     file: "memory".to_owned(),
-                    reason: wrong_checksum(found, entry.checksum),
+                    reason: EntryError::Checksum {
+                        found,
+                        expected: entry.checksum,
+                    }
+                    .to_string(),
                 });
             }
             entries.truncate(place);

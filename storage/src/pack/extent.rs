@@ -16,13 +16,13 @@ use bytes::Bytes;
 use drave_primitives::crc32c_append;
 
 use super::{Pack, tag_bit};
+use crate::error::EntryError;
 use crate::group_id::GroupId;
 use crate::journal::Place;
 use crate::log::Entry;
 
 /// The start of a table, which includes its length.
 pub(crate) const HEADER_BYTES: usize = 16;
-const CORRUPT_TABLE: &str = "the table of its pack is corrupt";
 
 /// A pack that is not written yet. Its place has only a length.
 pub(crate) struct Encoded {
@@ -134,8 +134,8 @@ impl Table {
     }
 
     /// Decodes the table at the start of `extent`.
-    pub(crate) fn decode(pack: &Pack, extent: &[u8]) -> Result<Table, String> {
-        let rows = Table::decode_rows(pack, extent).ok_or(CORRUPT_TABLE)?;
+    pub(crate) fn decode(pack: &Pack, extent: &[u8]) -> Result<Table, EntryError> {
+        let rows = Table::decode_rows(pack, extent).ok_or(EntryError::PackTable)?;
         Ok(Table { pack: *pack, rows })
     }
 

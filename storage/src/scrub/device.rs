@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rustix::fs::Advice;
 
 use super::direct;
-use crate::error::{ReadFailure, StorageError, wrong_checksum};
+use crate::error::{EntryError, ReadFailure, StorageError, verify};
 use crate::index::piece::Piece;
 use crate::index::reader::check;
 use crate::journal::{Place, Segments};
@@ -18,7 +18,7 @@ use crate::pack::extent::{HEADER_BYTES, Table};
 /// The first entry of a piece that is corrupt on the device.
 pub(super) struct Fault {
     pub(super) index: u64,
-    pub(super) reason: String,
+    pub(super) reason: EntryError,
 }
 
 /// Verifies payloads in the journal. It keeps one file open, and lives for one step.
@@ -62,7 +62,7 @@ impl<'a> DeviceReader<'a> {
             }
             Piece::Pack(pack) => {
                 let extent = read.inspect_err(|reason| {
-                    tracing::warn!(group = %pack.group, reason, "failed to read a whole pack");
+                    tracing::warn!(group = %pack.group, %reason, "failed to read a whole pack");
                 });
                 self.fault_in_pack(pack, extent.ok(), first)
             }
@@ -98,18 +98,16 @@ impl<'a> DeviceReader<'a> {
             }
         };
         for (index, row) in (first..).zip(table.rows_from(first)) {
-            let reason = match part(row.offset, row.bytes)?.map(|it| crc_fast::crc32_iscsi(&it)) {
-                Ok(found) if found == row.checksum => continue,
-                Ok(found) => wrong_checksum(found, row.checksum),
-                Err(reason) => reason,
-            };
-            return Ok(Some(Fault { index, reason }));
+            let payload = part(row.offset, row.bytes)?;
+            if let Err(reason) = payload.and_then(|it| verify(&it, row.checksum)) {
+                return Ok(Some(Fault { index, reason }));
+            }
         }
         Ok(None)
     }
 
     /// Returns the bytes of a place, or the reason why they are lost.
-    fn read_or_loss(&mut self, place: Place) -> Result<Result<Bytes, String>, StorageError> {
+    fn read_or_loss(&mut self, place: Place) -> Result<Result<Bytes, EntryError>, StorageError> {
         self.reads += 1;
         match self.read(place) {
             Err(source) if ReadFailure::of(&source) == ReadFailure::Transient => {
@@ -118,7 +116,7 @@ impl<'a> DeviceReader<'a> {
                     source,
                 })
             }
-            read => Ok(read.map_err(|error| error.to_string())),
+            read => Ok(read.map_err(EntryError::Journal)),
         }
     }
 

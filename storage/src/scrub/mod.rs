@@ -167,8 +167,7 @@ impl Shared {
             iterator.next();
         }
         // The iterator also stops at an unreadable payload in a blob file of an earlier version.
-        match (iterator.status()).map_err(|error| reader.damaged(group, next, error.into_string()))
-        {
+        match (iterator.status()).map_err(|error| reader.damaged(group, next, error.into())) {
             Ok(()) => Ok(range.end),
             Err(corrupt @ StorageError::Corrupt { .. }) => {
                 step.corrupt.push(corrupt);
@@ -218,7 +217,7 @@ impl Shared {
             group,
             index,
             file: file.display().to_string(),
-            reason,
+            reason: reason.to_string(),
         }))
     }
 }

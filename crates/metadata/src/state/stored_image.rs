@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drave_raft::{GroupId, RecoveryError, ReplicaId, quorum_loss, rewrite};
+use drave_raft::{GroupId, LogError, ReplicaId, quorum_loss, rewrite};
 use drave_storage::{SharedStore, StorageError};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -11,7 +11,7 @@ use crate::state::image::{Image, METADATA_GROUP};
 use crate::state::machine::MetadataMachine;
 
 /// Reads the image up to the end of the log, which may include changes that were never committed.
-pub fn read(store: &SharedStore) -> Result<Arc<Image>, RecoveryError> {
+pub fn read(store: &SharedStore) -> Result<Arc<Image>, LogError> {
     let (published, image) = watch::channel(Arc::default());
     let machine = MetadataMachine::new(published);
     quorum_loss::replay(store, METADATA_GROUP, machine)?;
@@ -19,7 +19,7 @@ pub fn read(store: &SharedStore) -> Result<Arc<Image>, RecoveryError> {
 }
 
 /// Changes the cluster id in the store of a stopped broker.
-pub fn rename_cluster(store: &SharedStore, cluster_id: Uuid) -> Result<(), RecoveryError> {
+pub fn rename_cluster(store: &SharedStore, cluster_id: Uuid) -> Result<(), LogError> {
     let (published, _image) = watch::channel(Arc::default());
     rewrite::rewrite(
         store,
