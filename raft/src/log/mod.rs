@@ -4,6 +4,7 @@ pub(crate) mod activity;
 pub(crate) mod commit_notes;
 pub(crate) mod entry;
 pub(crate) mod error;
+mod head;
 pub(crate) mod lineage;
 pub(crate) mod owner;
 pub(crate) mod repairs;

@@ -1,0 +1,147 @@
+//! The state of a log that is cached in memory: its ends, its vote and the terms of its entries.
+
+use std::ops::RangeInclusive;
+
+use drave_storage::Entry;
+use tokio::time::Instant;
+
+use crate::log::entry::{EntryId, LogEntry, entry_id};
+use crate::log::lineage::TermHistory;
+use crate::replication::messages::RaftVote;
+use crate::types::ReplicaId;
+
+/// The state of a log that is cached in memory.
+#[derive(Debug, Default)]
+pub(super) struct Head {
+    /// Index after the last entry that is known to be committed.
+    pub(super) committed_end: u64,
+    /// Index after the last entry that openraft knows to be committed since this process began,
+    /// which includes its checkpoint.
+    pub(super) applied_end: u64,
+    /// Index and term of the last purged entry.
+    pub(super) purged: Option<(u64, u64)>,
+    /// Index and term of the last entry.
+    pub(super) last: Option<(u64, u64)>,
+    pub(super) vote: Option<RaftVote>,
+    /// Whether a vote waits for its sync.
+    pub(super) is_voting: bool,
+    /// When the last vote became durable.
+    pub(super) voted_at: Option<Instant>,
+    /// Bytes that were appended since the log was opened.
+    pub(super) appended_bytes: u64,
+    pub(super) lineage: TermHistory,
+    /// Until the group is open, the memberships after its newest checkpoint, unless one is corrupt.
+    pub(super) memberships: Option<Vec<Entry>>,
+}
+
+impl Head {
+    /// Returns entries with only their ids and memberships. openraft needs no more to open a group.
+    pub(super) fn outline(&self, from: u64, to: u64) -> Option<Vec<LogEntry>> {
+        let memberships = self.memberships.as_ref()?;
+        let outline = |index| {
+            let found = memberships.iter().find(|entry| entry.index == index);
+            if let Some(found) = found {
+                return Some(LogEntry::from(found.clone()));
+            }
+            let term = self.lineage.term_at(index)?;
+            Some(LogEntry::blank(entry_id(term, index)))
+        };
+        (from..to).map(outline).collect()
+    }
+
+    /// Returns whether a truncation to `end` permanently loses committed entries. A truncation
+    /// before a snapshot does not: openraft then truncates all unapplied entries, and the snapshot
+    /// replaces them.
+    pub(super) fn loses_committed(&self, end: u64) -> bool {
+        end < self.committed_end && end != self.applied_end
+    }
+
+    /// The ids of the entries, if the vote names `replica` as the leader.
+    pub(super) fn leader_outline(&self, replica: ReplicaId) -> Option<LeaderOutline> {
+        let is_own = |vote: &RaftVote| vote.committed && vote.leader_id.voted_for == replica;
+        let (vote, (last, term)) = (self.vote.filter(is_own)?, self.last?);
+        let first = self.purged.map_or(0, |(index, _)| index);
+        // A new leader has not sent its first entry yet.
+        let is_new = term == vote.leader_id.term && self.lineage.term_start(last) == Some(last);
+        Some(LeaderOutline {
+            vote,
+            indexes: first..=last - u64::from(is_new && first < last),
+            purged: self.purged,
+            terms: self.lineage.clone(),
+        })
+    }
+}
+
+/// The ids of a leader's entries.
+pub(crate) struct LeaderOutline {
+    pub(crate) vote: RaftVote,
+    /// From the last purged entry to the last entry that a follower may have.
+    pub(crate) indexes: RangeInclusive<u64>,
+    purged: Option<(u64, u64)>,
+    terms: TermHistory,
+}
+
+impl LeaderOutline {
+    pub(crate) fn id_at(&self, index: u64) -> Option<EntryId> {
+        let term = match self.purged {
+            Some((purged, term)) if purged == index => term,
+            _ => self.terms.term_at(index)?,
+        };
+        Some(entry_id(term, index))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use openraft::entry::RaftEntry;
+
+    use super::*;
+    use crate::log::entry::membership_entry;
+
+    #[test]
+    fn only_a_snapshot_may_replace_committed_entries() {
+        let head = Head {
+            committed_end: 100,
+            applied_end: 50,
+            purged: None,
+            last: Some((120, 3)),
+            vote: None,
+            lineage: TermHistory::default(),
+            ..Head::default()
+        };
+        assert!(!head.loses_committed(100), "what follows was not committed");
+        assert!(!head.loses_committed(50), "a snapshot has them");
+        assert!(head.loses_committed(99) && head.loses_committed(10));
+    }
+
+    #[test]
+    fn opening_a_group_needs_only_entry_ids_and_memberships() {
+        let mut lineage = TermHistory::default();
+        lineage.append([(0, 1), (1, 1), (2, 3), (3, 3)]);
+        let voter = ReplicaId {
+            broker: 1,
+            directory: 1,
+        };
+        let membership = membership_entry(2, 3, BTreeSet::from([voter])).expect("a membership");
+        let mut head = Head {
+            committed_end: 0,
+            applied_end: 0,
+            purged: None,
+            last: Some((3, 3)),
+            vote: None,
+            lineage,
+            memberships: Some(vec![membership]),
+            ..Head::default()
+        };
+        let outline = head.outline(1, 4).expect("all are known");
+        let ids: Vec<_> = outline.iter().map(RaftEntry::log_id).collect();
+        assert_eq!(ids, [entry_id(1, 1), entry_id(3, 2), entry_id(3, 3)]);
+        let memberships = outline.iter().map(RaftEntry::get_membership);
+        let has_one: Vec<bool> = memberships.map(|it| it.is_some()).collect();
+        assert_eq!(has_one, [false, true, false]);
+        head.memberships = None;
+        assert!(head.outline(1, 4).is_none(), "entries are read from now on");
+    }
+}
