@@ -2,6 +2,7 @@
 
 mod circles;
 mod dashboard;
+mod dependencies;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -65,9 +66,11 @@ const BROKER: [&str; 15] = [
 ];
 
 /// The source folders of the other crates.
-const LIBRARIES: [&str; 6] = [
+const LIBRARIES: [&str; 8] = [
     "crates/bench-harness/src",
     "crates/client/src",
+    "crates/planted-bugs/src",
+    "crates/primitives/src",
     "crates/protocol/src",
     "crates/tls/src",
     "raft/src",
@@ -219,9 +222,39 @@ fn the_leadership_state_machine_uses_no_clock_locks_or_io() {
 /// `Unpoisoned` exits the process, because a panic may have left a change half done.
 #[test]
 fn no_code_continues_after_a_poisoned_lock() {
-    for folder in BROKER.into_iter().chain(["raft/src", "storage/src"]) {
+    let libraries = [
+        "crates/bench-harness/src",
+        "crates/client/src",
+        "raft/src",
+        "storage/src",
+    ];
+    for folder in BROKER.into_iter().chain(libraries) {
         let words = ["PoisonError", "lock().expect(", "lock().unwrap("];
         assert_absent(folder, |_| true, &words);
+    }
+}
+
+/// RocksDB has only text for its errors; `storage/src/error.rs` classifies it.
+#[test]
+fn raft_and_storage_errors_are_typed() {
+    for (path, text) in ["raft/src", "storage/src"].into_iter().flat_map(sources) {
+        if path.to_string_lossy().ends_with("tests.rs") {
+            continue;
+        }
+        let code = text
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .unwrap_or_default();
+        for line in code.lines() {
+            let is_text = line.contains("Result<") && line.contains(", String>");
+            let words = [
+                "Err(format!(",
+                "map_err(|error| error.to_string())",
+                "to_string().contains(",
+            ];
+            let uses_text = words.iter().any(|word| line.contains(word));
+            assert!(!is_text && !uses_text, "{}: {line}", path.display());
+        }
     }
 }
 

@@ -1,0 +1,71 @@
+//! Checks the dependencies of the workspace's crates, including those of their tests, in
+//! `Cargo.lock`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+type Graph = BTreeMap<&'static str, Vec<&'static str>>;
+
+/// The direct dependencies of each crate of the workspace.
+fn graph() -> Graph {
+    let packages = include_str!("../../Cargo.lock")
+        .split("[[package]]")
+        .skip(1);
+    let graph = packages.filter_map(|package| {
+        let name = package.split('"').nth(1)?;
+        let (_, list) = package.split_once("dependencies = [").unwrap_or_default();
+        // An item is a name, followed by a version if the name is ambiguous.
+        let items = list.split('"').skip(1).step_by(2);
+        let names: Vec<&str> = items.filter_map(|item| item.split(' ').next()).collect();
+        name.starts_with("drave").then_some((name, names))
+    });
+    graph.collect()
+}
+
+/// The dependencies of a crate, followed through the other crates of the workspace.
+fn reached(graph: &Graph, from: &str) -> BTreeSet<&'static str> {
+    let (mut reached, mut next) = (BTreeSet::new(), graph[from].clone());
+    while let Some(name) = next.pop() {
+        if reached.insert(name) {
+            next.extend(graph.get(name).into_iter().flatten());
+        }
+    }
+    reached
+}
+
+#[test]
+fn a_storage_edit_does_not_recompile_the_low_crates() {
+    let graph = graph();
+    assert!(reached(&graph, "drave-raft").contains("rocksdb"));
+    for name in [
+        "drave-base",
+        "drave-bench",
+        "drave-client",
+        "drave-config",
+        "drave-object-store",
+        "drave-planted-bugs",
+        "drave-primitives",
+        "drave-protocol",
+        "drave-tls",
+    ] {
+        let reached = reached(&graph, name);
+        for above in ["drave-raft", "drave-storage", "rocksdb"] {
+            assert!(!reached.contains(above), "{name} depends on {above}");
+        }
+    }
+}
+
+#[test]
+fn raft_and_storage_do_not_depend_on_kafka_through_other_crates() {
+    assert!(!reached(&graph(), "drave-raft").contains("kafka-protocol"));
+}
+
+/// Locks come from the standard library, or from tokio if a guard lives across an `await`.
+/// Checksums come from crc-fast.
+#[test]
+fn there_is_no_second_crate_for_locks_or_checksums() {
+    for (name, dependencies) in graph() {
+        for second in ["parking_lot", "spin", "crc", "crc32c", "crc32fast"] {
+            assert!(!dependencies.contains(&second), "{name} uses {second}");
+        }
+    }
+}
