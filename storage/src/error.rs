@@ -173,7 +173,8 @@ impl ReadFailure {
 /// Whether an error is about a table, which has the keys of many entries. A blob file has only
 /// payloads.
 pub(crate) fn is_table_error(error: &rocksdb::Error) -> bool {
-    error.as_ref().contains(".sst")
+    let message: &str = error.as_ref();
+    message.contains(".sst")
 }
 
 /// The number of the table that an error of RocksDB reports as unreadable.

@@ -1,5 +1,6 @@
-//! Utilities for the broker and the commands: limits, logging, version information, parsers for text files
-//! and Java's configuration formats, and an HTTP client. It depends on neither Raft nor storage.
+//! Utilities for the broker and the commands: limits, logging, version information, parsers for
+//! text files and Java's configuration formats, and an HTTP client. This crate depends on neither
+//! Raft nor storage.
 
 // The simulation can pause the tasks of a broker.
 #[cfg(feature = "simulation")]

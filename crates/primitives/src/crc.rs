@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn every_length_alignment_and_seed_matches_the_definition() {
         let bytes: Vec<u8> = (0..70_000_u32).map(|it| (it % 251) as u8).collect();
-        for length in (0..1_100).chain([4_096, 65_537]) {
+        for length in (0..1_100_usize).chain([4_096, 65_537]) {
             let bytes = &bytes[length % 67..][..length];
             assert_eq!(crc_fast::crc32_iscsi(bytes), bitwise(0, bytes), "{length}");
             for seed in [0, 0x1234_5678, u32::MAX] {

@@ -229,8 +229,9 @@ fn serve(mut stream: TcpStream, state: &Weak<Mutex<State>>) -> io::Result<()> {
         let response = state
             .lock()
             .expect("no panic")
-            .respond(request.into(), stream.local_addr()?)
-            .unwrap();
+            .respond(request.into(), stream.local_addr()?);
+        // A panic while the state is locked would poison it for the other connections.
+        let response = response.unwrap();
         stream.write_all(&(response.len() as u32).to_be_bytes())?;
         stream.write_all(&response)?;
     }
