@@ -8,7 +8,6 @@
 #[cfg(feature = "simulation")]
 extern crate drave_simulation as tokio;
 
-pub mod address;
 pub mod blocking;
 pub mod codec;
 mod config;
@@ -31,14 +30,15 @@ pub mod types;
 
 pub use recovery::{quorum_loss, restoration, rewrite};
 
-pub use address::{HostPort, HostPortError};
 pub use codec::FormatError;
+pub use drave_primitives::HostPort;
 pub use drave_storage::GroupId;
 pub use flow::throttle::Throttle;
 pub use flow::window::Credit;
 pub use guest::{Guest, GuestError};
 pub use limits::PEER_HANDSHAKES_MAX;
 pub use log::activity::Selection;
+pub use log::error::LogError;
 pub use log::lineage::TermHistory;
 pub use log::owner::StoredLog;
 pub use machine::side_data::{SideData, SideDataStep};
@@ -49,7 +49,6 @@ pub use node::lifecycle::{COMMIT_NOTICE_WAIT, DataAfterClose, GroupSpec};
 pub use node::parking::ParkingPolicy;
 pub use node::raft_node::{CallError, NodeConfig, RaftNode};
 pub use node::state::Service;
-pub use recovery::error::RecoveryError;
 pub use replica::group::Group;
 pub use replica::handle::{GroupStatus, Replica};
 pub use replica::proposal::{PendingProposal, Proposed};

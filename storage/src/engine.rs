@@ -36,6 +36,8 @@ use std::sync::{Arc, Mutex, RwLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use drave_primitives::Unpoisoned;
+
 use crate::background::failures::Failures;
 use crate::background::housekeeper::Housekeeper;
 use crate::background::reclaim::Reclaimer;
@@ -59,7 +61,6 @@ use crate::index::reader::{Reader, io_error};
 use crate::index::run_table;
 use crate::journal::{Ballast, Device, DirectWrites, FileSystem, Journal, Segments};
 use crate::log::{Completion, SharedLog};
-use crate::poison::Unpoisoned;
 use crate::scrub::cursor::{ScrubCursor, ScrubStep};
 use crate::space::ledger::Ledger;
 use crate::space::sizes::Sizes;
@@ -170,9 +171,9 @@ impl Parts {
         })?;
         let database = path.join(DATABASE);
         if let Some(known) = watermark {
-            manifest::check(&database, known.manifest).map_err(|reason| StorageError::Damaged {
+            manifest::check(&database, known.manifest).map_err(|error| StorageError::Damaged {
                 path: database.display().to_string(),
-                reason,
+                reason: error.to_string(),
             })?;
         }
         let synced = watermark.map(|known| known.synced);

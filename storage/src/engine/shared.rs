@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use bytes::Bytes;
+use drave_primitives::Unpoisoned;
 use rocksdb::Options;
 
 use crate::background::failures::Failures;
@@ -18,7 +19,7 @@ use crate::engine::backlog::Backlog;
 use crate::engine::group_log::{GroupLog, Inner};
 use crate::engine::read_ahead::ReadAhead;
 use crate::engine::writer::Writer;
-use crate::error::StorageError;
+use crate::error::{EntryError, StorageError};
 use crate::group_id::GroupId;
 use crate::index::Index;
 use crate::index::change::{Change, Garbage, Preread};
@@ -32,7 +33,6 @@ use crate::index::run_table::RunTable;
 use crate::journal::{Ballast, Device};
 use crate::limits::{CORRUPT_ENTRIES_REPORTED_MAX, PLACED_BYTES_MIN, RECORD_OVERHEAD_BYTES};
 use crate::log::{Completion, Entry, GroupState, WouldBlock, Write};
-use crate::poison::Unpoisoned;
 use crate::space::ledger::Ledger;
 use crate::space::sizes::Sizes;
 
@@ -441,8 +441,7 @@ impl Shared {
                 if !out.entries.is_empty() {
                     return Ok(out.entries);
                 }
-                let reason = format!("it is a truncated entry of term {term}");
-                return Err(reader.damaged(group.id, index, reason));
+                return Err(reader.damaged(group.id, index, EntryError::Truncated(term)));
             }
             let is_purged = next < inner.state.first_index();
             drop(inner);

@@ -9,6 +9,8 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
+use drave_primitives::crc32c_append;
+
 use crate::files::sync_directory;
 
 /// The part of a manifest that is known to be synced.
@@ -20,6 +22,15 @@ pub(crate) struct Manifest {
     pub(crate) bytes: u64,
     /// CRC-32C of the synced prefix.
     pub(crate) checksum: u32,
+}
+
+/// The manifest in use lacks changes that were synced.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ManifestError {
+    #[error("CURRENT names manifest {found}, but manifest {known} was in use")]
+    Older { found: u64, known: u64 },
+    #[error("the first {bytes} bytes of MANIFEST-{number:06} have changed")]
+    Changed { number: u64, bytes: u64 },
 }
 
 /// Number of the manifest in use.
@@ -42,7 +53,7 @@ fn read_to_end(mut file: impl Read, mut checksum: u32) -> io::Result<(u64, u32)>
         match file.read(&mut buffer)? {
             0 => return Ok((bytes, checksum)),
             count => {
-                checksum = crc32c::crc32c_append(checksum, &buffer[..count]);
+                checksum = crc32c_append(checksum, &buffer[..count]);
                 bytes += count as u64;
             }
         }
@@ -77,15 +88,15 @@ pub(crate) fn sync(database: &Path, known: Manifest) -> io::Result<Manifest> {
 }
 
 /// Checks that the manifest in use still starts with `known`. If it can't be found or read, RocksDB reports it.
-pub(crate) fn check(database: &Path, known: Manifest) -> Result<(), String> {
+pub(crate) fn check(database: &Path, known: Manifest) -> Result<(), ManifestError> {
     let Ok(number) = current(database) else {
         return Ok(());
     };
     if number < known.number {
-        return Err(format!(
-            "CURRENT names manifest {number}, but manifest {} was in use",
-            known.number
-        ));
+        return Err(ManifestError::Older {
+            found: number,
+            known: known.number,
+        });
     }
     if number > known.number {
         return Ok(());
@@ -97,10 +108,10 @@ pub(crate) fn check(database: &Path, known: Manifest) -> Result<(), String> {
     if found == (known.bytes, known.checksum) {
         Ok(())
     } else {
-        Err(format!(
-            "the first {1} bytes of MANIFEST-{0:06} have changed",
-            number, known.bytes
-        ))
+        Err(ManifestError::Changed {
+            number,
+            bytes: known.bytes,
+        })
     }
 }
 
@@ -117,11 +128,11 @@ mod tests {
         write("MANIFEST-000012", b"first");
         let first = sync(path, Manifest::default()).unwrap();
         assert_eq!((first.number, first.bytes), (12, 5));
-        assert_eq!(first.checksum, crc32c::crc32c(b"first"));
+        assert_eq!(first.checksum, crc_fast::crc32_iscsi(b"first"));
         write("MANIFEST-000012", b"first, second");
         assert_eq!(check(path, first), Ok(()));
         let second = sync(path, first).unwrap();
-        assert_eq!(second.checksum, crc32c::crc32c(b"first, second"));
+        assert_eq!(second.checksum, crc_fast::crc32_iscsi(b"first, second"));
         assert_eq!(check(path, second), Ok(()));
         for damaged in [&b"first, secon"[..], b"fIrst, second", b""] {
             write("MANIFEST-000012", damaged);

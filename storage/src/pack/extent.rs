@@ -13,15 +13,16 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use drave_primitives::crc32c_append;
 
 use super::{Pack, tag_bit};
+use crate::error::EntryError;
 use crate::group_id::GroupId;
 use crate::journal::Place;
 use crate::log::Entry;
 
 /// The start of a table, which includes its length.
 pub(crate) const HEADER_BYTES: usize = 16;
-const CORRUPT_TABLE: &str = "the table of its pack is corrupt";
 
 /// A pack that is not written yet. Its place has only a length.
 pub(crate) struct Encoded {
@@ -30,8 +31,8 @@ pub(crate) struct Encoded {
 }
 
 fn table_checksum(group: GroupId, term: u64, table: &[u8]) -> u32 {
-    let seed = crc32c::crc32c([group.0.to_be_bytes(), term.to_be_bytes()].as_flattened());
-    crc32c::crc32c_append(seed, &table[4..])
+    let seed = crc_fast::crc32_iscsi([group.0.to_be_bytes(), term.to_be_bytes()].as_flattened());
+    crc32c_append(seed, &table[4..])
 }
 
 fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
@@ -93,7 +94,7 @@ pub(crate) fn encode(group: GroupId, entries: &[Entry], end: u64) -> Encoded {
         end,
         tags,
         payload_bytes: narrow(payload_bytes),
-        checksum: crc32c::crc32c(&extent),
+        checksum: crc_fast::crc32_iscsi(&extent),
         place: Place {
             segment: 0,
             offset: 0,
@@ -133,8 +134,8 @@ impl Table {
     }
 
     /// Decodes the table at the start of `extent`.
-    pub(crate) fn decode(pack: &Pack, extent: &[u8]) -> Result<Table, String> {
-        let rows = Table::decode_rows(pack, extent).ok_or(CORRUPT_TABLE)?;
+    pub(crate) fn decode(pack: &Pack, extent: &[u8]) -> Result<Table, EntryError> {
+        let rows = Table::decode_rows(pack, extent).ok_or(EntryError::PackTable)?;
         Ok(Table { pack: *pack, rows })
     }
 
@@ -195,7 +196,7 @@ mod tests {
             term: 3,
             tag,
             stamp,
-            checksum: crc32c::crc32c(&payload),
+            checksum: crc_fast::crc32_iscsi(&payload),
             payload: payload.into(),
         }
     }
