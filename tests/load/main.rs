@@ -1,11 +1,8 @@
 //! Broker speed and resource use at scale and under attack. `make test-long` runs these tests, one
 //! at a time, because the measurements need the whole machine.
 
-#[path = "../cluster/mod.rs"]
-mod cluster;
-mod coordinator_scale;
-
 mod consoles;
+mod coordinator_scale;
 mod full_disks;
 mod groups;
 mod growth;
@@ -17,4 +14,4 @@ mod scale;
 mod steady_writes;
 mod transactions;
 
-use cluster::alone;
+use drave_test_support::{self as cluster, alone};

@@ -1,9 +1,6 @@
 //! System tests with real processes, from the view of clients and operators.
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
-#[path = "../cluster/mod.rs"]
-mod cluster;
-
 mod audit;
 mod bad_batches;
 mod bad_input;
@@ -71,3 +68,5 @@ mod transactions;
 mod upgrade;
 mod verify;
 mod versions;
+
+use drave_test_support as cluster;

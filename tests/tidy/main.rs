@@ -315,7 +315,7 @@ fn there_are_no_placeholder_macros_or_ignored_tests() {
     }
 }
 
-/// Only tests/planted_bugs.rs may use a build in which planted bugs can be enabled.
+/// Only tests/planted_bugs/ may use a build in which planted bugs can be enabled.
 #[test]
 fn shipped_builds_contain_no_planted_bugs() {
     let built = || env!("CARGO_BIN_EXE_drave").to_owned();

@@ -4,9 +4,6 @@
 //! Each test starts its own brokers on loopback, and contacts no other host.
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
-#[path = "../cluster/mod.rs"]
-mod cluster;
-
 mod answers;
 mod attacks;
 mod clients;
@@ -24,7 +21,7 @@ mod site;
 
 use std::io::Write;
 
-use cluster::alone;
+use drave_test_support::{self as cluster, alone};
 
 /// Prints a line even if the test passes, when the test runner would hide the output.
 fn say(line: &str) {

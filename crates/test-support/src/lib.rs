@@ -5,11 +5,8 @@
 //! tests that only use the Kafka protocol run against an existing cluster, for example of Apache
 //! Kafka, which is how these tests were validated.
 #![allow(
-    dead_code,
-    unused_imports,
-    unreachable_pub,
     missing_docs,
-    reason = "each test program uses its part of the helpers, and codes need no more than their names"
+    reason = "error codes and accessors need only their names"
 )]
 
 pub mod batch;
@@ -323,7 +320,21 @@ pub fn skipped(what: &str, why: &str) {
 pub fn drave() -> &'static Path {
     static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
         let given = std::env::var_os("TEST_PROGRAM");
-        given.map_or_else(|| env!("CARGO_BIN_EXE_drave").into(), PathBuf::from)
+        // Cargo sets `CARGO_BIN_EXE_drave` only while it compiles a test program, not a library.
+        // Test programs are in `deps/`, which is next to the binary.
+        let built = || {
+            let test = std::env::current_exe().expect("the test program");
+            let deps = test.parent().expect("the folder of the test program");
+            deps.with_file_name("drave")
+        };
+        given.map_or_else(built, PathBuf::from)
     });
     &PROGRAM
+}
+
+/// Name of the running test program, such as `system`, without the hash that Cargo appends.
+fn suite() -> String {
+    let test = std::env::current_exe().expect("the test program");
+    let file = test.file_name().unwrap_or_default().to_string_lossy();
+    file.split('-').next().unwrap_or_default().to_owned()
 }

@@ -11,7 +11,7 @@ use drave_bench::network::Network;
 use drave_storage::DiskSpace;
 
 use super::ports::free_ports;
-use super::{drave, signal};
+use super::{drave, signal, suite};
 
 /// One broker.
 pub struct Node {
@@ -196,7 +196,7 @@ impl Node {
             command.env("FAKETIME_FORCE_MONOTONIC_FIX", "0");
         }
         // Makes faults coincide with packing even in a short run.
-        if env!("CARGO_CRATE_NAME") == "faults" && self.program == drave() {
+        if suite() == "faults" && self.program == drave() {
             command.env("DRAVE_PACK_INTERVAL_MS", "2000");
         }
         // Many brokers share the machine, and the tests' limits on memory growth assume this budget.

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Kills the brokers of a cluster unless it is dropped before the timeout.
-pub struct Watchdog {
+pub(crate) struct Watchdog {
     /// Dropping the sender stops the watchdog's thread.
     _cancel: SyncSender<()>,
     failure: Arc<OnceLock<String>>,
@@ -21,7 +21,7 @@ pub struct Watchdog {
 
 impl Watchdog {
     /// Starts the timeout for the current test, whose brokers have their data under `dir`.
-    pub fn start(dir: &Path) -> Watchdog {
+    pub(crate) fn start(dir: &Path) -> Watchdog {
         let test = std::thread::current().name().unwrap_or("?").to_owned();
         let data_flag = format!("--data={}/", dir.display());
         let timeout = timeout();
@@ -48,14 +48,14 @@ impl Watchdog {
     }
 
     /// The failure message, if the test has timed out.
-    pub fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         self.failure.get().cloned()
     }
 }
 
 /// `DRAVE_TEST_TIMEOUT_SECONDS`, or the default for this test program.
 fn timeout() -> Duration {
-    let default_seconds = match env!("CARGO_CRATE_NAME") {
+    let default_seconds = match super::suite().as_str() {
         "system" | "faults" => 15 * 60,
         _ => 2 * 60 * 60,
     };

@@ -2,12 +2,11 @@
 //! names, and finds no violation without the bug. Requires the feature `planted-bugs`, which is
 //! never shipped.
 
-#[path = "planted_bugs/cleaning_steps.rs"]
 mod cleaning_steps;
-mod cluster;
 
 use std::process::{Command, Stdio};
 
+use drave_test_support as cluster;
 use serde_json::Value;
 
 /// Runs a scenario with the named bug and expects one of `findings`. Then runs it without the bug

@@ -46,6 +46,7 @@ impl Target {
 }
 
 /// A cluster that the first test starts and that stops when the test binary exits.
+#[derive(Default)]
 pub struct Shared {
     target: OnceLock<Target>,
     flags: &'static [&'static str],
