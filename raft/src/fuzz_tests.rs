@@ -1,12 +1,10 @@
 //! Fuzz tests: the decoders of this crate never panic on input from a peer or from disk.
 
-#[path = "../../tests/corpus/mod.rs"]
-mod corpus;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use drave_corpus as corpus;
 use drave_storage::Entry;
 use openraft::Membership;
 use openraft::entry::RaftEntry;

@@ -1,12 +1,10 @@
 //! The decoders of this crate accept or refuse any bytes on disk, and never panic.
 
-#[path = "../../tests/corpus/mod.rs"]
-pub(crate) mod corpus;
-
 use std::fs;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use drave_corpus as corpus;
 use proptest::prelude::*;
 
 use crate::DataDirectory;

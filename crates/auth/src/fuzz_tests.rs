@@ -7,6 +7,7 @@ use std::sync::Arc;
 use drave_client::ScramHash;
 use drave_config::Config;
 use drave_config::principal_rules::PrincipalRules;
+use drave_corpus::hunt;
 use drave_metadata::state::acls::{
     Acl, Acls, AddressRange, Answer, Operation, PatternType, Permission, ResourceType, Subject,
 };
@@ -15,7 +16,6 @@ use serde_json::json;
 
 use super::oauth::Provider;
 use super::scram::{Credential, First, Mechanism};
-use crate::corpus::hunt;
 
 const CASES: u64 = 20_000;
 

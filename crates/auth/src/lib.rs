@@ -17,9 +17,6 @@ pub mod audit;
 pub mod authority;
 pub mod authorizer;
 pub mod client_properties;
-#[cfg(test)]
-#[path = "../../../tests/corpus/mod.rs"]
-mod corpus;
 pub mod expiry;
 mod failures;
 pub mod files;

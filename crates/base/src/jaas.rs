@@ -195,10 +195,10 @@ fn escaped(letters: &mut Peekable<Chars<'_>>) -> Option<char> {
 
 #[cfg(test)]
 mod tests {
+    use drave_corpus::{self as corpus, hunt};
     use proptest::prelude::*;
 
     use super::*;
-    use crate::corpus::{self, hunt};
 
     fn password(options: &str) -> Result<String, ParseError> {
         let modules = parse(&format!("a.B required {options}"))?;

@@ -155,10 +155,10 @@ fn unescape(text: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use drave_corpus::{self as corpus, hunt};
     use proptest::prelude::*;
 
     use super::*;
-    use crate::corpus::{self, hunt};
 
     fn pairs(bytes: impl AsRef<[u8]>) -> Vec<(String, String)> {
         let properties = parse(bytes.as_ref()).unwrap();

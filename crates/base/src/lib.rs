@@ -6,9 +6,6 @@
 extern crate drave_simulation as tokio;
 
 pub mod config_providers;
-#[cfg(test)]
-#[path = "../../../tests/corpus/mod.rs"]
-mod corpus;
 pub mod http_client;
 pub mod jaas;
 pub mod java_properties;

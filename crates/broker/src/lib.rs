@@ -9,9 +9,6 @@ extern crate drave_simulation as tokio;
 pub mod audit_writer;
 pub mod broker;
 pub mod broker_records;
-#[cfg(test)]
-#[path = "../../../tests/corpus/mod.rs"]
-mod corpus;
 pub mod dead_letters;
 pub(crate) mod diagnostics;
 pub mod disk_reports;

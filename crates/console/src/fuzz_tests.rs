@@ -3,11 +3,11 @@
 use axum::extract::Query;
 use axum::http::Uri;
 use drave_client::Record;
+use drave_corpus::hunt;
 
 use super::cursor::Cursor;
 use super::expression::Expression;
 use super::records::Wanted;
-use crate::corpus::hunt;
 
 const CASES: u64 = 20_000;
 

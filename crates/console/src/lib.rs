@@ -10,9 +10,6 @@
 
 mod api;
 mod changes;
-#[cfg(test)]
-#[path = "../../../tests/corpus/mod.rs"]
-mod corpus;
 mod cursor;
 mod expression;
 mod failure;

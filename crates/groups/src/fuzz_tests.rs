@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drave_corpus::{config, edited, edits, known, noise};
 use drave_raft::{Applied, Command, Parts, StateMachine};
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -20,7 +21,6 @@ use super::streams::client::StreamsClient;
 use super::streams::topology::{InternalTopic, Subtopology, Topology};
 use super::transactions::stored as stored_transactions;
 use super::transactions::{Participants, TransactionRecord};
-use crate::corpus::{config, edited, edits, known, noise};
 
 /// Applies a command that can be decoded.
 fn apply(machine: &mut CoordinatorMachine, tag: u8, payload: &Bytes) -> Option<Outcome> {

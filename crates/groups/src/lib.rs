@@ -19,9 +19,6 @@ pub mod classic;
 pub mod command;
 pub mod coordinator;
 #[cfg(test)]
-#[path = "../../../tests/corpus/mod.rs"]
-mod corpus;
-#[cfg(test)]
 mod fuzz_tests;
 mod group;
 pub mod group_type;

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use drave_corpus::{config, edited, edits, noise};
 use drave_protocol::header;
 use proptest::prelude::*;
 
 use super::budget::Budget;
 use super::frame::{FrameError, FrameReader};
 use super::pace::Pace;
-use crate::corpus::{config, edited, edits, noise};
 
 const FRAME_BYTES_MAX: usize = 1 << 20;
 

@@ -7,9 +7,6 @@
 #[cfg(feature = "simulation")]
 extern crate drave_simulation as tokio;
 
-#[cfg(test)]
-#[path = "../../../tests/corpus/mod.rs"]
-mod corpus;
 use std::fmt;
 use std::net::IpAddr;
 use std::pin::Pin;

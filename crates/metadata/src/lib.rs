@@ -25,9 +25,6 @@ extern crate drave_simulation as tokio;
 pub mod audit_topic;
 pub mod broker;
 pub mod controller;
-#[cfg(test)]
-#[path = "../../../tests/corpus/mod.rs"]
-mod corpus;
 pub mod mirror_api;
 pub mod peer_calls;
 pub mod placement;

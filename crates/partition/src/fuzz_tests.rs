@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drave_corpus::{config, edited, edits, noise};
 use drave_protocol::marker::Marker;
 use drave_raft::{Applied, StateMachine};
 use proptest::prelude::*;
@@ -14,7 +15,6 @@ use super::machine::PartitionMachine;
 use super::share::ranges::{Ranges, Span};
 use super::share::stored::{RecordState, ShareChange, ShareUpdate};
 use super::view::PartitionView;
-use crate::corpus::{config, edited, edits, noise};
 
 fn machine() -> PartitionMachine {
     PartitionMachine::new(Arc::new(PartitionView::default()))

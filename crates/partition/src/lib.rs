@@ -18,9 +18,6 @@ pub mod backup_pin;
 pub(crate) mod command;
 pub mod compaction;
 pub mod confirmations;
-#[cfg(test)]
-#[path = "../../../tests/corpus/mod.rs"]
-mod corpus;
 pub mod delayed_fetch;
 pub mod disk;
 pub mod fetch_budget;

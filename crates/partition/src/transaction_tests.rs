@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
+use drave_corpus::config;
 use drave_protocol::batches::Batches;
 use drave_protocol::marker::Marker;
 use drave_raft::{Command as _, StateMachine};
@@ -16,7 +17,6 @@ use super::log::tests::replica::{PLAIN, Replica, Spec, appended, bytes_of, dupli
 use super::machine::BatchOutcome;
 use super::producers::{BatchRefusal, PRODUCER_IDLE_MAX_MS};
 use super::transactions::named;
-use crate::corpus::config;
 
 const OUTSIDE: BatchOutcome = BatchOutcome::Refused(BatchRefusal::InvalidTransactionState);
 const OUT_OF_ORDER: BatchOutcome = BatchOutcome::Refused(BatchRefusal::OutOfOrderSequence);

@@ -2,6 +2,7 @@
 //! every accepted batch can be read.
 
 use bytes::{Bytes, BytesMut};
+use drave_corpus::{config, edited, edits, noise};
 use proptest::prelude::*;
 
 use super::header;
@@ -11,7 +12,6 @@ use super::recompress::Recompression;
 use super::record_batch::{BatchHeader, validate, with_log_append_time};
 use crate::batch_layout::{BATCH_LENGTH, CHECKED_FROM, CRC, HEADER_BYTES, LENGTH_OVERHEAD};
 use crate::batches::Batches;
-use crate::corpus::{config, edited, edits, noise};
 
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 const UNPACKED_BYTES_MAX: u64 = 1 << 20;

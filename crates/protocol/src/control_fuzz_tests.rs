@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use drave_corpus::{config, edited, edits, hunt, noise};
 use proptest::prelude::*;
 
 use crate::api_key::ApiKey;
 use crate::api_versions::{self, APIS, Api};
 use crate::codec_tests::{fetch_body, produce_body};
-use crate::corpus::{config, edited, edits, hunt, noise};
 use crate::fetch::FetchRequest;
 use crate::header::{self, Request, RequestHeader};
 use crate::produce::ProduceRequest;

@@ -49,6 +49,3 @@ mod batch_fuzz_tests;
 mod codec_tests;
 #[cfg(test)]
 mod control_fuzz_tests;
-#[cfg(test)]
-#[path = "../../../tests/corpus/mod.rs"]
-mod corpus;

@@ -9,9 +9,6 @@
 
 mod candidates;
 mod certificate;
-#[cfg(test)]
-#[path = "../../../tests/corpus/mod.rs"]
-mod corpus;
 mod der;
 mod handshake;
 mod policy;

@@ -4,11 +4,11 @@
 use std::fs;
 use std::sync::LazyLock;
 
+use drave_corpus as corpus;
 use proptest::prelude::*;
 
 use super::content;
 use super::tests::{START, journal_at, open, replayed, write};
-use crate::fuzz_tests::corpus;
 
 const RECORDS: u64 = 70;
 

@@ -184,10 +184,10 @@ impl Table {
 
 #[cfg(test)]
 mod tests {
+    use drave_corpus as corpus;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::fuzz_tests::corpus;
 
     fn entry(index: u64, tag: u8, stamp: i64, payload: Vec<u8>) -> Entry {
         Entry {

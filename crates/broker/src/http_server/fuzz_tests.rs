@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::http::HeaderMap;
 use axum::routing::any;
+use drave_corpus::hunt;
 use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
@@ -15,7 +16,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
 use super::access::credentials;
 use super::{Access, Client, Health, protocol, routes};
-use crate::corpus::hunt;
 
 const CASES: u64 = 5_000;
 /// Larger than any input, so that writes never block.

@@ -1,13 +1,13 @@
 //! Fuzz tests: arbitrary bytes from another broker or from disk never make the metadata group
 //! panic.
 
+use drave_corpus::{config, edited, edits, known, noise};
 use drave_raft::{Applied, ReplicaId, StateMachine};
 use proptest::prelude::*;
 use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::controller::request::Request;
-use crate::corpus::{config, edited, edits, known, noise};
 use crate::state::command::{Command, ConfigResource, Reply, TopicToCreate, decode, encode};
 use crate::state::image::{BrokerRegistration, Place, PlacementChange};
 use crate::state::machine::MetadataMachine;

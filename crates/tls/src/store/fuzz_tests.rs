@@ -1,10 +1,10 @@
 //! Fuzz tests: no store, key, CRL or certificate causes a panic, and no edit makes a certificate
 //! valid.
 
+use drave_corpus::hunt;
 use rustls::pki_types::UnixTime;
 
 use super::*;
-use crate::corpus::hunt;
 use crate::revocation::Crls;
 use crate::tests::fixture;
 use crate::{Purpose, Trust};

@@ -80,7 +80,7 @@ fn variable(name: &str) -> Option<u64> {
 
 /// Calls `judge` with mutations of the valid inputs in `good`, and occasionally with random bytes.
 /// The decoder may accept or reject each input.
-pub(crate) fn hunt(decoder: &str, good: &[Vec<u8>], cases: u64, mut judge: impl FnMut(&[u8])) {
+pub fn hunt(decoder: &str, good: &[Vec<u8>], cases: u64, mut judge: impl FnMut(&[u8])) {
     let lasting = variable("DRAVE_FUZZ_SECONDS").map(Duration::from_secs);
     let began = Instant::now();
     let chosen = lasting

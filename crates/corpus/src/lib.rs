@@ -1,26 +1,20 @@
 //! Malformed inputs for the decoder tests of all crates: generators and a regression corpus.
 //!
 //! The generated inputs are the same in every run. An input that once broke a decoder is stored in
-//! that decoder's folder, as hexadecimal text with a descriptive comment, and is retried in every
-//! run.
-#![allow(
-    dead_code,
-    unused_imports,
-    reason = "each crate's tests use their part of the helpers"
-)]
+//! that decoder's folder in `tests/corpus/`, as hexadecimal text with a descriptive comment, and is
+//! retried in every run.
 
 mod hunt;
 
 use std::fs;
-use std::path::Path;
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-pub(crate) use self::hunt::hunt;
+pub use self::hunt::hunt;
 
 /// Configures a property test with `cases` deterministic cases.
-pub(crate) fn config(cases: u32) -> ProptestConfig {
+pub fn config(cases: u32) -> ProptestConfig {
     ProptestConfig {
         cases,
         failure_persistence: None,
@@ -34,8 +28,10 @@ pub(crate) fn config(cases: u32) -> ProptestConfig {
 /// # Panics
 ///
 /// When the folder or a file in it can't be read.
-pub(crate) fn known(decoder: &str) -> Vec<(String, Vec<u8>)> {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+pub fn known(decoder: &str) -> Vec<(String, Vec<u8>)> {
+    // Cargo runs a test in its package's folder. A path compiled into this library could belong to
+    // another checkout that shares the target directory.
+    let here = std::env::current_dir().expect("the working directory");
     let folder = here
         .ancestors()
         .map(|root| root.join("tests/corpus").join(decoder))
@@ -73,7 +69,7 @@ fn bytes_of(text: &str) -> Vec<u8> {
 }
 
 /// Random bytes, biased towards lengths, counts, markers and integer limits.
-pub(crate) fn noise(length_max: usize) -> impl Strategy<Value = Vec<u8>> {
+pub fn noise(length_max: usize) -> impl Strategy<Value = Vec<u8>> {
     let telling = prop::sample::select(vec![
         0, 1, 2, 3, 4, 16, 0x7f, 0x80, 0xfa, 0xfb, 0xfc, 0xfd, 0xfe, 0xff,
     ]);
@@ -83,7 +79,7 @@ pub(crate) fn noise(length_max: usize) -> impl Strategy<Value = Vec<u8>> {
 
 /// One mutation of a valid input.
 #[derive(Clone, Debug)]
-pub(crate) enum Edit {
+pub enum Edit {
     /// Overwrites bytes.
     Put(prop::sample::Index, Vec<u8>),
     /// Inserts bytes.
@@ -95,7 +91,7 @@ pub(crate) enum Edit {
 }
 
 /// Generates 1 to 4 mutations.
-pub(crate) fn edits() -> impl Strategy<Value = Vec<Edit>> {
+pub fn edits() -> impl Strategy<Value = Vec<Edit>> {
     let at = any::<prop::sample::Index>;
     let edit = prop_oneof![
         4 => (at(), noise(9)).prop_map(|(at, bytes)| Edit::Put(at, bytes)),
@@ -107,7 +103,7 @@ pub(crate) fn edits() -> impl Strategy<Value = Vec<Edit>> {
 }
 
 /// Applies mutations to a valid input.
-pub(crate) fn edited(good: &[u8], edits: &[Edit]) -> Vec<u8> {
+pub fn edited(good: &[u8], edits: &[Edit]) -> Vec<u8> {
     let mut bytes = good.to_vec();
     for edit in edits {
         let length = bytes.len();
