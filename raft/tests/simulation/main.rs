@@ -13,21 +13,16 @@
 extern crate drave_simulation as tokio;
 
 mod cluster;
-mod disk;
-mod faults;
-mod nodes;
 mod oracle;
 mod placements;
 mod residents;
 mod run;
-mod seeds;
-mod trace;
+
+use drave_simulation_harness::{disk, faults, nodes, seeds, trace};
 
 use self::disk::Breakage;
 use self::seeds::{Ended, assert_all_pass, assert_deterministic, run_here, run_until};
 
-/// The package name in the command that replays a seed.
-const PACKAGE: &str = "drave-raft";
 /// Seeds of an ordinary run. `SIM_SEEDS` sets their number, and `SIM_FIRST` the first seed.
 const SEEDS: u64 = 200;
 /// Bounds the search for a seed that catches a broken build. About 1% of seeds catch the rarest.
@@ -35,7 +30,7 @@ const BROKEN_SEEDS: u64 = 1_000;
 
 #[test]
 fn hundreds_of_seeds_lose_nothing_and_recover() {
-    assert_all_pass(SEEDS);
+    assert_all_pass(0, SEEDS);
 }
 
 #[test]
@@ -78,13 +73,8 @@ fn seeds_write_to_parked_leaders() {
 #[test]
 #[cfg(feature = "planted-bugs")]
 fn a_leader_that_resumes_its_term_after_a_crash_is_caught() {
-    let output = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["hundreds_of_seeds", "--nocapture"])
-        .env("DRAVE_PLANTED_BUG", "resume-term-after-crash")
-        .output()
-        .unwrap();
-    let printed = String::from_utf8_lossy(&output.stderr);
-    assert!(printed.contains("was applied before"), "{printed}");
+    let (bug, violation) = ("resume-term-after-crash", "was applied before");
+    assert!(seeds::finds_bug("hundreds_of_seeds", bug, violation, &[]));
 }
 
 /// The entry point through which every other test runs its seeds.

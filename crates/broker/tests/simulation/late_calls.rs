@@ -22,13 +22,12 @@ use tracing::info;
 use super::client::{Client, To};
 use super::cluster::{COPIES, Cluster, LEDGER};
 use super::consumer::{committed_offset, fetch};
-use super::disk::Breakage;
 use super::faults::Faults;
 use super::members::{Member, is_of_rebalance};
 use super::nodes::Shape;
 use super::producer::Outgoing;
 use super::run::{Run, SETTLED_MS_MAX, create_topics};
-use super::seeds::{number, run_until};
+use super::seeds::assert_all_pass;
 use super::transactor::{Offsets, Transactor, is_of_fenced};
 use super::{call_faults, trace};
 
@@ -246,16 +245,7 @@ async fn configure(cluster: Arc<Cluster>) {
 
 #[test]
 fn late_and_repeated_rpcs_change_nothing() {
-    let count = number("SIM_SEEDS").unwrap_or(SEEDS);
-    let first = SEED_BASE + number("SIM_FIRST").unwrap_or(1);
-    if let (_, Some(failed)) = run_until(first, count, Breakage::None, |it| !it.passed) {
-        panic!(
-            "seed {}: {}\n{}",
-            failed.seed,
-            failed.violation(),
-            failed.output
-        );
-    }
+    assert_all_pass(SEED_BASE, SEEDS);
 }
 
 #[test]
@@ -268,15 +258,8 @@ fn the_scenario_finds_each_planted_bug() {
         ("check-committer-early", "the counter"),
         ("repeat-requests", "max.message.bytes is back"),
     ] {
-        let output = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["late_and_repeated_rpcs", "--nocapture"])
-            .envs([("SIM_SEEDS", "20"), ("DRAVE_PLANTED_BUG", bug)])
-            .output()
-            .unwrap();
-        let printed = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            !output.status.success() && printed.contains(violation),
-            "{bug} was not found: {printed}"
-        );
+        let test = "late_and_repeated_rpcs";
+        let is_found = crate::seeds::finds_bug(test, bug, violation, &[("SIM_SEEDS", "20")]);
+        assert!(is_found, "{bug} was not found");
     }
 }

@@ -1,6 +1,6 @@
 //! Deterministic simulation of whole brokers: their partitions, coordinators and metadata. Clients
 //! produce, commit transactions and consume, while a seed chooses the faults. The network, disks,
-//! faults and seed runner come from raft/tests/simulation.
+//! faults and seed runner come from crates/simulation-harness.
 //!
 //! ```text
 //! SIM_SEEDS=1000 cargo test -r -p drave-broker --features simulation --test simulation seeds
@@ -21,11 +21,6 @@ mod client;
 mod cluster;
 mod consumer;
 mod copiers;
-#[path = "../../../../raft/tests/simulation/disk.rs"]
-#[allow(dead_code, reason = "no build is broken on purpose here")]
-mod disk;
-#[path = "../../../../raft/tests/simulation/faults.rs"]
-mod faults;
 mod group_history;
 mod history;
 mod in_sync;
@@ -34,32 +29,26 @@ mod links;
 mod members;
 mod mirror;
 mod mover;
-#[path = "../../../../raft/tests/simulation/nodes.rs"]
-mod nodes;
 mod oracle;
 mod overload;
 mod producer;
 mod remote;
 mod replicas;
 mod run;
-#[path = "../../../../raft/tests/simulation/seeds.rs"]
-mod seeds;
 mod sharers;
-#[path = "../../../../raft/tests/simulation/trace.rs"]
-mod trace;
 mod transactions;
 mod transactor;
 
+use drave_simulation_harness::{disk, faults, nodes, seeds, trace};
+
 use self::seeds::{assert_all_pass, assert_deterministic, run_here};
 
-/// For the command that replays a seed.
-const PACKAGE: &str = "drave-broker";
 /// The default number of seeds. `SIM_SEEDS` overrides it, and `SIM_FIRST` sets the first seed.
 const SEEDS: u64 = 5;
 
 #[test]
 fn seeds_uphold_all_client_guarantees() {
-    assert_all_pass(SEEDS);
+    assert_all_pass(0, SEEDS);
 }
 
 #[test]

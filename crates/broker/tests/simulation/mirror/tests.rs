@@ -1,23 +1,13 @@
 //! The tests that run seeds of the mirror scenario.
 
 use super::SEED_BASE;
-use crate::disk::Breakage;
-use crate::seeds::{assert_deterministic, number, run_until};
+use crate::seeds::{assert_all_pass, assert_deterministic};
 
 const SEEDS: u64 = 8;
 
 #[test]
 fn migrations_keep_every_offset() {
-    let count = number("SIM_SEEDS").unwrap_or(SEEDS);
-    let first = SEED_BASE + number("SIM_FIRST").unwrap_or(1);
-    if let (_, Some(failed)) = run_until(first, count, Breakage::None, |it| !it.passed) {
-        panic!(
-            "seed {}: {}\n{}",
-            failed.seed,
-            failed.violation(),
-            failed.output
-        );
-    }
+    assert_all_pass(SEED_BASE, SEEDS);
 }
 
 #[test]
@@ -38,19 +28,8 @@ fn the_checker_finds_each_planted_bug() {
     ];
 
     for (bug, violation) in PLANTED_BUGS {
-        let mut command = std::process::Command::new(std::env::current_exe().unwrap());
-        command
-            .arg("migrations_keep_every_offset")
-            .arg("--nocapture");
-        let output = command
-            .env("SIM_SEEDS", "1")
-            .env("DRAVE_PLANTED_BUG", bug)
-            .output()
-            .unwrap();
-        let printed = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            !output.status.success() && printed.contains(violation),
-            "{bug} was not found: {printed}"
-        );
+        let test = "migrations_keep_every_offset";
+        let is_found = crate::seeds::finds_bug(test, bug, violation, &[("SIM_SEEDS", "1")]);
+        assert!(is_found, "{bug} was not found");
     }
 }

@@ -11,8 +11,7 @@ mod recovery;
 
 use self::lab::Lab;
 use self::recovery::Bottleneck;
-use crate::disk::Breakage;
-use crate::seeds::{assert_deterministic, number, replay, run_apart};
+use crate::seeds::{assert_all_pass, assert_deterministic};
 use crate::trace;
 
 pub(crate) const SEED_BASE: u64 = 3_000_000;
@@ -68,17 +67,8 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
 }
 
 fn assert_passes(scenario: u64) {
-    let first = SEED_BASE + scenario * SEEDS_PER_SCENARIO + number("SIM_FIRST").unwrap_or(1);
-    for seed in first..first + number("SIM_SEEDS").unwrap_or(1) {
-        let ended = run_apart(seed, Breakage::None, None);
-        let (violation, replay) = (ended.violation(), replay(seed, Breakage::None));
-        assert!(
-            ended.passed,
-            "seed {seed}: {violation}\nreplay: {replay}\n{}",
-            ended.output
-        );
-        println!("{}", ended.outcome());
-    }
+    let outcomes = assert_all_pass(SEED_BASE + scenario * SEEDS_PER_SCENARIO, 1);
+    println!("{outcomes}");
 }
 
 #[test]
@@ -108,15 +98,7 @@ fn the_scenarios_find_each_planted_bug() {
             "despite retention",
         ),
     ] {
-        let output = std::process::Command::new(std::env::current_exe().unwrap())
-            .args([test, "--nocapture"])
-            .env("DRAVE_PLANTED_BUG", bug)
-            .output()
-            .unwrap();
-        let printed = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            !output.status.success() && printed.contains(violation),
-            "{bug} was not found: {printed}"
-        );
+        let is_found = crate::seeds::finds_bug(test, bug, violation, &[]);
+        assert!(is_found, "{bug} was not found");
     }
 }

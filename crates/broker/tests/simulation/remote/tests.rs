@@ -1,11 +1,8 @@
 //! The tests that run seeds of the remote storage scenario.
 
-use std::sync::Mutex;
-
 use super::SEED_BASE;
 use super::store::FAULTS;
-use crate::disk::Breakage;
-use crate::seeds::{assert_deterministic, number, replay, run_until};
+use crate::seeds::{assert_all_pass, assert_deterministic, number};
 
 const SEEDS: u64 = 4;
 /// The seeds of CI together must reach each of these.
@@ -25,28 +22,8 @@ const EVENTS: [&str; 11] = [
 
 #[test]
 fn tiers_and_backups_keep_every_record() {
-    let (count, first) = (number("SIM_SEEDS"), number("SIM_FIRST"));
-    let outcomes = Mutex::new(String::new());
-    let (_, failed) = run_until(
-        SEED_BASE + first.unwrap_or(1),
-        count.unwrap_or(SEEDS),
-        Breakage::None,
-        |ended| {
-            outcomes.lock().unwrap().push_str(ended.outcome());
-            !ended.passed
-        },
-    );
-    if let Some(failed) = failed {
-        panic!(
-            "seed {}: {}\nreplay: {}\n{}",
-            failed.seed,
-            failed.violation(),
-            replay(failed.seed, Breakage::None),
-            failed.output
-        );
-    }
-    if count.or(first).is_none() {
-        let outcomes = outcomes.into_inner().unwrap();
+    let outcomes = assert_all_pass(SEED_BASE, SEEDS);
+    if number("SIM_SEEDS").or(number("SIM_FIRST")).is_none() {
         let faults = FAULTS.map(|it| format!("{it:?}"));
         for event in EVENTS.map(|it| format!("{it:?}")).iter().chain(&faults) {
             assert!(
@@ -78,16 +55,9 @@ fn the_checker_finds_each_planted_bug() {
     for (bug, first, violation) in PLANTED_BUGS {
         // Any change to the broker changes the runs, so other seeds with that stage are tried too.
         let is_found = (first..).step_by(4).take(3).any(|seed| {
-            let output = std::process::Command::new(std::env::current_exe().unwrap())
-                .args(["tiers_and_backups_keep_every_record", "--nocapture"])
-                .env("SIM_FIRST", seed.to_string())
-                .env("SIM_SEEDS", "1")
-                .env("DRAVE_PLANTED_BUG", bug)
-                .output()
-                .unwrap();
-            let printed = String::from_utf8_lossy(&output.stderr);
-            eprintln!("{bug}: {printed}");
-            !output.status.success() && printed.contains(violation)
+            let (test, seed) = ("tiers_and_backups_keep_every_record", seed.to_string());
+            let variables = [("SIM_FIRST", seed.as_str()), ("SIM_SEEDS", "1")];
+            crate::seeds::finds_bug(test, bug, violation, &variables)
         });
         assert!(is_found, "{bug} was not found");
     }

@@ -20,16 +20,16 @@ static HASHED: Mutex<Option<DefaultHasher>> = Mutex::new(None);
 /// Log lines of the trace, unless others are selected.
 const DEFAULT_FILTER: &str = "error,simulation=info";
 
-pub(crate) fn now_ms() -> u64 {
+pub fn now_ms() -> u64 {
     NOW_MS.load(Ordering::Relaxed)
 }
 
-pub(crate) fn set_now_ms(ms: u64) {
+pub fn set_now_ms(ms: u64) {
     NOW_MS.store(ms, Ordering::Relaxed);
 }
 
 /// The hash of everything so far.
-pub(crate) fn hash() -> u64 {
+pub fn hash() -> u64 {
     let hashed = HASHED.lock().unwrap();
     hashed.as_ref().map_or(0, Hasher::finish)
 }
@@ -79,7 +79,7 @@ impl<'a> MakeWriter<'a> for Sink {
 }
 
 /// Starts the trace of this process, with the log lines that `filter` selects.
-pub(crate) fn start(filter: Option<&str>, printed: bool) {
+pub fn start(filter: Option<&str>, printed: bool) {
     let filter = EnvFilter::new(filter.unwrap_or(DEFAULT_FILTER));
     tracing_subscriber::fmt()
         .with_ansi(false)

@@ -39,7 +39,7 @@ enum Cut {
 }
 
 /// Causes and ends the faults of a cluster.
-pub(crate) struct Faults {
+pub struct Faults {
     nodes: Arc<Nodes>,
     rng: StdRng,
     next_ms: u64,
@@ -61,7 +61,7 @@ pub(crate) struct Faults {
 
 impl Faults {
     /// The first fault begins within 2 s, and the last one before `until_ms`.
-    pub(crate) fn new(nodes: Arc<Nodes>, seed: u64, until_ms: u64) -> Faults {
+    pub fn new(nodes: Arc<Nodes>, seed: u64, until_ms: u64) -> Faults {
         let mut rng = StdRng::seed_from_u64(seed ^ 0xfa17);
         let next_ms = rng.random_range(0..=2_000);
         Faults {
@@ -80,12 +80,12 @@ impl Faults {
     }
 
     /// Number of faults so far.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.count
     }
 
     /// Ends the faults that are over, and begins the next one if it is due.
-    pub(crate) fn step(&mut self, sim: &mut Sim<'_>, now_ms: u64) {
+    pub fn step(&mut self, sim: &mut Sim<'_>, now_ms: u64) {
         self.mend(sim, now_ms);
         if let Some((nodes, _)) = self.failing.take_if(|(_, at)| *at <= now_ms) {
             let end = now_ms + self.rng.random_range(5..=DOWN_MS_MAX);
@@ -99,7 +99,7 @@ impl Faults {
     }
 
     /// Ends every fault that is over at `now_ms`; all of them at `u64::MAX`.
-    pub(crate) fn mend(&mut self, sim: &mut Sim<'_>, now_ms: u64) {
+    pub fn mend(&mut self, sim: &mut Sim<'_>, now_ms: u64) {
         let over = self.links.iter().filter(|(_, (_, end))| *end <= now_ms);
         let over: Vec<_> = over.map(|(link, (cut, _))| (*link, *cut)).collect();
         for ((a, b), cut) in over {
@@ -215,11 +215,11 @@ impl Faults {
     }
 
     /// Isolates a node until `end`. Its messages arrive afterwards.
-    pub(crate) fn hold_messages(&mut self, sim: &mut Sim<'_>, node: usize, end: u64) {
+    pub fn hold_messages(&mut self, sim: &mut Sim<'_>, node: usize, end: u64) {
         self.isolate(sim, node, |_| Cut::Held, end);
     }
 
-    pub(crate) fn pause(&mut self, node: usize, end: u64) {
+    pub fn pause(&mut self, node: usize, end: u64) {
         if self.down.contains_key(&node) || self.paused.contains_key(&node) {
             return;
         }
@@ -236,7 +236,7 @@ impl Faults {
     }
 
     /// Crashes the process. The operating system keeps its writes, and closes its connections.
-    pub(crate) fn crash(&mut self, sim: &mut Sim<'_>, node: usize, end: u64) {
+    pub fn crash(&mut self, sim: &mut Sim<'_>, node: usize, end: u64) {
         if self.down.contains_key(&node) {
             return;
         }

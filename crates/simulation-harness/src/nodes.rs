@@ -18,21 +18,21 @@ const DISK_BYTES_PER_SECOND: u64 = 8_000_000;
 
 /// Parameters of the nodes, chosen by the seed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shape {
-    pub(crate) nodes: usize,
+pub struct Shape {
+    pub nodes: usize,
     /// Longest sync, unless the disk is slow.
-    pub(crate) sync_ms: u64,
+    pub sync_ms: u64,
     /// Longest pause of a client.
-    pub(crate) think_ms: u64,
+    pub think_ms: u64,
     /// Highest latency of the network.
-    pub(crate) latency_ms: u64,
+    pub latency_ms: u64,
     /// Longest pause between two faults.
-    pub(crate) fault_pause_ms: u64,
+    pub fault_pause_ms: u64,
 }
 
 impl Shape {
     /// The speed of a disk without a fault.
-    pub(crate) fn disk_speed(&self) -> Speed {
+    pub fn disk_speed(&self) -> Speed {
         Speed {
             sync_ms: (0, self.sync_ms),
             bytes_per_second: DISK_BYTES_PER_SECOND,
@@ -42,29 +42,29 @@ impl Shape {
 }
 
 /// State that outlives the processes.
-pub(crate) struct Nodes {
-    pub(crate) shape: Shape,
-    pub(crate) addresses: OnceLock<Vec<IpAddr>>,
+pub struct Nodes {
+    pub shape: Shape,
+    pub addresses: OnceLock<Vec<IpAddr>>,
     nodes: Vec<Node>,
     rng: Mutex<StdRng>,
 }
 
 /// One simulated node.
-pub(crate) struct Node {
+pub struct Node {
     /// A crash replaces the disk.
-    pub(crate) disk: Mutex<Arc<Disk>>,
+    pub disk: Mutex<Arc<Disk>>,
     disk_speed: Mutex<Speed>,
     /// Requests a graceful stop.
-    pub(crate) stop: Notify,
-    pub(crate) process: Process,
+    pub stop: Notify,
+    pub process: Process,
 }
 
-pub(crate) fn name(node: usize) -> String {
+pub fn name(node: usize) -> String {
     format!("node{node}")
 }
 
 impl Nodes {
-    pub(crate) fn new(seed: u64, shape: Shape, breakage: Breakage) -> Nodes {
+    pub fn new(seed: u64, shape: Shape, breakage: Breakage) -> Nodes {
         let new = |node| Node {
             disk: Mutex::new(Arc::new(Disk::new(node, breakage))),
             disk_speed: Mutex::new(shape.disk_speed()),
@@ -79,29 +79,29 @@ impl Nodes {
         }
     }
 
-    pub(crate) fn node(&self, node: usize) -> &Node {
+    pub fn node(&self, node: usize) -> &Node {
         &self.nodes[node]
     }
 
-    pub(crate) fn disk_speed(&self, node: usize) -> MutexGuard<'_, Speed> {
+    pub fn disk_speed(&self, node: usize) -> MutexGuard<'_, Speed> {
         self.nodes[node].disk_speed.lock().unwrap()
     }
 
-    pub(crate) fn rng(&self) -> MutexGuard<'_, StdRng> {
+    pub fn rng(&self) -> MutexGuard<'_, StdRng> {
         self.rng.lock().unwrap()
     }
 
-    pub(crate) fn random(&self, range: std::ops::Range<u64>) -> u64 {
+    pub fn random(&self, range: std::ops::Range<u64>) -> u64 {
         self.rng().random_range(range)
     }
 
     /// Random duration between two numbers of milliseconds.
-    pub(crate) fn random_ms(&self, from: u64, to: u64) -> Duration {
+    pub fn random_ms(&self, from: u64, to: u64) -> Duration {
         Duration::from_millis(self.random(from..to + 1))
     }
 
     /// Creates the network, with an address for each node.
-    pub(crate) fn connect<'a>(&self, seed: u64) -> Sim<'a> {
+    pub fn connect<'a>(&self, seed: u64) -> Sim<'a> {
         let sim = Builder::new()
             .rng_seed(seed)
             .simulation_duration(Duration::from_secs(3600))
@@ -116,7 +116,7 @@ impl Nodes {
     }
 
     /// Runs a process of a node, until it crashes.
-    pub(crate) async fn run<F: Future>(
+    pub async fn run<F: Future>(
         self: Arc<Nodes>,
         node: usize,
         process: impl FnOnce(Arc<Disk>) -> F,
@@ -133,7 +133,7 @@ impl Nodes {
 }
 
 /// Runs every node for a millisecond.
-pub(crate) fn step(sim: &mut Sim<'_>) -> Result<(), String> {
+pub fn step(sim: &mut Sim<'_>) -> Result<(), String> {
     let stepped = sim.step();
     stepped.map_err(|error| format!("a node stopped: {error}"))?;
     trace::set_now_ms(sim.elapsed().as_millis() as u64);

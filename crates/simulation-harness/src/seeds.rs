@@ -11,7 +11,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::disk::Breakage;
-use super::{PACKAGE, trace};
+use super::trace;
 
 /// A run that takes more CPU time is considered hung. Wall-clock time depends on the machine's
 /// load.
@@ -23,20 +23,20 @@ const POLL: Duration = Duration::from_millis(20);
 const ONE_SEED: &str = "one_seed";
 
 /// The result of a run.
-pub(crate) struct Ended {
-    pub(crate) seed: u64,
-    pub(crate) passed: bool,
-    pub(crate) output: String,
+pub struct Ended {
+    pub seed: u64,
+    pub passed: bool,
+    pub output: String,
 }
 
 impl Ended {
     /// The summary line of the run, which is identical for two runs of a seed.
-    pub(crate) fn outcome(&self) -> &str {
+    pub fn outcome(&self) -> &str {
         self.line("outcome: ")
     }
 
     /// The description of the violation.
-    pub(crate) fn violation(&self) -> &str {
+    pub fn violation(&self) -> &str {
         self.line("violation: ")
     }
 
@@ -49,13 +49,15 @@ impl Ended {
 }
 
 /// Command line that replays a seed.
-pub(crate) fn replay(seed: u64, breakage: Breakage) -> String {
+fn replay(seed: u64, breakage: Breakage) -> String {
     let broken = match breakage {
         Breakage::None => String::new(),
         _ => format!("SIM_BREAK={} ", breakage.name()),
     };
+    // Cargo sets this variable when it runs a test.
+    let package = std::env::var("CARGO_PKG_NAME").unwrap_or_else(|_| "PACKAGE".to_owned());
     format!(
-        "SIM_SEED={seed} {broken}SIM_LOG=simulation=info cargo test --release -p {PACKAGE} \
+        "SIM_SEED={seed} {broken}SIM_LOG=simulation=info cargo test --release -p {package} \
          --features simulation --test simulation {ONE_SEED} -- --exact --nocapture"
     )
 }
@@ -69,7 +71,7 @@ fn cpu_time(pid: u32) -> Option<Duration> {
 }
 
 /// Runs one seed in another process. `filter` selects the log lines of its trace.
-pub(crate) fn run_apart(seed: u64, breakage: Breakage, filter: Option<&str>) -> Ended {
+fn run_apart(seed: u64, breakage: Breakage, filter: Option<&str>) -> Ended {
     let mut file = tempfile::tempfile().unwrap();
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
@@ -113,17 +115,21 @@ pub(crate) fn run_apart(seed: u64, breakage: Breakage, filter: Option<&str>) -> 
 }
 
 /// Number in an environment variable.
-pub(crate) fn number(variable: &str) -> Option<u64> {
+pub fn number(variable: &str) -> Option<u64> {
     let value = std::env::var(variable).ok()?;
     Some(value.parse().expect("a number"))
 }
 
-/// Runs `count` seeds, or the seeds that `SIM_FIRST` and `SIM_SEEDS` select. Panics at the first
-/// failure.
-pub(crate) fn assert_all_pass(count: u64) {
+/// Runs `count` seeds after `base`, or the seeds that `SIM_FIRST` and `SIM_SEEDS` select. Panics at
+/// the first failure. Returns the summary lines of the runs.
+pub fn assert_all_pass(base: u64, count: u64) -> String {
     let count = number("SIM_SEEDS").unwrap_or(count);
-    let first = number("SIM_FIRST").unwrap_or(1);
-    let (passed, failed) = run_until(first, count, Breakage::None, |ended| !ended.passed);
+    let first = base + number("SIM_FIRST").unwrap_or(1);
+    let outcomes = Mutex::new(Vec::new());
+    let (passed, failed) = run_until(first, count, Breakage::None, |ended| {
+        outcomes.lock().unwrap().push(ended.outcome().to_owned());
+        !ended.passed
+    });
     if let Some(failed) = failed {
         panic!(
             "seed {}: {}\nreplay: {}\n{}",
@@ -134,11 +140,26 @@ pub(crate) fn assert_all_pass(count: u64) {
         );
     }
     assert_eq!(passed, count);
+    outcomes.into_inner().unwrap().join("\n")
+}
+
+/// Whether `test` fails with `violation` when it runs in another process with a planted bug and the
+/// environment `variables`. Prints the standard error of that process.
+pub fn finds_bug(test: &str, bug: &str, violation: &str, variables: &[(&str, &str)]) -> bool {
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args([test, "--nocapture"])
+        .env("DRAVE_PLANTED_BUG", bug)
+        .envs(variables.iter().copied())
+        .output()
+        .unwrap();
+    let printed = String::from_utf8_lossy(&output.stderr);
+    eprintln!("{bug}: {printed}");
+    !output.status.success() && printed.contains(violation)
 }
 
 /// Asserts that each seed reproduces its run: every log line of every component, including every
 /// byte sent.
-pub(crate) fn assert_deterministic(seeds: std::ops::RangeInclusive<u64>) {
+pub fn assert_deterministic(seeds: std::ops::RangeInclusive<u64>) {
     for seed in seeds {
         let everything = Some("trace");
         let one = run_apart(seed, Breakage::None, everything);
@@ -150,7 +171,7 @@ pub(crate) fn assert_deterministic(seeds: std::ops::RangeInclusive<u64>) {
 
 /// Runs `SIM_SEED` in this process; every other test runs its seeds this way. `SIM_LOG` selects log
 /// lines to print. `run` returns the summary line and the first violation.
-pub(crate) fn run_here(run: fn(u64, Breakage) -> (String, Option<String>)) {
+pub fn run_here(run: fn(u64, Breakage) -> (String, Option<String>)) {
     let Some(seed) = number("SIM_SEED") else {
         let ended = run_apart(0, Breakage::None, None);
         assert!(ended.passed, "{}", ended.output);
@@ -187,7 +208,7 @@ pub(crate) fn run_here(run: fn(u64, Breakage) -> (String, Option<String>)) {
 
 /// Runs `count` seeds from `first` on, on all cores, until `is_match` accepts a result. Returns the
 /// number of passed seeds, and that result.
-pub(crate) fn run_until(
+pub fn run_until(
     first: u64,
     count: u64,
     breakage: Breakage,

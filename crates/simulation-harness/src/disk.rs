@@ -26,7 +26,7 @@ const HUNG_POLL: Duration = Duration::from_millis(10);
 
 /// A deliberate bug, to show that the oracle finds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Breakage {
+pub enum Breakage {
     /// No bug.
     None,
     /// Writes are acknowledged when they are submitted, not when they are durable.
@@ -46,12 +46,12 @@ impl Breakage {
         ("reuses-replica-ids", Breakage::ReusesReplicaIds),
     ];
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         let named = Self::NAMES.iter().find(|(_, breakage)| *breakage == self);
         named.map_or("none", |(name, _)| name)
     }
 
-    pub(crate) fn named(name: &str) -> Option<Breakage> {
+    pub fn named(name: &str) -> Option<Breakage> {
         let named = Self::NAMES.iter().find(|(known, _)| *known == name);
         named.map(|(_, breakage)| *breakage)
     }
@@ -59,22 +59,22 @@ impl Breakage {
 
 /// The speed of a disk. It outlives a crash.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Speed {
+pub struct Speed {
     /// The range from which each sync draws its latency, both ends included.
-    pub(crate) sync_ms: (u64, u64),
-    pub(crate) bytes_per_second: u64,
+    pub sync_ms: (u64, u64),
+    pub bytes_per_second: u64,
     /// No sync completes while this is set.
-    pub(crate) is_hung: bool,
+    pub is_hung: bool,
 }
 
 /// The traffic of a disk since its process started.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Traffic {
+pub struct Traffic {
     /// Bytes that are submitted and not synced.
-    pub(crate) queued_bytes: usize,
-    pub(crate) synced_bytes: usize,
+    pub queued_bytes: usize,
+    pub synced_bytes: usize,
     /// Bytes of the entries that were read.
-    pub(crate) read_bytes: usize,
+    pub read_bytes: usize,
 }
 
 #[derive(Default)]
@@ -89,7 +89,7 @@ struct Queue {
 
 /// One node's disk; clones are the same disk. A crash replaces it.
 #[derive(Clone)]
-pub(crate) struct Disk {
+pub struct Disk {
     node: usize,
     memory: MemoryDisk,
     breakage: Breakage,
@@ -98,7 +98,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    pub(crate) fn new(node: usize, breakage: Breakage) -> Disk {
+    pub fn new(node: usize, breakage: Breakage) -> Disk {
         Disk {
             node,
             memory: MemoryDisk::new(Sync::Manual),
@@ -109,7 +109,7 @@ impl Disk {
     }
 
     /// Syncs the queued writes for as long as the node runs. `random_ms` draws a latency.
-    pub(crate) async fn run(&self, speed: &Mutex<Speed>, random_ms: impl Fn(u64, u64) -> Duration) {
+    pub async fn run(&self, speed: &Mutex<Speed>, random_ms: impl Fn(u64, u64) -> Duration) {
         let speed = || *speed.lock().unwrap();
         // Timers count milliseconds, so the rest is carried over to the next sync.
         let mut write_us = 0;
@@ -161,21 +161,20 @@ impl Disk {
     }
 
     /// From now on no entry is in the tail cache, as with a large backlog.
-    #[allow(dead_code, reason = "only the broker simulation uses it")]
-    pub(crate) fn disable_cache(&self) {
+    pub fn disable_cache(&self) {
         self.queue().is_uncached = true;
     }
 
-    pub(crate) fn traffic(&self) -> Traffic {
+    pub fn traffic(&self) -> Traffic {
         self.queue().traffic
     }
 
-    pub(crate) fn unsynced_count(&self) -> usize {
+    pub fn unsynced_count(&self) -> usize {
         self.memory.unsynced_count()
     }
 
     /// The disk as the next process finds it; see [`MemoryDisk::power_cut`].
-    pub(crate) fn after_crash(&self, kept: usize) -> Disk {
+    pub fn after_crash(&self, kept: usize) -> Disk {
         Disk {
             memory: self.memory.power_cut(kept),
             ..Disk::new(self.node, self.breakage)
