@@ -315,6 +315,14 @@ fn there_are_no_placeholder_macros_or_ignored_tests() {
     }
 }
 
+/// Shared code belongs in a crate, and a module's file is where its name says.
+#[test]
+fn no_module_is_included_by_path() {
+    for folder in FOLDERS {
+        assert_absent(folder, |_| true, &[concat!("#[pa", "th")]);
+    }
+}
+
 /// Only tests/planted_bugs/ may use a build in which planted bugs can be enabled.
 #[test]
 fn shipped_builds_contain_no_planted_bugs() {

@@ -309,5 +309,4 @@ fn seal(batch: &mut [u8]) {
 }
 
 #[cfg(test)]
-#[path = "filter_tests.rs"]
 mod tests;

@@ -163,5 +163,4 @@ fn walk(
 }
 
 #[cfg(test)]
-#[path = "inspect_tests.rs"]
 mod tests;

@@ -83,5 +83,4 @@ impl Write for Bounded {
 }
 
 #[cfg(test)]
-#[path = "recompress_tests.rs"]
 mod tests;

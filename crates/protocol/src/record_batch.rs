@@ -335,5 +335,4 @@ fn with_times(batch: &[u8], attributes: i16, timestamp_ms: i64) -> Bytes {
 }
 
 #[cfg(test)]
-#[path = "record_batch_tests.rs"]
 mod tests;

@@ -431,5 +431,4 @@ pub(crate) fn check(api: &Api, version: i16, body: &Bytes) -> Result<(), Malform
 }
 
 #[cfg(test)]
-#[path = "request_guard_tests.rs"]
 pub(crate) mod tests;

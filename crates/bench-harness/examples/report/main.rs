@@ -2,6 +2,8 @@
 //! --example report -- report.html`.
 
 mod made_up;
+#[cfg(test)]
+mod tests;
 
 use std::io::Write;
 

@@ -617,5 +617,4 @@ impl StateMachine for MetadataMachine {
 }
 
 #[cfg(test)]
-#[path = "machine_tests.rs"]
 mod tests;

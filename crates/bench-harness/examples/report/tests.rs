@@ -1,8 +1,5 @@
 //! The HTML page and the JSON of a report.
 
-#[path = "../examples/report/made_up.rs"]
-mod made_up;
-
 use std::collections::HashSet;
 
 use drave_bench::availability::{Bucket, FaultImpact, Gap, PartitionAvailability};
@@ -13,6 +10,8 @@ use drave_bench::report::{
     FORMAT_VERSION, Report, ScenarioReport, ScenarioResult, TABLE_HEADER, html, table,
 };
 use roxmltree::{Document, Node, ParsingOptions};
+
+use super::made_up;
 
 /// Parses the page; fails unless it is well-formed.
 fn parsed(page: &str) -> Document<'_> {
