@@ -1,9 +1,9 @@
 //! A cluster that starts with one broker and grows to three is as fault-tolerant as one that starts
 //! with three.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::cluster::groups::{commit, committed};
@@ -135,32 +135,6 @@ fn commands(block: &str) -> Vec<(&str, Vec<&str>)> {
     commands
 }
 
-/// A broker process, stopped on drop.
-struct Broker(Child);
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
-    }
-}
-
-fn start(folder: &Path, file: &str) -> Broker {
-    let node = file.trim_start_matches("node").trim_end_matches(".toml");
-    let log = File::create(folder.join(format!("{node}.log"))).expect("a log");
-    let process = Command::new(cluster::drave())
-        .args(["server", "--config", file])
-        .current_dir(folder)
-        // All brokers share one machine in this test.
-        .env("DRAVE_DATA", format!("data{node}"))
-        .env("DRAVE_HTTP_LISTEN", format!("127.0.0.2{node}:9644"))
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(log)
-        .spawn();
-    Broker(process.expect("drave runs"))
-}
-
 /// Whether a command's output matches the manual; `…` stands for any lines.
 fn is_printed(output: &str, expected: &[&str]) -> bool {
     match expected {
@@ -185,7 +159,14 @@ fn the_procedure_in_the_manual_grows_one_broker_to_three() {
         let (name, _) = file[2..].split_once('\n').expect("its name");
         fs::write(folder.path().join(name), file).expect("written");
     }
-    let mut brokers = vec![start(folder.path(), "node1.toml")];
+    let path = |id: i32| folder.path().join(format!("node{id}.toml"));
+    let mut brokers =
+        Cluster::from_files(&[1, 2, 3].map(|id| (format!("127.0.0.2{id}"), path(id))));
+    for broker in brokers.nodes_mut() {
+        // All brokers share one machine in this test.
+        broker.set_flag("http-listen", &broker.http());
+    }
+    brokers.node_mut(1).start();
     let first = Kafka::new("127.0.0.21:9092");
     eventually("the first broker", || {
         first.metadata(&[]).ok()?;
@@ -196,7 +177,8 @@ fn the_procedure_in_the_manual_grows_one_broker_to_three() {
 
     for (command, expected) in sessions.iter().flat_map(|block| commands(block)) {
         if let Some(file) = command.strip_prefix("server --config ") {
-            brokers.push(start(folder.path(), file));
+            let id = file.trim_start_matches("node").trim_end_matches(".toml");
+            brokers.node_mut(id.parse().expect("a broker id")).start();
             continue;
         }
         let arguments: Vec<&str> = command.split(' ').collect();
@@ -211,8 +193,8 @@ fn the_procedure_in_the_manual_grows_one_broker_to_three() {
             std::thread::sleep(Duration::from_millis(200));
         }
     }
-    assert_eq!(brokers.len(), 3);
-    drop(brokers.remove(0));
+    assert!((1..=3).all(|id| brokers.node(id).is_running()));
+    brokers.node_mut(1).kill();
     let others = Kafka::new("127.0.0.22:9092,127.0.0.23:9092");
     assert_eq!(committed(&others, TOPIC, "readers").0, 7);
 }

@@ -14,28 +14,22 @@ use drave_client::{
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::cluster::{self, ports::free_ports_in_a_row};
+use crate::cluster::{self, local::LocalCluster, ports::free_ports_in_a_row};
 
 /// A local cluster, stopped on drop.
-struct Local {
-    folder: tempfile::TempDir,
-    base_port: u16,
+struct Local(LocalCluster);
+
+impl std::ops::Deref for Local {
+    type Target = LocalCluster;
+
+    fn deref(&self) -> &LocalCluster {
+        &self.0
+    }
 }
 
 impl Local {
     fn new() -> Local {
-        Local {
-            folder: tempfile::tempdir().unwrap(),
-            base_port: free_ports_in_a_row(23),
-        }
-    }
-
-    fn data(&self) -> String {
-        self.folder.path().join("data").display().to_string()
-    }
-
-    fn bootstrap(&self) -> String {
-        format!("127.0.0.1:{}", self.base_port)
+        Local(LocalCluster::prepared())
     }
 
     /// Starts three brokers in the background and waits until they are ready.
@@ -86,21 +80,6 @@ impl Local {
 
     fn kill(&self, broker: usize) {
         signal(self.pids()[broker - 1], Signal::KILL);
-    }
-}
-
-impl Drop for Local {
-    fn drop(&mut self) {
-        drop(drave(&["down", "--data", &self.data()], ""));
-        if std::thread::panicking() {
-            for node in 1..=3 {
-                let log = Path::new(&self.data()).join(format!("node-{node}/log"));
-                let text = std::fs::read_to_string(&log).unwrap_or_default();
-                let lines: Vec<&str> = text.lines().collect();
-                eprintln!("---- the end of {}", log.display());
-                eprintln!("{}", lines[lines.len().saturating_sub(30)..].join("\n"));
-            }
-        }
     }
 }
 

@@ -6,8 +6,8 @@ mod outage;
 use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use drave::SERIES;
@@ -19,63 +19,17 @@ use drave_client::{
 
 use crate::cluster::{self, drave};
 
-const BOOTSTRAP: &str = "127.0.0.11:9092,127.0.0.12:9092,127.0.0.13:9092";
-
-struct Broker {
-    process: Child,
-    log: PathBuf,
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        self.process.kill().ok();
-        self.process.wait().ok();
-        if std::thread::panicking() {
-            eprintln!("{}", std::fs::read_to_string(&self.log).unwrap_or_default());
-        }
-    }
-}
-
-/// Starts a broker with an example's configuration; only the data directory differs.
-fn start(node: usize, folder: &Path) -> Broker {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("docs/examples/node{node}.toml"));
-    let log = folder.join(format!("node{node}.log"));
-    let process = Command::new(drave())
-        .args(["server", "--config"])
-        .arg(file)
-        .arg("--data")
-        .arg(folder.join(format!("node{node}")))
-        .stdin(Stdio::null())
-        .stderr(std::fs::File::create(&log).unwrap())
-        .spawn()
-        .unwrap();
-    Broker { process, log }
-}
-
 #[tokio::test]
 async fn three_brokers_start_from_the_documented_configs_and_accept_records() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut brokers: Vec<Broker> = (1..=3).map(|node| start(node, folder.path())).collect();
-    let cluster = Cluster::new(BOOTSTRAP, "test");
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let metadata = cluster.metadata(Some(&[]), false).await;
-        if metadata.is_ok_and(|metadata| metadata.brokers.len() == 3) {
-            break;
-        }
-        for broker in &mut brokers {
-            assert_eq!(
-                broker.process.try_wait().unwrap(),
-                None,
-                "a broker ended by itself"
-            );
-        }
-        assert!(
-            Instant::now() < deadline,
-            "the brokers did not form a cluster"
-        );
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/examples");
+    let files = [1, 2, 3].map(|id| {
+        (
+            format!("127.0.0.1{id}"),
+            examples.join(format!("node{id}.toml")),
+        )
+    });
+    let mut brokers = cluster::Cluster::from_files(&files).start_all();
+    let cluster = Cluster::new(&brokers.bootstrap(), "test");
 
     let config = ProducerConfig::default();
     let producer = Producer::new(cluster.clone(), "orders", config, |batch| {
@@ -114,30 +68,13 @@ async fn three_brokers_start_from_the_documented_configs_and_accept_records() {
             .collect::<Vec<_>>()
     );
 
-    for broker in &mut brokers {
-        terminate(&broker.process);
-        let status = wait(&mut broker.process);
+    for broker in brokers.nodes_mut() {
+        let status = broker.terminate().code();
         assert_eq!(status, Some(0), "SIGTERM stops a broker cleanly");
-        let log = std::fs::read_to_string(&broker.log).unwrap();
+        let log = std::fs::read_to_string(broker.log()).unwrap();
         let errors = log.lines().filter(|line| line.contains("ERROR"));
         assert_eq!(errors.count(), 0, "a clean stop logs errors");
     }
-}
-
-fn terminate(process: &Child) {
-    let pid = rustix::process::Pid::from_raw(process.id() as i32).unwrap();
-    rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-}
-
-fn wait(process: &mut Child) -> Option<i32> {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while Instant::now() < deadline {
-        if let Some(status) = process.try_wait().unwrap() {
-            return status.code();
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    panic!("the broker did not stop in time");
 }
 
 /// Starts a broker that must refuse to start; returns its standard error.

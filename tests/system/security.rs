@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use crate::clients::compat;
 use crate::cluster::latency::assert_latency;
-use crate::cluster::{self, ports::free_ports_in_a_row};
+use crate::cluster::{self, local::LocalCluster};
 
 /// A secured local cluster, stopped on drop.
 pub(crate) struct Secured {
-    folder: tempfile::TempDir,
+    local: LocalCluster,
     pub(crate) bootstrap: String,
 }
 
@@ -53,12 +53,9 @@ impl Secured {
 
     /// Starts the cluster with additional settings as environment variables: `NAME=VALUE`.
     pub(crate) fn up_with(variables: &[&str]) -> Secured {
-        let folder = tempfile::tempdir().unwrap();
-        let port = free_ports_in_a_row(23);
-        let secured = Secured {
-            folder,
-            bootstrap: format!("127.0.0.1:{port}"),
-        };
+        let local = LocalCluster::prepared();
+        let bootstrap = local.bootstrap();
+        let secured = Secured { local, bootstrap };
         secured.up_again(variables);
         secured
     }
@@ -83,7 +80,7 @@ impl Secured {
     }
 
     pub(crate) fn data(&self) -> String {
-        self.folder.path().join("data").display().to_string()
+        self.local.data()
     }
 
     /// Path of a client file.
@@ -104,12 +101,6 @@ impl Secured {
             &[&["-F", &config, "-m", "5"], arguments].concat(),
             input,
         )
-    }
-}
-
-impl Drop for Secured {
-    fn drop(&mut self) {
-        drop(run(cluster::drave(), &["down", "--data", &self.data()], ""));
     }
 }
 

@@ -19,6 +19,7 @@ pub mod keyed;
 pub mod keyed_writer;
 pub mod latency;
 pub mod ledger;
+pub mod local;
 pub mod moves;
 mod node;
 pub mod plot;
@@ -103,6 +104,21 @@ impl Cluster {
     pub fn on_copies(count: u16, disks: &Path) -> Cluster {
         Cluster::at(Cluster::loopback(count), &[], |node| {
             damage::copy(&disks.join(node.id.to_string()), &node.data());
+        })
+    }
+
+    /// Configures a broker for each host and configuration file, without starting them. Each file
+    /// must use the default ports of its host. Only the data directory is overridden.
+    pub fn from_files(brokers: &[(String, PathBuf)]) -> Cluster {
+        let places = brokers.iter().map(|(host, _)| Place {
+            client: format!("{host}:9092"),
+            peer: format!("{host}:9093"),
+            http: format!("{host}:9644"),
+            namespace: None,
+        });
+        Cluster::at(places.collect(), &[], |node| {
+            let (_, file) = &brokers[node.id as usize - 1];
+            node.use_file(file);
         })
     }
 

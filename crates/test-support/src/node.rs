@@ -77,6 +77,12 @@ impl Node {
         }
     }
 
+    /// Replaces all flags except the data directory with a configuration file.
+    pub(super) fn use_file(&mut self, file: &Path) {
+        self.flags.retain(|flag| flag.starts_with("--data="));
+        self.flags.push(format!("--config={}", file.display()));
+    }
+
     /// Changes the executable for the next start.
     pub fn set_program(&mut self, program: &Path) {
         self.program = program.to_owned();
