@@ -24,7 +24,6 @@ pub mod latency;
 pub mod ledger;
 pub mod moves;
 mod node;
-pub mod plot;
 pub mod ports;
 mod shared;
 pub mod small_disk;

@@ -3,7 +3,7 @@
 //! down catches up.
 //!
 //! `DRAVE_RETENTION_SECONDS=180` writes the data of 3 minutes at full rate, which takes longer on a
-//! slower machine. The chart's path is printed.
+//! slower machine. The test prints the path of a CSV file with the measurements of each second.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{self, Kafka, code};
 use crate::cluster::ledger::wait_in_sync;
-use crate::cluster::plot;
 use crate::cluster::{self, Cluster};
 
 const TOPIC: &str = "flow";
@@ -96,7 +95,7 @@ fn retention_frees_space_as_fast_as_records_are_written() {
         producer.join().expect("a producer");
     }
     let resets = slow.join().expect("the slow reader");
-    let chart = draw(&samples);
+    let csv = write_csv(&samples);
 
     wait_in_sync(&cluster.addresses(), &[TOPIC]);
     let retained = (RETENTION_BYTES * PARTITIONS as u64) as f64 / 1e6;
@@ -115,7 +114,7 @@ fn retention_frees_space_as_fast_as_records_are_written() {
         total as f64 / 1e9,
         total as f64 / 1e6 / took,
         disk / retained,
-        chart.display()
+        csv.display()
     ));
     assert!(disk < retained * DISK_MAX, "{disk:.0} MB of disk");
     assert!(resets > 0, "the slow reader never fell behind");
@@ -306,30 +305,20 @@ fn highest(samples: &[Sample], of: impl Fn(&Sample) -> &[f64; 3]) -> f64 {
     values.fold(0.0, f64::max)
 }
 
-fn draw(samples: &[Sample]) -> PathBuf {
-    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("retention.svg");
-    let line = |of: &dyn Fn(&Sample) -> f64| -> Vec<(f64, f64)> {
-        samples
-            .iter()
-            .map(|sample| (sample.second, of(sample)))
-            .collect()
-    };
-    let brokers = |of: fn(&Sample) -> &[f64; 3]| {
-        vec![
-            ("broker 1", line(&move |sample| of(sample)[0])),
-            ("broker 2", line(&move |sample| of(sample)[1])),
-            ("broker 3", line(&move |sample| of(sample)[2])),
-        ]
-    };
-    let charts = [
-        ("disk use, MB", brokers(|sample| &sample.disk)),
-        ("resident memory, MB", brokers(|sample| &sample.resident)),
-        (
-            "acknowledged after, p99, ms",
-            vec![("all producers", line(&|sample| sample.p99_ms))],
-        ),
-    ];
-    plot::draw(&path, &charts);
+fn write_csv(samples: &[Sample]) -> PathBuf {
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("retention.csv");
+    let mut file = std::fs::File::create(&path).expect("a file");
+    writeln!(file, "second,broker,disk_mb,resident_mb,p99_ms").expect("a header");
+    for sample in samples {
+        let (second, p99_ms) = (sample.second, sample.p99_ms);
+        for (broker, (disk, resident)) in (1..).zip(sample.disk.iter().zip(sample.resident)) {
+            writeln!(
+                file,
+                "{second},{broker},{disk:.0},{resident:.0},{p99_ms:.1}"
+            )
+            .expect("a row");
+        }
+    }
     path
 }
 

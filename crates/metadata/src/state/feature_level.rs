@@ -26,7 +26,7 @@
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
 
-/// The levels that this version supports.
+/// The levels that this version supports. A new level requires a new minor version.
 pub const KNOWN: Levels = Levels { min: 1, max: 11 };
 /// The level that enables transactions.
 pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
@@ -104,5 +104,27 @@ pub struct FeatureLevel(pub u16);
 impl Default for FeatureLevel {
     fn default() -> FeatureLevel {
         FeatureLevel(KNOWN.min)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::KNOWN;
+
+    /// The major version, minor version and highest feature level of each release. Only append.
+    const RELEASES: [(u16, u16, u16); 2] = [(0, 2, 10), (0, 3, 11)];
+
+    #[test]
+    fn a_new_feature_level_requires_a_new_minor_version() {
+        let major: u16 = env!("CARGO_PKG_VERSION_MAJOR").parse().expect("a number");
+        let minor: u16 = env!("CARGO_PKG_VERSION_MINOR").parse().expect("a number");
+        assert_eq!(
+            RELEASES.last(),
+            Some(&(major, minor, KNOWN.max)),
+            "raise the minor version in Cargo.toml, and append a row to RELEASES"
+        );
+        assert!(
+            RELEASES.is_sorted_by(|old, new| (old.0, old.1) < (new.0, new.1) && old.2 <= new.2)
+        );
     }
 }
