@@ -1,8 +1,10 @@
-# The newcomer's commands. `make up` is a running cluster, `make test` is everything that CI runs, `make test-long` what takes longer.
+# `make up` starts a cluster, `make test` runs everything that CI runs, and `make release-check` runs the long suites.
 
 SHELL := /bin/bash
 # Outside the checkout, so that all clones share RocksDB and the other dependencies.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/drave/target
+# The programs that scripts/install-tools takes from conda-forge.
+export PATH := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/drave/tools/bin:$(PATH)
 # What `drave --version` names.
 export BUILD_COMMIT := $(shell git describe --always --dirty --abbrev=12 2>/dev/null)
 export BUILD_COMMIT_DATE := $(shell git log -1 --format=%cs 2>/dev/null)
@@ -12,7 +14,7 @@ NODES ?= 3
 PACKAGES ?= target/packages
 ENGINE ?= docker
 
-.PHONY: up build tools test test-long compat kafka-suite differential soak ageing programs migration remote restores trials console monitoring lint docs bench install fresh packages container
+.PHONY: up build tools test release-check test-long compat kafka-suite differential soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container
 
 up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
@@ -27,10 +29,14 @@ test:
 	@scripts/install-tools --tests
 	@scripts/test
 
-# Before a release: sizes and speeds under load, and builds with bugs on purpose, which the durability benchmark has to find.
+# All long suites; a later run resumes. SUITES= selects suites or steps, MINUTES= limits the time, and
+# CHECK=--help lists the other options.
+release-check:
+	@scripts/release-check $(if $(MINUTES),--minutes $(MINUTES)) $(CHECK) $(SUITES)
+
+# The Rust tests of the release check, regardless of stored results.
 test-long:
-	@scripts/install-tools --tests
-	@scripts/test --long
+	@scripts/release-check --again upgrade system speed faults load planted-bugs
 
 # Does my client work? Runs every real client through the same cases, compares what it sees to what it sees with Apache Kafka, and writes docs/COMPATIBILITY.md.
 compat: build
@@ -67,10 +73,6 @@ remote: build
 	@DRAVE=$(DRAVE) tests/remote/run
 	@DRAVE=$(DRAVE) tests/disaster/run
 
-# Checks the counts of an exactly-once application after each of RESTORES=10 restores under load.
-restores: build
-	@DRAVE=$(DRAVE) tests/disaster/restores --restores $(or $(RESTORES),10)
-
 # What docs/SECURING.md promises, tried for an hour: revocation, hostile clients, TLS scanners, secrets, fuzzing; some of it with TRIALS='guards fuzz'.
 trials: build
 	@scripts/install-tools --tests
@@ -89,6 +91,7 @@ lint:
 	cargo fmt --all --check
 	cargo clippy --release --workspace --all-targets --locked -- -D warnings
 	scripts/lint-scripts
+	scripts/lint-dependencies
 
 docs: tools
 	RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" cargo doc --release --workspace --no-deps --locked

@@ -1,7 +1,7 @@
 """An exactly-once application must have exact counts after each of many restores under load.
 
 Like a Streams topology, it repartitions its input, counts into a compacted changelog, and deletes
-the processed records of the repartition topic. Start it with `make restores`.
+the processed records of the repartition topic. Start it with `tests/disaster/restores`.
 """
 
 import argparse

@@ -1,0 +1,121 @@
+"""Tests scripts/release-check with fake suites in a temporary repository."""
+
+import os
+import signal
+import subprocess
+import tempfile
+import time
+import unittest
+from collections.abc import Callable
+from pathlib import Path
+
+RUNNER = Path(__file__).resolve().parents[2] / "scripts/release-check"
+SUITES = r"""
+build = 'test ! -e ../broken'
+needs.tool = 'test -e ../tool'
+[suites]
+good = { minutes = 0.01, steps = 'echo a b', run = 'echo $STEP >>../ran' }
+bad = { minutes = 0.01, run = 'echo bad >>../ran; echo "skipped test: x: y"; false' }
+partial = { minutes = 0.01, run = 'echo "skipped test: disks: requires root"' }
+empty = { minutes = 0.01, run = 'echo "test result: ok. 0 passed; 0 failed"' }
+needy = { minutes = 0.01, needs = ['tool'], run = 'true' }
+uninstalled = { minutes = 0.01, run = 'echo "missing go no compiler"; false' }
+long = { minutes = 600, run = 'echo long >>../ran' }
+stuck = { minutes = 0.01, timeout_minutes = 0.001, run = 'sleep 600' }
+editing = { minutes = 0.01, run = 'echo edit >>source' }
+waiting = { minutes = 0.001, run = 'test -e ../go || { sleep 600 & echo $! >../new; mv ../new ../pid; wait; }' }
+"""
+
+
+class ReleaseCheck(unittest.TestCase):
+    def setUp(self) -> None:
+        self.home = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.tree = self.home / "tree"
+        subprocess.run(["git", "init", "-q", self.tree], check=True)
+        (self.tree / "suites.toml").write_text(SUITES)
+
+    def start(self, *arguments: str) -> subprocess.Popen[str]:
+        command = [str(RUNNER), "--suites", str(self.tree / "suites.toml"), *arguments]
+        variables = os.environ | {"XDG_CACHE_HOME": str(self.home / "cache")}
+        runner = subprocess.Popen(command, env=variables, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        self.enterContext(runner)
+        self.addCleanup(runner.terminate)
+        return runner
+
+    def check(self, status: int, *arguments: str) -> str:
+        runner = self.start(*arguments)
+        output = runner.communicate(timeout=120)[0]
+        self.assertEqual(runner.returncode, status, output)
+        return output
+
+    def ran(self) -> list[str]:
+        return (self.home / "ran").read_text().split()
+
+    def eventually(self, condition: Callable[[], bool]) -> None:
+        deadline = time.monotonic() + 60
+        while not condition():
+            self.assertLess(time.monotonic(), deadline)
+            time.sleep(0.02)
+
+    def test_a_run_resumes_until_the_sources_change(self) -> None:
+        self.check(0, "good/b")
+        self.check(3, "good", "--status")
+        (self.tree / "README.md").write_text("text")
+        self.assertRegex(self.check(0, "good"), r"good +passed +2/2")
+        self.assertEqual(self.ran(), ["b", "a"])
+        (self.tree / "source").write_text("code")
+        self.check(0, "good")
+        self.assertEqual(self.ran(), ["b", "a", "a", "b"])
+
+    def test_a_failure_is_kept_until_it_is_discarded(self) -> None:
+        self.check(1, "bad", "long")
+        self.assertRegex(self.check(1, "bad"), "bad +FAILED")
+        self.check(1, "bad", "--again")
+        self.assertEqual(self.ran(), ["bad", "long", "bad"])
+
+    def test_skipped_tests_and_missing_prerequisites_do_not_pass(self) -> None:
+        output = self.check(3, "partial", "needy", "uninstalled")
+        self.assertIn("0 passed, 0 failed, 1 incomplete, 2 cannot run", output)
+        self.assertIn("disks: requires root", output)
+        self.assertIn("needs tool", output)
+        (self.home / "tool").touch()
+        self.check(0, "needy")
+
+    def test_a_timeout_and_a_filter_without_tests_are_failures(self) -> None:
+        self.assertIn("0 passed, 2 failed", self.check(1, "stuck", "empty"))
+
+    def test_the_time_limit_defers_steps(self) -> None:
+        self.assertRegex(self.check(3, "good", "long", "--minutes=5"), "long +not run")
+        self.assertEqual(self.ran(), ["a", "b"])
+        self.assertRegex(self.check(3, "waiting", "--minutes=0.01"), "waiting +not run")
+
+    def test_ctrl_c_stops_the_step_and_keeps_earlier_results(self) -> None:
+        runner = self.start("good", "waiting")
+        self.eventually((self.home / "pid").exists)
+        self.assertIn("another release check is running", self.check(2, "good"))
+        runner.send_signal(signal.SIGINT)
+        self.assertIn("2 passed, 0 failed", runner.communicate(timeout=120)[0])
+        self.assertEqual(runner.returncode, 130)
+        # The link does not resolve once the process has exited, even if it is still a zombie.
+        program = Path("/proc", (self.home / "pid").read_text().strip(), "exe")
+        self.eventually(lambda: not program.exists())
+        (self.home / "go").touch()
+        self.check(0, "good", "waiting")
+        self.assertEqual(self.ran(), ["a", "b"])
+
+    def test_a_result_is_discarded_if_the_sources_change_meanwhile(self) -> None:
+        self.assertIn("changed during editing", self.check(2, "editing"))
+        (self.tree / "source").unlink()
+        self.check(3, "editing", "--status")
+
+    def test_invalid_arguments_and_a_failed_build_run_nothing(self) -> None:
+        self.check(2, "good", "unknown")
+        self.check(2, "--minutes=nan")
+        (self.home / "broken").touch()
+        self.assertIn("the build failed", self.check(2, "good"))
+        self.assertFalse((self.home / "ran").exists())
+
+    def test_every_real_suite_has_steps(self) -> None:
+        steps = subprocess.check_output([RUNNER, "--list"], text=True).split()
+        for step in ["upgrade", "durability/power-cut-all", "load/scale", "trials/fuzz", "compat/franz-go"]:
+            self.assertIn(step, steps)
