@@ -22,7 +22,6 @@ pub mod ledger;
 pub mod local;
 pub mod moves;
 mod node;
-pub mod plot;
 pub mod ports;
 mod shared;
 pub mod small_disk;
