@@ -1,5 +1,4 @@
-//! Keeps log filters working that name modules by their paths in release 5ac9468, when the broker
-//! was one crate.
+//! Keeps log filters working that name modules by their paths in earlier releases.
 
 /// The former and the current path of every moved module that logs.
 #[rustfmt::skip]
@@ -8,7 +7,7 @@ const MOVED: &[(&str, &str)] = &[
     ("drave::audit::writer", "drave_broker::audit_writer"),
     ("drave::console", "drave_console"),
     ("drave::dead_letters", "drave_broker::dead_letters"),
-    ("drave::disk", "drave_partition::disk"),
+    ("drave::disk", "drave_partition::replica::disk"),
     ("drave::groups", "drave_groups"),
     ("drave::handlers", "drave_broker::handlers"),
     ("drave::handlers::api_versions", "drave_broker::handlers::admin::api_versions"),
@@ -24,10 +23,21 @@ const MOVED: &[(&str, &str)] = &[
     ("drave::log_levels", "drave_base::log_levels"),
     ("drave::metadata", "drave_metadata"),
     ("drave::partition", "drave_partition"),
+    ("drave::partition::compaction", "drave_partition::background::compaction"),
+    ("drave::partition::min_insync", "drave_partition::replica::min_insync"),
+    ("drave::partition::producer_bounds", "drave_partition::background::producer_bounds"),
+    ("drave::partition::purge", "drave_partition::background::purge"),
+    ("drave::partition::retention", "drave_partition::background::retention"),
     ("drave::peer_calls", "drave_metadata::peer_calls"),
     ("drave::security", "drave_auth"),
     ("drave::server", "drave_kafka_server"),
     ("drave::transactions", "drave_broker::transactions"),
+    ("drave_partition::compaction", "drave_partition::background::compaction"),
+    ("drave_partition::disk", "drave_partition::replica::disk"),
+    ("drave_partition::min_insync", "drave_partition::replica::min_insync"),
+    ("drave_partition::producer_bounds", "drave_partition::background::producer_bounds"),
+    ("drave_partition::purge", "drave_partition::background::purge"),
+    ("drave_partition::retention", "drave_partition::background::retention"),
     ("drave_storage::blob_garbage", "drave_storage::legacy::blob_garbage"),
     ("drave_storage::gather", "drave_storage::background::collector"),
     ("drave_storage::housekeeper", "drave_storage::background::upkeep"),
@@ -63,8 +73,13 @@ mod tests {
         for (filter, expected) in [
             (
                 "info, drave::partition::purge=debug",
-                "info,drave_partition::purge=debug",
+                "info,drave_partition::background::purge=debug",
             ),
+            (
+                "drave_partition::compaction::task=debug",
+                "drave_partition::background::compaction::task=debug",
+            ),
+            ("drave::partition::manager", "drave_partition::manager"),
             ("drave::server", "drave_kafka_server"),
             (
                 "drave::handlers::group_admin=off",

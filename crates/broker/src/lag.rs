@@ -11,7 +11,7 @@ use std::time::Duration;
 use drave_base::limits::{LAG_DISK_READS_MAX, LAG_POSITIONS_MAX};
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_partition::Partitions;
-use drave_partition::unread::Unread;
+use drave_partition::lag::Unread;
 use drave_raft::{FormatError, GroupId, RaftNode};
 use drave_remote::Remote;
 use futures_util::future::join_all;

@@ -12,7 +12,7 @@ use drave_base::limits::{CONSOLE_LAG_OFFSETS_MAX, CONSOLE_LAG_SAMPLES_MAX};
 use drave_broker::broker::Broker;
 use drave_broker::lag;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_partition::unread::Unread;
+use drave_partition::lag::Unread;
 use drave_raft::{FormatError, RaftNode};
 use drave_storage::Unpoisoned;
 use futures_util::future::join_all;

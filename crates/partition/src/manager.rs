@@ -21,10 +21,11 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tracing::{debug, error, info, warn};
 
-use super::appenders::Appenders;
-use super::machine::PartitionMachine;
-use super::view::PartitionView;
-use super::{Partition, Partitions};
+use crate::replica::Partition;
+use crate::replica::appenders::Appenders;
+use crate::requests::Partitions;
+use crate::state::machine::PartitionMachine;
+use crate::state::view::PartitionView;
 
 /// Log bytes between two checkpoints of a partition; smaller in a simulation, whose logs are short.
 const CHECKPOINT_BYTES: u64 = scaled!(16 << 20, 6 << 10);

@@ -10,7 +10,7 @@ use drave_metadata::broker::progress;
 use drave_metadata::broker::view::PartitionInfo;
 use drave_metadata::remote_api::Sizes;
 use drave_metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
-use drave_partition::compaction::pace::Cleaned;
+use drave_partition::compaction::throttle::Cleaned;
 use drave_partition::traffic::{self, Totals};
 use drave_protocol::cleaning_status::CleaningStatus;
 use drave_storage::{DiskSpace, StoreActivity, Unpoisoned};

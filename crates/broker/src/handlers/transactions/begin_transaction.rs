@@ -2,13 +2,14 @@
 //!
 //! The transaction coordinator must confirm that the transaction is open and includes the
 //! partition. With newer versions of Produce, the coordinator also adds the partition to the
-//! transaction (KIP-890). `drave_partition::transactions` explains how the confirmation is used.
+//! transaction (KIP-890). `drave_partition::state::transactions` explains how the confirmation is
+//! used.
 
 use std::sync::Arc;
 
 use drave_partition::Partition;
-use drave_partition::confirmations::{Confirmation, Standing};
 use drave_partition::incoming::ADDS_PARTITIONS;
+use drave_partition::verifications::{Confirmation, Standing};
 use drave_protocol::produce::ProduceRequest;
 use drave_protocol::record_batch::BatchHeader;
 use kafka_protocol::ResponseError;

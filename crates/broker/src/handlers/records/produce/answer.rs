@@ -3,8 +3,8 @@
 use drave_config::protocol::ClientListener;
 use drave_kafka_server::CloseConnection;
 use drave_partition::Partitions;
+use drave_partition::batch_error::Refused;
 use drave_partition::incoming::{Appended, Queued};
-use drave_partition::refused::Refused;
 use drave_protocol::produce::{ProducePartitionResponse, ProduceResponse, ProduceTopicResponse};
 use drave_protocol::wire::TopicRef;
 use tokio::time::Instant;

@@ -1,0 +1,168 @@
+//! [`KeyMap`]: the latest offset of each key in the dirty part of a log.
+//!
+//! A key is represented by its 128-bit SipHash-2-4 under a secret key. Without the secret, a client
+//! can't construct a collision that would make one key delete another. Replicas may use different
+//! secrets: their results agree as long as no keys collide.
+
+use drave_base::limits::CLEANED_BATCH_KEYS_MAX;
+use drave_protocol::filter;
+use siphasher::sip128::{Hash128, Hasher128, SipHasher24};
+
+use crate::state::compaction::round::Uncleaned;
+
+/// Maximum load factor. Above it, lookups of missing keys become slow.
+const LOAD_MAX: (usize, usize) = (3, 4);
+
+/// The two halves of a key's hash and the offset after its latest record; all zeros if free.
+type Slot = [u64; 3];
+
+/// The latest offset of each key.
+pub(crate) struct KeyMap {
+    hasher: SipHasher24,
+    slots: Slots,
+    /// Keys of the batch that is being read.
+    batch: Vec<(Hash128, i64)>,
+}
+
+impl KeyMap {
+    /// Maximum number of dirty records in a round whose map may use `bytes`. Every record may have
+    /// a distinct key. If most keys repeat, few records are retained and another round is cheap.
+    pub(crate) fn records_max(bytes: usize) -> usize {
+        bytes / size_of::<Slot>() / LOAD_MAX.1 * LOAD_MAX.0
+    }
+
+    /// An empty map for the keys of `records` records.
+    pub(crate) fn new(records: usize, secret: &[u8; 16]) -> KeyMap {
+        let slots = records / LOAD_MAX.0 * LOAD_MAX.1 + LOAD_MAX.1;
+        KeyMap {
+            hasher: SipHasher24::new_with_key(secret),
+            // The kernel allocates zeroed pages only on first use.
+            slots: Slots {
+                slots: vec![[0; 3]; slots],
+                used: 0,
+            },
+            batch: Vec::new(),
+        }
+    }
+
+    /// The hash function for record keys.
+    pub(super) fn hasher(&self) -> &SipHasher24 {
+        &self.hasher
+    }
+
+    /// Adds the keys of the next batch in offset order. A batch with unreadable records adds no
+    /// keys.
+    pub(crate) fn add(&mut self, uncleaned: &Uncleaned<'_>) {
+        let Uncleaned {
+            batch, base_offset, ..
+        } = uncleaned;
+        if batch.is_control() || uncleaned.is_aborted() {
+            return;
+        }
+        let KeyMap {
+            hasher,
+            slots,
+            batch: keys,
+        } = self;
+        keys.clear();
+        let mut count = 0;
+        let read = filter::visit(batch.bytes, hasher, |record, hash| {
+            if record.has_key {
+                count += 1;
+                if count <= CLEANED_BATCH_KEYS_MAX {
+                    keys.push((hash.finish128(), base_offset + record.offset_delta));
+                }
+            }
+        });
+        if read.is_err() {
+            return;
+        }
+        if count <= CLEANED_BATCH_KEYS_MAX {
+            return keys
+                .iter()
+                .for_each(|(hash, offset)| slots.put(*hash, *offset));
+        }
+        let read_again = filter::visit(batch.bytes, hasher, |record, hash| {
+            if record.has_key {
+                slots.put(hash.finish128(), base_offset + record.offset_delta);
+            }
+        });
+        assert!(
+            read_again.is_ok(),
+            "a batch that was decoded once must decode again"
+        );
+    }
+
+    /// Whether a newer record has the key with this hash.
+    pub(super) fn has_newer(&self, hash: Hash128, offset: i64) -> bool {
+        self.slots
+            .newest(hash)
+            .is_some_and(|newest| newest > offset)
+    }
+}
+
+/// A hash table with linear probing.
+struct Slots {
+    slots: Vec<Slot>,
+    used: usize,
+}
+
+impl Slots {
+    /// Index of a key's slot, or of the free slot where the key belongs.
+    fn place(&self, (first, second): (u64, u64)) -> usize {
+        let count = self.slots.len();
+        let mut place = ((u128::from(first) * count as u128) >> 64) as usize;
+        loop {
+            let [a, b, end_offset] = self.slots[place];
+            if end_offset == 0 || (a, b) == (first, second) {
+                return place;
+            }
+            place = (place + 1) % count;
+        }
+    }
+
+    fn put(&mut self, hash: Hash128, offset: i64) {
+        let hash = hash.as_u64();
+        let place = self.place(hash);
+        if self.slots[place][2] == 0 {
+            self.used += 1;
+            assert!(
+                self.used < self.slots.len(),
+                "a round has more keys than records"
+            );
+        }
+        self.slots[place] = [hash.0, hash.1, offset as u64 + 1];
+    }
+
+    fn newest(&self, hash: Hash128) -> Option<i64> {
+        let [.., end_offset] = self.slots[self.place(hash.as_u64())];
+        end_offset.checked_sub(1).map(|offset| offset as i64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_map_has_the_latest_offset_of_each_key() {
+        let records = KeyMap::records_max(240_000);
+        let mut map = KeyMap::new(records, &[3; 16]);
+        assert!(size_of::<Slot>() * map.slots.slots.len() <= 240_000 + 10 * size_of::<Slot>());
+        let hash = |key: usize| map.hasher.hash(&key.to_be_bytes());
+        let hashes: Vec<_> = (0..records).map(hash).collect();
+        for (offset, hash) in hashes.iter().chain(&hashes[..records / 2]).enumerate() {
+            map.slots.put(*hash, offset as i64);
+        }
+        for (key, hash) in hashes.iter().enumerate() {
+            let newest = if key < records / 2 {
+                key + records
+            } else {
+                key
+            } as i64;
+            assert!(map.has_newer(*hash, newest - 1) && !map.has_newer(*hash, newest));
+        }
+        let unknown = map.hasher.hash(b"unknown");
+        assert!(!map.has_newer(unknown, 0));
+    }
+}

@@ -1,0 +1,106 @@
+//! Decides on a partition's leader whether to start a compaction round, using the same configs as
+//! Kafka.
+
+use drave_metadata::state::topic_configs::Compaction;
+
+use crate::replica::compaction::dirty_stats::Dirt;
+use crate::replica::compaction::space::{Allowance, Space, on_disk};
+use crate::state::compaction::round::Order;
+use crate::state::log::position::Position;
+use crate::state::log::raft_log::RaftLog;
+use crate::state::log::{PartitionLog, ReadError};
+
+/// The leader's inputs to the decision, besides its log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Circumstances {
+    pub configs: Compaction,
+    pub now_ms: i64,
+    /// Offset below which every transaction has ended.
+    pub stable_offset: i64,
+    /// Maximum number of dirty records in the round.
+    pub records_max: usize,
+    /// The disk is nearly full.
+    pub is_space_low: bool,
+}
+
+/// Measures the dirty part of the log, and returns the next round if it is due. Blocks.
+pub(super) fn next_order<R: RaftLog>(
+    log: &PartitionLog<R>,
+    circumstances: &Circumstances,
+) -> Result<(Dirt, Option<Order>), ReadError> {
+    let Circumstances {
+        configs,
+        now_ms,
+        stable_offset,
+        records_max,
+        is_space_low,
+    } = *circumstances;
+    let prefix = log.prefix();
+    let start = log.uncompacted_start()?;
+    let mut limit = stable_offset;
+    if configs.lag_ms_min > 0 {
+        let before = now_ms.saturating_sub(configs.lag_ms_min);
+        limit = limit.min(log.end_of_cleanable(before)?);
+    }
+    let mut dirt = Dirt {
+        compacted_bytes: log.prefix_bytes(),
+        ..Dirt::default()
+    };
+    let Some(mut end) = end_of_round(log, start, limit, records_max)? else {
+        return Ok((dirt, None));
+    };
+    let Some(appended_at) = log.appended_at(start)? else {
+        return Ok((dirt, None));
+    };
+    // The whole dirty part is measured, even if it takes more than one round.
+    dirt.uncompacted_bytes = log.bytes_between(start, log.end_before(limit)?)?;
+    dirt.age_ms = now_ms.saturating_sub(appended_at);
+    let is_due = dirt.is_due(&configs) || (is_space_low && dirt.is_due_early(&configs));
+    if is_due && log.may_have_gaps(start) {
+        let (_, enough) = log.count_records(start, log.end_before(limit)?, records_max)?;
+        end = log.end_before(enough)?;
+    }
+    let order = is_due.then(|| Order {
+        round: prefix.round + 1,
+        end,
+        now_ms,
+        delete_horizon: now_ms.saturating_add(configs.delete_retention_ms),
+        keys_end: None,
+    });
+    Ok((dirt, order))
+}
+
+/// Checks that a round which reads `input_bytes` and retains `left_bytes` is worth its disk space.
+/// Only a round that frees much of its input may use the space that producers need.
+pub(super) fn check_space(
+    space: &dyn Space,
+    input_bytes: u64,
+    left_bytes: u64,
+) -> Result<(), ReadError> {
+    let bytes = on_disk(left_bytes);
+    if bytes > input_bytes && !space.can_spare(bytes) {
+        return Err(ReadError::NoRoom { bytes });
+    }
+    Allowance::reserve(space, left_bytes).map(drop)
+}
+
+/// Returns the end of a round that begins at `start`, has about `records_max` records and ends
+/// before `limit`; `None` if there are no such records.
+fn end_of_round<R: RaftLog>(
+    log: &PartitionLog<R>,
+    start: Position,
+    limit: i64,
+    records_max: usize,
+) -> Result<Option<Position>, ReadError> {
+    let mut records = records_max.max(1) as i64;
+    loop {
+        let enough = start.base_offset.0.saturating_add(records);
+        let end = log.end_before(limit.min(enough))?;
+        match end.base_offset > start.base_offset {
+            true => return Ok(Some(end)),
+            false if enough >= limit => return Ok(None),
+            // A single entry has more than `records` records.
+            false => records = records.saturating_mul(2),
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! The service by which the replicas of a partition compare and copy their compacted prefixes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_base::limits::PREFIX_COPY_BYTES;
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::feature_level::{COMPACTION, FeatureLevel, KNOWN};
+use drave_raft::{CallError, FormatError, ReplicaId};
+use drave_storage::RunRecord;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::replica::Partition;
+use crate::requests::Partitions;
+use crate::state::log::ReadError;
+use crate::state::log::prefix::Prefix;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// A broker that supports this level implements [`Question::StartOffset`].
+const REPORTS_START_OFFSET: FeatureLevel = FeatureLevel(8);
+
+/// A request about one partition.
+#[derive(Debug, Serialize, Deserialize)]
+struct Request {
+    topic: String,
+    index: i32,
+    /// The Raft group id, which differs if the topic was recreated.
+    group: u64,
+    question: Question,
+}
+
+/// Sent between brokers: never reorder the variants.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+enum Question {
+    /// Requests the digest of a round's output.
+    Digest { round: u64 },
+    /// Requests the description of the prefix that the replica serves.
+    Prefix,
+    /// Requests that prefix's batches from a position on. The prefix is kept for later requests.
+    Batches { round: u64, position: u64 },
+    /// Requests the log start offset. Versions without this request respond with `Nothing`.
+    StartOffset,
+    /// Requests the offset before which no replica needs its Raft log. The response is a
+    /// `StartOffset`.
+    ObsoleteEnd,
+}
+
+/// Sent between brokers: never reorder the variants.
+#[derive(Debug, Serialize, Deserialize)]
+enum Response {
+    /// The broker has no such replica, round or prefix.
+    Nothing,
+    Digest {
+        /// The data directory id, which identifies the replica in its group.
+        directory: u128,
+        digest: u64,
+    },
+    Prefix(Bytes),
+    /// Batches with their positions; empty after the last batch.
+    Batches(Vec<(u64, Bytes)>),
+    StartOffset(i64),
+}
+
+impl PeerRequest for Request {
+    type Response = Response;
+    const SERVICE: Service = Service::Compaction;
+
+    fn refuse(_: Option<FormatError>) -> Response {
+        Response::Nothing
+    }
+}
+
+/// Registers the service.
+pub(crate) fn serve(partitions: &Arc<Partitions>) {
+    peer_calls::serve(
+        &partitions.raft,
+        partitions,
+        |partitions, _, request| async move { answer(&partitions, request).await },
+    );
+}
+
+async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
+    let replica = partitions.partition(&request.topic, request.index);
+    let Some(replica) = replica.filter(|replica| replica.group().0 == request.group) else {
+        return Response::Nothing;
+    };
+    let prefix = replica.log.prefix();
+    match request.question {
+        Question::Digest { round } => {
+            let next = replica.compaction.next();
+            let known = [Some(prefix), next].into_iter().flatten();
+            let found = known.into_iter().find(|known| known.round == round);
+            let directory = replica.group.replica().directory;
+            found.map_or(Response::Nothing, |found| Response::Digest {
+                directory,
+                digest: found.digest,
+            })
+        }
+        Question::Prefix => match has_to_adopt(partitions, &replica).await {
+            Ok(false) => Response::Prefix(replica.log.prefix().encode()),
+            // The current prefix does not reach the Raft log, and is about to be replaced.
+            Ok(true) => Response::Nothing,
+            Err(error) => {
+                warn!(%error, "can't describe a compacted log for another replica");
+                Response::Nothing
+            }
+        },
+        Question::StartOffset => {
+            let start = replica.view.local_start_offset();
+            Response::StartOffset(start.max(replica.log.prefix_start()))
+        }
+        Question::ObsoleteEnd => {
+            // Read first: a round that is ordered after the next check starts at this offset or later.
+            let start = replica.view.local_start_offset();
+            match replica.view.read().rounds.unconfirmed() {
+                // A majority has yet to run the open round, which reads from an earlier log start
+                // offset.
+                Some(_) => Response::Nothing,
+                None => Response::StartOffset(start),
+            }
+        }
+        Question::Batches { round, position } => {
+            // Lending blocks purges, so it begins only when batches are copied.
+            if round == prefix.round {
+                replica.compaction.lend(prefix, Instant::now());
+            }
+            let Some(prefix) = replica.compaction.lent(round, Instant::now()) else {
+                return Response::Nothing;
+            };
+            let read = partitions.run_blocking(move || {
+                let store = replica.log.store();
+                Ok(store.read_run(prefix.round, position, PREFIX_COPY_BYTES)?)
+            });
+            match read.await {
+                Ok(records) => {
+                    let records = records.into_iter();
+                    let pairs = records.map(|record| (record.position, record.bytes));
+                    Response::Batches(pairs.collect())
+                }
+                Err(error) => {
+                    warn!(%error, "can't read a compacted log for another replica");
+                    Response::Nothing
+                }
+            }
+        }
+    }
+}
+
+/// Whether the replica has a next prefix that an installed checkpoint needs.
+pub(super) async fn has_to_adopt(
+    partitions: &Partitions,
+    replica: &Partition,
+) -> Result<bool, ReadError> {
+    let Some(next) = replica.compaction.next() else {
+        return Ok(false);
+    };
+    let log = Arc::clone(&replica.log);
+    let checked = partitions.run_blocking(move || log.has_to_adopt(&next));
+    checked.await
+}
+
+/// Sends a request about a partition to a broker. `None` if there is no valid response.
+async fn ask(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+    question: Question,
+) -> Option<Response> {
+    let request = Request {
+        topic: replica.topic.clone(),
+        index: replica.index,
+        group: replica.group().0,
+        question,
+    };
+    let called = peer_calls::call(&partitions.raft, broker, &request, TIMEOUT).await;
+    response_of(called, level_max(partitions, broker))
+}
+
+/// The highest feature level that a broker supports. An unknown broker counts as up to date.
+fn level_max(partitions: &Partitions, broker: u32) -> FeatureLevel {
+    let peers = partitions.raft.peers();
+    let peer = peers.iter().find(|peer| peer.broker == broker);
+    FeatureLevel(peer.map_or(KNOWN.max, |peer| peer.levels.max))
+}
+
+/// Interprets the result of a call to a broker with the given [`level_max`].
+fn response_of(called: Result<Response, CallError>, level_max: FeatureLevel) -> Option<Response> {
+    match called {
+        // No log is compacted until that broker is upgraded. A newer broker returns the same error
+        // while it starts, and may have a prefix.
+        Err(CallError::UnknownService(..)) if level_max < COMPACTION => {
+            Some(Response::Prefix(Prefix::default().encode()))
+        }
+        response => response.ok(),
+    }
+}
+
+/// Returns the digest of a round on another replica, if that replica has finished the round.
+pub(super) async fn digest(
+    partitions: &Partitions,
+    replica: &Partition,
+    other: ReplicaId,
+    round: u64,
+) -> Option<(ReplicaId, u64)> {
+    let question = Question::Digest { round };
+    match ask(partitions, replica, other.broker, question).await? {
+        Response::Digest { directory, digest } if directory == other.directory => {
+            Some((other, digest))
+        }
+        _ => None,
+    }
+}
+
+/// Returns the prefix of another replica. Its round is 0 if the log was never compacted.
+pub(super) async fn prefix(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+) -> Option<Prefix> {
+    match ask(partitions, replica, broker, Question::Prefix).await? {
+        Response::Prefix(bytes) => Prefix::decode(&bytes)
+            .inspect_err(
+                |error| warn!(broker, %error, "can't decode a compacted log's description"),
+            )
+            .ok(),
+        _ => None,
+    }
+}
+
+/// Returns the log start offset of another replica: `None` without a response, `Some(None)` if the
+/// broker's version can't report it.
+pub(super) async fn start_offset(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+) -> Option<Option<i64>> {
+    let response = ask(partitions, replica, broker, Question::StartOffset).await?;
+    start_offset_of(&response, level_max(partitions, broker))
+}
+
+fn start_offset_of(response: &Response, level_max: FeatureLevel) -> Option<Option<i64>> {
+    match *response {
+        Response::StartOffset(offset) => Some(Some(offset)),
+        _ if level_max < REPORTS_START_OFFSET => Some(None),
+        // The broker is stopping, or its replica is not open.
+        _ => None,
+    }
+}
+
+/// Returns the offset before which another replica knows the Raft log to be obsolete.
+pub(crate) async fn obsolete_end(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+) -> Option<i64> {
+    match ask(partitions, replica, broker, Question::ObsoleteEnd).await? {
+        Response::StartOffset(offset) => Some(offset),
+        _ => None,
+    }
+}
+
+/// Returns batches of the last requested prefix, from a position on; none after its end.
+pub(super) async fn batches(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+    round: u64,
+    position: u64,
+) -> Option<Vec<RunRecord>> {
+    let question = Question::Batches { round, position };
+    match ask(partitions, replica, broker, question).await? {
+        Response::Batches(batches) => {
+            let batches = batches.into_iter();
+            let records = batches.map(|(position, bytes)| RunRecord { position, bytes });
+            Some(records.collect())
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_starting_broker_is_not_mistaken_for_one_without_a_prefix() {
+        let response = |level_max| {
+            let unknown = CallError::UnknownService(2, Service::Compaction as u8);
+            response_of(Err(unknown), FeatureLevel(level_max))
+        };
+        let empty = Prefix::default().encode();
+        assert!(matches!(response(2), Some(Response::Prefix(bytes)) if bytes == empty));
+        assert!(response(3).is_none());
+        assert!(response(KNOWN.max).is_none());
+    }
+
+    #[test]
+    fn a_closed_replica_is_not_mistaken_for_a_version_without_start_offset_support() {
+        let (old, new) = (FeatureLevel(7), FeatureLevel(8));
+        assert_eq!(start_offset_of(&Response::Nothing, old), Some(None));
+        assert_eq!(start_offset_of(&Response::Nothing, new), None);
+        assert_eq!(
+            start_offset_of(&Response::StartOffset(5), new),
+            Some(Some(5))
+        );
+    }
+}

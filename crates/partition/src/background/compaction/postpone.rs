@@ -1,0 +1,169 @@
+//! Postpones compaction that does not fit on the disk.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_metadata::placement::Disk;
+use drave_metadata::state::feature_level::PARTIAL_ROUNDS;
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::background;
+use super::order::check_space;
+use super::run::Job;
+use crate::replica::Partition;
+use crate::replica::compaction::progress::Estimate;
+use crate::replica::compaction::space::on_disk;
+use crate::requests::Partitions;
+use crate::state::compaction::round::{Order, Round};
+use crate::state::log::ReadError;
+
+/// Minimum time between two dry runs of a log that keeps growing.
+const ESTIMATE_LIFETIME_MIN: Duration = Duration::from_secs(10);
+/// The time between two dry runs is also at least this multiple of the last one's duration.
+const ESTIMATE_LIFETIME_RATIO: u32 = 10;
+/// A log that does not grow gets another dry run after this time, since its tombstones expire.
+const ESTIMATE_AGE_MS_MAX: i64 = 600_000;
+/// This fraction of a follower's disk is not counted as free.
+const MARGIN_FRACTION: u64 = 50;
+
+/// Reports that a round or a copy waits for `needed_bytes` of disk space.
+pub(super) fn postpone(partitions: &Partitions, replica: &Partition, needed_bytes: u64) {
+    partitions.cleaning.count_postponement();
+    if replica.compaction.should_log_postponement(Instant::now()) {
+        let (topic, partition) = (&replica.topic, replica.index);
+        let free_bytes = partitions.disk.room().free;
+        warn!(
+            topic,
+            partition,
+            needed_bytes,
+            free_bytes,
+            "compaction is postponed for lack of disk space; delete records or topics, or enlarge \
+             the disk"
+        );
+    }
+}
+
+/// Whether the leader may order a round, as far as disk space is concerned.
+pub(super) enum Fit {
+    /// The round fits, or this partial round does.
+    Fits(Order),
+    /// A dry run is needed to decide.
+    Unknown,
+}
+
+/// The space that a follower has for a round. Its report is a second old, and includes a part of the
+/// reserve that a round may not use.
+fn room_on(disk: &Disk) -> u64 {
+    let free = disk.total.saturating_sub(disk.used);
+    free - (free / 2).min(disk.total / MARGIN_FRACTION)
+}
+
+/// The space that enough live followers for a majority have for a round.
+fn followers_room(partitions: &Partitions, replica: &Partition) -> u64 {
+    let (voters, disks) = (
+        replica.group.voters(),
+        partitions.metadata.capacity.disks.load(),
+    );
+    let followers = voters
+        .iter()
+        .filter(|voter| voter.broker != partitions.broker());
+    let mut rooms: Vec<u64> = followers
+        .map(|voter| match partitions.count_alive(&[*voter]) {
+            0 => 0,
+            // An earlier version sends no report.
+            _ => disks.get(&voter.broker).map_or(u64::MAX, room_on),
+        })
+        .collect();
+    rooms.sort_unstable();
+    let needed = rooms.into_iter().rev().take(voters.len() / 2);
+    needed.min().unwrap_or(u64::MAX)
+}
+
+/// Checks a round that is due against the disks. Fails with [`ReadError::NoRoom`] if the
+/// round has to wait. A dry run takes as much memory as a round, so it needs `may_dry_run`.
+pub(super) async fn check_fit(
+    partitions: &Partitions,
+    replica: &Arc<Partition>,
+    order: Order,
+    may_dry_run: bool,
+) -> Result<Fit, ReadError> {
+    let room = followers_room(partitions, replica);
+    let (replica, pace) = (Arc::clone(replica), Arc::clone(&partitions.cleaning));
+    let may_be_partial = partitions.image().feature_level >= PARTIAL_ROUNDS;
+    let checked = partitions.run_blocking(move || {
+        let (prefix, start_offset) = (replica.log.prefix(), replica.view.local_start_offset());
+        let round = Round {
+            order,
+            start_offset,
+            producer_offsets: Vec::new(),
+        };
+        let job = Job {
+            log: &replica.log,
+            prefix: &prefix,
+            round: &round,
+            secret: rand::random(),
+            pace: &pace,
+        };
+        let (space, input_bytes) = (pace.space(), job.input_bytes()?);
+        if space.can_spare(on_disk(input_bytes)) && on_disk(input_bytes) <= room {
+            pace.keep_space(input_bytes);
+            return Ok(Fit::Fits(order));
+        }
+        let check = |estimate: &Estimate| {
+            let left_bytes = estimate.prefix.retained_bytes(start_offset);
+            let fit = match on_disk(left_bytes) {
+                bytes if bytes > room => Err(ReadError::NoRoom { bytes }),
+                _ => check_space(space, input_bytes, left_bytes),
+            };
+            match fit {
+                Err(error) if may_be_partial && estimate.prefix.end <= order.end => {
+                    (job.partial_order(&estimate.prefix, room)?.map(Fit::Fits)).ok_or(error)
+                }
+                fit => fit.map(|()| {
+                    pace.keep_space(left_bytes);
+                    Fit::Fits(order)
+                }),
+            }
+        };
+        let began = Instant::now();
+        if let Some(known) = replica.compaction.estimate(order.round) {
+            let fit = check(&known);
+            let is_same = known.prefix.end.base_offset == order.end.base_offset;
+            let is_recent = order.now_ms - known.prefix.ordered_at < ESTIMATE_AGE_MS_MAX;
+            if (is_same && (fit.is_ok() || is_recent)) || (fit.is_err() && began < known.stale_at) {
+                return fit;
+            }
+        }
+        if !may_dry_run {
+            return Ok(Fit::Unknown);
+        }
+        let prefix = Arc::new(background::run(|| job.dry_run())?);
+        let lifetime = (began.elapsed() * ESTIMATE_LIFETIME_RATIO).max(ESTIMATE_LIFETIME_MIN);
+        let estimate = Estimate {
+            prefix,
+            stale_at: Instant::now() + lifetime,
+        };
+        replica.compaction.set_estimate(estimate.clone());
+        check(&estimate)
+    });
+    checked.await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_half_full_follower_has_space_for_a_prefix_of_a_quarter_of_its_disk() {
+        let disk = |used| Disk {
+            used,
+            total: 1_000,
+            load_max: 0.9,
+            is_full: false,
+        };
+        let room = |used| room_on(&disk(used));
+        assert!(room(500) >= on_disk(250));
+        assert_eq!([500, 980, 1_000, 1_001].map(room), [480, 10, 0, 0]);
+    }
+}

@@ -1,0 +1,343 @@
+//! Runs a compaction round on this replica: reads the current prefix and the Raft log, and writes
+//! the next prefix.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use drave_base::limits::{CLEANER_ABORTED_OFFSETS, CLEANER_READ_BYTES};
+use drave_base::planted_bugs::{end_after, last_step};
+
+use super::cleaner::Cleaner;
+use super::key_map::KeyMap;
+use crate::replica::compaction::space::{Allowance, on_disk};
+use crate::replica::compaction::throttle::{Cleaned, Meter, Pace};
+use crate::state::compaction::round::{Order, Round, Source, Uncleaned};
+use crate::state::log::batch::LogBatch;
+use crate::state::log::position::{Offset, Position};
+use crate::state::log::prefix::Prefix;
+use crate::state::log::prefix_writer::PrefixBuilder;
+use crate::state::log::raft_log::RaftLog;
+use crate::state::log::scan::Reach;
+use crate::state::log::{PartitionLog, ReadError};
+use crate::state::view::PartitionView;
+
+/// Returns the offset to which the prefix of `round` is trimmed as it is written: the log start
+/// offset, unless a later round was ordered, which reads the prefix from an earlier one.
+pub(super) fn trim_offset(view: &PartitionView, round: &Round) -> i64 {
+    let shared = view.read();
+    if shared.rounds.last() == round.order.round {
+        shared.log.start_offset()
+    } else {
+        round.start_offset
+    }
+}
+
+/// One round on this replica.
+pub(super) struct Job<'a, R> {
+    pub log: &'a PartitionLog<R>,
+    /// The prefix of the previous round.
+    pub prefix: &'a Prefix,
+    pub round: &'a Round,
+    /// Key of the hash function for record keys.
+    pub secret: [u8; 16],
+    pub pace: &'a Pace,
+}
+
+impl<R: RaftLog> Job<'_, R> {
+    /// Bytes that the round reads, which is roughly an upper bound of its output. Blocks.
+    pub(super) fn input_bytes(&self) -> Result<u64, ReadError> {
+        let Dirty { start, end, .. } = self.dirty()?;
+        let compacted = self.prefix.retained_bytes(self.round.start_offset);
+        Ok(compacted + self.log.bytes_between(start, end.max(start))?)
+    }
+
+    /// Runs the round without writing. Returns the description of the next prefix. Blocks.
+    pub(super) fn dry_run(&self) -> Result<Prefix, ReadError> {
+        let mut meter = Meter::new(self.pace);
+        let keys = self.read_keys(&mut meter)?;
+        self.describe(&keys, &mut meter)
+    }
+
+    /// Returns a partial round for a round that does not fit on the disk, of which `estimate` is the
+    /// dry run. It rewrites only the oldest part of the log, where few records remain, and
+    /// writes at most `room` bytes. Blocks.
+    pub(super) fn partial_order(
+        &self,
+        estimate: &Prefix,
+        room: u64,
+    ) -> Result<Option<Order>, ReadError> {
+        let (start, start_offset) = (self.dirty()?.start, self.round.start_offset);
+        let compacted = self.prefix.retained_bytes(start_offset);
+        let trimmed = estimate.bytes - estimate.retained_bytes(start_offset);
+        let mut budget = estimate.bytes - trimmed;
+        while budget > 0 {
+            budget /= 2;
+            let fitting =
+                (estimate.points).partition_point(|it| it.bytes_before <= trimmed + budget);
+            let point = fitting.checked_sub(1).map(|last| estimate.points[last]);
+            let Some(point) = point.filter(|point| point.base_offset > start.base_offset) else {
+                break;
+            };
+            let end = self.log.end_before(point.base_offset.0)?;
+            let left = point.bytes_before.saturating_sub(trimmed);
+            if end.base_offset > start.base_offset
+                && 2 * left <= compacted + self.log.bytes_between(start, end)?
+                && on_disk(left) <= room
+                && Allowance::reserve(self.pace.space(), left).is_ok()
+            {
+                self.pace.keep_space(left);
+                let keys_end = Some(estimate.end);
+                return Ok(Some(Order {
+                    end,
+                    keys_end,
+                    ..self.round.order
+                }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Runs the round. Returns the next prefix, which is not served yet. `start_offset` is the
+    /// round's [`trim_offset`]. Blocks.
+    ///
+    /// Fails with [`ReadError::NoRoom`] before the first write if the prefix does not fit on the
+    /// disk. `estimate` is the result of a dry run. It is set here if the size of the input is too
+    /// coarse a bound, so that a later attempt can fail without reading the log.
+    pub(super) fn run(
+        &self,
+        start_offset: i64,
+        estimate: &mut Option<Arc<Prefix>>,
+    ) -> Result<Prefix, ReadError> {
+        let space = self.pace.space();
+        let mut kept = Some(self.pace.earmark.take());
+        let kept_bytes = kept.as_ref().map_or(0, |kept| kept.bytes);
+        let mut reserve = |bytes| {
+            drop(kept.take());
+            Allowance::reserve(space, bytes)
+        };
+        let allowance = match estimate {
+            Some(estimate) => Some(reserve(estimate.retained_bytes(start_offset))?),
+            None => Some(self.input_bytes()?)
+                .filter(|bytes| space.can_spare(on_disk(*bytes).saturating_sub(kept_bytes)))
+                .and_then(|bytes| reserve(bytes).ok()),
+        };
+        let mut meter = Meter::new(self.pace);
+        let keys = self.read_keys(&mut meter)?;
+        end_after(last_step::READ);
+        let allowance = match allowance {
+            Some(allowance) => allowance,
+            None => {
+                let next = estimate.insert(Arc::new(self.describe(&keys, &mut meter)?));
+                reserve(next.retained_bytes(start_offset))?
+            }
+        };
+        let written = self.write(&keys, &mut meter, Offset(start_offset), allowance);
+        written.inspect_err(|_| self.log.delete_next_run(self.round.order.round))
+    }
+
+    /// Also fails if the prefix lacks batches of the round, both before and after they are read.
+    fn dirty(&self) -> Result<Dirty<'_, R>, ReadError> {
+        let offset = Offset(self.round.start_offset);
+        self.log.check_untrimmed(self.prefix, offset)?;
+        let start = self.log.position(offset)?;
+        Ok(Dirty {
+            log: self.log,
+            start: start.max(self.prefix.end),
+            end: self.round.order.end,
+        })
+    }
+
+    /// Records the latest offset of each key in the dirty part.
+    fn read_keys(&self, meter: &mut Meter<'_>) -> Result<KeyMap, ReadError> {
+        let mut dirty = self.dirty()?;
+        dirty.end = self.round.order.keys_end.unwrap_or(dirty.end);
+        let records = if self.log.may_have_gaps(dirty.start) {
+            self.log
+                .count_records(dirty.start, dirty.end, usize::MAX)?
+                .0
+        } else {
+            (dirty.end.base_offset - dirty.start.base_offset).max(0) as usize
+        };
+        let mut keys = KeyMap::new(records, &self.secret);
+        dirty.visit(|batch| {
+            keys.add(&batch);
+            meter.add(batch.batch.bytes.len())
+        })?;
+        Ok(keys)
+    }
+
+    fn describe(&self, keys: &KeyMap, meter: &mut Meter<'_>) -> Result<Prefix, ReadError> {
+        let order = &self.round.order;
+        let mut builder = PrefixBuilder::new(order.round, order.end);
+        let (digest, _) = self.clean(keys, meter, |left, _| {
+            builder.add(&left);
+            Ok(())
+        })?;
+        Ok(builder.finish(order.now_ms, digest))
+    }
+
+    fn write(
+        &self,
+        keys: &KeyMap,
+        meter: &mut Meter<'_>,
+        start: Offset,
+        mut allowance: Allowance<'_>,
+    ) -> Result<Prefix, ReadError> {
+        let order = &self.round.order;
+        let mut writer = self.log.begin_prefix(order.round, order.end, start)?;
+        let mut spend = |bytes| allowance.spend(bytes);
+        let (digest, read_bytes) = self.clean(keys, meter, |left, meter| {
+            meter.add(left.len())?;
+            meter.idle(|| writer.push(left, &mut spend))
+        })?;
+        let next = writer.finish(&mut spend)?.finish(order.now_ms, digest);
+        self.pace.finished(Cleaned {
+            read_bytes,
+            left_bytes: next.bytes,
+            rounds: 1,
+        });
+        Ok(next)
+    }
+
+    /// Calls `keep` with each retained batch. Returns their digest, and the bytes read.
+    fn clean(
+        &self,
+        keys: &KeyMap,
+        meter: &mut Meter<'_>,
+        mut keep: impl FnMut(Vec<u8>, &mut Meter<'_>) -> Result<(), ReadError>,
+    ) -> Result<(u64, u64), ReadError> {
+        let mut cleaner = Cleaner::new(self.round, keys);
+        let mut read_bytes = 0;
+        let mut clean = |batch: Uncleaned<'_>| {
+            read_bytes += batch.batch.bytes.len() as u64;
+            meter.add(batch.batch.bytes.len())?;
+            match cleaner.clean(&batch) {
+                Some(left) => keep(left, meter),
+                None => Ok(()),
+            }
+        };
+        let from = Offset(self.round.start_offset);
+        visit(&mut clean, |visitor| {
+            let visitor = |batch: LogBatch<'_>| visitor(uncleaned(&batch, Source::Compacted));
+            let scanned = (self.log).scan_prefix(self.prefix, from, CLEANER_READ_BYTES, visitor);
+            scanned.map(drop)
+        })?;
+        self.dirty()?.visit(clean)?;
+        Ok((cleaner.digest(), read_bytes))
+    }
+}
+
+/// Runs `scan`, which calls `visitor` with each batch. Returns the first error.
+fn visit(
+    mut visitor: impl FnMut(Uncleaned<'_>) -> Result<(), ReadError>,
+    scan: impl FnOnce(&mut dyn FnMut(Uncleaned<'_>) -> ControlFlow<()>) -> Result<(), ReadError>,
+) -> Result<(), ReadError> {
+    let mut visited = Ok(());
+    scan(&mut |batch| {
+        visited = visitor(batch);
+        match visited {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(_) => ControlFlow::Break(()),
+        }
+    })?;
+    visited
+}
+
+fn uncleaned<'a>(logged: &LogBatch<'a>, source: Source) -> Uncleaned<'a> {
+    Uncleaned {
+        base_offset: logged.base_offset.0,
+        leader_epoch: logged.leader_epoch,
+        batch: logged.batch,
+        source,
+    }
+}
+
+/// The part of the Raft log that a round compacts for the first time.
+struct Dirty<'a, R> {
+    log: &'a PartitionLog<R>,
+    start: Position,
+    end: Position,
+}
+
+impl<R: RaftLog> Dirty<'_, R> {
+    /// Calls `visitor` with each batch. Fails if one is missing.
+    fn visit(
+        &self,
+        visitor: impl FnMut(Uncleaned<'_>) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
+        let Dirty { log, start, end } = self;
+        let mut next = start.base_offset;
+        let mut aborted = AbortedNear::default();
+        let mut visitor = visitor;
+        visit(
+            |batch| {
+                next = Offset(batch.end_offset());
+                visitor(batch)
+            },
+            |visitor| {
+                let mut read = Ok(());
+                log.scan(
+                    *start,
+                    end.index,
+                    Reach::Disk,
+                    CLEANER_READ_BYTES,
+                    |logged| {
+                        read = aborted.read(log, logged.base_offset.0, end.base_offset.0);
+                        if read.is_err() {
+                            return ControlFlow::Break(());
+                        }
+                        let aborted = aborted.contains(&logged);
+                        visitor(uncleaned(&logged, Source::Log { aborted }))
+                    },
+                )?;
+                read
+            },
+        )?;
+        if next >= end.base_offset {
+            Ok(())
+        } else {
+            Err(ReadError::OutOfRange {
+                offset: next.0,
+                start: start.base_offset.0,
+                end: end.base_offset.0,
+            })
+        }
+    }
+}
+
+/// Aborted transactions with records in a range of offsets.
+#[derive(Default)]
+struct AbortedNear {
+    end_offset: i64,
+    /// Offsets of the markers by producer and first offset.
+    markers: BTreeMap<(i64, i64), i64>,
+}
+
+impl AbortedNear {
+    /// Loads the next range if `offset` is beyond the current one. Blocks.
+    fn read<R: RaftLog>(
+        &mut self,
+        log: &PartitionLog<R>,
+        offset: i64,
+        end_offset: i64,
+    ) -> Result<(), ReadError> {
+        if offset >= self.end_offset {
+            self.end_offset = (offset + CLEANER_ABORTED_OFFSETS).min(end_offset);
+            let aborted = log.aborted_between(offset, self.end_offset, Reach::Disk)?;
+            let aborted = aborted.into_iter();
+            self.markers = aborted
+                .map(|it| ((it.producer_id, it.first_offset), it.marker_offset))
+                .collect();
+        }
+        Ok(())
+    }
+
+    /// Whether a batch in the range belongs to an aborted transaction.
+    fn contains(&self, logged: &LogBatch<'_>) -> bool {
+        let (producer_id, offset) = (logged.batch.producer_id(), logged.base_offset.0);
+        let begun = (self.markers).range((producer_id, 0)..=(producer_id, offset));
+        let last = begun.last();
+        logged.batch.is_transactional() && last.is_some_and(|(_, marker)| *marker > offset)
+    }
+}

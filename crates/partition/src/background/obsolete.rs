@@ -1,0 +1,101 @@
+//! Lets a follower with a full disk purge records that its leader no longer has in its Raft log.
+//!
+//! A deletion or a round of compaction reaches a follower as a log entry. A full follower can't
+//! store the entries before that one, so it would keep exactly the data that fills its disk. It
+//! therefore learns from the leader which records are *obsolete*:
+//!
+//! - those before the leader's log start offset, if the follower refuses entries and no round of
+//!   compaction is open;
+//! - those before its own log start offset, if it lacks the space or input for a confirmed round;
+//! - those that the leader's compacted prefix replaces, if the leader sends a snapshot and the copy
+//!   of that prefix fits only in their place.
+//!
+//! These facts are committed. A read of purged records fails until the follower has applied the
+//! deletion or copied the prefix. It copies the result of a round that needs those records.
+//! `compaction/early_adoption.rs` frees the input of a round that the follower has finished.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use drave_raft::GroupId;
+use futures_util::StreamExt;
+
+use super::compaction::peers;
+use crate::replica::Partition;
+use crate::requests::Partitions;
+use crate::state::log::ReadError;
+
+/// Requests to leaders that are in flight at the same time.
+const REQUESTS_MAX: usize = 16;
+
+/// Whether a compaction step that failed with `error` calls for [`release_deleted`].
+pub(crate) fn releases_deleted(error: &ReadError) -> bool {
+    matches!(error, ReadError::NoRoom { .. } | ReadError::Missing { .. })
+}
+
+/// Called when compaction lacks disk space or its input. A confirmed round no longer needs the
+/// deleted records of this replica, which can copy the result instead. If no replica has that
+/// result, the round stays pending, and must not block the purging of later deletions.
+pub(crate) fn release_deleted(replica: &Partition) {
+    // Read first: a round that is ordered after the next check starts at this offset or later.
+    let start = replica.view.local_start_offset();
+    let rounds = replica.view.read().rounds;
+    if rounds.unconfirmed().is_none() && rounds.last() > replica.log.prefix().round {
+        replica.obsolete.extend_deleted(start);
+    }
+}
+
+/// Requests the log start offsets of `followers` from their leaders. Returns the groups that have
+/// more obsolete records.
+pub(crate) async fn request_all(
+    partitions: Arc<Partitions>,
+    followers: Vec<Arc<Partition>>,
+) -> Vec<GroupId> {
+    let requests: Vec<_> = (followers.into_iter())
+        .map(|replica| request(&partitions, replica))
+        .collect();
+    let responses = futures_util::stream::iter(requests).buffer_unordered(REQUESTS_MAX);
+    let groups: Vec<_> = responses.collect().await;
+    groups.into_iter().flatten().collect()
+}
+
+async fn request(partitions: &Partitions, replica: Arc<Partition>) -> Option<GroupId> {
+    let end = deleted_end(partitions, &replica).await?;
+    let is_extended = replica.group.refuses_entries() && replica.obsolete.extend_deleted(end);
+    is_extended.then(|| replica.group())
+}
+
+/// Called when the copy of the leader's prefix, which ends at `prefix_end`, lacks `bytes` of disk
+/// space. The leader's snapshot is going to replace the log here.
+pub(crate) async fn make_room_for_copy(
+    partitions: &Partitions,
+    replica: &Partition,
+    prefix_end: i64,
+    bytes: u64,
+) {
+    let log = Arc::clone(&replica.log);
+    let freed = partitions.run_blocking(move || Ok(log.store().size_on_disk()));
+    let free = partitions.disk.room().free;
+    if freed.await.is_ok_and(|freed| free + freed >= bytes) {
+        // The last record stays, so that the log reaches the end of the copy.
+        let end = replica.view.high_watermark().min(prefix_end);
+        (replica.obsolete.compacted_end).fetch_max(end - 1, Ordering::Relaxed);
+    }
+}
+
+/// The end of the local records that the leader has deleted.
+async fn deleted_end(partitions: &Partitions, replica: &Partition) -> Option<i64> {
+    let leader = partitions.leadership(replica.group())?.leader;
+    let start = peers::obsolete_end(partitions, replica, leader.broker).await?;
+    Some(start.min(replica.view.high_watermark()))
+}
+
+#[cfg(feature = "simulation")]
+impl Partitions {
+    /// Finds obsolete records as a follower with a full disk would. Simulated disks are never full.
+    pub async fn find_obsolete(&self, replica: &Partition) {
+        if let Some(end) = deleted_end(self, replica).await {
+            replica.obsolete.extend_deleted(end);
+        }
+    }
+}

@@ -1,0 +1,318 @@
+//! Frees the space of deleted records on this broker. Owned by the retention task.
+//!
+//! A Raft log can only be purged up to a checkpoint. There is one every 16 MiB of the newest
+//! 256 MiB of a log, and every 128 MiB before that. The deleted entries after the last usable
+//! checkpoint are the replica's *slack*.
+//!
+//! The slack of all replicas is limited to a share of the disk, and to nothing while the disk is
+//! under pressure. Above the limit, the replicas with the most slack rebuild a checkpoint right
+//! before their first retained entry. A rebuild reads the slack once, which is why it does not
+//! follow every trim.
+//!
+//! A leader keeps no compacted slack while a follower's disk is full. That follower can't store the
+//! entries before the round, so only a snapshot lets it replace its log with the result.
+//!
+//! No replica keeps slack with a corrupt entry that cannot be repaired, because a new replica could
+//! not get past that entry: see [`crate::state::log::salvage`].
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Weak};
+
+use drave_base::limits::{SLACK_BYTES_MIN, SLACK_DISK_SHARE, SLACK_REPLAY_BYTES_MAX};
+use drave_raft::{GroupId, Retries};
+use futures_util::StreamExt;
+use tokio::task::JoinSet;
+use tracing::warn;
+
+use super::obsolete;
+use crate::replica::Partition;
+use crate::requests::Partitions;
+use crate::state::log::ReadError;
+use crate::state::log::retained::FirstEntry;
+use crate::state::machine::PartitionMachine;
+
+/// Checkpoints that are rebuilt at the same time. Their writes share syncs.
+const REBUILDS_MAX: usize = 4;
+
+/// The last purge of a replica.
+struct Purged {
+    replica: Weak<Partition>,
+    /// Log start offset or end of the obsolete records, round of the compacted prefix, and the end
+    /// of the deleted records if the purge is one of obsolete records.
+    inputs: (i64, u64, Option<i64>),
+    first: FirstEntry,
+    slack_bytes: u64,
+    /// The slack has a lost entry, or it is compacted and this replica leads a follower whose disk
+    /// is full.
+    is_urgent: bool,
+    /// A checkpoint for `first` was requested. After a failure, the next full check allows another
+    /// attempt.
+    is_rebuilt: bool,
+}
+
+/// Purges the replicas of a broker, and limits their slack.
+#[derive(Default)]
+pub(crate) struct Purger {
+    purged: BTreeMap<GroupId, Purged>,
+    /// At most one task, which returns the groups that it has rebuilt checkpoints for.
+    rebuilding: JoinSet<Vec<GroupId>>,
+    /// Followers that the current full check has found refusing entries.
+    refusing: Vec<Arc<Partition>>,
+    /// At most one task, which returns the groups that have more obsolete records.
+    requesting: JoinSet<Vec<GroupId>>,
+    /// Some slack has changed since the total was last compared with the limit.
+    has_changed: bool,
+}
+
+impl Purger {
+    /// Purges the log and the index of a replica up to its log start offset or the end of its
+    /// compacted prefix. Does nothing if neither has moved, unless the check `is_full`.
+    pub(crate) async fn purge(
+        &mut self,
+        partitions: &Partitions,
+        replica: &Arc<Partition>,
+        is_full: bool,
+    ) -> Result<(), ReadError> {
+        // Read first: a round that is ordered after the next check starts at this offset or later.
+        let start = replica.view.local_start_offset();
+        let group = replica.group();
+        if is_full && replica.group.refuses_entries() {
+            self.refusing.push(Arc::clone(replica));
+        }
+        let deleted_end = replica.obsolete.deleted_end();
+        let compacted_end = replica.obsolete.compacted_end();
+        let is_held = replica.needs_log_before_prefix();
+        // The leader's deletion or compacted prefix has not reached this replica yet.
+        let is_deletion_ahead = deleted_end > start;
+        let is_prefix_ahead = compacted_end > start.max(replica.log.prefix().end.base_offset.0);
+        // This replica has a round to run, but no open round needs the deleted records.
+        let is_deletion_released = is_held && start > 0 && deleted_end == start;
+        let is_early = is_deletion_ahead || is_prefix_ahead || is_deletion_released;
+        let (start, is_needed) = if is_early {
+            let obsolete_end = deleted_end.max(compacted_end);
+            (obsolete_end, replica.compaction.holds_log())
+        } else {
+            (start, is_held)
+        };
+        if is_needed {
+            self.purged.remove(&group);
+            return Ok(());
+        }
+        let deleted_end = is_early.then_some(deleted_end);
+        let inputs = (start, replica.log.prefix().round, deleted_end);
+        if inputs == (0, 0, None) {
+            return Ok(());
+        }
+        let weak = Arc::downgrade(replica);
+        let last = (self.purged.get(&group))
+            .filter(|last| last.inputs == inputs && last.replica.ptr_eq(&weak))
+            .map(|last| (last.first, last.slack_bytes));
+        if last.is_some() && !is_full {
+            return Ok(());
+        }
+        self.purged.remove(&group);
+        let first = match last {
+            Some((first, _)) => Some(first),
+            None => {
+                let log = Arc::clone(&replica.log);
+                let first = partitions.run_blocking(move || {
+                    log.trim_prefix(deleted_end.unwrap_or(start))?;
+                    log.first_entry(start)
+                });
+                first.await?
+            }
+        };
+        let Some(first) = first else { return Ok(()) };
+        let is_purging = replica.log.purge_before(first).await;
+        let slack_bytes = match last {
+            Some((_, slack_bytes)) if !is_purging => slack_bytes,
+            _ => {
+                let log = Arc::clone(&replica.log);
+                let slack_bytes = partitions.run_blocking(move || {
+                    // An index with a gap would be misread instead of failing.
+                    if is_purging && !is_early {
+                        log.delete_index_before(first)?;
+                    }
+                    log.slack_bytes(first)
+                });
+                slack_bytes.await?
+            }
+        };
+        let blocks_follower = slack_bytes >= SLACK_BYTES_MIN
+            && start < replica.log.prefix().end.base_offset.0
+            && leads_full_follower(partitions, replica);
+        let purged = Purged {
+            replica: weak,
+            inputs,
+            first,
+            slack_bytes,
+            is_urgent: blocks_follower || replica.log.has_lost_entry_before(first),
+            is_rebuilt: false,
+        };
+        self.purged.insert(group, purged);
+        self.has_changed = true;
+        Ok(())
+    }
+
+    /// Returns the groups that have a new checkpoint or more obsolete records. They are to be purged
+    /// again.
+    pub(crate) fn take_due(&mut self) -> Vec<GroupId> {
+        let mut due = Vec::new();
+        for tasks in [&mut self.rebuilding, &mut self.requesting] {
+            match tasks.try_join_next() {
+                Some(Ok(groups)) => due.extend(groups),
+                Some(Err(error)) if error.is_panic() => {
+                    std::panic::resume_unwind(error.into_panic())
+                }
+                _ => {}
+            }
+        }
+        for group in &due {
+            self.purged.remove(group);
+        }
+        due
+    }
+
+    /// Starts to find out which records of the followers that refuse entries are obsolete.
+    pub(crate) fn request_obsolete(&mut self, partitions: &Arc<Partitions>) {
+        let followers = std::mem::take(&mut self.refusing);
+        if !followers.is_empty() && self.requesting.is_empty() {
+            (self.requesting).spawn(obsolete::request_all(Arc::clone(partitions), followers));
+        }
+    }
+
+    /// Starts to rebuild checkpoints if some slack is urgent, or the total is above the limit.
+    pub(crate) fn limit_slack(&mut self, partitions: &Partitions) {
+        let disk = &partitions.disk;
+        let is_under_pressure = disk.is_under_pressure();
+        if !self.rebuilding.is_empty() || !(self.has_changed || is_under_pressure) {
+            return;
+        }
+        (self.purged).retain(|_, purged| purged.replica.strong_count() > 0);
+        let limit = if is_under_pressure {
+            0
+        } else {
+            disk.room().total / SLACK_DISK_SHARE
+        };
+        let waiting = self.purged.values_mut().filter(|it| !it.is_rebuilt);
+        let slacks = waiting.map(|it| (it.slack_bytes, it));
+        let (urgent, others): (Vec<_>, Vec<_>) = slacks.partition(|(_, it)| it.is_urgent);
+        let chosen = if urgent.is_empty() {
+            choose(others, limit)
+        } else {
+            let urgent = urgent
+                .into_iter()
+                .map(|(bytes, it)| (bytes.max(SLACK_BYTES_MIN), it));
+            choose(urgent.collect(), 0)
+        };
+        self.has_changed = !chosen.is_empty();
+        if chosen.is_empty() {
+            return;
+        }
+        let chosen = chosen.into_iter().map(|purged| {
+            purged.is_rebuilt = true;
+            (purged.replica.clone(), purged.first)
+        });
+        let retries = Arc::clone(partitions.raft.retries());
+        self.rebuilding
+            .spawn(rebuild_all(chosen.collect(), retries));
+    }
+}
+
+fn leads_full_follower(partitions: &Partitions, replica: &Partition) -> bool {
+    let disks = partitions.metadata.capacity.disks.load();
+    let is_full = |broker: u32| disks.get(&broker).is_some_and(|disk| disk.is_full);
+    replica.serving_epoch().is_some()
+        && (replica.group.voters().iter()).any(|voter| is_full(voter.broker))
+}
+
+/// Chooses the replicas to rebuild next, given the slack of each: none while the total is within
+/// `limit`, else the largest ones until 25% of the limit is free.
+fn choose<T>(mut slacks: Vec<(u64, T)>, limit: u64) -> Vec<T> {
+    let total: u64 = slacks.iter().map(|(bytes, _)| bytes).sum();
+    if total <= limit {
+        return Vec::new();
+    }
+    slacks.retain(|(bytes, _)| *bytes >= SLACK_BYTES_MIN);
+    slacks.sort_by_key(|(bytes, _)| Reverse(*bytes));
+    let mut wanted = (total - limit / 4 * 3).min(SLACK_REPLAY_BYTES_MAX);
+    let chosen = slacks.into_iter().map_while(|(bytes, replica)| {
+        let is_wanted = wanted > 0;
+        wanted = wanted.saturating_sub(bytes);
+        is_wanted.then_some(replica)
+    });
+    chosen.collect()
+}
+
+/// Returns the groups whose checkpoint was rebuilt.
+async fn rebuild_all(
+    chosen: Vec<(Weak<Partition>, FirstEntry)>,
+    retries: Arc<Retries>,
+) -> Vec<GroupId> {
+    let rebuilds: Vec<_> = (chosen.into_iter())
+        .map(|(replica, first)| rebuild(replica, first, &retries))
+        .collect();
+    let rebuilt = futures_util::stream::iter(rebuilds).buffer_unordered(REBUILDS_MAX);
+    let rebuilt: Vec<_> = rebuilt.collect().await;
+    rebuilt.into_iter().flatten().collect()
+}
+
+async fn rebuild(
+    replica: Weak<Partition>,
+    first: FirstEntry,
+    retries: &Retries,
+) -> Option<GroupId> {
+    let replica = replica.upgrade()?;
+    let rebuilt = if replica.log.has_lost_entry_before(first) {
+        replica.log.salvage_before(first).await
+    } else {
+        let machine = PartitionMachine::new(Arc::default());
+        replica.log.checkpoint_before(first, machine).await
+    };
+    let failure = rebuilt
+        .as_ref()
+        .err()
+        .filter(|it| it.kind() != io::ErrorKind::NotFound);
+    retries.report(
+        "the rebuild of a checkpoint",
+        Some(replica.group()),
+        &failure.map_or(Ok(()), Err),
+    );
+    match rebuilt {
+        Ok(()) => Some(replica.group()),
+        // The log was purged up to a regular checkpoint in the meantime.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => {
+            let (topic, partition) = (&replica.topic, replica.index);
+            warn!(topic, partition, %error, "can't rebuild a checkpoint");
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn chosen(slacks: &[u64], limit: u64) -> Vec<usize> {
+        choose(slacks.iter().copied().zip(0..).collect(), limit)
+    }
+
+    #[test]
+    fn the_largest_slack_is_purged_until_the_total_is_well_below_the_limit() {
+        let slacks = [2 * MIB, 9 * MIB, MIB, 4 * MIB, SLACK_BYTES_MIN - 1];
+        assert!(chosen(&slacks, 17 * MIB).is_empty());
+        assert_eq!(chosen(&slacks, 16 * MIB), [1]);
+        assert_eq!(chosen(&slacks, 8 * MIB), [1, 3]);
+        assert_eq!(chosen(&slacks, 0), [1, 3, 0, 2]);
+    }
+
+    #[test]
+    fn a_large_amount_of_slack_is_purged_in_several_steps() {
+        assert_eq!(chosen(&[SLACK_REPLAY_BYTES_MAX / 2; 5], 0), [0, 1]);
+    }
+}

@@ -1,0 +1,243 @@
+//! Deletes old records: by time, by size, or on request (DeleteRecords).
+//!
+//! The leader decides on the new log start offset and writes it into the log, so that all replicas
+//! agree. Every replica then frees the space: see [`super::purge`].
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use drave_metadata::broker::confirmation::{Decision, Premise};
+use drave_metadata::state::image::Image;
+use drave_metadata::state::topic_configs::TopicSettings;
+use drave_raft::Selection;
+use drave_storage::Unpoisoned;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tracing::{debug, warn};
+
+use super::purge::Purger;
+use crate::replica::Partition;
+use crate::replica::retention::SizeCheck;
+use crate::requests::Partitions;
+use crate::requests::irreversible::Trim;
+use crate::state::log::ReadError;
+
+const PURGE: &str = "the purge of deleted records";
+const CHECK: &str = "the retention check";
+/// Interval between rounds. Each round purges the active partitions up to their log start offset.
+const ROUND_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval, in rounds, at which retention by size checks the partitions that were written to.
+const SIZE_CHECK_ROUNDS: u64 = 4;
+/// Maximum delay of the first check by time after startup, regardless of its interval, as in Kafka.
+const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
+/// How long a leader waits for a quorum to commit the log start offset.
+const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Checks of a round, besides purging.
+#[derive(Clone, Copy, Debug)]
+struct Round {
+    by_size: bool,
+    by_time: bool,
+    /// Whether to check unchanged partitions too.
+    is_full: bool,
+}
+
+/// When retention by time is due.
+struct TimeChecks {
+    interval: Duration,
+    last: Instant,
+    pause: Duration,
+}
+
+impl TimeChecks {
+    fn new(interval: Duration, now: Instant) -> TimeChecks {
+        TimeChecks {
+            interval,
+            last: now,
+            pause: interval.min(TIME_CHECK_DELAY_MAX),
+        }
+    }
+
+    /// Returns whether a check is due, and if so schedules the next one.
+    fn take(&mut self, now: Instant) -> bool {
+        let is_due = now.duration_since(self.last) >= self.pause;
+        if is_due {
+            (self.last, self.pause) = (now, self.interval);
+        }
+        is_due
+    }
+}
+
+/// Checks the replicas on this broker, round by round, until the task is aborted.
+pub(crate) async fn run(partitions: Arc<Partitions>) {
+    // At most one per replica. Aborted with this task.
+    let mut trims = JoinSet::new();
+    let retries = partitions.raft.retries();
+    let mut purger = Purger::default();
+    let interval = Duration::from_millis(partitions.config.log_retention_check_interval_ms);
+    let mut time_checks = TimeChecks::new(interval, Instant::now());
+    let mut swept_at = Instant::now();
+    for round in 1u64.. {
+        sleep(ROUND_INTERVAL).await;
+        while trims.try_join_next().is_some() {}
+        let round = Round {
+            by_size: round.is_multiple_of(SIZE_CHECK_ROUNDS),
+            by_time: time_checks.take(Instant::now()),
+            is_full: swept_at.elapsed() >= partitions.raft.sweep_interval(),
+        };
+        // The configs of an idle partition may have changed, or a reader may have released its log.
+        if round.is_full {
+            swept_at = Instant::now();
+        }
+        let mut groups = if round.is_full || round.by_time {
+            Selection::All
+        } else {
+            partitions.raft.active_groups()
+        };
+        groups.add(purger.take_due());
+        let registry = partitions.registry();
+        for (topic, replica) in registry.replicas_among(&groups) {
+            let (name, partition) = (&replica.topic, replica.index);
+            let purged = purger.purge(&partitions, &replica, round.is_full).await;
+            retries.report(PURGE, Some(replica.group()), &purged);
+            if let Err(error) = purged {
+                warn!(topic = name, partition, %error, "can't purge deleted records");
+            }
+            match check(
+                &partitions,
+                &replica,
+                registry.image(),
+                &topic.settings,
+                round,
+            )
+            .await
+            {
+                Ok(Some(decision)) => {
+                    trims.spawn(trim(Arc::clone(&partitions), replica, decision));
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    warn!(topic = name, partition, %error, "the retention check failed");
+                }
+            }
+        }
+        purger.limit_slack(&partitions);
+        purger.request_obsolete(&partitions);
+    }
+}
+
+/// Returns a [`trim`], if retention is due. `settings` are from `image`.
+async fn check(
+    partitions: &Partitions,
+    replica: &Arc<Partition>,
+    image: &Arc<Image>,
+    settings: &TopicSettings,
+    round: Round,
+) -> Result<Option<Decision<Trim>>, ReadError> {
+    let progress = &replica.retention;
+    let (start, end) = (
+        replica.view.local_start_offset(),
+        replica.view.high_watermark(),
+    );
+    let (retries, group) = (partitions.raft.retries(), Some(replica.group()));
+    if round.by_time || (round.is_full && retries.is_failing(CHECK, group)) {
+        // The check is not lost if a trim is under way now.
+        progress.is_expiring.store(true, Ordering::Relaxed);
+    }
+    if progress.trimming.load(Ordering::Relaxed) {
+        return Ok(None);
+    }
+    let by_time = progress.is_expiring.swap(false, Ordering::Relaxed);
+    if start == end || !(round.by_size || by_time) || replica.serving_epoch().is_none() {
+        return Ok(None);
+    }
+    let is_under_pressure = partitions.disk.is_under_pressure();
+    let size = (settings.retention_bytes)
+        .map(|bytes| SizeCheck::new(end, bytes as u64, is_under_pressure))
+        .filter(|size| Some(*size) != *progress.size_checked.lock().unpoisoned());
+    // Remote records can have later timestamps than local ones, and must expire first.
+    let is_local = replica.view.log_start_offset() >= start;
+    let ms = settings.retention_ms.filter(|_| by_time && is_local);
+    if size.is_none() && ms.is_none() {
+        return Ok(None);
+    }
+    let now_ms = replica.clock.now_ms();
+    let cutoff = ms.map(|ms| now_ms.saturating_sub(ms));
+    let checked = Arc::clone(replica);
+    let offset = partitions
+        .run_blocking(move || new_start_offset(&checked, start, size, cutoff))
+        .await;
+    // A successful check by size does not show that a check by time would succeed.
+    if offset.is_err() || by_time {
+        retries.report(CHECK, group, &offset);
+    }
+    // After an eviction during the search, the search has skipped retained records.
+    let offset = offset?.filter(|_| replica.view.local_start_offset() == start);
+    progress.trimming.store(offset.is_some(), Ordering::Relaxed);
+    let time = cutoff.map(|_| Premise::Time(now_ms));
+    Ok(offset.map(|offset| replica.decide(Trim { offset }, image).given(time)))
+}
+
+/// Confirms and commits the new log start offset. Runs in a task of its own, since it may wait for
+/// the controller and for a quorum.
+async fn trim(partitions: Arc<Partitions>, replica: Arc<Partition>, decision: Decision<Trim>) {
+    let group = replica.group();
+    replica.group.background_turn().await;
+    match partitions.confirm(decision).await {
+        Ok(trim) => match replica.delete_before(trim, TRIM_TIMEOUT).await {
+            Ok(start) => debug!(%group, start, "deleted old records"),
+            Err(error) => debug!(%group, %error, "can't delete old records, retrying"),
+        },
+        Err(error) => {
+            debug!(%group, %error, "the deletion of old records is postponed");
+            // Decide again without waiting for the next check by time.
+            replica.retention.is_expiring.store(true, Ordering::Relaxed);
+        }
+    }
+    replica.retention.trimming.store(false, Ordering::Relaxed);
+}
+
+/// Returns the new log start offset, if records from `start` on exceed `size` or are older than
+/// `cutoff`. Blocks.
+fn new_start_offset(
+    replica: &Partition,
+    start: i64,
+    size: Option<SizeCheck>,
+    cutoff: Option<i64>,
+) -> Result<Option<i64>, ReadError> {
+    let (log, progress) = (&replica.log, &replica.retention);
+    let mut offset = start;
+    if let Some(cutoff) = cutoff {
+        let expired = log.end_of_expired(cutoff)?;
+        (progress.is_expiring).store(!expired.is_complete, Ordering::Relaxed);
+        offset = offset.max(expired.end);
+    }
+    if let Some(size) = size {
+        if log.bytes_from(start)? > size.bytes + size.excess_max {
+            offset = offset.max(log.start_of_newest(size.bytes, size.excess_max)?);
+        }
+        if offset == start {
+            *progress.size_checked.lock().unpoisoned() = Some(size);
+        }
+    }
+    Ok(Some(offset).filter(|offset| *offset > start))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_by_time_runs_soon_after_startup_and_then_at_its_interval() {
+        let start = Instant::now();
+        let after = |seconds| start + Duration::from_secs(seconds);
+        let mut checks = TimeChecks::new(Duration::from_secs(300), start);
+        let due = (1..=700).filter(|second| checks.take(after(*second)));
+        assert_eq!(due.collect::<Vec<_>>(), [30, 330, 630]);
+        let mut checks = TimeChecks::new(Duration::from_secs(2), start);
+        let due = (1..=5).filter(|second| checks.take(after(*second)));
+        assert_eq!(due.collect::<Vec<_>>(), [2, 4]);
+        assert!(!TimeChecks::new(Duration::MAX, start).take(after(29)));
+    }
+}

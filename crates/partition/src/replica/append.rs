@@ -1,0 +1,432 @@
+//! The append queue of a partition: combines concurrently queued batches into one Raft entry.
+//!
+//! Owned by a future that runs in the replica's task, and exists only while there is work. It keeps
+//! a few entries in flight, so that one is replicated and synced while the next one fills. Replies
+//! are sent in append order. A batch that is alone in the queue is proposed immediately, unless the
+//! broker's disk is saturated: batches stay in the queue until flow control admits them.
+//!
+//! The limit on entries in flight grows with the *unloaded* round trip to the followers. On a long
+//! link, a held batch would only lose time. When commits are slow because the CPU is busy, the
+//! limit stays low, and batches share entries.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use drave_base::limits::{
+    APPEND_COPIED_BYTES_MAX, APPEND_ENTRY_BYTES_FULL, APPEND_ENTRY_BYTES_MAX,
+    APPEND_ROUND_TRIP_MS_PER_ENTRY, APPENDS_IN_FLIGHT_MAX, APPENDS_IN_FLIGHT_PROMPT,
+    APPENDS_IN_FLIGHT_PROMPT_BUSY, PARTITION_QUEUED_BYTES_MAX, PARTITIONS_BUSY_MIN,
+};
+use drave_raft::{Credit, Group, PendingProposal, ProposeError, Proposed};
+use drave_storage::Unpoisoned;
+use tokio::sync::{Notify, oneshot};
+
+use super::appenders::Appenders;
+use super::min_insync::MinInsync;
+use crate::state::command::Command;
+use crate::state::machine::{BatchOutcome, PartitionMachine, Reply};
+use crate::state::producers::BatchRefusal;
+
+/// An idle queue keeps memory for this many batches.
+const IDLE_SLOTS_MAX: usize = 4;
+
+/// A committed batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AppendedBatch {
+    /// Offset of the batch's first record.
+    pub base_offset: i64,
+    /// Set for a duplicate: the greatest timestamp of the batch when it was first appended.
+    pub duplicate_timestamp: Option<i64>,
+    /// The partition's log start offset, for the Produce response.
+    pub log_start_offset: i64,
+}
+
+/// Why a batch was not appended, or may not have been.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AppendError {
+    /// This replica is not the leader, or is no longer.
+    #[error("this replica is not the partition leader")]
+    NotLeader,
+    /// No quorum acknowledged the batch in time. It may still be committed.
+    #[error("no quorum acknowledged the batch in time")]
+    TimedOut,
+    /// The queue of the partition, or all queues together, are full.
+    #[error("too many bytes are queued for the partition")]
+    Overloaded,
+    /// Refused by the idempotence check.
+    #[error("refused: {0:?}")]
+    Refused(BatchRefusal),
+}
+
+pub(crate) type AppendResult = Result<AppendedBatch, AppendError>;
+
+/// When the producer of a batch gets its response.
+pub enum Answer {
+    /// acks=0.
+    Never,
+    /// As soon as a majority has synced the batch.
+    Committed(oneshot::Sender<AppendResult>),
+    /// acks=all: as soon as `min.insync.replicas` have synced it too, if that is more.
+    InSync(oneshot::Sender<AppendResult>),
+}
+
+struct QueuedBatch {
+    batch: Bytes,
+    answer: Answer,
+}
+
+impl QueuedBatch {
+    fn is_abandoned(&self) -> bool {
+        match &self.answer {
+            Answer::Never => false,
+            Answer::Committed(reply) | Answer::InSync(reply) => reply.is_closed(),
+        }
+    }
+
+    fn fail(self, error: AppendError) {
+        match self.answer {
+            Answer::Never => {}
+            // The client may have disconnected.
+            Answer::Committed(reply) | Answer::InSync(reply) => drop(reply.send(Err(error))),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Queue {
+    batches: VecDeque<QueuedBatch>,
+    bytes: usize,
+    in_flight: usize,
+    /// The result of [`in_flight_prompt`] when `in_flight` was set.
+    in_flight_prompt: usize,
+    running: bool,
+}
+
+impl Queue {
+    fn may_send(&self) -> bool {
+        !self.batches.is_empty()
+            && (self.in_flight < self.in_flight_prompt
+                || (self.in_flight < APPENDS_IN_FLIGHT_MAX
+                    && self.bytes >= APPEND_ENTRY_BYTES_FULL))
+    }
+}
+
+/// The number of entries in flight below which a batch is proposed immediately.
+fn in_flight_prompt(busy_partitions: usize, round_trip: Duration) -> usize {
+    let local = if busy_partitions < PARTITIONS_BUSY_MIN {
+        APPENDS_IN_FLIGHT_PROMPT
+    } else {
+        APPENDS_IN_FLIGHT_PROMPT_BUSY
+    };
+    let on_links = round_trip.as_millis() / u128::from(APPEND_ROUND_TRIP_MS_PER_ENTRY);
+    (local as u128 + on_links).min(APPENDS_IN_FLIGHT_MAX as u128) as usize
+}
+
+/// The append queue of one partition.
+pub(crate) struct Appender {
+    group: Group<PartitionMachine>,
+    queue: Mutex<Queue>,
+    arrived: Notify,
+    shared: Arc<Appenders>,
+    min_insync: Arc<MinInsync<AppendResult>>,
+}
+
+enum Next {
+    /// Propose an entry of about this many bytes.
+    Send(usize),
+    Wait,
+    Done,
+}
+
+struct InFlight {
+    proposal: PendingProposal<Reply>,
+    batches: Vec<QueuedBatch>,
+}
+
+impl Appender {
+    /// `shared` is the same for all appenders of the broker.
+    pub(crate) fn new(
+        group: Group<PartitionMachine>,
+        min_insync: Arc<MinInsync<AppendResult>>,
+        shared: Arc<Appenders>,
+    ) -> Arc<Appender> {
+        Arc::new(Appender {
+            min_insync,
+            group,
+            shared,
+            queue: Mutex::new(Queue::default()),
+            arrived: Notify::new(),
+        })
+    }
+
+    /// Whether this replica, as the leader of `term`, may serve clients.
+    pub(crate) fn serves(&self, term: u64) -> bool {
+        self.min_insync.serves(term)
+    }
+
+    /// How many replicas acks=all waits for; 0 where a majority is enough.
+    pub(crate) fn min_insync(&self) -> usize {
+        self.min_insync.needed()
+    }
+
+    pub(crate) fn set_min_insync(&self, needed: usize) {
+        self.min_insync.set_needed(needed);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unpoisoned()
+    }
+
+    /// Queues a validated batch. Batches are appended in the order of these calls. Must be called
+    /// within the runtime.
+    pub(crate) fn push(self: &Arc<Self>, batch: Bytes, answer: Answer) -> Result<(), AppendError> {
+        let mut queue = self.lock();
+        let all = self.shared.queued_bytes.load(Ordering::Relaxed) + batch.len();
+        if queue.bytes + batch.len() > PARTITION_QUEUED_BYTES_MAX
+            || all > self.shared.queued_bytes_max
+        {
+            return Err(AppendError::Overloaded);
+        }
+        queue.bytes += batch.len();
+        self.shared
+            .queued_bytes
+            .fetch_add(batch.len(), Ordering::Relaxed);
+        queue.batches.push_back(QueuedBatch { batch, answer });
+        if !queue.running {
+            queue.running = true;
+            drop(queue);
+            self.shared.busy_partitions.fetch_add(1, Ordering::Relaxed);
+            self.group.spawn(Box::pin(Arc::clone(self).run()));
+        } else if queue.may_send() {
+            drop(queue);
+            self.arrived.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Fails all queued batches.
+    pub(crate) fn fail_queued(&self, error: AppendError) {
+        let mut queue = self.lock();
+        let bytes = std::mem::take(&mut queue.bytes);
+        self.shared.dequeued(bytes);
+        let batches = std::mem::take(&mut queue.batches);
+        drop(queue);
+        for batch in batches {
+            batch.fail(error);
+        }
+    }
+
+    async fn run(self: Arc<Self>) {
+        let mut in_flight: VecDeque<InFlight> = VecDeque::new();
+        loop {
+            match self.next(in_flight.len()) {
+                Next::Send(bytes) => match self.admit(bytes, &mut in_flight).await {
+                    Ok(credit) => in_flight.extend(self.send(credit).await),
+                    Err(error) => self.fail(Vec::new(), &error),
+                },
+                Next::Wait => tokio::select! {
+                    biased;
+                    () = self.complete_oldest(&mut in_flight) => {}
+                    () = self.arrived.notified() => {}
+                },
+                Next::Done => {
+                    self.shared.busy_partitions.fetch_sub(1, Ordering::Relaxed);
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Waits for flow control credit, and meanwhile acknowledges committed batches.
+    async fn admit(
+        &self,
+        bytes: usize,
+        in_flight: &mut VecDeque<InFlight>,
+    ) -> Result<Credit, ProposeError> {
+        let mut admitted = std::pin::pin!(self.group.admit(bytes));
+        loop {
+            tokio::select! {
+                biased;
+                credit = &mut admitted => return credit,
+                () = self.complete_oldest(in_flight), if !in_flight.is_empty() => {}
+            }
+        }
+    }
+
+    async fn complete_oldest(&self, in_flight: &mut VecDeque<InFlight>) {
+        let oldest = in_flight.front_mut().expect("an entry is in flight");
+        let outcome = (&mut oldest.proposal).await;
+        self.complete(std::mem::take(&mut oldest.batches), outcome);
+        in_flight.pop_front();
+    }
+
+    /// Proposes the first queued batches, if any are left.
+    async fn send(&self, credit: Credit) -> Option<InFlight> {
+        // On a slow disk, a large entry would delay the other partitions.
+        let bytes_max = credit.append_bytes().min(APPEND_ENTRY_BYTES_MAX);
+        let batches = Some(self.take_batches(bytes_max)).filter(|it| !it.is_empty())?;
+        let submitted = if self.min_insync.prepare() {
+            let command = Self::command_of(&batches);
+            self.group.submit_admitted(command, credit).await
+        } else {
+            Err(ProposeError::NotLeader { leadership: None })
+        };
+        match submitted {
+            Ok(proposal) => Some(InFlight { proposal, batches }),
+            Err(error) => {
+                self.fail(batches, &error);
+                None
+            }
+        }
+    }
+
+    /// Proposes an entry with records, subject to `min.insync.replicas`.
+    pub(crate) async fn submit(
+        &self,
+        command: Command,
+    ) -> Result<PendingProposal<Reply>, ProposeError> {
+        if !self.min_insync.prepare() {
+            return Err(ProposeError::NotLeader { leadership: None });
+        }
+        self.group.submit(command).await
+    }
+
+    fn next(&self, in_flight: usize) -> Next {
+        let busy_partitions = self.shared.busy_partitions.load(Ordering::Relaxed);
+        let mut prompt = in_flight_prompt(busy_partitions, Duration::ZERO);
+        if in_flight >= prompt {
+            // Measured only when needed, because it takes locks that all partitions share.
+            prompt = in_flight_prompt(busy_partitions, self.group.commit_round_trip());
+        }
+        let mut queue = self.lock();
+        assert!(
+            in_flight <= APPENDS_IN_FLIGHT_MAX,
+            "too many entries are in flight"
+        );
+        (queue.in_flight, queue.in_flight_prompt) = (in_flight, prompt);
+        if !queue.may_send() {
+            if in_flight > 0 {
+                return Next::Wait;
+            }
+            assert!(queue.batches.is_empty(), "no queued batch is left behind");
+            queue.running = false;
+            queue.batches.shrink_to(IDLE_SLOTS_MAX);
+            return Next::Done;
+        }
+        Next::Send(queue.bytes.min(APPEND_ENTRY_BYTES_MAX))
+    }
+
+    /// Takes the batches of the next entry from the queue.
+    fn take_batches(&self, bytes_max: usize) -> Vec<QueuedBatch> {
+        let mut queue = self.lock();
+        let mut batches = Vec::new();
+        let mut bytes = 0;
+        while let Some(first) = queue.batches.front() {
+            if !batches.is_empty() && bytes + first.batch.len() > bytes_max {
+                break;
+            }
+            let Some(first) = queue.batches.pop_front() else {
+                break;
+            };
+            queue.bytes -= first.batch.len();
+            self.shared.dequeued(first.batch.len());
+            if !first.is_abandoned() {
+                bytes += first.batch.len();
+                batches.push(first);
+            }
+        }
+        batches
+    }
+
+    fn complete(&self, batches: Vec<QueuedBatch>, outcome: Result<Proposed<Reply>, ProposeError>) {
+        let proposed = match outcome {
+            Ok(proposed) => proposed,
+            Err(error) => return self.fail(batches, &error),
+        };
+        let Reply::Appended(appended) = proposed.reply else {
+            unreachable!("the reply to an append has the outcomes of its batches");
+        };
+        let mut outcomes = appended.outcomes.iter();
+        for batch in batches {
+            let result = match outcomes.next() {
+                Some(BatchOutcome::Appended { base_offset }) => Ok((*base_offset, None)),
+                Some(BatchOutcome::Duplicate {
+                    base_offset,
+                    timestamp,
+                }) => Ok((*base_offset, Some(*timestamp))),
+                Some(BatchOutcome::Refused(refusal)) => Err(AppendError::Refused(*refusal)),
+                None => Err(AppendError::Refused(BatchRefusal::Malformed)),
+            };
+            let log_start_offset = appended.log_start_offset;
+            let result = result.map(|(base_offset, duplicate_timestamp)| AppendedBatch {
+                base_offset,
+                duplicate_timestamp,
+                log_start_offset,
+            });
+            match batch.answer {
+                Answer::Never => {}
+                Answer::InSync(reply) if result.is_ok() => {
+                    let (index, term) = (proposed.index, proposed.term);
+                    self.min_insync.send(index, term, reply, result);
+                }
+                // The client may have disconnected.
+                Answer::Committed(reply) | Answer::InSync(reply) => drop(reply.send(result)),
+            }
+        }
+    }
+
+    /// Fails these batches and all batches that are queued behind them.
+    fn fail(&self, batches: Vec<QueuedBatch>, error: &ProposeError) {
+        let error = match error {
+            ProposeError::NotLeader { .. } | ProposeError::Closed => AppendError::NotLeader,
+            // The leader has lost its quorum. The next leader knows whether the entry was committed.
+            ProposeError::Unknown if self.group.ready_term().is_none() => AppendError::NotLeader,
+            ProposeError::Unknown => AppendError::TimedOut,
+            ProposeError::TooLarge => AppendError::Overloaded,
+        };
+        for batch in batches {
+            batch.fail(error);
+        }
+        self.fail_queued(error);
+    }
+
+    fn command_of(batches: &[QueuedBatch]) -> Command {
+        Command::Append(match batches {
+            // A slice would keep its whole request in memory as long as it is cached.
+            [only] if only.batch.len() <= APPEND_COPIED_BYTES_MAX => {
+                Bytes::copy_from_slice(&only.batch)
+            }
+            [only] => only.batch.clone(),
+            several => {
+                let bytes = several.iter().map(|queued| queued.batch.len()).sum();
+                let mut payload = BytesMut::with_capacity(bytes);
+                for queued in several {
+                    payload.extend_from_slice(&queued.batch);
+                }
+                payload.freeze()
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_in_flight_limit_is_at_least_5_on_a_long_link_and_low_on_a_short_one() {
+        let prompt = |busy, ms| in_flight_prompt(busy, Duration::from_millis(ms));
+        for busy in [1, PARTITIONS_BUSY_MIN] {
+            assert!(prompt(busy, 20) >= 5);
+            assert_eq!(prompt(busy, u64::MAX), APPENDS_IN_FLIGHT_MAX);
+        }
+        assert_eq!(prompt(1, 4), APPENDS_IN_FLIGHT_PROMPT);
+        assert_eq!(
+            prompt(PARTITIONS_BUSY_MIN, 4),
+            APPENDS_IN_FLIGHT_PROMPT_BUSY
+        );
+    }
+}

@@ -1,0 +1,33 @@
+//! [`Appenders`]: the state shared by all append queues of a broker.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+/// Shared by the append queues of all partitions.
+pub(crate) struct Appenders {
+    /// Maximum total bytes in the queues of all partitions. Nothing else limits producers that use
+    /// acks=0 or don't wait for responses.
+    pub(crate) queued_bytes_max: usize,
+    /// Whether every broker supports [`crate::state::command::Command::Withhold`].
+    pub may_note_withheld: AtomicBool,
+    /// Partitions with a running task.
+    pub(crate) busy_partitions: AtomicUsize,
+    /// Bytes in the queues of all partitions. The space ledger counts them as written.
+    pub(crate) queued_bytes: Arc<AtomicUsize>,
+}
+
+impl Appenders {
+    pub(crate) fn new(queued_bytes_max: usize, queued_bytes: Arc<AtomicUsize>) -> Appenders {
+        Appenders {
+            queued_bytes_max,
+            may_note_withheld: AtomicBool::new(false),
+            busy_partitions: AtomicUsize::new(0),
+            queued_bytes,
+        }
+    }
+
+    pub(crate) fn dequeued(&self, bytes: usize) {
+        let before = self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        assert!(before >= bytes, "more bytes leave the queues than entered");
+    }
+}

@@ -1,0 +1,6 @@
+//! The progress, rate limit and disk space of [compaction](crate::background::compaction).
+
+pub(crate) mod dirty_stats;
+pub(crate) mod progress;
+pub(crate) mod space;
+pub mod throttle;

@@ -1,0 +1,232 @@
+//! Disk space for new prefixes.
+//!
+//! A new prefix is written beside the data that it replaces, so cleaning needs space before it
+//! frees any. A round or a copy reserves all of that space before its first write, as an
+//! [`Allowance`], and is postponed if the disk does not grant it.
+//!
+//! An ordered round cannot be replaced with a smaller one. Its space is therefore kept from
+//! producers, as an [`Earmark`], from the order until a round starts.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+
+use drave_base::limits::PREFIX_WRITE_BYTES;
+use drave_storage::Unpoisoned;
+
+use crate::replica::disk::Disk;
+use crate::state::log::ReadError;
+
+/// The store needs up to this fraction more than the batches, for its keys and indexes.
+const OVERHEAD_FRACTION: u64 = 4;
+/// An allowance is reserved, and released, in at most this many parts.
+const PARTS_MAX: u64 = 256;
+
+/// Reserved space, which is released on drop.
+pub(crate) type Reserved = Box<dyn Send>;
+
+/// The disk as the cleaner sees it, behind a trait for tests.
+pub(crate) trait Space: Send + Sync {
+    /// Reserves `bytes`, which may include space that producers can't use.
+    fn try_reserve(&self, bytes: u64) -> Option<Reserved>;
+
+    /// Whether producers would still be served with `bytes` less free space.
+    fn can_spare(&self, bytes: u64) -> bool;
+
+    /// Whether freeing space is urgent.
+    fn is_low(&self) -> bool;
+}
+
+impl Space for Arc<Disk> {
+    fn try_reserve(&self, bytes: u64) -> Option<Reserved> {
+        Some(Box::new(self.reserve_for_cleaning(bytes)?))
+    }
+
+    fn can_spare(&self, bytes: u64) -> bool {
+        self.room().free >= self.reserve().saturating_add(bytes)
+    }
+
+    fn is_low(&self) -> bool {
+        self.is_under_pressure()
+    }
+}
+
+/// Disk space that `batch_bytes` of a prefix take.
+pub(crate) fn on_disk(batch_bytes: u64) -> u64 {
+    batch_bytes.saturating_add(batch_bytes / OVERHEAD_FRACTION)
+}
+
+/// Space for the largest round that this broker has ordered since a round last started.
+#[derive(Default)]
+pub(crate) struct Earmark(Mutex<Kept>);
+
+/// Space that is released on drop.
+#[derive(Default)]
+pub(crate) struct Kept {
+    pub(crate) bytes: u64,
+    parts: Vec<Reserved>,
+}
+
+impl Earmark {
+    /// Raises the reservation to `bytes`, if the disk has that much space.
+    pub(crate) fn raise(&self, space: &dyn Space, bytes: u64) {
+        let mut kept = self.0.lock().unpoisoned();
+        let missing = bytes.checked_sub(kept.bytes).filter(|missing| *missing > 0);
+        if let Some(part) = missing.and_then(|missing| space.try_reserve(missing)) {
+            kept.parts.push(part);
+            kept.bytes = bytes;
+        }
+    }
+
+    pub(crate) fn take(&self) -> Kept {
+        std::mem::take(&mut self.0.lock().unpoisoned())
+    }
+}
+
+/// Space reserved for the unwritten part of one prefix.
+pub(crate) struct Allowance<'a> {
+    space: &'a dyn Space,
+    /// Reservations and their sizes, in the order of use.
+    parts: VecDeque<(u64, Reserved)>,
+    /// Bytes of the parts that were written.
+    used_bytes: u64,
+}
+
+impl<'a> Allowance<'a> {
+    /// Reserves the space for `batch_bytes`, or none of it.
+    pub(crate) fn reserve(
+        space: &'a dyn Space,
+        batch_bytes: u64,
+    ) -> Result<Allowance<'a>, ReadError> {
+        let bytes = on_disk(batch_bytes);
+        let part_bytes = bytes.div_ceil(PARTS_MAX).max(PREFIX_WRITE_BYTES as u64);
+        let parts = (0..bytes.div_ceil(part_bytes)).map(|part| {
+            let size = part_bytes.min(bytes - part * part_bytes);
+            Some((size, space.try_reserve(size)?))
+        });
+        let parts = parts.collect::<Option<_>>();
+        Ok(Allowance {
+            space,
+            parts: parts.ok_or(ReadError::NoRoom { bytes })?,
+            used_bytes: 0,
+        })
+    }
+
+    /// Accounts for a write before it is submitted. Releases the space of earlier writes, which the
+    /// disk counts as used by now, and reserves more if the prefix is larger than expected.
+    pub(crate) fn spend(&mut self, batch_bytes: u64) -> Result<(), ReadError> {
+        while let Some((size, _)) = self.parts.front()
+            && *size <= self.used_bytes
+        {
+            self.used_bytes -= size;
+            self.parts.pop_front();
+        }
+        self.used_bytes += on_disk(batch_bytes);
+        let held: u64 = self.parts.iter().map(|(size, _)| size).sum();
+        let bytes = self.used_bytes.saturating_sub(held);
+        if bytes > 0 {
+            let more = self.space.try_reserve(bytes);
+            (self.parts).push_back((bytes, more.ok_or(ReadError::NoRoom { bytes })?));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use super::*;
+
+    const PART: u64 = PREFIX_WRITE_BYTES as u64;
+
+    /// A disk on which only reservations take space.
+    #[derive(Clone)]
+    pub(crate) struct TestSpace {
+        unreserved: Arc<AtomicU64>,
+        refuses_producers: bool,
+    }
+
+    impl TestSpace {
+        pub(crate) fn unlimited() -> TestSpace {
+            TestSpace {
+                refuses_producers: false,
+                ..TestSpace::full(u64::MAX / 2)
+            }
+        }
+
+        /// A disk that refuses producers and has `bytes` left for compaction.
+        pub(crate) fn full(bytes: u64) -> TestSpace {
+            TestSpace {
+                unreserved: Arc::new(AtomicU64::new(bytes)),
+                refuses_producers: true,
+            }
+        }
+
+        pub(crate) fn unreserved(&self) -> u64 {
+            self.unreserved.load(Ordering::Relaxed)
+        }
+
+        pub(crate) fn grow(&self, bytes: u64) {
+            self.unreserved.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+
+    struct Held(TestSpace, u64);
+
+    impl Drop for Held {
+        fn drop(&mut self) {
+            self.0.grow(self.1);
+        }
+    }
+
+    impl Space for TestSpace {
+        fn try_reserve(&self, bytes: u64) -> Option<Reserved> {
+            let left = self.unreserved().checked_sub(bytes)?;
+            self.unreserved.store(left, Ordering::Relaxed);
+            Some(Box::new(Held(self.clone(), bytes)))
+        }
+
+        fn can_spare(&self, bytes: u64) -> bool {
+            !self.refuses_producers && bytes <= self.unreserved()
+        }
+
+        fn is_low(&self) -> bool {
+            self.refuses_producers
+        }
+    }
+
+    #[test]
+    fn an_allowance_is_reserved_whole_or_not_at_all() {
+        let space = TestSpace::full(5 * PART - 1);
+        let refused = Allowance::reserve(&space, 4 * PART).map(drop);
+        assert!(matches!(refused, Err(ReadError::NoRoom { bytes }) if bytes == 5 * PART));
+        assert_eq!(space.unreserved(), 5 * PART - 1);
+        space.grow(1);
+        let allowance = Allowance::reserve(&space, 4 * PART).expect("enough space");
+        assert_eq!(space.unreserved(), 0);
+        drop(allowance);
+        assert_eq!(space.unreserved(), 5 * PART);
+    }
+
+    #[test]
+    fn space_is_released_only_after_it_was_written() {
+        let space = TestSpace::full(5 * PART);
+        let mut allowance = Allowance::reserve(&space, 4 * PART).expect("enough space");
+        for released in 0..4 {
+            allowance.spend(PART).expect("reserved");
+            assert_eq!(space.unreserved(), released * PART);
+        }
+    }
+
+    #[test]
+    fn a_prefix_that_outgrows_its_allowance_needs_another_reservation() {
+        let space = TestSpace::full(150);
+        let mut allowance = Allowance::reserve(&space, 40).expect("enough space");
+        allowance.spend(80).expect("50 more bytes");
+        assert_eq!(space.unreserved(), 50);
+        assert!(matches!(
+            allowance.spend(400),
+            Err(ReadError::NoRoom { .. })
+        ));
+    }
+}

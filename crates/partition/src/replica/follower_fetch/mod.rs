@@ -1,0 +1,41 @@
+//! The read leases that a replica has granted as a leader, or holds as a follower.
+//! [`crate::requests::follower_fetch`] describes the protocol.
+
+pub(crate) mod grant;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use self::grant::Grant;
+
+/// A lease expires this long after its last renewal has arrived.
+pub(crate) const LEASE_DURATION: Duration = Duration::from_secs(2);
+/// A follower lags if it needs longer to apply an entry that its leader has applied.
+pub(crate) const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// The leases of one partition, by the follower's broker.
+#[derive(Default)]
+pub(crate) struct Grants(pub(crate) Mutex<BTreeMap<u32, Grant>>);
+
+/// The last lease that a replica has received.
+#[derive(Default)]
+pub(crate) struct HeldLease(pub(crate) Mutex<Option<Box<Lease>>>);
+
+#[derive(Default)]
+pub(crate) struct Lease {
+    pub(crate) leader: u32,
+    pub(crate) leader_epoch: i32,
+    /// `None` if the lease was revoked or declined.
+    pub(crate) expires: Option<Instant>,
+    /// The replica's count of restored checkpoints when it last had the leader's log start offset.
+    /// A checkpoint can bring back deleted records without the index of their aborted transactions.
+    pub(crate) trimmed_after: Option<u64>,
+    pub(crate) is_used: bool,
+    /// A read has failed, so the next renewal is declined.
+    pub(crate) has_failed: bool,
+    /// The lowest offset beyond the log's end that a fetch has waited for, and since when.
+    pub(crate) awaited: Option<(i64, Instant)>,
+}

@@ -1,0 +1,216 @@
+//! Layer 2: [`Partition`], one open replica, and the in-memory state that belongs to it.
+//!
+//! This state is not replicated. It includes the append queue, the leader's share group state, and
+//! the progress that the upper layers record for each replica. The [`disk`] and the compaction
+//! throttle are shared by all replicas.
+
+pub mod append;
+pub(crate) mod appenders;
+pub mod backup_pin;
+pub(crate) mod compaction;
+pub mod disk;
+pub(crate) mod follower_fetch;
+pub mod lag;
+pub(crate) mod min_insync;
+pub(crate) mod obsolete;
+pub(crate) mod readers;
+pub(crate) mod retention;
+pub(crate) mod share;
+pub mod traffic;
+pub mod verifications;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_base::planted_bugs;
+use drave_protocol::marker::Marker;
+use drave_raft::{Clock, Group, GroupId, Replica, blocking};
+use tokio::sync::oneshot;
+
+use self::append::{Answer, AppendError, Appender};
+use self::min_insync::MinInsync;
+use self::readers::Readers;
+use self::share::Shares;
+use self::traffic::Traffic;
+use self::verifications::Confirmations;
+use crate::state::log::{PartitionLog, ReadError};
+use crate::state::machine::PartitionMachine;
+use crate::state::transactions;
+use crate::state::view::PartitionView;
+
+/// A replica of a partition on this broker.
+pub struct Partition {
+    /// Name of its topic.
+    pub topic: String,
+    /// Partition index within the topic.
+    pub index: i32,
+    /// State published by its state machine.
+    pub view: Arc<PartitionView>,
+    /// Read access to its records.
+    pub log: Arc<PartitionLog>,
+    pub(crate) group: Group<PartitionMachine>,
+    pub(crate) appender: Arc<Appender>,
+    pub(crate) confirmations: Confirmations,
+    /// The share group state that this replica keeps as the leader.
+    pub shares: Shares,
+    pub(crate) clock: Arc<Clock>,
+    pub(crate) retention: retention::Progress,
+    pub(crate) obsolete: obsolete::Obsolete,
+    pub(crate) compaction: compaction::progress::Progress,
+    /// Client traffic counters, for metrics.
+    pub traffic: Traffic,
+    /// The clients that fetch from this replica.
+    pub readers: Readers,
+    /// Set while a backup uploads a consistent point.
+    pub backup_pin: backup_pin::BackupPin,
+    pub(crate) read_grants: follower_fetch::Grants,
+    pub(crate) read_lease: follower_fetch::HeldLease,
+    pub(crate) unread_times: lag::Times,
+    pub(crate) closed: AtomicBool,
+}
+
+impl Partition {
+    pub(crate) fn new(
+        topic: String,
+        index: i32,
+        group: Group<PartitionMachine>,
+        view: Arc<PartitionView>,
+        appenders: Arc<appenders::Appenders>,
+        clock: Arc<Clock>,
+    ) -> Arc<Partition> {
+        let log = PartitionLog::new(Arc::clone(&view), Replica::clone(&group));
+        let log = Arc::new(log);
+        let min_insync = MinInsync::new(
+            group.clone(),
+            Arc::clone(&log),
+            Arc::clone(&view),
+            Arc::clone(&appenders),
+        );
+        let appender = Appender::new(group.clone(), min_insync, appenders);
+        let shares = Shares::new(group.clone(), Arc::clone(&view));
+        Arc::new(Partition {
+            traffic: Traffic::of(&topic),
+            topic,
+            index,
+            view,
+            log,
+            group,
+            appender,
+            confirmations: Confirmations::default(),
+            shares,
+            clock,
+            retention: retention::Progress::default(),
+            obsolete: obsolete::Obsolete::default(),
+            compaction: compaction::progress::Progress::default(),
+            readers: Readers::default(),
+            backup_pin: backup_pin::BackupPin::default(),
+            read_grants: follower_fetch::Grants::default(),
+            read_lease: follower_fetch::HeldLease::default(),
+            unread_times: lag::Times::default(),
+            closed: AtomicBool::new(false),
+        })
+    }
+
+    /// Id of the partition's Raft group.
+    pub fn group(&self) -> GroupId {
+        self.group.id()
+    }
+
+    /// Returns the leader epoch while this replica is the leader and may serve clients.
+    pub fn serving_epoch(&self) -> Option<i32> {
+        if self.closed.load(Ordering::Acquire) {
+            return None;
+        }
+        let served = (self.group.ready_term()).filter(|term| self.appender.serves(*term));
+        served.map(|term| i32::try_from(term).unwrap_or(i32::MAX))
+    }
+
+    /// Whether the replica has released its Raft instance until it is needed again.
+    pub fn is_parked(&self) -> bool {
+        self.group.is_parked()
+    }
+
+    /// Raft entries in the log that are not applied yet.
+    pub fn pending_entries(&self) -> u64 {
+        self.group.pending_entries()
+    }
+
+    /// Waits until a quorum has confirmed this replica's leadership. The replica then has every
+    /// offset that any client has seen.
+    pub async fn confirm_leadership(
+        &self,
+        timeout: Duration,
+    ) -> Result<(), drave_raft::ProposeError> {
+        self.group.read_barrier(timeout).await
+    }
+
+    /// Queues a validated batch; see [`Appender::push`].
+    pub fn append(&self, batch: Bytes, answer: Answer) -> Result<(), AppendError> {
+        self.traffic.received(&batch);
+        self.appender.push(batch, answer)
+    }
+
+    /// How many replicas acks=all waits for; 0 where a majority is enough.
+    pub(crate) fn min_insync(&self) -> usize {
+        self.appender.min_insync()
+    }
+
+    /// Whether readers may get a record as soon as it is committed.
+    pub(crate) fn exposes_all_commits(&self) -> bool {
+        self.min_insync() == 0 && self.view.read().withheld.is_none()
+    }
+
+    /// Index after the last applied entry.
+    pub(crate) fn applied_end(&self) -> u64 {
+        self.view.read().log.applied_end().0
+    }
+
+    pub(crate) fn set_min_insync(&self, needed: usize) {
+        self.appender.set_min_insync(needed);
+    }
+
+    /// Ends a producer's transaction in this partition. Waits until the marker is committed.
+    /// Without a `revision`, the marker ends any transaction up to its producer epoch.
+    pub async fn end_transaction(
+        &self,
+        marker: Marker,
+        revision: Option<u64>,
+    ) -> Result<(), AppendError> {
+        self.confirmations.remove(marker.producer_id);
+        let mut batch = marker.encode(self.clock.now_ms());
+        if let Some(revision) = revision {
+            batch = transactions::named(&batch, revision);
+        }
+        if planted_bugs::ACKNOWLEDGE_MARKER_EARLY.is_planted() {
+            let appender = Arc::clone(&self.appender);
+            tokio::spawn(async move {
+                // The delay is long enough for any leader change to lose some markers.
+                tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+                appender.push(batch, Answer::Never)
+            });
+            return Ok(());
+        }
+        let (reply, outcome) = oneshot::channel();
+        self.appender.push(batch, Answer::Committed(reply))?;
+        let appended = outcome.await.unwrap_or(Err(AppendError::NotLeader));
+        appended.map(|_| ())
+    }
+
+    /// Opens the compacted prefix that was stored before the restart.
+    pub(crate) async fn open_prefix(&self) -> Result<(), ReadError> {
+        let log = Arc::clone(&self.log);
+        let never_blocks = log.store().never_blocks();
+        let opened = blocking::run(never_blocks, move || log.open_prefix());
+        let next = opened.await.map_err(|_| ReadError::Stopping)??;
+        self.compaction.set_next(next.map(Arc::new));
+        Ok(())
+    }
+
+    pub(crate) fn close(&self) {
+        self.closed.store(true, Ordering::Release);
+        self.appender.fail_queued(AppendError::NotLeader);
+        self.view.waiters.wake_all();
+    }
+}

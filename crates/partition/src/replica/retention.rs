@@ -1,0 +1,41 @@
+//! The state that [`crate::background::retention`] keeps for each replica.
+
+use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
+
+/// Unless the disk is under pressure, retention by size tolerates an excess of this fraction of
+/// `retention.bytes`.
+const EXCESS_FRACTION: u64 = 32;
+/// Upper limit of the tolerated excess, in bytes.
+const EXCESS_MAX: u64 = 16 << 20;
+
+/// Progress of retention on a replica.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    /// A deletion is waiting for a quorum; there is one at a time.
+    pub(crate) trimming: AtomicBool,
+    /// The last check by size that found nothing to delete.
+    pub(crate) size_checked: Mutex<Option<SizeCheck>>,
+    /// A check by time is due, or the last one stopped at its limit of bytes.
+    pub(crate) is_expiring: AtomicBool,
+}
+
+/// The inputs of a check by size. The same inputs give the same result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SizeCheck {
+    pub(crate) high_watermark: i64,
+    /// `retention.bytes`.
+    pub(crate) bytes: u64,
+    pub(crate) excess_max: u64,
+}
+
+impl SizeCheck {
+    pub(crate) fn new(high_watermark: i64, bytes: u64, is_under_pressure: bool) -> SizeCheck {
+        let tolerated = (bytes / EXCESS_FRACTION).min(EXCESS_MAX);
+        SizeCheck {
+            high_watermark,
+            bytes,
+            excess_max: if is_under_pressure { 0 } else { tolerated },
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The reasons for rejecting a batch, with Kafka's error codes.
+
+use drave_protocol::record_batch::{BatchError, RecordError};
+use kafka_protocol::ResponseError;
+
+use crate::replica::append::AppendError;
+use crate::state::producers::BatchRefusal;
+
+/// Error of a partition whose batch was not appended.
+#[derive(Default)]
+pub struct Refused {
+    /// Kafka error code.
+    pub code: i16,
+    /// Error message for the client, if the code needs an explanation.
+    pub message: Option<String>,
+    /// Invalid records, if the error is about single records.
+    pub records: Vec<RecordError>,
+    /// The quick check stopped at its limit: the full check may accept the batch.
+    pub(crate) undecided: bool,
+}
+
+impl Refused {
+    pub(crate) fn because(error: ResponseError, message: impl Into<String>) -> Refused {
+        Refused {
+            code: error.code(),
+            message: Some(message.into()),
+            ..Refused::default()
+        }
+    }
+}
+
+impl From<(ResponseError, &'static str)> for Refused {
+    fn from((error, message): (ResponseError, &'static str)) -> Refused {
+        Refused::because(error, message)
+    }
+}
+
+impl From<ResponseError> for Refused {
+    fn from(error: ResponseError) -> Refused {
+        Refused {
+            code: error.code(),
+            ..Refused::default()
+        }
+    }
+}
+
+impl From<BatchError> for Refused {
+    fn from(error: BatchError) -> Refused {
+        Refused {
+            code: error.code(),
+            message: Some(error.to_string()),
+            records: match error {
+                BatchError::Timestamps(records) | BatchError::WithoutKey(records) => records,
+                _ => Vec::new(),
+            },
+            undecided: false,
+        }
+    }
+}
+
+impl From<AppendError> for Refused {
+    fn from(error: AppendError) -> Refused {
+        let code = match error {
+            AppendError::NotLeader | AppendError::Refused(BatchRefusal::Importing) => {
+                ResponseError::NotLeaderOrFollower
+            }
+            AppendError::TimedOut
+            | AppendError::Overloaded
+            | AppendError::Refused(BatchRefusal::TooManyTransactions) => {
+                ResponseError::RequestTimedOut
+            }
+            AppendError::Refused(BatchRefusal::OutOfOrderSequence) => {
+                ResponseError::OutOfOrderSequenceNumber
+            }
+            AppendError::Refused(BatchRefusal::InvalidProducerEpoch) => {
+                ResponseError::InvalidProducerEpoch
+            }
+            AppendError::Refused(BatchRefusal::InvalidTransactionState) => {
+                ResponseError::InvalidTxnState
+            }
+            AppendError::Refused(BatchRefusal::CoordinatorFenced) => {
+                ResponseError::TransactionCoordinatorFenced
+            }
+            AppendError::Refused(BatchRefusal::Malformed) => ResponseError::CorruptMessage,
+        };
+        Refused {
+            code: code.code(),
+            message: Some(error.to_string()),
+            ..Refused::default()
+        }
+    }
+}

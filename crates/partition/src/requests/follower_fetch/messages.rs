@@ -1,0 +1,41 @@
+//! The inter-broker request that grants, renews and revokes read leases.
+
+use std::net::IpAddr;
+
+use drave_metadata::peer_calls::{PeerRequest, Service};
+use drave_raft::FormatError;
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct RenewLeases(pub Vec<Renewal>);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Renewal {
+    pub topic: String,
+    pub index: i32,
+    pub group: u64,
+    pub leader_epoch: i32,
+    pub log_start_offset: i64,
+    /// The follower must have applied the entries before this index. `None` revokes the lease.
+    pub applied_end_min: Option<u64>,
+}
+
+/// The state of a follower that holds a lease.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub applied_end: u64,
+    /// Whether a fetch has used the lease since the last renewal.
+    pub is_used: bool,
+    /// Client id, address, and milliseconds since the last fetch.
+    pub readers: Vec<(String, IpAddr, i64)>,
+}
+
+impl PeerRequest for RenewLeases {
+    /// In the order of the request. `None`: the replica does not serve consumers.
+    type Response = Vec<Option<Progress>>;
+    const SERVICE: Service = Service::ReadLeases;
+
+    fn refuse(_: Option<FormatError>) -> Self::Response {
+        Vec::new()
+    }
+}

@@ -1,0 +1,394 @@
+//! The stages of a produced batch: partition lookup, validation, recompression with the topic's
+//! codec, queueing and the result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_base::limits::{QUICK_CHECK_PACKED_BYTES_MAX, QUICK_CHECK_UNPACKED_BYTES_MAX};
+use drave_metadata::state::mirrors::Phase;
+use drave_metadata::state::topic_configs::TimestampType;
+use drave_protocol::inspect::{self, TimeRange};
+use drave_protocol::keys;
+use drave_protocol::recompress::Recompression;
+use drave_protocol::record_batch::{self, BatchError, BatchHeader};
+use drave_protocol::unpack;
+use kafka_protocol::ResponseError;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
+
+use super::Partitions;
+use super::batch_error::Refused;
+use super::registry::{PartitionSlot, TopicHandle};
+use crate::replica::Partition;
+use crate::replica::append::{Answer, AppendError, AppendResult};
+use crate::replica::verifications::Standing;
+use crate::state::producers::BatchRefusal;
+use crate::state::transactions;
+
+/// From this Produce version on, brokers add partitions to a transaction on the client's behalf
+/// (KIP-890), and every transaction has a new producer epoch.
+pub const ADDS_PARTITIONS: i16 = 12;
+/// How often a batch that waits for `min.insync.replicas` checks that enough replicas are in sync.
+const IN_SYNC_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// When a producer gets its response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acks {
+    /// No response is sent.
+    None,
+    /// When a majority has synced the batch. (Kafka: when the leader has it in memory.)
+    One,
+    /// When `min.insync.replicas` replicas have synced the batch, if that is more than a majority.
+    All,
+}
+
+impl Acks {
+    /// Converts the `acks` value of a Produce request.
+    pub fn of(number: i16) -> Option<Acks> {
+        match number {
+            0 => Some(Acks::None),
+            1 => Some(Acks::One),
+            -1 => Some(Acks::All),
+            _ => None,
+        }
+    }
+}
+
+/// A batch that is not validated yet, for a partition that can be written.
+pub struct Incoming {
+    topic: Arc<TopicHandle>,
+    replica: Arc<Partition>,
+    /// The Produce version whose rules apply to the batch.
+    produce_version: i16,
+    now_ms: i64,
+    records: Bytes,
+}
+
+/// A valid batch.
+pub struct Checked {
+    /// The replica to append the batch to.
+    pub replica: Arc<Partition>,
+    batch: Bytes,
+    /// Deferred until the batch is queued, so that no batch grows in memory before then.
+    recompression: Option<Recompression>,
+    /// Broker's time in ms, if the topic has LogAppendTime.
+    log_append_time: Option<i64>,
+    /// Header of a batch that may begin a transaction only after the coordinator has confirmed it.
+    unconfirmed: Option<BatchHeader>,
+}
+
+/// Result of a validation that must not take long.
+pub enum QuickCheck {
+    /// The batch is valid.
+    Checked(Checked),
+    /// Decompressing the batch takes too long, so it needs the full check.
+    Undecided(Incoming),
+}
+
+/// A batch that is queued on its partition.
+pub struct Queued {
+    log_append_time: Option<i64>,
+    /// Whether more than a majority of the replicas must sync the batch.
+    awaits_replicas: bool,
+    /// `None` with acks=0.
+    outcome: Option<oneshot::Receiver<AppendResult>>,
+}
+
+/// Where a batch was appended.
+pub struct Appended {
+    /// Offset of the batch's first record.
+    pub base_offset: i64,
+    /// -1 unless the topic has LogAppendTime.
+    pub log_append_time: i64,
+    /// The partition's log start offset, for the Produce response.
+    pub log_start_offset: i64,
+}
+
+/// Refuses producers of a topic that is mirrored or being restored.
+fn check_writable(topic: &TopicHandle, replica: &Partition) -> Result<(), Refused> {
+    match topic.mirror_phase {
+        _ if topic.is_restoring => Err(Refused::because(
+            ResponseError::NotEnoughReplicas,
+            "the topic is being restored",
+        )),
+        None | Some(Phase::Promoted) => Ok(()),
+        // This broker's metadata can be older than the partition's log.
+        Some(Phase::Mirroring) if !replica.has_import_ended() => Err(Refused::because(
+            ResponseError::PolicyViolation,
+            "the topic is a read-only mirror: write to its source, or run `drave mirror promote`",
+        )),
+        // Every client retries this error.
+        Some(_) => Err(Refused::because(
+            ResponseError::NotEnoughReplicas,
+            "the mirrored topic is being promoted",
+        )),
+    }
+}
+
+impl Incoming {
+    /// Refuses a batch if this broker does not lead its partition, or too few replicas are
+    /// available.
+    pub fn new(
+        partitions: &Partitions,
+        (topic, slot): (&Arc<TopicHandle>, &Arc<PartitionSlot>),
+        acks: Acks,
+        produce_version: i16,
+        records: Bytes,
+    ) -> Result<Incoming, Refused> {
+        let (replica, _) = slot.leader()?;
+        check_writable(topic, &replica)?;
+        let lacking = partitions.lacking_replicas(&topic.settings, slot, acks == Acks::All);
+        if let Some(lacking) = lacking {
+            replica.group.prioritize();
+            let error = ResponseError::NotEnoughReplicas;
+            return Err(Refused::because(error, lacking.to_string()));
+        }
+        if let Some(broker) = partitions.blocking_full_broker(slot) {
+            let reason = format!(
+                "the disk of broker {broker} is full, and no majority of the partition's replicas \
+                 has space: delete topics or records, or enlarge the disk"
+            );
+            return Err(Refused::because(ResponseError::KafkaStorageError, reason));
+        }
+        Ok(Incoming {
+            topic: Arc::clone(topic),
+            replica,
+            produce_version,
+            now_ms: partitions.now_ms(),
+            records,
+        })
+    }
+
+    /// Validates the batch unless that takes long.
+    pub fn quick_check(self, inspects: bool) -> Result<QuickCheck, Refused> {
+        let inspects = inspects || self.topic.settings.compaction.is_some();
+        if inspects && self.records.len() > QUICK_CHECK_PACKED_BYTES_MAX && self.is_compressed() {
+            return Ok(QuickCheck::Undecided(self));
+        }
+        match self.check(inspects, QUICK_CHECK_UNPACKED_BYTES_MAX) {
+            Err(refused) if refused.undecided => Ok(QuickCheck::Undecided(self)),
+            checked => checked.map(QuickCheck::Checked),
+        }
+    }
+
+    fn is_compressed(&self) -> bool {
+        BatchHeader::parse(&self.records).is_some_and(|header| header.compression() != 0)
+    }
+
+    /// Validates the batch and sets its timestamps. Decompresses up to `unpacked_bytes_max`, or
+    /// [`unpack::bytes_max`] if that is less.
+    pub fn check(&self, inspects: bool, unpacked_bytes_max: u64) -> Result<Checked, Refused> {
+        let (records, settings) = (&self.records, &self.topic.settings);
+        let header =
+            record_batch::validate(records, self.produce_version, settings.max_message_bytes)?;
+        // Compaction and recompression both need to decompress the batch.
+        let unpacks = header.compression() != 0
+            && (settings.compaction.is_some() || settings.compression.is_some());
+        let inspects = inspects || settings.compaction.is_some();
+        let by_broker = settings.timestamp_type == TimestampType::LogAppendTime;
+        let log_append_time = by_broker.then_some(self.now_ms);
+        let (before, after) = (
+            settings.timestamp_before_max_ms,
+            settings.timestamp_after_max_ms,
+        );
+        let times = match log_append_time {
+            Some(_) => TimeRange::ANY,
+            None => TimeRange::around(self.now_ms, before, after),
+        };
+        let compression = (settings.compression).filter(|it| it.number() != header.compression());
+        let needs_records = inspects || header.compression() == 0 || compression.is_some();
+        let (timestamp_max, recompression) = if needs_records {
+            let bytes_max = unpack::bytes_max(records.len());
+            let checked_bytes_max = bytes_max.min(unpacked_bytes_max);
+            let checked = inspect::check_records(records, &header, times, checked_bytes_max);
+            let inspected = checked.map_err(|error| match error {
+                BatchError::UnpacksToTooMuch { .. } => Refused {
+                    undecided: checked_bytes_max < bytes_max,
+                    ..Refused::from(error)
+                },
+                BatchError::Unreadable if unpacks => {
+                    Refused::because(ResponseError::CorruptMessage, error.to_string())
+                }
+                error => error.into(),
+            })?;
+            let (record, record_max) = (
+                inspected.record_bytes_max,
+                settings.max_unpacked_record_bytes,
+            );
+            if header.compression() != 0 && record > record_max {
+                let (bytes, bytes_max) = (record, record_max);
+                return Err(BatchError::RecordTooLarge { bytes, bytes_max }.into());
+            }
+            let recompression = compression.map(|to| Recompression {
+                to,
+                unpacked_bytes: inspected.unpacked_bytes,
+                batch_bytes_max: settings.max_message_bytes,
+            });
+            (inspected.timestamp_max, recompression)
+        } else {
+            times.check_header(&header)?;
+            (header.max_timestamp, None)
+        };
+        if settings.compaction.is_some() {
+            keys::require(records)?;
+        }
+        let batch = match log_append_time {
+            Some(now) => record_batch::with_log_append_time(records, now),
+            None if timestamp_max == header.max_timestamp => records.clone(),
+            // Retention and ListOffsets use the header's timestamp.
+            None => record_batch::with_max_timestamp(records, timestamp_max),
+        };
+        let checked = Checked {
+            replica: Arc::clone(&self.replica),
+            batch,
+            recompression,
+            log_append_time,
+            unconfirmed: Some(header).filter(BatchHeader::is_transactional),
+        };
+        let checked = checked.confirmed();
+        match &checked.unconfirmed {
+            Some(header) if self.has_overtaken(header) => {
+                Err(AppendError::Refused(BatchRefusal::OutOfOrderSequence).into())
+            }
+            _ => Ok(checked),
+        }
+    }
+
+    /// Whether a producer's first batch in the partition has overtaken an earlier one. If every
+    /// transaction has a new epoch, the first batch must have sequence number 0.
+    fn has_overtaken(&self, header: &BatchHeader) -> bool {
+        self.produce_version >= ADDS_PARTITIONS && header.base_sequence != 0 && {
+            let producers = &self.replica.view.read().producers;
+            producers.epoch(header.producer_id).is_none()
+        }
+    }
+}
+
+impl Checked {
+    /// Bytes that are recompressed when the batch is queued.
+    pub fn recompressed_bytes(&self) -> u64 {
+        self.recompression.map_or(0, |it| it.unpacked_bytes)
+    }
+
+    /// Whether the coordinator must verify that the batch may begin a transaction.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.unconfirmed.is_some()
+    }
+
+    /// Adds the confirmation that a batch needs to begin a transaction, if there is one.
+    pub fn confirmed(mut self) -> Checked {
+        let Some(header) = &self.unconfirmed else {
+            return self;
+        };
+        match (self.replica).standing(header.producer_id, header.producer_epoch) {
+            Standing::Open => self.unconfirmed = None,
+            Standing::Confirmed(confirmation) => {
+                self.batch = match confirmation.revision {
+                    Some(revision) => transactions::named(&self.batch, revision),
+                    None => transactions::confirmed(&self.batch, confirmation.log_end),
+                };
+                self.unconfirmed = None;
+            }
+            Standing::Unconfirmed => {}
+        }
+        self
+    }
+
+    /// Recompresses the batch with the topic's codec if necessary, and queues it.
+    pub fn queue(self, partitions: &Partitions, acks: Acks) -> Result<Queued, Refused> {
+        let batch = match self.recompression {
+            Some(recompression) => recompression.of(&self.batch)?,
+            None => self.batch,
+        };
+        let accepted = partitions.disk.accept(batch.len());
+        accepted.map_err(|reason| Refused::because(ResponseError::KafkaStorageError, reason))?;
+        let (reply, outcome) = oneshot::channel();
+        let (answer, outcome) = match acks {
+            Acks::None => (Answer::Never, None),
+            Acks::One => (Answer::Committed(reply), Some(outcome)),
+            Acks::All => (Answer::InSync(reply), Some(outcome)),
+        };
+        self.replica.append(batch, answer)?;
+        Ok(Queued {
+            log_append_time: self.log_append_time,
+            awaits_replicas: acks == Acks::All && self.replica.min_insync() > 0,
+            outcome,
+        })
+    }
+}
+
+impl Queued {
+    /// Waits for the append. `lacks_replicas` returns whether too few replicas are in sync for
+    /// acks=all.
+    pub async fn appended(
+        self,
+        deadline: Instant,
+        lacks_replicas: impl Fn() -> bool,
+    ) -> Result<Appended, Refused> {
+        let Some(mut outcome) = self.outcome else {
+            return Ok(Appended {
+                base_offset: -1,
+                log_append_time: -1,
+                log_start_offset: -1,
+            });
+        };
+        let appended = loop {
+            let until = if self.awaits_replicas {
+                deadline.min(Instant::now() + IN_SYNC_CHECK_INTERVAL)
+            } else {
+                deadline
+            };
+            match timeout_at(until, &mut outcome).await {
+                Ok(answer) => break answer.unwrap_or(Err(AppendError::NotLeader))?,
+                Err(_) if until == deadline => return Err(AppendError::TimedOut.into()),
+                Err(_) if lacks_replicas() => {
+                    return Err(Refused::because(
+                        ResponseError::NotEnoughReplicasAfterAppend,
+                        "the batch was appended, but the partition has fewer in-sync replicas than \
+                         min.insync.replicas",
+                    ));
+                }
+                Err(_) => {}
+            }
+        };
+        Ok(Appended {
+            base_offset: appended.base_offset,
+            log_append_time: match (self.log_append_time, appended.duplicate_timestamp) {
+                (Some(_), Some(first_time)) => first_time,
+                (Some(now), None) => now,
+                (None, _) => -1,
+            },
+            log_start_offset: appended.log_start_offset,
+        })
+    }
+}
+
+impl Partitions {
+    /// Appends a broker-generated batch with acks=all, by the rules of this Produce version.
+    pub async fn append_own(
+        self: &Arc<Self>,
+        topic: &Uuid,
+        index: i32,
+        produce_version: i16,
+        records: Bytes,
+        timeout: Duration,
+    ) -> Result<(), Refused> {
+        let deadline = Instant::now() + timeout;
+        let registry = self.registry();
+        let known = registry.by_id(topic);
+        let known = known.ok_or_else(|| registry.missing(ResponseError::UnknownTopicId))?;
+        let slot = known.partition(index);
+        let slot = slot.ok_or(ResponseError::UnknownTopicOrPartition)?;
+        let to = (known, slot);
+        let incoming = Incoming::new(self, to, Acks::All, produce_version, records)?;
+        let inspects = self.validates_records();
+        let partitions = Arc::clone(self);
+        let queue = move || (incoming.check(inspects, u64::MAX)?).queue(&partitions, Acks::All);
+        let queued = self.run_cpu_bound(queue).await;
+        let queued = queued.ok_or(ResponseError::NotLeaderOrFollower)??;
+        let lacks_replicas = || !self.has_enough_replicas(&known.settings, slot, true);
+        queued.appended(deadline, lacks_replicas).await.map(|_| ())
+    }
+}

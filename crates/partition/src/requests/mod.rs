@@ -1,0 +1,280 @@
+//! Layer 3: [`Partitions`], which finds the replicas on this broker, and the request paths.
+//!
+//! Produce goes through [`incoming`], and Fetch through [`fetch_context`]. The other modules serve
+//! share consumers, other brokers, mirrors and remote storage.
+
+pub mod batch_error;
+pub mod delayed_fetch;
+pub mod fetch_budget;
+pub mod fetch_context;
+pub mod fetch_sessions;
+pub mod follower_fetch;
+pub(crate) mod import;
+pub mod incoming;
+pub mod irreversible;
+mod offload;
+pub mod prefetch;
+pub mod refused_batches;
+pub mod registry;
+pub(crate) mod share;
+pub mod tiers;
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+
+use arc_swap::ArcSwap;
+use drave_config::Config;
+use drave_metadata::Metadata;
+use drave_metadata::state::image::Image;
+use drave_metadata::state::names::summarize;
+use drave_metadata::state::topic_configs::TopicSettings;
+use drave_protocol::readers::Reader;
+use drave_raft::{Clock, GroupId, Leadership, PeerStatus, RaftNode, ReplicaId};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinHandle;
+
+use self::fetch_budget::FetchBudget;
+use self::fetch_sessions::FetchSessions;
+use self::registry::{PartitionSlot, Registry};
+use self::share::sessions::{SessionKey, ShareSessions, TopicPartition};
+use crate::replica::Partition;
+use crate::replica::compaction::throttle::Pace;
+use crate::replica::disk::Disk;
+use crate::replica::share::settings::ShareSettings;
+use crate::replica::share::undeliverable::DeadLetterCounts;
+use crate::state::view::PartitionView;
+
+/// A partition has too few in-sync replicas to accept records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{in_sync} of {replicas} replicas are up and in sync, {needed} are needed")]
+pub(crate) struct Lacking {
+    in_sync: usize,
+    needed: usize,
+    replicas: usize,
+}
+
+/// All partitions, and the replicas on this broker.
+pub struct Partitions {
+    pub(crate) config: Arc<Config>,
+    pub(crate) clock: Arc<Clock>,
+    pub(crate) raft: Arc<RaftNode>,
+    pub(crate) metadata: Arc<Metadata>,
+    /// Incremental fetch sessions of this broker's clients.
+    pub fetch_sessions: FetchSessions,
+    /// Share sessions of this broker's share consumers.
+    pub share_sessions: ShareSessions,
+    /// Refused batches that their producers will retry.
+    pub refused_batches: refused_batches::RefusedBatches,
+    /// Dead-letter counters, for metrics.
+    pub dead_letters: DeadLetterCounts,
+    /// Disk with the replicas.
+    pub disk: Arc<Disk>,
+    /// Limits the memory of fetched records.
+    pub fetch_budget: FetchBudget,
+    /// Reads ahead for consumers of old data.
+    pub prefetcher: prefetch::Prefetcher,
+    pub(crate) peers: watch::Receiver<Vec<PeerStatus>>,
+    pub(crate) registry: ArcSwap<Registry>,
+    pub(crate) lease_renewers: follower_fetch::Renewers,
+    /// Set at shutdown.
+    pub(crate) declines_leases: AtomicBool,
+    pub(crate) store_read_permits: Arc<Semaphore>,
+    /// One permit per CPU.
+    pub(crate) cpu_permits: Arc<Semaphore>,
+    /// Rate limit and totals of log compaction.
+    pub cleaning: Arc<Pace>,
+    /// See [`drave_storage::LogStore::never_blocks`]. If set, all work runs inline.
+    pub(crate) never_blocks: bool,
+    pub(crate) tasks: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl Partitions {
+    /// The current topic registry. A request uses one registry for all its lookups.
+    pub fn registry(&self) -> Arc<Registry> {
+        self.registry.load_full()
+    }
+
+    /// Newest metadata image.
+    pub fn image(&self) -> Arc<Image> {
+        self.metadata.image()
+    }
+
+    /// Leadership of a group, as far as this broker knows.
+    pub fn leadership(&self, group: GroupId) -> Option<Leadership> {
+        self.raft.leadership(group)
+    }
+
+    /// An empty view and the leader epoch of a coordinator that this broker leads.
+    pub fn coordinator(&self, group: GroupId) -> Option<(Arc<PartitionView>, i32)> {
+        let term = self.raft.group(group)?.ready_term()?;
+        let epoch = i32::try_from(term).unwrap_or(i32::MAX);
+        Some((Arc::new(PartitionView::empty(term)), epoch))
+    }
+
+    /// This broker's id.
+    pub fn broker(&self) -> u32 {
+        self.raft.replica().broker
+    }
+
+    /// Whether consumers may read from a follower in their rack.
+    pub fn has_follower_fetch(&self) -> bool {
+        let class = self.config.replica_selector_class.as_deref();
+        class.map(str::trim) == Some(drave_config::RACK_AWARE_SELECTOR)
+    }
+
+    pub(crate) fn is_in_rack(&self, rack: &str) -> bool {
+        self.config.rack.as_deref() == Some(rack)
+    }
+
+    /// Whether a partition that this broker leads has enough replicas to accept records. A majority
+    /// must be alive, and for acks=all at least `min.insync.replicas`. If that is more than a
+    /// majority, the replicas must also be in sync, because the append waits for each of them.
+    pub fn has_enough_replicas(
+        &self,
+        settings: &TopicSettings,
+        slot: &PartitionSlot,
+        acks_all: bool,
+    ) -> bool {
+        self.lacking_replicas(settings, slot, acks_all).is_none()
+    }
+
+    /// Describes the shortage of replicas, if there is one.
+    pub(crate) fn lacking_replicas(
+        &self,
+        settings: &TopicSettings,
+        slot: &PartitionSlot,
+        acks_all: bool,
+    ) -> Option<Lacking> {
+        let moving = if slot.is_moving {
+            slot.replica().map(|moving| moving.group.voters())
+        } else {
+            None
+        };
+        let voters = moving.as_deref().unwrap_or(&slot.replicas);
+        let majority = voters.len() / 2 + 1;
+        let needed = if acks_all {
+            settings.replicas_needed(voters.len()).max(majority)
+        } else {
+            majority
+        };
+        let lags = |replica: &ReplicaId| self.metadata.lags(slot.group, *replica);
+        let alive = self.count_alive(voters);
+        let in_sync = if alive < needed || needed == majority {
+            alive
+        } else {
+            voters.iter().filter(|replica| !lags(replica)).count()
+        };
+        (in_sync < needed).then_some(Lacking {
+            in_sync,
+            needed,
+            replicas: voters.len(),
+        })
+    }
+
+    /// Returns a follower's broker whose full disk leaves the partition without a majority that can
+    /// store records. A record that is appended then would block the deletions behind it.
+    pub(crate) fn blocking_full_broker(&self, slot: &PartitionSlot) -> Option<u32> {
+        let disks = self.metadata.capacity.disks.load();
+        let is_full = |replica: &&ReplicaId| {
+            replica.broker != self.config.node_id
+                && disks.get(&replica.broker).is_some_and(|disk| disk.is_full)
+        };
+        let full = slot.replicas.iter().find(is_full)?;
+        let with_space = slot.replicas.iter().filter(|replica| !is_full(replica));
+        let with_space: Vec<ReplicaId> = with_space.copied().collect();
+        (self.count_alive(&with_space) <= slot.replicas.len() / 2).then_some(full.broker)
+    }
+
+    /// Counts the `replicas` that are on live brokers.
+    pub(crate) fn count_alive(&self, replicas: &[ReplicaId]) -> usize {
+        let peers = self.peers.borrow();
+        let local = self.raft.replica();
+        let alive = |replica: &&ReplicaId| {
+            replica.is_on(local) || peers.iter().any(|peer| peer.has_live(**replica))
+        };
+        replicas.iter().filter(alive).count()
+    }
+
+    /// Returns the replica of a partition that is open on this broker.
+    pub fn partition(&self, topic: &str, index: i32) -> Option<Arc<Partition>> {
+        self.registry
+            .load()
+            .by_name(topic)?
+            .partition(index)?
+            .replica()
+    }
+
+    /// The delivery settings of a share group.
+    pub fn share_settings(&self, group: &str) -> ShareSettings {
+        self.share_settings_in(&self.metadata.image(), group)
+    }
+
+    /// The delivery settings of a share group according to `image`.
+    pub fn share_settings_in(&self, image: &Image, group: &str) -> ShareSettings {
+        ShareSettings::of(group, image, &self.config)
+    }
+
+    /// Releases the records that a member of a share group has acquired in these partitions.
+    pub fn abandon_shared(&self, (group, member): &SessionKey, held: &[TopicPartition]) {
+        let registry = self.registry();
+        let rules = self.share_settings(group).rules;
+        for (topic, index) in held {
+            let topic = registry.by_id(topic);
+            let replica = topic.and_then(|topic| topic.partition(*index)?.replica());
+            if let Some(replica) = replica
+                && let Some(epoch) = replica.serving_epoch()
+                && let Some(sharing) = replica.shares.get(group, epoch)
+            {
+                replica.shares.abandon(&sharing, member, rules);
+            }
+        }
+    }
+
+    /// Clients that fetch from a partition that this broker leads.
+    pub fn readers(&self, topic: &str, index: i32) -> Option<Vec<Reader>> {
+        let registry = self.registry();
+        let replica = registry.by_name(topic)?.partition(index)?.replica()?;
+        replica.serving_epoch()?;
+        Some(replica.readers.at(self.now_ms()))
+    }
+
+    /// Returns why this broker refuses records with acks=all, one sentence for each reason.
+    pub fn refusal_reasons(&self) -> Vec<String> {
+        let registry = self.registry();
+        let lacking = registry.topics().flat_map(|topic| {
+            let slots = topic.partitions.iter().enumerate();
+            let lacking = slots.filter(move |(_, slot)| {
+                let leads = |replica: Arc<Partition>| replica.serving_epoch().is_some();
+                !self.has_enough_replicas(&topic.settings, slot, true)
+                    && slot.replica().is_some_and(leads)
+            });
+            lacking.map(|(index, _)| format!("{}-{index}", topic.topic.name))
+        });
+        let (count, named) = summarize(lacking);
+        let lacking = format!("fewer in-sync replicas than min.insync.replicas: {named}");
+        let lacking = (count > 0).then_some(lacking);
+        self.disk.refusal().into_iter().chain(lacking).collect()
+    }
+
+    /// Time that the live brokers agree on, in ms since 1970.
+    pub fn now_ms(&self) -> i64 {
+        self.clock.now_ms()
+    }
+
+    /// Whether compressed batches are decompressed and validated before they are appended.
+    pub fn validates_records(&self) -> bool {
+        self.config.record_validation_enable
+    }
+
+    /// Makes an open replica visible to requests.
+    pub(crate) fn publish(&self, partition: &Arc<Partition>) {
+        let registry = self.registry.load();
+        let topic = registry.by_name(&partition.topic);
+        let Some(topic) = topic else { return };
+        let slot = topic.partition(partition.index);
+        if let Some(slot) = slot.filter(|slot| slot.group == partition.group()) {
+            slot.replica.store(Some(Arc::clone(partition)));
+            topic.configure_replica(slot);
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! Reads a consumer's next Fetch response from disk while the current one is sent and processed.
+//!
+//! Committed records never change, so a prefetched result equals a response that was delayed. The
+//! fetch that takes it still checks authorization, leadership and the log start offset.
+//!
+//! Prefetching has its own memory budget and never waits for it. A consumer that stops therefore
+//! cannot delay the responses of others.
+
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use drave_base::limits::{PREFETCH_THREADS_MAX, PREFETCHED_READS_MAX};
+use drave_storage::Unpoisoned;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::Instant;
+
+use crate::replica::Partition;
+use crate::requests::fetch_budget::{BudgetPermit, FetchBudget};
+use crate::state::isolation::Isolation;
+use crate::state::log::ReadError;
+use crate::state::log::prefix::Prefix;
+use crate::state::log::read::{ReadRange, Records};
+
+/// A result that no fetch has taken is dropped after this time.
+const LIFETIME: Duration = Duration::from_secs(3);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Identifies a read.
+struct Key {
+    replica: Weak<Partition>,
+    /// A compaction or a snapshot invalidates the read.
+    prefix: Weak<Prefix>,
+    restores: u64,
+    offset: i64,
+    isolation: Isolation,
+}
+
+impl Key {
+    fn of(replica: &Arc<Partition>, range: ReadRange) -> Key {
+        Key {
+            replica: Arc::downgrade(replica),
+            prefix: Arc::downgrade(&replica.log.prefix()),
+            restores: replica.view.read().restores,
+            offset: range.offset,
+            isolation: range.isolation,
+        }
+    }
+}
+
+impl PartialEq for Key {
+    fn eq(&self, other: &Key) -> bool {
+        let fields = |key: &Key| (key.restores, key.offset, key.isolation);
+        self.replica.ptr_eq(&other.replica)
+            && self.prefix.ptr_eq(&other.prefix)
+            && fields(self) == fields(other)
+    }
+}
+
+/// A read that is in progress or complete.
+struct Prefetch {
+    key: Key,
+    bytes_max: usize,
+    started: Instant,
+    /// The end offset of the log before the read.
+    end_offset: i64,
+    result: oneshot::Receiver<(Records, BudgetPermit)>,
+}
+
+/// A read that is registered and has its budget.
+struct Read {
+    replica: Arc<Partition>,
+    range: ReadRange,
+    permit: BudgetPermit,
+    sender: oneshot::Sender<(Records, BudgetPermit)>,
+}
+
+impl Read {
+    /// Blocks. The fetch repeats a read without a result, and reports any error.
+    fn run(&self) -> Option<Records> {
+        if self.sender.is_closed() {
+            return None;
+        }
+        self.replica
+            .log
+            .read_once(self.range)
+            .ok()
+            .filter(|it| it.bytes > 0)
+    }
+
+    /// As [`Read::run`], for records that no fetch waits for. A first batch beyond the limit of the
+    /// read needs more budget.
+    fn run_ahead(mut self, budget: &FetchBudget) -> Option<(Read, Records)> {
+        let records = self.run()?;
+        let excess = records.bytes.saturating_sub(self.range.bytes_max);
+        self.permit.merge(budget.try_take(excess)?);
+        Some((self, records))
+    }
+
+    fn complete(self, records: Records) {
+        drop(self.sender.send((records, self.permit)));
+    }
+}
+
+/// Whether a read is large and needs the disk.
+pub fn is_worthwhile(replica: &Partition, range: ReadRange) -> bool {
+    let probe = ReadRange {
+        bytes_max: 0,
+        ..range
+    };
+    range.is_large() && matches!(replica.log.read_cached(probe), Err(ReadError::NotInMemory))
+}
+
+#[derive(Default)]
+struct State {
+    prefetches: Vec<Prefetch>,
+    has_expiry_task: bool,
+}
+
+/// The result of [`Prefetcher::take`].
+pub enum Prefetched {
+    /// The records. The permit belongs to them until they are sent.
+    Records(Records, BudgetPermit),
+    /// The records may exceed the rest of this response, and stay for the next one.
+    TooLarge,
+    /// The caller must read the records.
+    Missing,
+}
+
+/// The prefetched records of a broker.
+#[derive(Clone)]
+pub struct Prefetcher {
+    state: Arc<Mutex<State>>,
+    budget: FetchBudget,
+    threads: Arc<Semaphore>,
+    /// See [`drave_storage::LogStore::never_blocks`].
+    never_blocks: bool,
+}
+
+impl Prefetcher {
+    pub(crate) fn new(bytes_max: usize, never_blocks: bool) -> Prefetcher {
+        Prefetcher {
+            state: Arc::default(),
+            budget: FetchBudget::new(bytes_max),
+            threads: Arc::new(Semaphore::new(PREFETCH_THREADS_MAX)),
+            never_blocks,
+        }
+    }
+
+    /// Starts the reads of one response on one thread, as far as the budget allows.
+    pub fn start(&self, reads: Vec<(&Arc<Partition>, ReadRange)>) {
+        let prepare = |(replica, range)| self.prepare(replica, range);
+        let reads: Vec<Read> = reads.into_iter().filter_map(prepare).collect();
+        if reads.is_empty() {
+            return;
+        }
+        let budget = self.budget.clone();
+        self.spawn(move || {
+            let results: Vec<_> = reads
+                .into_iter()
+                .filter_map(|it| it.run_ahead(&budget))
+                .collect();
+            // A fetch waits for the first result. It is woken once, when all are available.
+            for (read, records) in results.into_iter().rev() {
+                read.complete(records);
+            }
+        });
+    }
+
+    /// Starts a read that the caller takes at once, unless it is prefetched already. Its thread
+    /// continues with the next range, which suits a consumer of a single partition.
+    pub fn start_two(&self, replica: &Arc<Partition>, range: ReadRange) {
+        let Some(first) = self.prepare(replica, range) else {
+            return;
+        };
+        let this = self.clone();
+        self.spawn(move || {
+            let Some(records) = first.run() else {
+                return;
+            };
+            let second = (records.next_offset)
+                .filter(|_| records.bytes <= range.bytes_max)
+                .map(|offset| ReadRange { offset, ..range })
+                .filter(|next| is_worthwhile(&first.replica, *next))
+                .and_then(|next| this.prepare(&first.replica, next));
+            first.complete(records);
+            if let Some((second, records)) = second.and_then(|it| it.run_ahead(&this.budget)) {
+                second.complete(records);
+            }
+        });
+    }
+
+    fn prepare(&self, replica: &Arc<Partition>, range: ReadRange) -> Option<Read> {
+        if self.threads.available_permits() == 0 {
+            return None;
+        }
+        Some(Read {
+            permit: self.budget.try_take(range.bytes_max)?,
+            sender: self.register(
+                Key::of(replica, range),
+                range.bytes_max,
+                replica.view.end_offset(range.isolation),
+            )?,
+            replica: Arc::clone(replica),
+            range,
+        })
+    }
+
+    /// Drops `work` if all threads are busy.
+    fn spawn(&self, work: impl FnOnce() + Send + 'static) {
+        if self.never_blocks {
+            work();
+        } else if let Ok(thread) = Arc::clone(&self.threads).try_acquire_owned() {
+            tokio::task::spawn_blocking(move || {
+                work();
+                drop(thread);
+            });
+        }
+    }
+
+    /// Returns `None` if the read is registered already, or if there are too many.
+    fn register(
+        &self,
+        key: Key,
+        bytes_max: usize,
+        end_offset: i64,
+    ) -> Option<oneshot::Sender<(Records, BudgetPermit)>> {
+        let mut state = self.state.lock().unpoisoned();
+        let prefetches = &mut state.prefetches;
+        if prefetches.len() >= PREFETCHED_READS_MAX || prefetches.iter().any(|it| it.key == key) {
+            return None;
+        }
+        let (sender, result) = oneshot::channel();
+        prefetches.push(Prefetch {
+            key,
+            bytes_max,
+            end_offset,
+            started: Instant::now(),
+            result,
+        });
+        if !std::mem::replace(&mut state.has_expiry_task, true) {
+            tokio::spawn(expire(Arc::downgrade(&self.state)));
+        }
+        Some(sender)
+    }
+
+    /// Takes the records for `wanted`. Waits for a read in progress.
+    pub async fn take(&self, replica: &Arc<Partition>, wanted: ReadRange) -> Prefetched {
+        let key = Key::of(replica, wanted);
+        let prefetch = {
+            let prefetches = &mut self.state.lock().unpoisoned().prefetches;
+            match prefetches.iter().position(|it| it.key == key) {
+                Some(at) if prefetches[at].bytes_max <= wanted.bytes_max => {
+                    prefetches.swap_remove(at)
+                }
+                Some(_) if !wanted.at_least_one => return Prefetched::TooLarge,
+                _ => return Prefetched::Missing,
+            }
+        };
+        let Ok((mut records, permit)) = prefetch.result.await else {
+            return Prefetched::Missing;
+        };
+        if records.bytes > wanted.bytes_max && !wanted.at_least_one {
+            // Only the first batch of a response may exceed the limits.
+            if let Some(sender) = self.register(key, wanted.bytes_max, prefetch.end_offset) {
+                drop(sender.send((records, permit)));
+            }
+            return Prefetched::TooLarge;
+        }
+        if records.next_offset < Some(replica.view.end_offset(wanted.isolation)) {
+            if records.next_offset >= Some(prefetch.end_offset) {
+                // The read has stopped at the end of the log, which has grown since.
+                return Prefetched::Missing;
+            }
+            records.deferred_bytes = wanted.bytes_max.saturating_sub(records.bytes);
+        }
+        Prefetched::Records(records, permit)
+    }
+}
+
+/// Drops old results until none is left.
+async fn expire(state: Weak<Mutex<State>>) {
+    loop {
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
+        let Some(state) = state.upgrade() else { return };
+        let mut state = state.lock().unpoisoned();
+        state
+            .prefetches
+            .retain(|it| it.started.elapsed() < LIFETIME);
+        if state.prefetches.is_empty() {
+            state.has_expiry_task = false;
+            return;
+        }
+    }
+}

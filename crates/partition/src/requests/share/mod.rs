@@ -1,0 +1,4 @@
+//! The sessions and inter-broker requests of [share groups](crate::replica::share).
+
+pub mod peers;
+pub mod sessions;

@@ -1,0 +1,146 @@
+//! Proposes changes to the manifest, and applies a topic's tiering configs to the local log.
+
+use std::time::Duration;
+
+use drave_metadata::state::topic_configs::Tiering;
+use drave_raft::ProposeError;
+
+use crate::replica::Partition;
+use crate::requests::Partitions;
+use crate::state::command::Command;
+use crate::state::compaction::round::Order;
+use crate::state::log::ReadError;
+use crate::state::machine::Reply;
+use crate::state::tiers::chain::{Node, ObjectId, Synced};
+use crate::state::tiers::manifest::{Manifest, TierChange, Upload};
+
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The local log may exceed a limit on bytes by this fraction.
+const EXCESS_FRACTION: u64 = 32;
+/// Compaction does not wait for a copy that has made no progress for this long.
+const COPY_STALL_SECONDS: u64 = drave_base::scaled!(3_600, 10);
+
+/// Why a change had no effect, or may have had none. The caller continues from the manifest.
+#[derive(Debug, thiserror::Error)]
+pub enum TierError {
+    /// The change may not be committed.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// The state machine has refused the change.
+    #[error("the manifest has changed")]
+    Outdated,
+}
+
+impl Manifest {
+    /// Whether a round of compaction must wait, because the copy in progress would begin again.
+    pub(crate) fn delays(&self, order: &Order) -> bool {
+        let round = Synced {
+            round: order.round,
+            at_ms: order.now_ms,
+        };
+        let ms = order.delete_horizon.saturating_sub(order.now_ms);
+        let retention_ms = ms.min(self.tombstone_ms_min.unwrap_or(ms));
+        let is_recent =
+            |it: &Node| (order.now_ms / 1_000).abs_diff(it.stamps.1.into()) < COPY_STALL_SECONDS;
+        self.rebuilt.nodes.last().is_some_and(is_recent)
+            && self
+                .rebuilt
+                .may_miss_tombstones(round, order.end.base_offset.0, retention_ms)
+    }
+}
+
+impl Partition {
+    /// Must succeed before the object is uploaded, and must not be repeated for an object.
+    pub async fn prepare_upload(&self, object: ObjectId) -> Result<(), TierError> {
+        self.change_tiers(TierChange::Prepare(object)).await
+    }
+
+    /// Adds the blocks and pages of an object that is in the bucket.
+    pub async fn commit_upload(&self, upload: Upload) -> Result<(), TierError> {
+        self.change_tiers(TierChange::Commit(upload)).await
+    }
+
+    /// Discards the prepared uploads, whose objects become orphans.
+    pub async fn abort_uploads(&self) -> Result<(), TierError> {
+        self.change_tiers(TierChange::Abort).await
+    }
+
+    /// Keeps only `nodes` of the stable chain, unless a commit has followed the object `after`, or
+    /// a later record is not local.
+    pub async fn rewind_uploads(
+        &self,
+        after: Option<ObjectId>,
+        nodes: Vec<Node>,
+    ) -> Result<(), TierError> {
+        self.change_tiers(TierChange::Rewind { after, nodes }).await
+    }
+
+    /// Begins an import at the end of `nodes`, which stay in remote storage.
+    pub async fn attach(&self, start_offset: i64, nodes: Vec<Node>) -> Result<(), TierError> {
+        self.change_tiers(TierChange::Attach {
+            start_offset,
+            nodes,
+        })
+        .await
+    }
+
+    pub(crate) async fn change_tiers(&self, change: TierChange) -> Result<(), TierError> {
+        let command = Command::Tiers(Box::new(change));
+        match self.group.propose(command, PROPOSE_TIMEOUT).await?.reply {
+            Reply::Tiered(true) => Ok(()),
+            _ => Err(TierError::Outdated),
+        }
+    }
+
+    /// The end of the records that exceed the local retention. Blocks.
+    pub fn end_of_local_retention(&self, tiering: Tiering, now_ms: i64) -> Result<i64, ReadError> {
+        let by_time = tiering
+            .local_retention_ms
+            .map(|ms| self.log.end_of_evictable(now_ms.saturating_sub(ms)));
+        let by_time = by_time.transpose()?.unwrap_or(0);
+        Ok(by_time.max(self.end_of_excess(tiering.local_retention_bytes)?))
+    }
+
+    /// The end of the records that have reached a copy lag. Blocks.
+    pub fn end_of_copy_lag(&self, tiering: Tiering) -> Result<i64, ReadError> {
+        let by_time = match tiering.copy_lag_ms {
+            Some(0) => return Ok(i64::MAX),
+            Some(ms) => self
+                .log
+                .end_of_copyable(self.clock.now_ms().saturating_sub(ms))?,
+            None => 0,
+        };
+        Ok(by_time.max(self.end_of_excess(tiering.copy_lag_bytes)?))
+    }
+
+    /// The offset after which the local log has `limit` bytes.
+    fn end_of_excess(&self, limit: Option<i64>) -> Result<i64, ReadError> {
+        let start = self.view.local_start_offset();
+        match limit.map(i64::cast_unsigned) {
+            Some(0) => Ok(self.view.high_watermark()),
+            Some(bytes) if self.log.bytes_from(start)? > bytes + bytes / EXCESS_FRACTION => {
+                self.log.start_of_newest(bytes, bytes / EXCESS_FRACTION)
+            }
+            _ => Ok(start),
+        }
+    }
+}
+
+impl Partitions {
+    /// The brokers that need uploaded records evicted early. Another broker's reserve is assumed to
+    /// be the same share of its disk as this broker's.
+    pub fn brokers_under_pressure(&self) -> Vec<u32> {
+        let share = 2.0 * self.disk.reserve() as f64 / self.disk.room().total.max(1) as f64;
+        let disks = self.metadata.capacity.disks.load();
+        let peers = self.peers.borrow();
+        let others = disks.iter().filter(|(broker, disk)| {
+            let is_low = (disk.total.saturating_sub(disk.used) as f64) < share * disk.total as f64;
+            peers
+                .iter()
+                .any(|peer| peer.alive && peer.broker == **broker)
+                && (disk.is_full || is_low)
+        });
+        let own = self.disk.is_under_pressure().then(|| self.broker());
+        others.map(|(broker, _)| *broker).chain(own).collect()
+    }
+}

@@ -1,0 +1,270 @@
+//! Commands in the log of a partition. Persisted: tags are never reused.
+
+use bytes::Bytes;
+use drave_raft::{COMMAND_TAG_MIN, FormatError, codec};
+use drave_storage::Entry;
+
+use super::compaction::round::Order;
+use super::share::stored::ShareUpdate;
+use super::tiers::manifest::TierChange;
+
+/// Tag of [`Command::Append`].
+pub(crate) const APPEND_TAG: u8 = 16;
+const TRIM_PREFIX_TAG: u8 = 17;
+const BOUND_PRODUCERS_TAG: u8 = 18;
+const CLEAN_TAG: u8 = 19;
+const CONFIRM_ROUND_TAG: u8 = 20;
+const SHARE_TAG: u8 = 21;
+const WITHHOLD_TAG: u8 = 22;
+const CLEAN_PARTIALLY_TAG: u8 = 23;
+const BEGIN_IMPORT_TAG: u8 = 24;
+const IMPORT_TAG: u8 = 25;
+const END_IMPORT_TAG: u8 = 26;
+const TIERS_TAG: u8 = 27;
+
+/// Whether the payload of an entry consists of record batches.
+pub(crate) fn has_batches(entry: &Entry) -> bool {
+    is_batches(entry.tag, &entry.payload)
+}
+
+/// As [`has_batches`], for the tag and the payload of an entry.
+pub(crate) fn is_batches(tag: u8, payload: &[u8]) -> bool {
+    matches!(tag, APPEND_TAG | IMPORT_TAG) || (tag == END_IMPORT_TAG && !payload.is_empty())
+}
+
+const _: () = assert!(APPEND_TAG >= COMMAND_TAG_MIN);
+
+/// Version of all payloads except plain record batches.
+const VERSION: u8 = 1;
+
+/// A command of the partition's state machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Command {
+    /// Record batches of magic 2, one after the other, as received from the producers.
+    Append(Bytes),
+    /// Moves the log start offset up to `offset`.
+    TrimPrefix {
+        /// At most the high watermark.
+        offset: i64,
+    },
+    /// Sets the maximum number of idempotent producers whose state is kept.
+    BoundProducers { producers_max: u32 },
+    /// Begins a compaction round. Written from level 3 on; a partial round from level 8 on.
+    Clean(Order),
+    /// A majority of the replicas has finished a round. Written from level 3 on.
+    ConfirmRound {
+        round: u64,
+        /// Digest of the round's output.
+        digest: u64,
+    },
+    /// Stores the delivery state of records for share groups. Written from level 5 on.
+    Share(Vec<ShareUpdate>),
+    /// Holds the high watermark at an offset on every leader, or ends the hold. Written from level
+    /// 7 on.
+    Withhold { from: Option<i64> },
+    /// Makes an unused log start at `offset` and refuse producers. Written from level 9 on.
+    BeginImport { offset: i64 },
+    /// Record batches whose headers have their final offsets, and then the CRC of the batch that
+    /// precedes them, 0 if there is none. Written from level 9 on.
+    Import(Bytes),
+    /// Makes the log writable, with an abort marker for each open transaction. Written from level 9
+    /// on.
+    EndImport(Bytes),
+    /// Changes the manifest of remote storage. Written from level 10 on.
+    Tiers(Box<TierChange>),
+}
+
+impl Command {
+    /// The offset at which this command makes an unused local log start.
+    pub(crate) fn first_offset(&self) -> Option<i64> {
+        match self {
+            Command::BeginImport { offset } => Some(*offset),
+            Command::Tiers(change) => match &**change {
+                TierChange::Attach { nodes, .. } => nodes.last().map(|it| it.offsets.end),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+}
+
+/// Encodes a [`Command::Withhold`] without an offset.
+const NOTHING: i64 = -1;
+
+impl drave_raft::Command for Command {
+    fn encode(self) -> (u8, Bytes) {
+        let number = |number: i64| codec::encode(VERSION, &number.to_be_bytes());
+        match self {
+            Command::Append(batches) => (APPEND_TAG, batches),
+            Command::BeginImport { offset } => (BEGIN_IMPORT_TAG, number(offset)),
+            Command::Import(batches) => (IMPORT_TAG, batches),
+            Command::EndImport(markers) => (END_IMPORT_TAG, markers),
+            Command::TrimPrefix { offset } => (TRIM_PREFIX_TAG, number(offset)),
+            Command::BoundProducers { producers_max } => {
+                (BOUND_PRODUCERS_TAG, number(producers_max.into()))
+            }
+            Command::Clean(order) => match order.keys_end {
+                None => (CLEAN_TAG, codec::encode_fixed(VERSION, &order)),
+                Some(keys_end) => (
+                    CLEAN_PARTIALLY_TAG,
+                    codec::encode_fixed(VERSION, &(order, keys_end)),
+                ),
+            },
+            Command::ConfirmRound { round, digest } => (
+                CONFIRM_ROUND_TAG,
+                codec::encode_fixed(VERSION, &(round, digest)),
+            ),
+            Command::Tiers(change) => (TIERS_TAG, codec::encode(VERSION, &change)),
+            Command::Share(updates) => (SHARE_TAG, codec::encode(VERSION, &updates)),
+            Command::Withhold { from } => (WITHHOLD_TAG, number(from.unwrap_or(NOTHING))),
+        }
+    }
+
+    fn decode(tag: u8, payload: &Bytes) -> Result<Command, FormatError> {
+        let number = || codec::decode(VERSION, payload).map(i64::from_be_bytes);
+        Ok(match tag {
+            APPEND_TAG => Command::Append(payload.clone()),
+            BEGIN_IMPORT_TAG => Command::BeginImport { offset: number()? },
+            IMPORT_TAG => Command::Import(payload.clone()),
+            END_IMPORT_TAG => Command::EndImport(payload.clone()),
+            TRIM_PREFIX_TAG => Command::TrimPrefix { offset: number()? },
+            BOUND_PRODUCERS_TAG => Command::BoundProducers {
+                producers_max: (number()?.try_into()).map_err(|_| {
+                    FormatError::Malformed("the producer limit is not a u32".to_owned())
+                })?,
+            },
+            CLEAN_TAG => Command::Clean(codec::decode_fixed(VERSION, payload)?),
+            CLEAN_PARTIALLY_TAG => {
+                let (order, keys_end) = codec::decode_fixed(VERSION, payload)?;
+                Command::Clean(Order {
+                    keys_end: Some(keys_end),
+                    ..order
+                })
+            }
+            CONFIRM_ROUND_TAG => {
+                let (round, digest) = codec::decode_fixed(VERSION, payload)?;
+                Command::ConfirmRound { round, digest }
+            }
+            TIERS_TAG => Command::Tiers(codec::decode(VERSION, payload)?),
+            SHARE_TAG => Command::Share(codec::decode(VERSION, payload)?),
+            WITHHOLD_TAG => Command::Withhold {
+                from: Some(number()?).filter(|offset| *offset != NOTHING),
+            },
+            tag => return Err(FormatError::Tag(tag)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drave_raft::Command as _;
+
+    use super::*;
+    use crate::state::log::position::Position;
+    use crate::state::share::ranges::{Ranges, Span};
+    use crate::state::share::stored::{RecordState, ShareChange};
+
+    #[test]
+    fn tags_and_payloads_never_change() {
+        let spans = [
+            (5, 8, RecordState::Available { deliveries: 1 }),
+            (8, 9, RecordState::Settled),
+        ];
+        let mut records = Ranges::default();
+        for (start, end, state) in spans {
+            records.set(Span { start, end }, state);
+        }
+        let golden: [(Command, u8, &[u8]); 12] = [
+            (
+                Command::BeginImport { offset: 258 },
+                24,
+                &[1, 0, 0, 0, 0, 0, 0, 1, 2],
+            ),
+            (
+                Command::Import(Bytes::from_static(b"batches")),
+                25,
+                b"batches",
+            ),
+            (
+                Command::EndImport(Bytes::from_static(b"batches")),
+                26,
+                b"batches",
+            ),
+            (
+                Command::Clean(Order {
+                    round: 2,
+                    keys_end: Some(Position::default()),
+                    ..Order::default()
+                }),
+                23,
+                &[&[1, 0, 0, 0, 0, 0, 0, 0, 2][..], &[0; 48]].concat(),
+            ),
+            (
+                Command::Share(vec![ShareUpdate {
+                    group: "g".to_owned(),
+                    change: ShareChange::Store {
+                        revision: 2,
+                        records,
+                    },
+                }]),
+                21,
+                &[1, 1, 1, b'g', 1, 2, 2, 10, 16, 0, 1, 16, 18, 1],
+            ),
+            (
+                Command::Append(Bytes::from_static(b"batches")),
+                16,
+                b"batches",
+            ),
+            (
+                Command::TrimPrefix { offset: 258 },
+                17,
+                &[1, 0, 0, 0, 0, 0, 0, 1, 2],
+            ),
+            (
+                Command::BoundProducers { producers_max: 258 },
+                18,
+                &[1, 0, 0, 0, 0, 0, 0, 1, 2],
+            ),
+            (
+                Command::Clean(Order {
+                    round: 2,
+                    end: Position::default(),
+                    now_ms: 3,
+                    delete_horizon: 258,
+                    keys_end: None,
+                }),
+                19,
+                &[
+                    1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
+                    0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 1, 2,
+                ],
+            ),
+            (
+                Command::ConfirmRound {
+                    round: 2,
+                    digest: 258,
+                },
+                20,
+                &[1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 1, 2],
+            ),
+            (
+                Command::Withhold { from: Some(258) },
+                22,
+                &[1, 0, 0, 0, 0, 0, 0, 1, 2],
+            ),
+            (
+                Command::Withhold { from: None },
+                22,
+                &[1, 255, 255, 255, 255, 255, 255, 255, 255],
+            ),
+        ];
+        for (command, tag, bytes) in golden {
+            let encoded = command.clone().encode();
+            assert_eq!((encoded.0, &encoded.1[..]), (tag, bytes));
+            assert_eq!(Command::decode(tag, &encoded.1), Ok(command));
+            assert!(bytes == b"batches" || Command::decode(tag, &encoded.1.slice(..8)).is_err());
+        }
+        let batches = Bytes::new();
+        assert_eq!(Command::decode(99, &batches), Err(FormatError::Tag(99)));
+    }
+}

@@ -1,0 +1,154 @@
+//! The input of a compaction round.
+
+use bytes::Bytes;
+use drave_protocol::batches::Batch;
+use drave_raft::{FormatError, codec};
+use serde::{Deserialize, Serialize};
+
+use crate::state::list::List;
+use crate::state::log::position::Position;
+
+const VERSION: u8 = 1;
+/// In this version, a round is followed by its [`Order::keys_end`].
+const VERSION_PARTIAL: u8 = 2;
+
+/// A round as the leader orders it. Persisted in the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Order {
+    /// Rounds are numbered from 1.
+    pub round: u64,
+    /// The position after the round's last batch. Every transaction with records before it has
+    /// ended.
+    pub end: Position,
+    /// Tombstones and markers are removed if their delete horizon is not after this time.
+    pub now_ms: i64,
+    /// Delete horizon of tombstones and markers that have none yet.
+    pub delete_horizon: i64,
+    /// In a partial round, records up to here supersede older ones although the round ends earlier.
+    /// Every transaction with records before it has ended. Persisted after the rest, from level 8 on.
+    #[serde(skip)]
+    pub keys_end: Option<Position>,
+}
+
+/// The inputs, besides the batches, that determine which records are retained. Identical on all
+/// replicas, and stored until the replica has run the round.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Round {
+    pub order: Order,
+    /// Log start offset. Earlier batches are removed.
+    pub start_offset: i64,
+    /// Last offset of each batch that preserves the state of an idempotent producer, ascending.
+    #[serde(with = "List::<u32>")]
+    pub producer_offsets: Vec<i64>,
+}
+
+impl Round {
+    /// Offset after the last batch.
+    pub(crate) fn end_offset(&self) -> i64 {
+        self.order.end.base_offset.0
+    }
+
+    /// Whether a batch that ends at `end_offset` is retained even without records.
+    pub(crate) fn keeps_empty(&self, end_offset: i64) -> bool {
+        // The last batch marks the end of the round.
+        end_offset == self.end_offset()
+            || (self.producer_offsets.binary_search(&(end_offset - 1))).is_ok()
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        match self.order.keys_end {
+            None => codec::encode_fixed(VERSION, self),
+            Some(keys_end) => codec::encode_fixed(VERSION_PARTIAL, &(self, keys_end)),
+        }
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Round, FormatError> {
+        if codec::version_of(bytes)? != VERSION_PARTIAL {
+            return codec::decode_fixed(VERSION, bytes);
+        }
+        let (mut round, keys_end): (Round, Position) = codec::decode_fixed(VERSION_PARTIAL, bytes)?;
+        round.order.keys_end = Some(keys_end);
+        Ok(round)
+    }
+}
+
+/// Where a round reads a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// The prefix that the previous round wrote.
+    Compacted,
+    /// The dirty part of the Raft log.
+    Log {
+        /// Whether the batch's transaction was aborted.
+        aborted: bool,
+    },
+}
+
+/// An input batch of a round.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Uncleaned<'a> {
+    pub base_offset: i64,
+    /// Epoch of the leader that appended it.
+    pub leader_epoch: i32,
+    pub batch: Batch<'a>,
+    pub source: Source,
+}
+
+impl Uncleaned<'_> {
+    pub(crate) fn end_offset(&self) -> i64 {
+        self.base_offset + self.batch.offset_count()
+    }
+
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.source == Source::Log { aborted: true }
+    }
+
+    /// The time from which its tombstones or marker may be removed. Producers can't set it.
+    pub(crate) fn delete_horizon(&self) -> Option<i64> {
+        let horizon = self.batch.delete_horizon();
+        horizon.filter(|_| self.source == Source::Compacted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_of_a_round_never_changes() {
+        let round = Round {
+            order: Order {
+                round: 2,
+                end: Position::default(),
+                now_ms: 3,
+                delete_horizon: 4,
+                keys_end: None,
+            },
+            start_offset: 5,
+            producer_offsets: vec![6, 7],
+        };
+        let golden = concat!(
+            "01",
+            "0000000000000002",
+            "0000000000000000",
+            "0000000000000000",
+            "0000000000000003",
+            "0000000000000004",
+            "0000000000000005",
+            "00000002",
+            "0000000000000006",
+            "0000000000000007"
+        );
+        let bytes = round.encode();
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, golden);
+        assert_eq!(Round::decode(&bytes), Ok(round));
+        assert!(Round::decode(&bytes[..bytes.len() - 1]).is_err());
+
+        let mut partial = Round::decode(&bytes).expect("our own");
+        partial.order.keys_end = Some(Position::default());
+        let encoded = partial.encode();
+        assert_eq!(encoded, [&[2], &bytes[1..], &[0; 16]].concat());
+        assert_eq!(Round::decode(&encoded), Ok(partial));
+    }
+}

@@ -1,0 +1,69 @@
+//! [`Rounds`]: the state of compaction rounds in a partition's state machine.
+//!
+//! The leader starts a round with a command in the log. Every replica then compacts its own log in
+//! the background. When a majority has finished with the same digest, the leader confirms the
+//! round. The next round can't start before that. A majority therefore always has all records of a
+//! confirmed round, and the Raft entries that contained them can be purged.
+
+use serde::{Deserialize, Serialize};
+
+use super::round::Order;
+use crate::state::log::position::Position;
+
+/// Rounds of a partition. Persisted in its checkpoints.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rounds {
+    /// Number of the last round, 0 if there was none.
+    last: u64,
+    /// The end of the last round.
+    end: Position,
+    /// The digest of the last round, once a majority has finished it.
+    confirmed: Option<u64>,
+}
+
+impl Rounds {
+    /// Whether no round was ever ordered.
+    pub fn is_empty(&self) -> bool {
+        self.last == 0
+    }
+
+    /// Number of the last round, 0 if there was none.
+    pub fn last(&self) -> u64 {
+        self.last
+    }
+
+    /// The last round, if a majority has still to finish it.
+    pub fn unconfirmed(&self) -> Option<u64> {
+        (self.last > 0 && self.confirmed.is_none()).then_some(self.last)
+    }
+
+    /// Digest of a round, if it is the last one and confirmed.
+    pub(crate) fn digest(&self, round: u64) -> Option<u64> {
+        self.confirmed.filter(|_| round == self.last)
+    }
+
+    /// Begins the next round, unless the order is outdated or goes beyond `stable_offset`.
+    pub(crate) fn order(&mut self, order: &Order, stable_offset: i64) -> bool {
+        let follows = order.round == self.last + 1 && self.unconfirmed().is_none();
+        let end = order.end.base_offset;
+        let keys_end = order.keys_end.map_or(end, |it| it.base_offset);
+        if !follows || end <= self.end.base_offset || keys_end < end || keys_end.0 > stable_offset {
+            return false;
+        }
+        *self = Rounds {
+            last: order.round,
+            end: order.end,
+            confirmed: None,
+        };
+        true
+    }
+
+    /// Records that a majority has finished the last round. Returns `false` for any other round.
+    pub fn confirm(&mut self, round: u64, digest: u64) -> bool {
+        let is_open = self.unconfirmed() == Some(round);
+        if is_open {
+            self.confirmed = Some(digest);
+        }
+        is_open
+    }
+}

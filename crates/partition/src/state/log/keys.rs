@@ -1,0 +1,160 @@
+//! The persisted layout of a partition's index in the key-value pairs of its Raft group.
+//!
+//! The pairs hold index points by offset and by timestamp, dead batches by entry, aborted
+//! transactions by marker offset, compaction rounds by number, and the compacted prefixes.
+
+use bytes::Bytes;
+use drave_raft::{FormatError, codec};
+
+use super::dead::DeadBatches;
+use super::position::{Offset, Position, RaftIndex};
+use crate::state::transactions::Aborted;
+
+const VALUE_VERSION: u8 = 1;
+/// Prefix of the points by offset.
+pub(super) const BY_OFFSET: &[u8] = b"o";
+/// Prefix of the points by timestamp.
+pub(super) const BY_TIMESTAMP: &[u8] = b"t";
+/// Prefix of the dead batches.
+const DEAD: &[u8] = b"d";
+/// Prefix of the aborted transactions.
+const ABORTED: &[u8] = b"a";
+
+/// Prefix of the compaction rounds that the replica has not run yet.
+const ROUND: &[u8] = b"c";
+
+/// Key of the compacted prefix that the replica serves.
+pub(super) const PREFIX: &[u8] = b"p";
+/// Key of the offset before which the served prefix is trimmed.
+pub(super) const PREFIX_START: &[u8] = b"ps";
+/// Key of the next compacted prefix, which will replace the served one.
+pub(super) const NEXT_PREFIX: &[u8] = b"q";
+/// Key of the round and digest of the last next prefix that another replica was serving.
+pub(super) const CONFIRMED_PREFIX: &[u8] = b"qc";
+
+/// Key of the compacted prefix that is being copied from another replica.
+pub(super) const COPIED_PREFIX: &[u8] = b"r";
+
+/// Changes to the key-value pairs of the group.
+pub(crate) type Keys = Vec<(Bytes, Option<Bytes>)>;
+
+/// A position, with the timestamp that a search by timestamp needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Point {
+    pub position: Position,
+    /// Greatest timestamp of all records before it, -1 if there is none.
+    pub timestamp_before: i64,
+}
+
+impl Point {
+    /// Pairs of the point, by offset and by timestamp.
+    pub(super) fn keys(&self) -> [(Bytes, Option<Bytes>); 2] {
+        let Position { index, base_offset } = self.position;
+        let by_offset = codec::encode_fixed(VALUE_VERSION, &(index, self.timestamp_before));
+        let by_timestamp = codec::encode_fixed(VALUE_VERSION, &index);
+        [
+            (offset_key(base_offset), Some(by_offset)),
+            (
+                timestamp_key(self.timestamp_before, base_offset),
+                Some(by_timestamp),
+            ),
+        ]
+    }
+
+    /// Decodes a point from its pair under [`offset_key`].
+    pub(super) fn of_pair(key: &[u8], value: &[u8]) -> Result<Point, FormatError> {
+        let [base_offset] = numbers(key, BY_OFFSET)?;
+        let (index, timestamp_before) = codec::decode_fixed(VALUE_VERSION, value)?;
+        Ok(Point {
+            position: Position {
+                index,
+                base_offset: Offset(unsorted(base_offset)),
+            },
+            timestamp_before,
+        })
+    }
+}
+
+/// Encodes a number so that bytes sort like numbers.
+fn sorted(number: i64) -> [u8; 8] {
+    ((number as u64) ^ (1 << 63)).to_be_bytes()
+}
+
+/// Inverse of [`sorted`].
+fn unsorted(bytes: [u8; 8]) -> i64 {
+    (u64::from_be_bytes(bytes) ^ (1 << 63)) as i64
+}
+
+pub(super) fn offset_key(base_offset: Offset) -> Bytes {
+    [BY_OFFSET, &sorted(base_offset.0)].concat().into()
+}
+
+pub(super) fn timestamp_key(timestamp_before: i64, base_offset: Offset) -> Bytes {
+    let (timestamp, offset) = (sorted(timestamp_before), sorted(base_offset.0));
+    [BY_TIMESTAMP, &timestamp, &offset].concat().into()
+}
+
+pub(super) fn dead_key(index: RaftIndex) -> Bytes {
+    [DEAD, &index.0.to_be_bytes()].concat().into()
+}
+
+pub(super) fn aborted_key(marker_offset: i64) -> Bytes {
+    [ABORTED, &sorted(marker_offset)].concat().into()
+}
+
+pub(crate) fn round_key(round: u64) -> Bytes {
+    [ROUND, &round.to_be_bytes()].concat().into()
+}
+
+/// Pair of an aborted transaction.
+pub(super) fn aborted_pair(aborted: &Aborted) -> (Bytes, Option<Bytes>) {
+    let Aborted {
+        producer_id,
+        first_offset,
+        marker_offset,
+        last_stable_offset,
+    } = aborted;
+    let value = (producer_id, first_offset, last_stable_offset);
+    let value = codec::encode_fixed(VALUE_VERSION, &value);
+    (aborted_key(*marker_offset), Some(value))
+}
+
+/// Decodes the 8-byte numbers that follow `prefix` in a key.
+fn numbers<const N: usize>(key: &[u8], prefix: &[u8]) -> Result<[[u8; 8]; N], FormatError> {
+    let numbers = key.strip_prefix(prefix).map(|numbers| numbers.as_chunks());
+    let numbers = numbers.filter(|(_, rest)| rest.is_empty());
+    let numbers = numbers.and_then(|(numbers, _)| numbers.try_into().ok());
+    numbers.ok_or_else(|| FormatError::Malformed("a key of a partition's index".to_owned()))
+}
+
+/// Decodes a position from its pair under [`timestamp_key`].
+pub(super) fn position_by_timestamp(key: &[u8], value: &[u8]) -> Result<Position, FormatError> {
+    let [_, base_offset] = numbers(key, BY_TIMESTAMP)?;
+    Ok(Position {
+        index: codec::decode_fixed(VALUE_VERSION, value)?,
+        base_offset: Offset(unsorted(base_offset)),
+    })
+}
+
+/// Decodes dead batches from their pair under [`dead_key`].
+pub(super) fn dead_of_pair(
+    key: &[u8],
+    value: &[u8],
+) -> Result<(RaftIndex, DeadBatches), FormatError> {
+    let [index] = numbers(key, DEAD)?;
+    let dead = DeadBatches::decode(value)?;
+    Ok((RaftIndex(u64::from_be_bytes(index)), dead))
+}
+
+/// Inverse of [`aborted_pair`].
+pub(super) fn aborted_of_pair(key: &[u8], value: &[u8]) -> Result<Aborted, FormatError> {
+    let [marker_offset] = numbers(key, ABORTED)?;
+    let (producer_id, first_offset, last_stable_offset) =
+        codec::decode_fixed(VALUE_VERSION, value)?;
+    Ok(Aborted {
+        producer_id,
+        first_offset,
+        marker_offset: unsorted(marker_offset),
+        last_stable_offset,
+    })
+}

@@ -1,0 +1,137 @@
+//! The log of a partition: record batches in offset order.
+//!
+//! The layers above read, search and delete records by offset. Only this module knows that records
+//! are stored in Raft log entries, whose indexes differ from offsets.
+//!
+//! [`scan`] reads compacted batches from the [`prefix`] and all other batches from the Raft log,
+//! whose newest entries are in memory. The log begins at the *local* log start offset: see
+//! [`crate::state::tiers`] for earlier records.
+
+mod aborted;
+pub(crate) mod batch;
+mod collector;
+mod cursors;
+mod dead;
+mod epochs;
+pub(crate) mod expiry;
+pub mod export;
+mod in_place;
+mod index;
+pub(crate) mod keys;
+mod locate;
+pub(crate) mod position;
+pub(crate) mod prefix;
+mod prefix_store;
+pub(crate) mod prefix_writer;
+pub(crate) mod raft_log;
+pub mod read;
+mod records;
+pub mod retained;
+pub(crate) mod salvage;
+pub(crate) mod scan;
+pub(crate) mod state;
+pub mod stored;
+pub mod times;
+mod uncompacted;
+
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use drave_raft::{FormatError, Replica};
+use drave_storage::{SharedLog, StorageError};
+
+use super::view::PartitionView;
+use position::Position;
+use prefix::Prefix;
+use raft_log::RaftLog;
+
+/// The log of one replica of a partition.
+pub struct PartitionLog<R = Replica> {
+    view: Arc<PartitionView>,
+    raft: R,
+    /// The index has no points before this offset.
+    index_start: AtomicI64,
+    /// The stored dead batches of entries before this index may be deleted.
+    dead_start: AtomicU64,
+    /// Position of the first retained entry, once it is known. Earlier entries may be purged.
+    first: ArcSwapOption<Position>,
+    /// A reader keeps the prefix that it started with. A replaced prefix is deleted after its last
+    /// reader.
+    prefix: ArcSwap<Prefix>,
+    /// The prefix may lack batches before this offset, which a committed deletion has passed.
+    prefix_start: AtomicI64,
+    searches: expiry::Searches,
+    cursors: cursors::Cursors,
+}
+
+impl<R: RaftLog> PartitionLog<R> {
+    /// The log in the store, for its runs.
+    pub fn store(&self) -> &SharedLog {
+        self.raft.store()
+    }
+}
+
+impl<R> PartitionLog<R> {
+    /// Creates a log that reads the entries of `raft` up to the committed end in `view`.
+    pub(crate) fn new(view: Arc<PartitionView>, raft: R) -> PartitionLog<R> {
+        PartitionLog {
+            view,
+            raft,
+            index_start: AtomicI64::new(0),
+            dead_start: AtomicU64::new(0),
+            first: ArcSwapOption::empty(),
+            prefix: ArcSwap::default(),
+            prefix_start: AtomicI64::new(0),
+            searches: expiry::Searches::default(),
+            cursors: cursors::Cursors::default(),
+        }
+    }
+
+    /// The compacted prefix, which is empty if the log was never compacted.
+    pub fn prefix(&self) -> Arc<Prefix> {
+        self.prefix.load_full()
+    }
+}
+
+/// Why reading a partition's log failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    /// A read from memory needs records that are on disk.
+    #[error("the records are not in memory")]
+    NotInMemory,
+    /// The store returned an error.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// An index record can't be decoded.
+    #[error("the partition's index is corrupt: {0}")]
+    Index(#[from] FormatError),
+    /// The offset is before the log start offset or after the high watermark.
+    #[error("offset {offset} is not within {start}..={end}")]
+    OutOfRange {
+        /// The requested offset.
+        offset: i64,
+        /// Log start offset.
+        start: i64,
+        /// High watermark.
+        end: i64,
+    },
+    /// Committed records are neither in the Raft log nor in the compacted prefix of this replica.
+    #[error("this replica does not have the records at Raft index {index}")]
+    Missing {
+        /// Raft index of the missing records.
+        index: u64,
+    },
+    /// The disk space for a new compacted prefix can't be reserved.
+    #[error("compaction needs {bytes} bytes of free disk space")]
+    NoRoom {
+        /// Disk space that is needed.
+        bytes: u64,
+    },
+    /// The broker is stopping.
+    #[error("the broker is stopping")]
+    Stopping,
+}

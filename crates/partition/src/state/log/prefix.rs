@@ -1,0 +1,214 @@
+//! The compacted prefix of a log: the output of a compaction round, stored as a run in the store.
+//!
+//! A replica reads the records before [`Prefix::end`] from the prefix, and later records from the
+//! Raft log. The batch headers in a prefix contain their final offsets and leader epochs. There can
+//! be offset gaps between the batches.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use drave_base::limits::LOG_READ_BYTES_MIN;
+use drave_protocol::batches::Batches;
+use drave_raft::{FormatError, codec};
+use serde::{Deserialize, Serialize};
+
+use super::batch::LogBatch;
+use super::position::{Offset, Position};
+use super::raft_log::RaftLog;
+use super::{PartitionLog, ReadError};
+use crate::state::list::List;
+
+const VERSION: u8 = 1;
+
+/// A compacted prefix on this replica. Persisted. The default describes a never compacted log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Prefix {
+    /// The round that wrote the prefix, which is also its run number; 0 if there is none.
+    pub round: u64,
+    /// The position in the Raft log that follows the prefix.
+    pub end: Position,
+    /// Digest of its records.
+    pub digest: u64,
+    /// When the round was ordered, in ms since 1970.
+    pub ordered_at: i64,
+    /// Bytes of its batches, trimmed ones included; see [`Prefix::retained_bytes`].
+    pub bytes: u64,
+    /// Greatest timestamp of its records, -1 if they have none.
+    pub timestamp_max: i64,
+    /// Sparse index points, ascending.
+    #[serde(with = "List::<u32>")]
+    pub points: Vec<PrefixPoint>,
+}
+
+/// An index point: a batch of a prefix, with a summary of the batches before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrefixPoint {
+    pub base_offset: Offset,
+    /// Bytes of the batches before it.
+    pub bytes_before: u64,
+    /// Greatest timestamp before it, -1 if there is none.
+    pub timestamp_before: i64,
+}
+
+impl Prefix {
+    pub fn encode(&self) -> Bytes {
+        codec::encode_fixed(VERSION, self)
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Prefix, FormatError> {
+        codec::decode_fixed(VERSION, bytes)
+    }
+
+    /// Whether `offset` is in the prefix's range. Compaction may have removed its record.
+    pub(super) fn covers(&self, offset: Offset) -> bool {
+        offset < self.end.base_offset
+    }
+
+    /// Returns an offset before which all timestamps are less than `timestamp`.
+    pub(super) fn offset_by_time(&self, timestamp: i64) -> Offset {
+        let after = (self.points).partition_point(|point| point.timestamp_before < timestamp);
+        self.offset_of_point(after)
+    }
+
+    /// Returns an offset from which on the prefix has at least `bytes`, or its start.
+    pub(super) fn offset_by_bytes(&self, bytes: u64) -> Offset {
+        let is_enough = |point: &PrefixPoint| self.bytes - point.bytes_before >= bytes;
+        self.offset_of_point(self.points.partition_point(is_enough))
+    }
+
+    /// Offset of the last of the first `count` points.
+    fn offset_of_point(&self, count: usize) -> Offset {
+        let point = count.checked_sub(1).map(|place| self.points[place]);
+        point.map_or(Offset(0), |point| point.base_offset)
+    }
+
+    /// Position of the first batch that a trim to `start_offset` keeps; `u64::MAX` if it keeps
+    /// none. A trim ends at a point, so that the size of the remainder is known.
+    pub(super) fn first_retained(&self, start_offset: i64) -> u64 {
+        let start = Offset(start_offset);
+        if !self.covers(start) {
+            return u64::MAX;
+        }
+        let passed = (self.points).partition_point(|point| point.base_offset <= start);
+        self.offset_of_point(passed).0 as u64
+    }
+
+    /// Bytes of the batches that a trim to `start_offset` keeps.
+    pub(crate) fn retained_bytes(&self, start_offset: i64) -> u64 {
+        if self.covers(Offset(start_offset)) {
+            self.bytes_from(Offset(start_offset))
+        } else {
+            0
+        }
+    }
+
+    /// Bytes of the batches from `offset` on, overestimated by at most the distance between two
+    /// points.
+    pub(super) fn bytes_from(&self, offset: Offset) -> u64 {
+        let after = (self.points).partition_point(|point| point.base_offset <= offset);
+        let point = after.checked_sub(1).map(|place| self.points[place]);
+        self.bytes - point.map_or(0, |point| point.bytes_before)
+    }
+}
+
+impl<R: RaftLog> PartitionLog<R> {
+    /// Bytes of the prefix that the log start offset has not passed.
+    pub(crate) fn prefix_bytes(&self) -> u64 {
+        let start_offset = self.view.local_start_offset();
+        self.prefix.load().retained_bytes(start_offset)
+    }
+
+    /// Visits the batches of a prefix, starting with the one that contains `offset`, until the
+    /// visitor breaks. `bytes` is the expected size of the scan. Blocks.
+    pub(crate) fn scan_prefix(
+        &self,
+        prefix: &Prefix,
+        offset: Offset,
+        bytes: usize,
+        mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, ReadError> {
+        let (store, run) = (self.raft.store(), prefix.round);
+        let mut next = store.run_position(run, offset.0 as u64)?.unwrap_or(0);
+        let mut bytes_left = bytes;
+        loop {
+            let records = store.read_run(run, next, bytes_left.max(LOG_READ_BYTES_MIN))?;
+            let Some(last) = records.last() else {
+                return Ok(ControlFlow::Continue(()));
+            };
+            next = last.position + 1;
+            for record in &records {
+                let Some(batch) = Batches::of(&record.bytes).next() else {
+                    return Err(FormatError::Malformed("a compacted batch".to_owned()).into());
+                };
+                let visited = LogBatch {
+                    base_offset: Offset(record.position as i64),
+                    leader_epoch: batch.leader_epoch(),
+                    batch,
+                    payload: &record.bytes,
+                    next_read: None,
+                };
+                if visited.end_offset() > offset && visitor(visited).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+                bytes_left = bytes_left.saturating_sub(record.bytes.len());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn prefix() -> Prefix {
+        let point = |base_offset, bytes_before, timestamp_before| PrefixPoint {
+            base_offset: Offset(base_offset),
+            bytes_before,
+            timestamp_before,
+        };
+        Prefix {
+            round: 3,
+            end: Position::default(),
+            digest: 7,
+            ordered_at: 8,
+            bytes: 100,
+            timestamp_max: 9,
+            points: vec![point(5, 0, -1), point(20, 40, 6), point(31, 80, 8)],
+        }
+    }
+
+    #[test]
+    fn the_encoding_of_a_prefix_never_changes() {
+        let mut prefix = prefix();
+        prefix.points.truncate(1);
+        let golden = concat!(
+            "01",
+            "0000000000000003",
+            "0000000000000000",
+            "0000000000000000",
+            "0000000000000007",
+            "0000000000000008",
+            "0000000000000064",
+            "0000000000000009",
+            "00000001",
+            "0000000000000005",
+            "0000000000000000",
+            "ffffffffffffffff"
+        );
+        let bytes = prefix.encode();
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, golden);
+        assert_eq!(Prefix::decode(&bytes), Ok(prefix));
+    }
+
+    #[test]
+    fn searches_begin_at_the_last_point_before_their_target() {
+        let prefix = prefix();
+        let by_time = [0, 6, 7, 8, 9].map(|time| prefix.offset_by_time(time).0);
+        assert_eq!(by_time, [5, 5, 20, 20, 31]);
+        let by_bytes = [1, 20, 21, 60, 61, 100, 101].map(|bytes| prefix.offset_by_bytes(bytes).0);
+        assert_eq!(by_bytes, [31, 31, 20, 20, 5, 5, 0]);
+        let bytes = [0, 19, 20, 99].map(|offset| prefix.bytes_from(Offset(offset)));
+        assert_eq!(bytes, [100, 100, 60, 20]);
+    }
+}

@@ -1,0 +1,49 @@
+//! The request and the result of a read.
+
+use bytes::Bytes;
+use drave_base::scaled;
+use drave_protocol::fetch::AbortedTransaction;
+
+use crate::state::isolation::Isolation;
+
+/// See [`ReadRange::is_large`].
+const LARGE_BYTES_MIN: usize = scaled!(512 << 10, 16 << 10);
+
+/// The records to read.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadRange {
+    /// Begin with the batch that has this offset.
+    pub offset: i64,
+    /// Maximum total size of the returned batches.
+    pub bytes_max: usize,
+    /// Return the first batch even if it exceeds `bytes_max`.
+    pub at_least_one: bool,
+    /// Whether to stop at the last stable offset or at the high watermark.
+    pub isolation: Isolation,
+}
+
+impl ReadRange {
+    /// A large read ends with a read from disk that has filled half of it. Filling the rest would
+    /// load and verify a pack or a large entry that the next fetch needs again.
+    pub fn is_large(&self) -> bool {
+        self.bytes_max >= LARGE_BYTES_MIN
+    }
+}
+
+/// Whole batches, ready for the wire.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Records {
+    /// The encoded batches, in offset order.
+    pub chunks: Vec<Bytes>,
+    /// Total bytes of the chunks.
+    pub bytes: usize,
+    /// The offset after the last batch, for records from the local log.
+    pub next_offset: Option<i64>,
+    /// The rest of `bytes_max`, if the read has ended early although more records are available.
+    pub deferred_bytes: usize,
+    /// Whether the read has ended at a corrupt entry, and so has started its repair.
+    pub ends_at_corruption: bool,
+    /// The aborted transactions that a `read_committed` consumer filters out; empty for other
+    /// readers.
+    pub aborted: Vec<AbortedTransaction>,
+}

@@ -1,0 +1,179 @@
+//! Searches records by timestamp.
+
+use std::ops::ControlFlow;
+
+use drave_protocol::record_times;
+
+use super::batch::LogBatch;
+use super::keys;
+use super::position::{Offset, Position};
+use super::prefix::Prefix;
+use super::raft_log::RaftLog;
+use super::scan::Reach;
+use super::{PartitionLog, ReadError};
+use crate::state::isolation::Isolation;
+
+/// Bytes that a search reads at once.
+const READ_BYTES: usize = 256 * 1024;
+
+/// A record with its timestamp, as Kafka's `TimestampAndOffset`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimestampAndOffset {
+    /// Offset of the record.
+    pub offset: i64,
+    /// Timestamp of the record, in ms since 1970.
+    pub timestamp: i64,
+    /// Epoch of the leader that appended it.
+    pub leader_epoch: i32,
+}
+
+impl<R: RaftLog> PartitionLog<R> {
+    /// Returns the first record with a timestamp of at least `timestamp`. Blocks.
+    pub fn find_by_timestamp(
+        &self,
+        timestamp: i64,
+    ) -> Result<Option<TimestampAndOffset>, ReadError> {
+        let end = {
+            let log = &self.view.read().log;
+            if log.latest().timestamp < timestamp {
+                return Ok(None);
+            }
+            log.applied_end()
+        };
+        let start_offset = Offset(self.view.local_start_offset());
+        let mut found = None;
+        let mut visitor = |batch: LogBatch<'_>| {
+            if batch.batch.timestamp_max() >= timestamp && batch.end_offset() > start_offset {
+                found = record_in(&batch, timestamp, start_offset);
+            }
+            match found {
+                Some(_) => ControlFlow::Break(()),
+                None => ControlFlow::Continue(()),
+            }
+        };
+        let prefix = self.prefix();
+        if prefix.covers(start_offset) && prefix.timestamp_max >= timestamp {
+            let from = start_offset.max(prefix.offset_by_time(timestamp));
+            if (self.scan_prefix(&prefix, from, READ_BYTES, &mut visitor)?).is_break() {
+                return Ok(found);
+            }
+        }
+        let from = self.position_by_time(&prefix, timestamp)?;
+        self.scan(from, end, Reach::Disk, READ_BYTES, visitor)?;
+        Ok(found)
+    }
+
+    /// Returns the first record with the greatest timestamp. Blocks.
+    pub fn latest(&self) -> Result<Option<TimestampAndOffset>, ReadError> {
+        let (latest, end) = {
+            let log = &self.view.read().log;
+            (log.latest(), log.applied_end())
+        };
+        if latest.timestamp < 0 {
+            return Ok(None);
+        }
+        let is_deleted = latest.base_offset.0 < self.view.local_start_offset();
+        if is_deleted || self.prefix.load().covers(latest.base_offset) {
+            return self.latest_left();
+        }
+        let mut found = None;
+        self.scan(latest.position, end, Reach::Disk, READ_BYTES, |batch| {
+            if batch.base_offset < latest.base_offset {
+                return ControlFlow::Continue(());
+            }
+            found = record_in(&batch, latest.timestamp, batch.base_offset);
+            ControlFlow::Break(())
+        })?;
+        Ok(found)
+    }
+
+    /// As [`PartitionLog::latest`], when the record with the greatest timestamp was deleted or may
+    /// have been compacted. Reads the whole log after the prefix, which is short unless timestamps
+    /// decrease. Blocks.
+    fn latest_left(&self) -> Result<Option<TimestampAndOffset>, ReadError> {
+        let prefix = self.prefix();
+        let start_offset = Offset(self.view.local_start_offset());
+        let is_whole = prefix.covers(start_offset) && start_offset <= prefix.offset_by_time(0);
+        let mut timestamp_max = if is_whole { prefix.timestamp_max } else { -1 };
+        let mut visitor = |batch: LogBatch<'_>| {
+            if batch.end_offset() > start_offset && batch.batch.record_count() > 0 {
+                let retained =
+                    record_times::max_from(batch.batch.bytes, start_offset - batch.base_offset);
+                timestamp_max = timestamp_max.max(retained);
+            }
+            ControlFlow::Continue(())
+        };
+        if prefix.covers(start_offset) && !is_whole {
+            (self.scan_prefix(&prefix, start_offset, READ_BYTES, &mut visitor)).map(drop)?;
+        }
+        let end = self.view.read().log.applied_end();
+        let from = self.position_after(&prefix, start_offset)?;
+        self.scan(from, end, Reach::Disk, READ_BYTES, visitor)?;
+        match timestamp_max {
+            ..0 => Ok(None),
+            _ => self.find_by_timestamp(timestamp_max),
+        }
+    }
+
+    /// Returns the first timestamp of the batch with `offset`, or of the next one, in ms; `None` if there is no such
+    /// batch. Reads from disk only if `blocks`.
+    pub(crate) fn timestamp_at(&self, offset: i64, blocks: bool) -> Result<Option<i64>, ReadError> {
+        let reach = if blocks { Reach::Disk } else { Reach::Memory };
+        let mut time = None;
+        let all = Isolation::ReadUncommitted;
+        let prefix = self.prefix();
+        self.scan_from(&prefix, Offset(offset), all, reach, 0, |batch| {
+            let batch = batch.batch;
+            time = Some(match batch.delete_horizon() {
+                // The delete horizon has replaced the batch's first timestamp.
+                Some(_) => batch.timestamp_max(),
+                None => batch.timestamp_first(),
+            });
+            ControlFlow::Break(())
+        })?;
+        Ok(time)
+    }
+
+    /// Returns a position after `prefix`: all timestamps between the two are less than `timestamp`.
+    /// Blocks.
+    pub(super) fn position_by_time(
+        &self,
+        prefix: &Prefix,
+        timestamp: i64,
+    ) -> Result<Position, ReadError> {
+        let known = self.view.read().log.position_by_time(timestamp);
+        let position = match known {
+            Some(position) => position,
+            None => self.stored_position_by_time(timestamp)?,
+        };
+        let start_offset = Offset(self.view.local_start_offset());
+        if position.base_offset <= start_offset {
+            return self.position_after(prefix, start_offset);
+        }
+        Ok(position.max(prefix.end))
+    }
+
+    /// As [`PartitionLog::position_by_time`], from the store. Blocks.
+    fn stored_position_by_time(&self, timestamp: i64) -> Result<Position, ReadError> {
+        let key = keys::timestamp_key(timestamp.saturating_sub(1), Offset(i64::MAX));
+        match self.raft.key_at_or_before(keys::BY_TIMESTAMP, &key)? {
+            Some((key, value)) => Ok(keys::position_by_timestamp(&key, &value)?),
+            None => Ok(Position::default()),
+        }
+    }
+}
+
+/// Returns the first record of a batch with at least this offset and timestamp.
+fn record_in(
+    batch: &LogBatch<'_>,
+    timestamp: i64,
+    offset_min: Offset,
+) -> Option<TimestampAndOffset> {
+    let delta_min = offset_min - batch.base_offset;
+    let (delta, timestamp) = record_times::first_at(batch.batch.bytes, timestamp, delta_min)?;
+    Some(TimestampAndOffset {
+        offset: batch.base_offset.0 + delta,
+        timestamp,
+        leader_epoch: batch.leader_epoch,
+    })
+}

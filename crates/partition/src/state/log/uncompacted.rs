@@ -1,0 +1,102 @@
+//! Queries on the part of a log after its compacted prefix, for scheduling compaction.
+
+use std::ops::ControlFlow;
+
+use drave_base::limits::{CLEANER_READ_BYTES, LOG_READ_BYTES_MIN};
+use drave_storage::{Entry, StorageError};
+
+use super::position::{Offset, Position, RaftIndex};
+use super::raft_log::RaftLog;
+use super::scan::Reach;
+use super::{PartitionLog, ReadError};
+use crate::state::command::has_batches;
+
+impl<R: RaftLog> PartitionLog<R> {
+    /// Returns the offset after the compacted prefix, if the log was ever compacted.
+    pub fn compacted_offset(&self) -> Option<i64> {
+        let prefix = self.prefix.load();
+        (prefix.round > 0).then_some(prefix.end.base_offset.0)
+    }
+
+    /// Returns the start of the dirty part of the log. May block.
+    pub(crate) fn uncompacted_start(&self) -> Result<Position, ReadError> {
+        self.position(Offset(self.view.local_start_offset()))
+    }
+
+    /// Returns the last position that is preceded only by records before `limit`. May block.
+    pub(crate) fn end_before(&self, limit: i64) -> Result<Position, ReadError> {
+        self.entry_at(Offset(limit))
+    }
+
+    /// Returns the leader's append time of the first batch at or after a position. Blocks.
+    pub(crate) fn appended_at(&self, from: Position) -> Result<Option<i64>, ReadError> {
+        let end = self.view.read().log.applied_end();
+        let read = |next| self.raft.entries(next, end, LOG_READ_BYTES_MIN);
+        match first_append(from.index, read)? {
+            None if from.index < self.raft.first_index() => Err(ReadError::Missing {
+                index: from.index.0,
+            }),
+            first => Ok(first.map(|entry| entry.stamp)),
+        }
+    }
+
+    /// Counts the records between two positions, and returns the count with the offset after them.
+    /// Stops after the entry with which the count reaches `records_max`. Blocks.
+    pub(crate) fn count_records(
+        &self,
+        from: Position,
+        to: Position,
+        records_max: usize,
+    ) -> Result<(usize, i64), ReadError> {
+        let (mut count, mut end, mut last) = (0, from.base_offset, None);
+        self.scan_entries(
+            from,
+            to.index,
+            Reach::Disk,
+            CLEANER_READ_BYTES,
+            |entry, logged| {
+                if last.replace(entry.index) != Some(entry.index) && count >= records_max.max(1) {
+                    return ControlFlow::Break(());
+                }
+                count += logged.batch.record_count().max(0) as usize;
+                end = logged.end_offset();
+                ControlFlow::Continue(())
+            },
+        )?;
+        Ok((count, end.0))
+    }
+
+    /// Whether the Raft log from this position on can have far fewer records than offsets.
+    pub(crate) fn may_have_gaps(&self, from: Position) -> bool {
+        let shared = self.view.read();
+        (shared.import.as_ref()).is_some_and(|import| from.base_offset.0 < import.sparse_end)
+    }
+
+    /// Bytes of the Raft log between two positions. Blocks.
+    pub(crate) fn bytes_between(&self, from: Position, to: Position) -> Result<u64, ReadError> {
+        let (all, rest) = (
+            self.raft.bytes_from(from.index)?,
+            self.raft.bytes_from(to.index)?,
+        );
+        Ok(all.saturating_sub(rest))
+    }
+}
+
+/// Returns the first entry with records at or after `next`, using a function that reads entries
+/// from a given index.
+pub(super) fn first_append(
+    mut next: RaftIndex,
+    read: impl Fn(RaftIndex) -> Result<Vec<Entry>, StorageError>,
+) -> Result<Option<Entry>, StorageError> {
+    loop {
+        let entries = read(next)?;
+        let Some(last) = entries.last() else {
+            return Ok(None);
+        };
+        next = RaftIndex(last.index).next();
+        let found = entries.into_iter().find(has_batches);
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! The replicated delivery state of [share groups](crate::replica::share).
+
+pub mod ranges;
+pub mod stored;
