@@ -58,7 +58,7 @@ fn uses(root: &Path, sources: &[(PathBuf, String)]) -> Uses {
 }
 
 /// The path of a file's module; none for tests and the crate's own roots.
-fn module(file: &Path) -> Option<String> {
+pub(crate) fn module(file: &Path) -> Option<String> {
     let path = file.with_extension("");
     let names: Vec<&str> = path.iter().filter_map(|name| name.to_str()).collect();
     let is_test = |name: &&str| name.ends_with("tests");
@@ -82,7 +82,7 @@ fn owner(path: &[String], modules: &BTreeMap<String, &str>) -> Option<String> {
 }
 
 /// All crate-internal paths in a module's code, relative to the crate root.
-fn paths(module: &str, text: &str) -> Vec<Vec<String>> {
+pub(crate) fn paths(module: &str, text: &str) -> Vec<Vec<String>> {
     let text = text.split("#[cfg(test)]\nmod tests").next().unwrap_or(text);
     let code: String = text
         .lines()

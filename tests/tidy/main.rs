@@ -155,6 +155,33 @@ fn modules_have_no_dependency_cycles() {
     }
 }
 
+/// The crate root exports modules of all layers, so an import through the root also fails.
+#[test]
+fn partition_modules_import_only_from_their_own_and_lower_layers() {
+    let layers = ["state", "replica", "requests", "background", "manager"];
+    let layer = |name: &str| layers.iter().position(|layer| *layer == name);
+    let folder = "crates/partition/src";
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+    for (file, text) in sources(folder) {
+        let file = file.strip_prefix(&root).expect("a file of the crate");
+        let Some(module) = circles::module(file) else {
+            continue;
+        };
+        let own = module.split("::").next().and_then(layer);
+        let own = own.unwrap_or_else(|| panic!("{module} is in none of {layers:?}"));
+        // `paths` would stop at this declaration, which precedes the imports.
+        let text = text.replace("mod tests;", "");
+        for path in circles::paths(&module, &text) {
+            assert!(
+                layer(&path[0]).is_some_and(|used| used <= own),
+                "{module} uses {}, but may only use {:?}",
+                path.join("::"),
+                &layers[..=own]
+            );
+        }
+    }
+}
+
 #[test]
 fn state_machines_use_no_clock_and_no_randomness() {
     let machine = |path: &Path| path.ends_with("machine.rs");
