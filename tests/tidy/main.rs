@@ -358,7 +358,7 @@ fn alerts_and_the_dashboard_query_only_existing_metrics() {
 #[test]
 fn every_setting_is_read_by_some_code() {
     let code: String = (BROKER.into_iter().flat_map(sources))
-        .filter(|(path, _)| !path.ends_with("crates/config/src/lib.rs"))
+        .filter(|(path, _)| !path.ends_with("crates/config/src/table.rs"))
         .map(|(_, text)| text)
         .collect();
     // In the remote storage code, the configuration with its dynamic values is named `settings`.

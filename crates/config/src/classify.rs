@@ -3,8 +3,9 @@
 use drave_base::spelling;
 
 use super::kafka_settings::{self, Class, Match, TIERING_PLUGIN, USERS_REMEDY};
+use super::listeners::OfListeners;
 use super::sources::{Entry, Source};
-use super::{OfListeners, RACK_AWARE_SELECTOR, SETTINGS, Setting, TopicDefaults, canonical, find};
+use super::{RACK_AWARE_SELECTOR, SETTINGS, Setting, TopicDefaults, canonical, find};
 use crate::dynamic::{Support, TOPIC_CONFIGS};
 
 /// The classification of an entry.

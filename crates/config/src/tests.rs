@@ -1,9 +1,12 @@
 //! Tests of loading settings from files, environment variables and flags.
 
+use std::path::PathBuf;
+
 use clap::{Args, FromArgMatches};
 
 use super::container::Container;
 use super::report::Report;
+use super::table::loopback;
 use super::*;
 
 /// A broker's environment, with a temporary directory as the root of its container.

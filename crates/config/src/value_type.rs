@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::listeners::{Addresses, Names, Protocols};
+use super::protocol::SecurityProtocol;
 use super::{
     AuditFailurePolicy, AuthorizerMode, ClientAuth, ConsoleChanges, HostPort, MigrationPolicy,
-    OnDamage, Peers, SecurityProtocol,
+    OnDamage, Peers,
 };
 
 /// Kafka's config types, with their numbers in the protocol.
