@@ -33,14 +33,14 @@ use crate::copied_directory;
 
 type Opened = (Arc<DataDirectory>, SharedStore);
 
-/// Opens the data directory, or replaces it by a new one if `on.damage` allows it and the other
+/// Opens the data directory, or replaces it by a new one if `on.corruption` allows it and the other
 /// brokers have all data.
 pub(crate) async fn open(
     config: &Arc<Config>,
     open_files_max: usize,
     security: Option<Arc<dyn Security>>,
 ) -> anyhow::Result<Opened> {
-    if config.on_damage == OnDamage::Stop {
+    if config.on_corruption == OnDamage::Stop {
         let stop = EngineOptions::default().on_damage;
         return open_store(config.clone(), open_files_max, stop).await;
     }

@@ -63,7 +63,7 @@ struct Running {
 /// Runs a broker until `shutdown` resolves, then stops it cleanly.
 pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> anyhow::Result<()> {
     let data = config.data.display().to_string();
-    let (id, on_damage) = (config.node_id, config.on_damage);
+    let (id, on_damage) = (config.node_id, config.on_corruption);
     let signs_of_life = service_manager::send_signs_of_life();
     let running = start(Arc::new(config)).await?;
     service_manager::started();

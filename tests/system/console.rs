@@ -205,7 +205,8 @@ fn the_console_shows_a_user_only_the_resources_that_acls_allow() {
 
 #[test]
 fn the_console_performs_only_enabled_actions_as_the_requesting_user() {
-    let cluster = Secured::up_with(&["DRAVE_CONSOLE_ALLOW=topics,produce,configs,offsets,moves"]);
+    let cluster =
+        Secured::up_with(&["DRAVE_CONSOLE_ALLOW=topics,produce,configs,offsets,reassignments"]);
     succeeds(&cluster.drave(&["user", "add", "alice"], "wonderland\n"));
     let port: u16 = (cluster.bootstrap.rsplit_once(':').unwrap().1.parse()).unwrap();
     let ca = cluster.file("ca.pem").display().to_string();

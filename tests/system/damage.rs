@@ -79,7 +79,7 @@ fn outcome(cluster: &mut Cluster, id: i32) -> Outcome {
 
 #[test]
 fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
-    let mut cluster = Cluster::start_with(3, &["--on-damage=stop"]);
+    let mut cluster = Cluster::start_with(3, &["--on-corruption=stop"]);
     let kafka = cluster.kafka();
     kafka.create(TOPIC, PARTITIONS, &[]);
     for partition in 0..PARTITIONS {

@@ -327,7 +327,7 @@ fn a_partition_whose_only_replica_is_lost_is_not_recreated_empty() {
 
 #[test]
 fn a_broker_that_lost_synced_data_does_not_start_until_its_directory_is_removed() {
-    let mut cluster = Cluster::start_with(3, &["--on-damage=stop"]);
+    let mut cluster = Cluster::start_with(3, &["--on-corruption=stop"]);
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 3, &[]);
     kafka.create(PROBED, 1, &[]);

@@ -48,7 +48,7 @@ pub(crate) fn can_be_rebuilt(broker: &Broker, stored_bytes: u64) -> bool {
         voters.iter().filter(is_other_live).count() * 2 > voters.len()
     });
     let disk = broker.partitions.disk.room();
-    broker.config.on_damage == OnDamage::Replace
+    broker.config.on_corruption == OnDamage::Replace
         && broker.metadata.has_caught_up()
         && is_redundant
         && broker.metadata.is_all_in_sync()

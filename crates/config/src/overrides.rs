@@ -3,6 +3,7 @@
 use clap::parser::ValueSource;
 
 use super::container::Container;
+use super::setting::flag;
 use super::sources::{Entry, Source};
 use super::{Config, SETTINGS};
 
@@ -25,7 +26,6 @@ impl Overrides {
 impl clap::Args for Overrides {
     fn augment_args(command: clap::Command) -> clap::Command {
         SETTINGS.iter().fold(command, |command, setting| {
-            let flag = setting.flag();
             let default = setting.value(&Config::default());
             let help = if default.is_empty() {
                 setting.help.trim().to_owned()
@@ -38,7 +38,8 @@ impl clap::Args for Overrides {
                     .env(setting.variable())
                     .hide_env_values(true)
                     .help(help)
-                    .long(flag),
+                    .long(setting.flag())
+                    .aliases(setting.former_key.map(flag)),
             )
         })
     }

@@ -1,7 +1,8 @@
 //! The table of broker settings.
 //!
 //! Each setting has one row in `settings!`. The row defines the field of [`Config`], the key in the
-//! file, the `DRAVE_*` variable, the flag and its help.
+//! file, the `DRAVE_*` variable, the flag and its help. A renamed setting lists its former key
+//! after a `|`.
 
 use std::path::PathBuf;
 
@@ -20,7 +21,7 @@ use super::value_type;
 
 /// Defines [`Config`] and [`SETTINGS`] from one table.
 macro_rules! settings {
-    ($($(#[doc = $doc:literal])+ $key:literal $field:ident: $type:ty = $default:expr $(, min $min:literal $(, max $max:literal)?)? $(=> $alterable:ident)?;)+) => {
+    ($($(#[doc = $doc:literal])+ $key:literal $(| $former_key:literal)? $field:ident: $type:ty = $default:expr $(, min $min:literal $(, max $max:literal)?)? $(=> $alterable:ident)?;)+) => {
         /// A broker's settings, after file, environment and flags.
         #[derive(Clone, Debug, PartialEq)]
         pub struct Config {
@@ -44,6 +45,7 @@ macro_rules! settings {
         /// All settings, in the order of docs/CONFIGURATION.md.
         pub const SETTINGS: &[Setting] = &[$(Setting {
             key: $key,
+            former_key: [$($former_key,)?].first().copied(),
             help: concat!($($doc),+),
             value_type: <$type as value_type::HasValueType>::TYPE,
             min: [$($min,)?].first().copied(),
@@ -191,8 +193,8 @@ settings! {
     /// local and for authenticated users. It is never served without authentication if clients must
     /// authenticate.
     "console.enable" console_enable: Option<bool> = None;
-    /// Changes that the console permits: produce, topics, configs, offsets and moves, separated by
-    /// commas. ACLs still apply.
+    /// Changes that the console permits: produce, topics, configs, offsets and reassignments,
+    /// separated by commas. ACLs still apply.
     "console.allow" console_allow: ConsoleChanges = ConsoleChanges::default();
     /// URL of a Confluent-compatible schema registry, with which the console decodes Avro, Protobuf
     /// and JSON Schema records.
@@ -215,7 +217,7 @@ settings! {
     "disk.reserve.bytes" disk_reserve_bytes: Option<u64> = None;
     /// Handling of a data directory that is corrupt beyond repair or outdated: replace (quarantine
     /// it and copy the data from the other brokers if they have all of it, otherwise stop) or stop.
-    "on.damage" on_damage: OnDamage = OnDamage::Replace;
+    "on.corruption" | "on.damage" on_corruption: OnDamage = OnDamage::Replace;
     /// Interval at which small record batches are rewritten so that each partition is contiguous on
     /// disk. 0 disables it. It needs feature level 8.
     "pack.interval.ms" pack_interval_ms: u64 = 30_000, min 0, max 86_400_000;
@@ -515,7 +517,8 @@ pub fn is_setting(name: &str) -> bool {
 }
 
 pub(crate) fn find(key: &str) -> Option<&'static Setting> {
+    let key = canonical(key);
     SETTINGS
         .iter()
-        .find(|setting| canonical(setting.key) == canonical(key))
+        .find(|setting| setting.keys().any(|it| canonical(it) == key))
 }

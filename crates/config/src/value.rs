@@ -16,7 +16,7 @@ pub struct Peers(pub Vec<(u32, HostPort)>);
 pub enum OnDamage {
     /// Stops and leaves the directory as it is.
     Stop,
-    /// Sets it aside and starts with an empty one, if the other brokers have all data.
+    /// Quarantines it and starts with an empty one, if the other brokers have all data.
     Replace,
 }
 
@@ -111,11 +111,11 @@ impl Value for Option<SecurityProtocol> {
 /// Whether ACLs are enforced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuthorizerMode {
-    /// Everybody may do everything.
+    /// Every request is allowed.
     Off,
-    /// So they may, and the log says what ACLs would deny.
+    /// Every request is allowed, and those that ACLs would deny are logged.
     Audit,
-    /// What no ACL allows is denied.
+    /// A request is denied unless an ACL allows it.
     On,
     /// `On` while the cluster has ACLs, and otherwise `Off`.
     Auto,
@@ -133,11 +133,11 @@ impl AuthorizerMode {
 /// Whether clients must present certificates: Kafka's `ssl.client.auth`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// They are not asked for one.
+    /// No client certificate is requested.
     None,
-    /// Who has none is anonymous.
+    /// A client without a certificate is anonymous.
     Requested,
-    /// Who has none is refused.
+    /// A client without a certificate is refused.
     Required,
 }
 
@@ -163,9 +163,9 @@ impl Value for ClientAuth {
 /// Handling of a change that cannot be recorded in the audit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuditFailurePolicy {
-    /// They are made.
+    /// The change is applied.
     Continue,
-    /// They are refused.
+    /// The change is refused.
     Reject,
 }
 
@@ -216,7 +216,7 @@ pub enum ConsoleChange {
     Configs,
     /// Reset the offsets of groups.
     Offsets,
-    /// They move partitions.
+    /// Reassign partitions.
     Moves,
 }
 
@@ -236,7 +236,15 @@ impl ConsoleChange {
             ConsoleChange::Topics => "topics",
             ConsoleChange::Configs => "configs",
             ConsoleChange::Offsets => "offsets",
+            ConsoleChange::Moves => "reassignments",
+        }
+    }
+
+    /// The name in the console's API. `console.allow` accepts it too.
+    fn api_name(self) -> &'static str {
+        match self {
             ConsoleChange::Moves => "moves",
+            other => other.name(),
         }
     }
 }
@@ -246,9 +254,9 @@ impl ConsoleChange {
 pub struct ConsoleChanges(pub BTreeSet<ConsoleChange>);
 
 impl ConsoleChanges {
-    /// The names of the allowed changes, in the documented order.
+    /// The names of the allowed changes in the console's API, in the documented order.
     pub fn names(&self) -> Vec<&'static str> {
-        self.0.iter().map(|change| change.name()).collect()
+        self.0.iter().map(|change| change.api_name()).collect()
     }
 }
 
@@ -260,16 +268,21 @@ impl Value for ConsoleChanges {
             .filter(|word| !word.is_empty());
         let changes = words.map(|word| {
             let mut all = ConsoleChange::ALL.into_iter();
-            let found = all.find(|change| change.name().eq_ignore_ascii_case(word));
+            let found = all.find(|change| {
+                let names = [change.name(), change.api_name()];
+                names.iter().any(|name| name.eq_ignore_ascii_case(word))
+            });
             found.ok_or_else(|| {
-                "a comma-separated list of produce, topics, configs, offsets or moves is expected"
+                "a comma-separated list of produce, topics, configs, offsets or reassignments is \
+                 expected"
                     .to_owned()
             })
         });
         changes.collect::<Result<_, _>>().map(ConsoleChanges)
     }
     fn show(&self) -> String {
-        self.names().join(",")
+        let names: Vec<_> = self.0.iter().map(|change| change.name()).collect();
+        names.join(",")
     }
 }
 

@@ -231,7 +231,9 @@ impl Describer<'_> {
         let settings = (SETTINGS.iter())
             .filter(|setting| topic_configs::by_broker_name(setting.key).is_none())
             .filter(|setting| kafka_names.iter().all(|config| config.name != setting.key))
-            .map(|setting| {
+            // A renamed setting is also listed under its former key, which tools may look up.
+            .flat_map(|setting| setting.keys().map(move |name| (name, setting)))
+            .map(|(name, setting)| {
                 // 0 means "three, or as many as there are brokers": tools expect the count.
                 let value = match (setting.key, setting.value(config)) {
                     ("default.replication.factor", rule) if rule == "0" => {
@@ -244,7 +246,7 @@ impl Describer<'_> {
                     |value: &String| !value.is_empty() || setting.value_type == ValueType::List;
                 let default = setting.value(&defaults);
                 self.static_config(StaticConfig {
-                    name: setting.key,
+                    name,
                     value_type: setting.value_type,
                     value: Some(value).filter(is_set),
                     is_default: setting.value(config) == default,
