@@ -77,7 +77,7 @@ impl Loss {
 fn ways_on(broker: u32) -> String {
     format!(
         "this broker will not start until you choose which data to keep. To keep the running \
-         cluster's data, run `drave recover set-aside` on this broker. To keep this broker's data, \
+         cluster's data, run `drave recover quarantine` on this broker. To keep this broker's data, \
          stop all brokers and run `drave recover report` and \
          `drave recover restore --prefer {broker}` (see \"Resolve diverged copies\" in \
          docs/MAINTENANCE.md)"

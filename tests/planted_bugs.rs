@@ -82,7 +82,7 @@ fn forgetting_the_vote_loses_records_when_an_old_leader_returns() {
 #[test]
 fn reusing_a_replica_id_elects_a_leader_with_an_incomplete_log() {
     let found = ["acknowledged-and-lost", "dirty-read"];
-    for scenario in ["move", "move-and-kill"] {
+    for scenario in ["reassign", "reassign-and-kill"] {
         assert_found("reuse-replica-id", scenario, &["--rounds=1"], &found);
     }
 }
@@ -158,14 +158,14 @@ fn mixing_compaction_rounds_resurrects_deleted_keys() {
 #[test]
 fn share_acknowledgements_without_a_quorum_cause_redelivery() {
     // Only records that a member holds when their leader is isolated can be redelivered.
-    let load = ["--sharers=8"];
+    let load = ["--share-consumers=8"];
     let found = ["delivered-after-acceptance"];
     assert_found("acknowledge-shares-early", "isolate-leader", &load, &found);
 }
 
 #[test]
 fn forgetting_an_acquisition_lock_gives_a_record_to_two_members() {
-    assert_found("forget-locks", "calm", &[], &["two-holders"]);
+    assert_found("forget-locks", "baseline", &[], &["two-holders"]);
 }
 
 #[test]

@@ -22,7 +22,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("recover restore", &[
         "drave recover restore --config /etc/drave.toml broker-1.json broker-2.json broker-3.json",
     ]),
-    ("recover set-aside", &["drave recover set-aside --config /etc/drave.toml"]),
+    ("recover quarantine", &["drave recover quarantine --config /etc/drave.toml"]),
     ("recover new-cluster", &["drave recover new-cluster --config copy1.toml"]),
     ("topic create", &[
         "drave topic create orders --partitions 6 --if-not-exists",
@@ -73,7 +73,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("cluster drain", &["drave cluster drain 2", "drave cluster drain 2 --cancel"]),
     ("cluster balance", &["drave cluster balance --dry-run", "drave cluster balance"]),
     ("cluster remove", &["drave cluster remove 4"]),
-    ("cluster forget-broker", &["drave cluster forget-broker 2"]),
+    ("cluster unregister", &["drave cluster unregister 2"]),
     ("cluster upgrade status", &["drave cluster upgrade status"]),
     ("cluster upgrade finalize", &["drave cluster upgrade finalize"]),
     ("mirror create", &[
@@ -150,7 +150,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("bench share", &["drave bench share load --members 6"]),
     ("bench latency", &["drave bench latency probe --records 5000"]),
     ("bench durability", &["drave bench durability", "drave bench durability --target drave"]),
-    ("bench judge", &["drave bench judge histories/drave.jsonl"]),
+    ("bench check", &["drave bench check histories/drave.jsonl"]),
     ("bench chaos", &["drave bench chaos", "drave bench chaos --seconds 30 --seed 7"]),
     ("completion", &[
         "drave completion bash > /etc/bash_completion.d/drave",

@@ -218,4 +218,37 @@ mod tests {
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
     }
+
+    #[test]
+    fn former_names_are_aliases() {
+        let parse = |line: String| {
+            let words = std::iter::once("drave").chain(line.split(' '));
+            Cli::command().try_get_matches_from(words).unwrap()
+        };
+        for (line, former, current) in [
+            ("bench NAME history.jsonl", "judge", "check"),
+            ("bench durability --NAME 8", "sharers", "share-consumers"),
+            ("bench durability --NAME drave", "program", "binary"),
+            (
+                "bench durability --NAME",
+                "lose-names",
+                "lose-directory-changes",
+            ),
+            ("bench durability --scenario NAME", "calm", "baseline"),
+            ("bench durability --scenario NAME", "move", "reassign"),
+            (
+                "bench durability --scenario NAME",
+                "move-and-kill",
+                "reassign-and-kill",
+            ),
+            ("cluster NAME 2", "forget-broker", "unregister"),
+            ("recover NAME", "set-aside", "quarantine"),
+            ("server --NAME stop", "on-damage", "on-corruption"),
+        ] {
+            for name in [former, current] {
+                let matches = parse(line.replace("NAME", name));
+                assert!(Cli::from_arg_matches(&matches).is_ok(), "{name}");
+            }
+        }
+    }
 }

@@ -46,7 +46,7 @@ fn report(folder: &Path, output: &Output) -> serde_json::Value {
 
 fn judged_again(history: &Path) -> Output {
     Command::new(cluster::drave())
-        .args(["bench", "judge", "--output=json"])
+        .args(["bench", "check", "--output=json"])
         .arg(history)
         .output()
         .expect("the built binary")
@@ -123,7 +123,7 @@ fn isolated_leaders_power_cuts_and_clock_jumps_lose_no_records() {
         "--scenario=power-cut-all",
         "--scenario=clock-jump",
         "--torn=sectors",
-        "--lose-names",
+        "--lose-directory-changes",
         "--rounds=1",
         "--seed=3",
     ];
@@ -198,7 +198,7 @@ fn neither_a_lossy_nor_a_slow_network_loses_a_record() {
 #[test]
 fn an_interrupt_stops_all_started_processes() {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut process = command(folder.path(), &["--scenario=calm"])
+    let mut process = command(folder.path(), &["--scenario=baseline"])
         .spawn()
         .expect("the built binary");
     eventually("three brokers to start", || {

@@ -241,7 +241,7 @@ fn a_cluster_shrinks_to_two_brokers_and_adds_the_third_again() {
         assert!(!shown.replica_nodes.contains(&3.into()), "{shown:?}");
     }
     cluster.node_mut(3).terminate();
-    run(&["cluster", "forget-broker", "3"]);
+    run(&["cluster", "unregister", "3"]);
     let (_, told) = drave(&others, &["cluster", "health"]);
     assert!(told.contains("start a third broker"), "{told}");
     let kafka = Kafka::new(&others);

@@ -148,11 +148,11 @@ fn a_fourth_broker_joins_votes_and_is_removed_and_forgotten() {
     assert!(done && printed.contains("voters: 1, 2, 3, 4"), "{printed}");
     refused(&cluster, "add-voter", 4, "is already a voter");
     refused(&cluster, "add-voter", 9, "is not up");
-    refused(&cluster, "forget-broker", 4, "is up: stop it first");
-    refused(&cluster, "forget-broker", 9, "broker 9 is not registered");
+    refused(&cluster, "unregister", 4, "is up: stop it first");
+    refused(&cluster, "unregister", 9, "broker 9 is not registered");
 
     cluster.node_mut(4).terminate();
-    let (done, printed) = command(&cluster, "forget-broker", 4);
+    let (done, printed) = command(&cluster, "unregister", 4);
     assert!(done && printed.contains("voters: 1, 2, 3;"), "{printed}");
     for id in 1..=3 {
         eventually("the broker to be gone", || {
@@ -173,7 +173,7 @@ fn a_fourth_broker_joins_votes_and_is_removed_and_forgotten() {
 
     cluster.node_mut(3).kill();
     refused(&cluster, "remove-voter", 2, "only 1 of 2 voters are up");
-    refused(&cluster, "forget-broker", 3, "still holds");
+    refused(&cluster, "unregister", 3, "still holds");
     // A change that would lose the majority has its own exit code, and suggests a remedy.
     for (name, id, code, helps) in [
         ("remove-voter", "2", 4, "start a voter that is down"),
@@ -362,7 +362,7 @@ fn unconfigured_voters_are_found_after_a_power_cut_until_they_are_forgotten() {
     cluster.node_mut(1).start();
     cluster.wait_ready();
     cluster.node_mut(4).terminate();
-    let (done, printed) = cluster_command(&cluster, "forget-broker", 4);
+    let (done, printed) = cluster_command(&cluster, "unregister", 4);
     assert!(done, "{printed}");
     for id in 1..=3 {
         eventually("its address to be forgotten on disk too", || {

@@ -330,7 +330,7 @@ fn a_broker_that_is_drained_can_be_forgotten() {
         let brokers = kafka.metadata(&[]).ok()?.brokers;
         (brokers.len() == 3).then_some(())
     });
-    run(&["cluster", "forget-broker", "1"]);
+    run(&["cluster", "unregister", "1"]);
     assert!(ledger::check(&kafka, TOPIC, &writers.stop()) > 0);
     for (offset, group) in (1..).zip(&groups) {
         let (found, metadata) = committed(&kafka, TOPIC, group);

@@ -66,7 +66,8 @@ pub enum ClusterCommand {
     /// Decommission a broker: drain it, wait until it is stopped, and unregister it
     Remove(MemberArgs),
     /// Unregister a broker that is down and has no replicas
-    ForgetBroker(MemberArgs),
+    #[command(alias = "forget-broker")]
+    Unregister(MemberArgs),
     /// Show the cluster's feature level, and raise it after an upgrade
     #[command(subcommand)]
     Upgrade(UpgradeCommand),
@@ -101,7 +102,7 @@ pub async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
             done.map(|()| ExitCode::SUCCESS)
         }
         ClusterCommand::Remove(args) => remove::remove(args).await,
-        ClusterCommand::ForgetBroker(args) => members::forget_broker(args).await,
+        ClusterCommand::Unregister(args) => members::forget_broker(args).await,
         ClusterCommand::Upgrade(command) => {
             let done = upgrade::run(command).await;
             done.map(|()| ExitCode::SUCCESS)

@@ -1,4 +1,4 @@
-//! `drave cluster add-voter|remove-voter|forget-broker`: changes the voters of the metadata
+//! `drave cluster add-voter|remove-voter|unregister`: changes the voters of the metadata
 //! group and the brokers of the cluster.
 
 use std::process::ExitCode;

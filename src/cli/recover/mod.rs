@@ -35,7 +35,8 @@ enum Way {
     /// Clone a cluster: assign a new cluster id to a copy of a data directory
     NewCluster(new_cluster::NewClusterArgs),
     /// Quarantine a stopped broker's data, so that the broker is rebuilt from the other replicas
-    SetAside(set_aside::SetAsideArgs),
+    #[command(alias = "set-aside")]
+    Quarantine(set_aside::SetAsideArgs),
 }
 
 /// A stopped broker, configured as for `drave server`.
@@ -71,7 +72,7 @@ pub(crate) fn run(args: RecoverArgs) -> anyhow::Result<()> {
         Some(Way::Report(broker)) => report::run(&broker),
         Some(Way::Restore(args)) => restore::run(&args),
         Some(Way::NewCluster(args)) => new_cluster::run(&args),
-        Some(Way::SetAside(args)) => set_aside::run(&args),
+        Some(Way::Quarantine(args)) => set_aside::run(&args),
     }
 }
 

@@ -1,5 +1,5 @@
-//! `drave recover set-aside`: quarantines a broker's data directory, so that the broker starts with
-//! an empty one.
+//! `drave recover quarantine`: quarantines a broker's data directory, so that the broker starts
+//! with an empty one.
 //!
 //! The operator accepts that the cluster loses any data that only this broker has. No files are
 //! deleted.
@@ -12,7 +12,7 @@ use drave_storage::UnusableDirectory;
 
 use super::{BrokerArgs, confirm};
 
-/// Arguments of `drave recover set-aside`.
+/// Arguments of `drave recover quarantine`.
 #[derive(Args)]
 pub(super) struct SetAsideArgs {
     /// Skip the confirmation

@@ -182,7 +182,7 @@ fn a_diverged_broker_keeps_its_data_until_the_operator_decides() {
     for words in [
         "error: data directory",
         &format!("the cluster has lost {lost} records of {PARTITIONS} partitions"),
-        "drave recover set-aside",
+        "drave recover quarantine",
         "drave recover restore",
     ] {
         assert!(line.contains(words), "{words}: {line}");
@@ -195,7 +195,7 @@ fn a_diverged_broker_keeps_its_data_until_the_operator_decides() {
 
     // One remedy is to continue without the lost records.
     let before = directory_id(&cluster.node(3).data());
-    recover(cluster.node(3), "set-aside", &["--yes"]);
+    recover(cluster.node(3), "quarantine", &["--yes"]);
     cluster.node_mut(3).start();
     cluster.wait_ready();
     wait_whole(&cluster, 3);

@@ -22,8 +22,13 @@ pub struct DurabilityArgs {
     )]
     pub(super) target: Vec<Target>,
     /// Binary to run for the `drave` target, such as an earlier version [default: this binary]
-    #[arg(long, value_name = "FILE", conflicts_with = "bootstrap")]
-    program: Option<PathBuf>,
+    #[arg(
+        long,
+        alias = "program",
+        value_name = "FILE",
+        conflicts_with = "bootstrap"
+    )]
+    binary: Option<PathBuf>,
     /// Directory with Apache Kafka's JAR files
     #[arg(
         long,
@@ -57,8 +62,8 @@ pub struct DurabilityArgs {
     )]
     torn: TornWrites,
     /// Power cuts also undo directory changes (create, rename, unlink) that were not synced
-    #[arg(long, conflicts_with = "bootstrap")]
-    lose_names: bool,
+    #[arg(long, alias = "lose-names", conflicts_with = "bootstrap")]
+    lose_directory_changes: bool,
     /// Partitions of the topic
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     partitions: u32,
@@ -79,8 +84,8 @@ pub struct DurabilityArgs {
     transformers: u32,
     /// Share consumers, if the brokers support share groups; some are crashed, or paused until
     /// their record locks expire
-    #[arg(long, default_value_t = 3)]
-    sharers: u32,
+    #[arg(long, alias = "sharers", default_value_t = 3)]
+    share_consumers: u32,
     /// Consumers that read during the faults
     #[arg(long, default_value_t = 2)]
     consumers: u32,
@@ -108,7 +113,7 @@ pub struct DurabilityArgs {
     /// Directory for the report
     #[arg(long, value_name = "DIR", default_value = "durability-report")]
     pub(super) report: PathBuf,
-    /// Save the history of each scenario except ageing next to the report, for `drave bench judge`
+    /// Save the history of each scenario except ageing next to the report, for `drave bench check`
     #[arg(long)]
     pub(super) histories: bool,
     /// Keep the brokers' data and logs in this directory [default: a temporary directory]
@@ -150,7 +155,7 @@ impl DurabilityArgs {
             acks1_producers: self.acks1_producers,
             transactional_producers: self.transactional_producers,
             transformers: self.transformers,
-            sharers: self.sharers,
+            sharers: self.share_consumers,
             consumers: self.consumers,
             rate: self.rate,
             value_bytes: self.value_bytes as usize,
@@ -176,7 +181,7 @@ impl DurabilityArgs {
                 TornWrites::Pages => Torn::Pages,
                 TornWrites::Sectors => Torn::Sectors,
             },
-            names: if self.lose_names {
+            names: if self.lose_directory_changes {
                 NamesPolicy::LostUnlessSynced
             } else {
                 NamesPolicy::Durable
@@ -193,7 +198,7 @@ impl DurabilityArgs {
     fn implementation(&self, target: Target) -> Implementation {
         match target {
             Target::Drave => Implementation::Drave {
-                program: self.program.clone(),
+                program: self.binary.clone(),
             },
             Target::Kafka | Target::KafkaFsync => Implementation::Kafka {
                 libs: self.kafka_libs.clone(),

@@ -1,4 +1,4 @@
-//! `drave bench judge`: runs the checker again on saved histories.
+//! `drave bench check`: runs the checker again on saved histories.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use drave_bench::saved::Saved;
 use super::scenario_report::{is_ok, judged};
 use crate::output::{Output, OutputArgs, print_json, print_line, table};
 
-/// Arguments of `drave bench judge`.
+/// Arguments of `drave bench check`.
 #[derive(Args)]
 pub struct JudgeArgs {
     /// History files written by `drave bench durability --histories`

@@ -39,7 +39,8 @@ pub enum BenchCommand {
     #[command(hide = true)]
     Copy(CopyArgs),
     /// Run the checker again on saved histories
-    Judge(JudgeArgs),
+    #[command(alias = "judge")]
+    Check(JudgeArgs),
 }
 
 /// Runs a `drave bench` subcommand.
@@ -53,7 +54,7 @@ pub fn run(command: BenchCommand) -> anyhow::Result<()> {
         BenchCommand::Copy(args) => return client(chaos::copy(args)),
         BenchCommand::Chaos(args) => return until_signal(chaos::run(&args)),
         BenchCommand::Durability(args) => until_signal(durability::run(&args))?,
-        BenchCommand::Judge(args) => judge::run(&args)?,
+        BenchCommand::Check(args) => judge::run(&args)?,
     };
     ensure!(
         bad == 0,

@@ -44,7 +44,7 @@ fn check(image: &Image, peers: &[PeerStatus], level: FeatureLevel) -> Result<(),
     match highest(image, peers) {
         Err(broker) => invalid(format!(
             "Broker {broker} is not up, so its supported feature levels are unknown: start it, or \
-             remove it with `drave cluster forget-broker`."
+             remove it with `drave cluster unregister`."
         )),
         Ok(FeatureLevel(highest)) if level.0 > highest => invalid(format!(
             "Only levels up to {highest} are supported by every broker."

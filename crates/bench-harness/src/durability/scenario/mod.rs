@@ -30,7 +30,8 @@ use super::wall_clock;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
     /// No faults: the baseline for the other scenarios
-    Calm,
+    #[value(alias = "calm")]
+    Baseline,
     /// Repeated kill -9 of the leader
     KillLeader,
     /// Repeated kill -9 of a follower
@@ -79,10 +80,12 @@ pub enum Scenario {
     Compaction,
     /// Reassignment to three other brokers and back; with replication factor 1, it is throttled and
     /// brokers restart
-    Move,
+    #[value(alias = "move")]
+    Reassign,
     /// kill -9 of the leader, a target replica or the controller during a reassignment, with
     /// replication factors 1 and 3
-    MoveAndKill,
+    #[value(alias = "move-and-kill")]
+    ReassignAndKill,
     /// All machines are lost and restored from snapshots that were taken at different times
     Snapshots,
     /// Random overlapping faults of all kinds
@@ -169,7 +172,7 @@ impl Scenario {
             disk_bytes: None,
             without_holes: None,
             more_brokers: match self {
-                Scenario::Move | Scenario::MoveAndKill => moves::MORE_BROKERS,
+                Scenario::Reassign | Scenario::ReassignAndKill => moves::MORE_BROKERS,
                 _ => 0,
             },
         }
@@ -179,7 +182,7 @@ impl Scenario {
     pub(super) fn replicas(self) -> u32 {
         match self {
             // The logs of these partitions begin with a single voter.
-            Scenario::Move | Scenario::MoveAndKill => 1,
+            Scenario::Reassign | Scenario::ReassignAndKill => 1,
             _ => BROKERS,
         }
     }
@@ -205,7 +208,7 @@ impl Scenario {
     pub(super) async fn run(self, testbed: &mut Testbed<'_>, rounds: u32) -> anyhow::Result<()> {
         for _ in 0..if self.is_repeated() { rounds } else { 1 } {
             match self {
-                Scenario::Calm => sleep(Duration::from_secs(10)).await,
+                Scenario::Baseline => sleep(Duration::from_secs(10)).await,
                 Scenario::KillLeader => processes::kill_leader(testbed).await?,
                 Scenario::KillFollower => processes::kill_follower(testbed).await?,
                 Scenario::KillAll => processes::kill_all(testbed).await?,
@@ -230,11 +233,11 @@ impl Scenario {
                 Scenario::FullDisk => disks::full_disk(testbed).await?,
                 Scenario::ClockJump => clocks::clock_jump(testbed).await?,
                 Scenario::ClientRequests => requests::hurt(testbed).await?,
-                Scenario::Move => {
+                Scenario::Reassign => {
                     lone::there_and_slowly_back(testbed, lone::Ending::Stopped).await?;
                     moves::there_and_back(testbed).await?;
                 }
-                Scenario::MoveAndKill => {
+                Scenario::ReassignAndKill => {
                     lone::there_and_slowly_back(testbed, lone::Ending::Killed).await?;
                     moves::with_kills(testbed).await?;
                 }
@@ -264,7 +267,7 @@ impl Scenario {
                 | Scenario::FlippedBits
                 | Scenario::PowerCut
                 | Scenario::PowerCutAll
-                | Scenario::MoveAndKill
+                | Scenario::ReassignAndKill
                 | Scenario::Mix
         )
     }
