@@ -4,7 +4,7 @@
 //! `cargo bench -p drave-storage --bench append [-- DIRECTORY]`. `DRAVE_LOAD=N` runs only the Nth
 //! load, `DRAVE_SECONDS` sets its duration, and `DRAVE_ENGINES` the number of engines.
 
-#![allow(clippy::unwrap_used, reason = "a benchmark that can't go on stops")]
+#![allow(clippy::unwrap_used, reason = "a panic stops the benchmark")]
 
 use std::collections::BTreeMap;
 use std::path::Path;

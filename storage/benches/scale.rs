@@ -2,7 +2,7 @@
 //!
 //! `cargo bench -p drave-storage --bench scale`
 
-#![allow(clippy::unwrap_used, reason = "a benchmark that can't go on stops")]
+#![allow(clippy::unwrap_used, reason = "a panic stops the benchmark")]
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
 //! Contract of [`LogStore`], tested on the engine and on the memory disk.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod common;
 
@@ -125,7 +125,7 @@ claims! {
         assert_eq!(log.tagged(0, 1).unwrap(), [107, 157]);
     };
 
-    a_read_is_bounded_but_gives_at_least_one_entry: |bench| {
+    a_read_is_bounded_but_returns_at_least_one_entry: |bench| {
         append(bench.store(), G, &entries(0..100, 1, 1_000));
         for _ in 0..2 {
             let store = bench.store();
@@ -152,7 +152,7 @@ claims! {
         assert_eq!(receiver.try_iter().collect::<Vec<_>>(), (0..500).collect::<Vec<_>>());
     };
 
-    a_truncated_end_is_forgotten_and_can_be_written_again: |bench| {
+    truncated_entries_are_deleted_and_can_be_rewritten: |bench| {
         let store = bench.store();
         append(store, G, &entries(0..50, 1, 600));
         append(store, G, &entries(50..60, 2, 600));
@@ -183,7 +183,7 @@ claims! {
         assert_eq!(store.size_on_disk(G), 20);
     };
 
-    a_purged_start_is_forgotten: |bench| {
+    purged_entries_are_deleted: |bench| {
         let store = bench.store();
         append(store, G, &entries(0..20, 1, 600));
         append(store, G, &entries(20..40, 2, 600));
@@ -245,7 +245,7 @@ claims! {
         assert_eq!(bench.store().groups().unwrap(), vec![G]);
     };
 
-    older_checkpoints_go_unless_they_are_kept: |bench| {
+    older_checkpoints_are_deleted_unless_they_are_kept: |bench| {
         let keep = |store: &dyn LogStore, index, keep: &[u64]| store.submit(
             G, Write::Checkpoint { checkpoint: checkpoint(index, 1), keep: keep.to_vec(), keys: vec![] }, None,
         );
@@ -262,7 +262,7 @@ claims! {
         }
     };
 
-    a_checkpoint_changes_the_groups_own_keys_with_it: |bench| {
+    a_checkpoint_also_updates_the_groups_keys: |bench| {
         let pair = |key: &str, value: Option<&str>| {
             (Bytes::from(key.to_owned()), value.map(|value| Bytes::from(value.to_owned())))
         };
@@ -281,7 +281,7 @@ claims! {
         }
     };
 
-    a_groups_own_keys_are_its_own: |bench| {
+    keys_are_isolated_between_groups: |bench| {
         let put = |store: &dyn LogStore, group, pairs: &[(&'static str, Option<&'static str>)]| {
             let bytes = |text: &'static str| Bytes::from_static(text.as_bytes());
             let pairs = pairs.iter().map(|(key, value)| (bytes(key), value.map(bytes))).collect();
@@ -315,7 +315,7 @@ claims! {
         }
     };
 
-    a_dropped_group_is_as_if_it_never_was: |bench| {
+    a_dropped_group_leaves_no_data: |bench| {
         let neighbours = [GroupId(G.0 - 1), GroupId(G.0 + 1)];
         for group in [neighbours[0], G, neighbours[1]] {
             append(bench.store(), group, &entries(0..20, 1, 600));
@@ -408,7 +408,7 @@ claims! {
         }
     };
 
-    a_damaged_payload_is_never_served_from_disk: |bench| {
+    a_corrupt_payload_is_never_served_from_disk: |bench| {
         let mut damaged = entry(1, 1, 900);
         damaged.checksum ^= 1;
         append(bench.store(), G, &[entry(0, 1, 900), damaged]);
@@ -418,7 +418,7 @@ claims! {
         assert!(matches!(error, drave_storage::StorageError::Corrupt { index: 1, .. }), "{error}");
     };
 
-    a_repair_writes_again_only_what_is_held_in_its_term: |bench| {
+    a_repair_rewrites_only_stored_entries_of_the_same_term: |bench| {
         append(bench.store(), G, &entries(0..6, 1, 900));
         bench.store().submit(G, Write::Purge { index: 1, term: 1 }, None);
         bench.store().submit(G, Write::Truncate { last: Some(4) }, None);

@@ -1,7 +1,7 @@
 //! Kills a process at each step of the store, repeatedly on the same directory. Every write that
 //! was reported as durable survives, and the store returns nothing that was never written.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod common;
 

@@ -2,7 +2,7 @@
 //! all data, can be repaired, or is rejected as corrupt. It never returns data that was not
 //! written.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod common;
 

@@ -1,6 +1,6 @@
 //! Tests of the engine alone: unclean stops, lost data, reclaimed space, many writers.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod common;
 

@@ -1,7 +1,7 @@
 //! Applies random writes to the engine and the memory disk, which agree after every step, after a
 //! restart of the engine and after a power cut.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod common;
 

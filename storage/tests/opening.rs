@@ -1,6 +1,6 @@
 //! Opens stores that earlier startups, other versions and other disks have left behind.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod common;
 

@@ -1,6 +1,6 @@
 //! Packs and cold reads on a real file system, with the engine's threads.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod common;
 

@@ -1,6 +1,6 @@
 //! Corrupt payloads are detected, never served, and repaired with another replica's entries.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod common;
 

@@ -1,6 +1,6 @@
 //! A scrub pass reads everything from the device, and finds corruption that caches hide.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod common;
 

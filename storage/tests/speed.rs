@@ -3,7 +3,7 @@
 //! `make bench` measures brokers; this test only detects severe regressions. The limit is checked
 //! only if `DRAVE_TEST_LONG` is set, because it needs an idle machine.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod common;
 

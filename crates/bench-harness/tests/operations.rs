@@ -18,7 +18,7 @@ fn offset() -> Object {
 }
 
 fn lost() -> Answer {
-    Answer::Unknown("no answer in time".to_owned())
+    Answer::Unknown("timed out".to_owned())
 }
 
 /// Operations on one object: client, operation, begin and end in milliseconds, result.

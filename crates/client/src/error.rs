@@ -99,10 +99,10 @@ impl ClientError {
         match self {
             ClientError::Unreachable { .. } => "can't connect".to_owned(),
             ClientError::Lost { .. } => "connection lost".to_owned(),
-            ClientError::TimedOut(_) => "no answer in time".to_owned(),
+            ClientError::TimedOut(_) => "timed out".to_owned(),
             ClientError::NotReady(_) => "broker not ready".to_owned(),
             ClientError::Unsupported(_) => "request not supported".to_owned(),
-            ClientError::Malformed { .. } => "malformed answer".to_owned(),
+            ClientError::Malformed { .. } => "malformed response".to_owned(),
             ClientError::Refused { code, .. } => error_name(*code),
             ClientError::NoLeader { .. } => "no leader".to_owned(),
             ClientError::Undelivered(_) => "not delivered".to_owned(),

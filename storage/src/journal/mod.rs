@@ -43,13 +43,13 @@ mod device;
 mod direct_writes;
 mod disk_reads;
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#[allow(clippy::unwrap_used, reason = "a panic fails the test")]
 mod fuzz_tests;
 mod gather;
 mod holdings;
 mod loading;
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#[allow(clippy::unwrap_used, reason = "a panic fails the test")]
 mod loading_tests;
 mod occupancy;
 mod pack_writer;
@@ -63,7 +63,7 @@ mod sharing;
 #[cfg(test)]
 pub(crate) mod simulated_device;
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#[allow(clippy::unwrap_used, reason = "a panic fails the test")]
 mod tests;
 mod windows;
 

@@ -8,7 +8,7 @@
 //!
 //! `DRAVE_SEEDS=FIRST..END` selects the seeds.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod cases;
 mod commit_cases;

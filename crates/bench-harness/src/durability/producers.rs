@@ -318,7 +318,7 @@ pub(super) fn send_record(
             sent_us: task.clock.now_us(),
             answered_us: 0,
             outcome: Outcome::GivenUp {
-                error: "no answer".to_owned(),
+                error: "no response".to_owned(),
             },
         });
     }

@@ -257,7 +257,10 @@ fn following(stored: &TransactionRecord, now: i64) -> TransactionRecord {
 }
 
 fn ended(prepared: TransactionRecord) -> TransactionRecord {
-    assert!(prepared.is_prepared(), "only a prepared transaction ends");
+    assert!(
+        prepared.is_prepared(),
+        "only a prepared transaction can complete"
+    );
     TransactionRecord {
         state: if prepared.is_committed() {
             TransactionState::CompleteCommit
