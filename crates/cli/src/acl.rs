@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};
+use drave_admin::inspect::acls::{self, ANYTHING};
 use drave_client::{Cluster, check, str_bytes};
 use drave_metadata::state::acls::{
     ANY, Acl, Acls, AddressRange, Answer, CLUSTER, Operation, PatternType, Permission,
@@ -14,16 +15,12 @@ use drave_metadata::state::acls::{
 use drave_metadata::state::roles::{self, Roles};
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest};
 use serde::Serialize;
 use serde_json::json;
 
 use super::Connect;
 use super::output::{OutputArgs, print_done, print_list};
-
-/// Kafka's codes for the fields of ACL filters.
-const ANYTHING: i8 = 1;
-const MATCH: i8 = 2;
 
 /// Subcommands of `drave acl`.
 #[derive(Subcommand)]
@@ -247,7 +244,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
         AclCommand::Remove(rule) => remove(rule).await,
         AclCommand::List { connect, output } => {
             let all = connect
-                .run(async |cluster| describe(cluster, None).await)
+                .run(async |cluster| acls::list(cluster, None).await)
                 .await?;
             let lines: Vec<AclLine> = all.into_iter().map(AclLine::of).collect();
             let heads = ["PERMISSION", "USER", "OPERATION", "RESOURCE", "HOST"];
@@ -266,7 +263,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
                 "a prefix cannot be checked: specify the full resource name"
             );
             let about = async |cluster: &Cluster| -> anyhow::Result<_> {
-                let acls = describe(cluster, Some(&resource)).await?;
+                let acls = acls::list(cluster, Some((resource.of, resource.name.as_str()))).await?;
                 Ok((acls, super::roles::all(cluster).await?))
             };
             let (acls, known) = connect.run(about).await?;
@@ -377,49 +374,6 @@ async fn remove(rule: Rule) -> anyhow::Result<()> {
     ensure!(removed > 0, "no matching ACLs: see `drave acl list`");
     let done = json!({ "removed": removed });
     print_done(rule.output, &format!("removed {removed} ACLs"), done)
-}
-
-/// Lists all ACLs, or the ACLs of one resource.
-async fn describe(cluster: &Cluster, about: Option<&Pattern>) -> anyhow::Result<Vec<Acl>> {
-    let of = about.map_or(ANYTHING, |resource| resource.of.number());
-    let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(of)
-        .with_resource_name_filter(about.map(|resource| str_bytes(&resource.name)))
-        .with_pattern_type_filter(if about.is_some() { MATCH } else { ANYTHING })
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(ANYTHING)
-        .with_permission_type(ANYTHING);
-    let answer = cluster.call(&request).await?;
-    let message = answer.error_message.as_ref().map(|it| it.as_str());
-    check(answer.error_code, || "ACLs".to_owned(), message)?;
-    let mut found = Vec::new();
-    for resource in answer.resources {
-        let of = ResourceType::by_number(resource.resource_type);
-        let pattern = PatternType::by_number(resource.pattern_type);
-        for acl in resource.acls {
-            let operation = Operation::by_number(acl.operation);
-            let permission = Permission::by_number(acl.permission_type);
-            let (Some(resource_type), Some(pattern), Some(operation), Some(permission)) =
-                (of, pattern, operation, permission)
-            else {
-                bail!(
-                    "the cluster has ACLs that this version of drave cannot decode: \
-                     use a newer version"
-                );
-            };
-            found.push(Acl {
-                resource_type,
-                pattern,
-                name: resource.resource_name.to_string(),
-                principal: acl.principal.to_string(),
-                host: acl.host.to_string(),
-                operation,
-                permission,
-            });
-        }
-    }
-    Ok(found)
 }
 
 #[cfg(test)]

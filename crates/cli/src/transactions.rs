@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
-use drave_admin::inspect::all_brokers;
 use drave_admin::inspect::times;
+use drave_admin::inspect::transactions::{self, ONGOING};
 use drave_client::{Cluster, TransactionManager, check, str_bytes};
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
-use kafka_protocol::messages::{
-    DescribeTransactionsRequest, ListTransactionsRequest, ListTransactionsResponse, TransactionalId,
-};
+use kafka_protocol::messages::{DescribeTransactionsRequest, TransactionalId};
 use serde::Serialize;
 use serde_json::json;
 
@@ -20,8 +18,6 @@ use super::output::{
     Output, OutputArgs, print_done, print_json, print_line, print_list, printable, table,
 };
 
-/// State of a transactional id with an open transaction.
-const ONGOING: &str = "Ongoing";
 const INVALID_TRANSACTION_TIMEOUT: i16 = 50;
 
 /// Subcommands of `drave txn`.
@@ -63,14 +59,6 @@ pub enum TxnCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-}
-
-#[derive(Serialize)]
-struct TransactionLine {
-    transactional_id: String,
-    state: String,
-    producer_id: i64,
-    coordinator: i32,
 }
 
 #[derive(Serialize)]
@@ -125,24 +113,7 @@ async fn list(
     open_for: Option<Duration>,
     output: OutputArgs,
 ) -> anyhow::Result<()> {
-    let mut request = ListTransactionsRequest::default();
-    if let Some(open_for) = open_for {
-        request.duration_filter = i64::try_from(open_for.as_millis()).unwrap_or(i64::MAX);
-        request.state_filters = vec![str_bytes(ONGOING)];
-    }
-    let read = |id: i32, answer: ListTransactionsResponse| {
-        let about = || format!("transactions of broker {id}");
-        check(answer.error_code, about, None)?;
-        let lines = answer.transaction_states.iter().map(|it| TransactionLine {
-            transactional_id: it.transactional_id.to_string(),
-            state: it.transaction_state.to_string(),
-            producer_id: *it.producer_id,
-            coordinator: id,
-        });
-        Ok(lines.collect())
-    };
-    let mut listed = all_brokers::list(cluster, "transactions", &request, read).await?;
-    (listed.lines).sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+    let listed = transactions::list(cluster, open_for).await?;
     let header = ["TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"];
     print_list(output, &listed.lines, &header, |line| {
         vec![

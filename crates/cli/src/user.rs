@@ -5,23 +5,19 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
+use drave_admin::inspect::users::{HASHES, list};
 use drave_base::text;
-use drave_client::{Cluster, SaslMechanism, ScramHash, check, random_text, str_bytes};
+use drave_client::{Cluster, SaslMechanism, check, random_text, str_bytes};
+use kafka_protocol::messages::AlterUserScramCredentialsRequest;
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use kafka_protocol::messages::{
-    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
-};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
-use serde::Serialize;
 use serde_json::json;
 
 use super::Connect;
 use super::output::{OutputArgs, print_done, print_list};
 
-/// Kafka's codes for the SCRAM mechanisms.
-const HASHES: [(i8, ScramHash); 2] = [(1, ScramHash::Sha256), (2, ScramHash::Sha512)];
 const ITERATIONS: u32 = 4_096;
 
 /// Subcommands of `drave user`.
@@ -61,12 +57,6 @@ pub enum UserCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-}
-
-#[derive(Serialize)]
-struct UserLine {
-    name: String,
-    mechanisms: Vec<&'static str>,
 }
 
 /// Runs a `drave user` subcommand.
@@ -188,24 +178,4 @@ async fn alter(
         check(result.error_code, || format!("user {name}"), message)?;
     }
     Ok(())
-}
-
-async fn list(cluster: &Cluster) -> anyhow::Result<Vec<UserLine>> {
-    let request = DescribeUserScramCredentialsRequest::default().with_users(None);
-    let answer = cluster.call(&request).await?;
-    let message = answer.error_message.as_ref().map(|it| it.as_str());
-    check(answer.error_code, || "users".to_owned(), message)?;
-    let users = answer.results.into_iter().map(|user| {
-        let mechanisms = user.credential_infos.iter().filter_map(|info| {
-            let (_, hash) = HASHES
-                .iter()
-                .find(|(number, _)| *number == info.mechanism)?;
-            Some(SaslMechanism::Scram(*hash).name())
-        });
-        UserLine {
-            name: user.user.to_string(),
-            mechanisms: mechanisms.collect(),
-        }
-    });
-    Ok(users.collect())
 }

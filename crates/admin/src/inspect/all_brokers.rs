@@ -13,7 +13,7 @@ pub struct Listed<T> {
     /// The items, without those of brokers that did not respond.
     pub lines: Vec<T>,
     /// One message for each broker whose items are missing, with the reason.
-    missing: Vec<String>,
+    pub(super) missing: Vec<String>,
 }
 
 impl<T> Listed<T> {

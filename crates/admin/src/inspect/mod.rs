@@ -1,5 +1,6 @@
 //! Read-only cluster queries over the Kafka protocol, shared by the CLI and the console.
 
+pub mod acls;
 pub mod all_brokers;
 mod cleaning;
 pub mod configs;
@@ -17,5 +18,7 @@ pub mod sizes;
 pub mod start_position;
 pub mod times;
 pub mod topics;
+pub mod transactions;
+pub mod users;
 pub mod visibility;
 pub mod words;

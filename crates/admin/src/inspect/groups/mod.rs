@@ -2,6 +2,7 @@
 
 mod description;
 pub mod members;
+pub mod of_topic;
 pub mod reading;
 pub mod share;
 pub mod streams;
