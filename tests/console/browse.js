@@ -9,6 +9,8 @@ import { chromium } from 'playwright-core';
 const { DRAVE, PORT, SHOTS, CHROMIUM, DATA, SOURCE } = process.env;
 const bootstrap = ['--bootstrap', `127.0.0.1:${PORT}`];
 const site = `http://localhost:${Number(PORT) + 2}/`;
+/** The console of the mirror's source, which is read-only and enforces ACLs. */
+const sourceSite = `http://localhost:${Number(SOURCE.split(':')[1]) + 2}/`;
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 
 const drave = (arguments_, input = '') =>
@@ -30,6 +32,37 @@ for (const topic of ['invoices', 'orders']) {
 drave(['mirror', 'create', 'old', '--from', SOURCE]);
 drave(['topic', 'create', 'history', '--partitions', '3', '--config', 'remote.storage.enable=true', '--config', 'local.retention.bytes=0']);
 drave(['produce', 'history', '--key-separator', ':'], `${lines.join('\n')}\n`);
+execFileSync(DRAVE, ['user', 'add', 'alice', '--bootstrap', SOURCE], { input: 'wonderland\n' });
+execFileSync(DRAVE, ['acl', 'allow', 'alice', 'read', 'topic:inv*', '--bootstrap', SOURCE]);
+execFileSync(DRAVE, ['acl', 'deny', 'mallory', 'describe', `group:${hostile}`, '--bootstrap', SOURCE]);
+
+/** Polls until the condition holds. */
+async function until(what, holds) {
+  const deadline = Date.now() + 60_000;
+  while (!holds()) {
+    assert.ok(Date.now() < deadline, `timed out waiting for ${what}`);
+    await new Promise((wake) => setTimeout(wake, 200));
+  }
+}
+
+/** Produces a record in a transaction, and kills the producer so that the transaction stays open. */
+async function leaveOpen(id, value) {
+  const options = ['-X', `transactional.id=${id}`, '-X', 'transaction.timeout.ms=900000'];
+  const kcat = spawn('kcat', ['-P', '-b', bootstrap[1], '-t', 'transfers', ...options], { stdio: ['pipe', 'ignore', 'ignore'] });
+  try {
+    // kcat reads its input in blocks, and skips empty lines.
+    kcat.stdin.write(value + '\n'.repeat(8192));
+    await until(value, () => drave(['consume', 'transfers', '--from-beginning', '--timeout-ms', '500']).includes(value));
+  } finally {
+    kcat.kill('SIGKILL');
+  }
+}
+
+drave(['topic', 'create', 'transfers', '--partitions', '1']);
+execFileSync('kcat', ['-P', '-b', bootstrap[1], '-t', 'transfers', '-X', 'transactional.id=finished'], { input: 'kept\n', stdio: 'pipe' });
+await leaveOpen('cancelled', 'dropped');
+drave(['txn', 'abort', 'cancelled']);
+await leaveOpen(hostile, 'undecided');
 // A group that reads, but more slowly than is written.
 const load = spawn(DRAVE, ['produce', 'payments', ...bootstrap], { stdio: ['pipe', 'ignore', 'ignore'] });
 let payments = 0;
@@ -54,7 +87,7 @@ async function open(colorScheme, width) {
   page.on('pageerror', (error) => problems.push(String(error)));
   page.on('request', (request) => {
     const url = request.url();
-    if (!url.startsWith(site) && !/^(data|blob):/.test(url)) problems.push(`asks ${url}`);
+    if (!url.startsWith(site) && !url.startsWith(sourceSite) && !/^(data|blob):/.test(url)) problems.push(`asks ${url}`);
   });
   return page;
 }
@@ -87,6 +120,49 @@ const VIEWS = {
   broker: ['#/brokers/2', 'Default configs'],
 };
 
+/** Waits for a row of the named table that has a cell with each of these texts. */
+function row(page, table, ...cells) {
+  const rows = page.getByRole('region', { name: table, exact: true }).getByRole('row');
+  return cells.reduce((found, name) => found.filter({ has: page.getByRole('cell', { name, exact: true }) }), rows).waitFor();
+}
+
+/** Views whose content is checked: the URL, and a function that waits for the content. */
+const CONTENTS = {
+  'topic-groups': [`${site}#/topics/orders`, async (page) => {
+    await page.getByText('2,000 records', { exact: true }).waitFor();
+    await row(page, 'Consumer groups', hostile, '2,000');
+    await row(page, 'Consumer groups', 'billing', '0');
+    assert.equal(await page.getByRole('link', { name: 'ledger' }).count(), 0);
+    assert.equal(await page.getByText('This console is read-only').count(), 0);
+  }],
+  'topic-rate': [`${site}#/topics/payments`, (page) => page.getByText(/^[1-9][\d,.]* records\/s produced$/).waitFor()],
+  transactions: [`${site}#/transactions`, async (page) => {
+    await row(page, 'Open transactions', hostile, 'Ongoing', '15 min', 'transfers');
+    await page.getByText('1 of 1').waitFor();
+  }],
+  outcomes: [`${site}#/topics/transfers/records`, async (page) => {
+    for (const value of [/^kept$/, /^aborted ?dropped$/, /^pending ?undecided$/]) await row(page, 'Records', value);
+    await page.getByRole('button', { name: 'Save 1 record' }).waitFor();
+  }],
+  'acls-off': [`${site}#/acls`, (page) => page.getByText('Authorization is disabled').waitFor()],
+  acls: [`${sourceSite}#/acls`, async (page) => {
+    await row(page, 'ACLs', 'User:alice', 'allow', 'read', 'topic', 'inv', 'prefixed');
+    await row(page, 'ACLs', 'User:mallory', 'deny', 'describe', 'group', hostile, 'literal');
+  }],
+  users: [`${sourceSite}#/users`, (page) => row(page, 'Users', 'alice', 'SCRAM-SHA-256, SCRAM-SHA-512')],
+  'acls-of-user': [`${sourceSite}#/users`, async (page) => {
+    await page.getByRole('link', { name: 'Find ACLs' }).click();
+    await page.getByText('1 of 2').waitFor();
+    await row(page, 'ACLs', 'User:alice');
+  }],
+  'read-only': [`${sourceSite}#/topics`, async (page) => {
+    await page.getByText('This console is read-only').click();
+    await page.getByText('console.allow', { exact: true }).waitFor();
+    await row(page, 'Topics', 'invoices');
+    assert.equal(await page.getByText('New topic').count(), 0);
+  }],
+};
+
 try {
   // Curves need two samples.
   await new Promise((wake) => setTimeout(wake, 26_000));
@@ -95,6 +171,11 @@ try {
     for (const [name, [hash, text]] of Object.entries(VIEWS)) {
       await page.goto(`${site}${hash}`);
       await page.getByText(text).first().waitFor({ timeout: 10_000 });
+      await look(page, `${name}-${scheme}-${width}`);
+    }
+    for (const [name, [url, check]] of Object.entries(CONTENTS)) {
+      await page.goto(url);
+      await check(page);
       await look(page, `${name}-${scheme}-${width}`);
     }
     await page.context().close();

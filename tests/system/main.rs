@@ -17,6 +17,7 @@ mod compression;
 mod concurrent_configs;
 mod configuration;
 mod console;
+mod console_views;
 mod consumer_groups;
 mod coordinators;
 mod corruption;

@@ -22,6 +22,7 @@ mod fuzz_tests;
 mod history;
 mod hosts;
 mod lag_history;
+mod outcomes;
 mod page;
 mod paging;
 mod records;

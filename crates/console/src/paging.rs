@@ -25,18 +25,25 @@ impl Page {
     /// Returns the response with one page of the rows in its field `list`, filtered by their field
     /// `name`. Adds `all`, the total number of rows, and `found`, the number of matches.
     pub(crate) fn of(&self, answer: &Value, list: &str, name: &str) -> Value {
-        self.cut(answer, list, name, PAGE)
+        self.cut(answer, list, &[name], PAGE)
+    }
+
+    /// Like `of`, but a row matches if any of the fields in `names` does.
+    pub(crate) fn searching(&self, answer: &Value, list: &str, names: &[&str]) -> Value {
+        self.cut(answer, list, names, PAGE)
     }
 
     /// Like `of`, but returns all matching rows, as a command does, unless `per_page` is given.
     pub(crate) fn or_all_of(&self, answer: &Value, list: &str, name: &str) -> Value {
-        self.cut(answer, list, name, usize::MAX)
+        self.cut(answer, list, &[name], usize::MAX)
     }
 
-    fn cut(&self, answer: &Value, list: &str, name: &str, size: usize) -> Value {
+    fn cut(&self, answer: &Value, list: &str, names: &[&str], size: usize) -> Value {
         let all = answer[list].as_array().map_or(&[][..], Vec::as_slice);
         let wanted = self.contains.to_lowercase();
-        let fits = |line: &&Value| wanted.is_empty() || text(&line[name]).contains(&wanted);
+        let fits = |line: &&Value| {
+            wanted.is_empty() || names.iter().any(|it| text(&line[*it]).contains(&wanted))
+        };
         let mut lines: Vec<&Value> = all.iter().filter(fits).collect();
         if !self.sort.is_empty() {
             lines.sort_by_cached_key(|line| Key::of(&line[&self.sort]));

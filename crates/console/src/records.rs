@@ -13,7 +13,7 @@ use drave_base::limits::{
     CONSOLE_CANDIDATES_MAX, CONSOLE_PARTITIONS_MAX, CONSOLE_RECORD_BYTES_MAX, CONSOLE_RECORDS_MAX,
 };
 use drave_client::{
-    ClientError, Cluster, Consumer, ConsumerConfig, EARLIEST, Fetched, LATEST, Record,
+    Batch, ClientError, Cluster, Consumer, ConsumerConfig, EARLIEST, Fetched, LATEST, Record,
     available_offsets,
 };
 use serde::{Deserialize, Serialize};
@@ -22,8 +22,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::cursor::{Cursor, Ranges, UNAVAILABLE};
 use super::failure::Failure;
 use super::filter::{Filter, Unread};
+use super::outcomes;
 use super::schemas::Schemas;
-use super::shown::{Contents, Shown};
+use super::shown::{Contents, Outcome, Shown};
 
 /// Time budget of a request.
 const TIME: Duration = Duration::from_millis(1_500);
@@ -100,7 +101,7 @@ pub(crate) async fn find(
         ));
     }
     let before = cursor.left();
-    let records = if cursor.newest_first {
+    let mut records = if cursor.newest_first {
         newest(cluster, topic, &mut cursor, &filter, count).await?
     } else {
         let mut found = Vec::new();
@@ -111,6 +112,7 @@ pub(crate) async fn find(
         read(cluster, topic, &mut cursor.ranges, &filter, add).await?;
         found
     };
+    outcomes::resolve(cluster, topic, &mut records).await;
     let left = cursor.left();
     let unavailable = cursor.ranges.iter().filter(|(_, it)| **it == UNAVAILABLE);
     Ok(Found {
@@ -149,6 +151,8 @@ pub(crate) async fn one(
             "offset {offset} of {topic}-{partition}"
         )));
     };
+    drop(consumer);
+    let mut found = None;
     for batch in fetched?.batches.iter().filter(|batch| !batch.is_control()) {
         let mut records = drave_client::records(batch)?.into_iter();
         if let Some(record) = records.find(|record| record.offset == offset) {
@@ -156,10 +160,18 @@ pub(crate) async fn one(
                 let contents = Contents::of(&record, schemas);
                 Shown::new(partition, &record, &contents, CONSOLE_RECORD_BYTES_MAX)
             };
-            return Ok(Some(tokio::task::block_in_place(show)));
+            found = Some(in_batch(tokio::task::block_in_place(show), batch));
+            break;
         }
     }
-    Ok(None)
+    outcomes::resolve(cluster, topic, found.as_mut_slice()).await;
+    Ok(found)
+}
+
+/// Marks the record of a transactional batch for [`outcomes::resolve`].
+fn in_batch(mut shown: Shown, batch: &Batch) -> Shown {
+    shown.transaction = batch.is_transactional().then_some(Outcome::Unknown);
+    shown
 }
 
 fn unreadable(what: &str) -> Failure {
@@ -292,11 +304,12 @@ async fn read(
             continue;
         };
         // Decompressing megabytes is slow, and other tasks need this thread.
-        let mut look_at = |record: &Record| {
+        let mut look_at = |record: &Record, batch: &Batch| {
             first_times
                 .entry(fetched.partition)
                 .or_insert(record.timestamp);
-            filter.show(fetched.partition, record).is_none_or(&mut add)
+            let shown = filter.show(fetched.partition, record);
+            shown.is_none_or(|shown| add(in_batch(shown, batch)))
         };
         let taken = tokio::task::block_in_place(|| take(&fetched, range, until, &mut look_at));
         wants_more = taken.map_err(|error| ClientError::Malformed {
@@ -312,7 +325,7 @@ fn take(
     fetched: &Fetched,
     range: &mut (i64, i64),
     until: Instant,
-    look_at: &mut impl FnMut(&Record) -> bool,
+    look_at: &mut impl FnMut(&Record, &Batch) -> bool,
 ) -> anyhow::Result<bool> {
     for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
         for record in drave_client::records(batch)? {
@@ -329,7 +342,7 @@ fn take(
                 return Ok(false);
             }
             range.0 = record.offset + 1;
-            if !look_at(&record) {
+            if !look_at(&record, batch) {
                 return Ok(false);
             }
         }
@@ -470,6 +483,7 @@ mod tests {
             cut: false,
             key_schema: None,
             value_schema: None,
+            transaction: None,
         }
     }
 

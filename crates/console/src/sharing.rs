@@ -42,6 +42,10 @@ pub(crate) enum Question {
     Lag,
     Mirrors,
     Remote,
+    TopicGroups(String),
+    Transactions,
+    Acls,
+    Users,
 }
 
 impl Question {
@@ -50,6 +54,8 @@ impl Question {
         let has_own_right = match self {
             Question::Topic(name) => rights.have(Operation::DescribeConfigs, Resource::Topic(name)),
             Question::Group(name) => rights.have(Operation::Describe, Resource::Group(name)),
+            // The rows depend on the permissions for each group or transactional id.
+            Question::TopicGroups(_) | Question::Transactions => false,
             _ => true,
         };
         has_own_right

@@ -28,6 +28,21 @@ pub(crate) struct Shown {
     /// The value's schema, if any. A value with a schema is shown as JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_schema: Option<WrittenBy>,
+    /// The outcome of the record's transaction, if the record belongs to one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<Outcome>,
+}
+
+/// The outcome of a record's transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Outcome {
+    Committed,
+    Aborted,
+    /// At or above the last stable offset: this transaction or an earlier one is open.
+    Pending,
+    /// Not looked up yet, or the leader did not respond in time.
+    Unknown,
 }
 
 /// A record's key and value, decoded to JSON if they have a schema.
@@ -104,6 +119,7 @@ impl Shown {
             value_bytes: length(&record.value),
             key_schema: by(&read.key),
             value_schema: by(&read.value),
+            transaction: None,
         }
     }
 }

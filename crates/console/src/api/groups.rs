@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::{Extension, State};
+use drave_admin::inspect::groups::of_topic::{TopicGroup, select};
 use drave_admin::inspect::groups::reading::{self, Reading};
 use drave_admin::inspect::groups::{self, GroupLine};
 use drave_auth::authorizer::{Permissions, Resource};
@@ -10,6 +11,7 @@ use drave_broker::broker::Broker;
 use drave_broker::http_server::Caller;
 use drave_broker::lag::{self, Position};
 use drave_metadata::state::acls::Operation;
+use drave_partition::unread::Unread;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -52,6 +54,58 @@ pub(super) async fn list(
     };
     let shared = console.shared(&caller, Question::Groups, asked);
     Ok(Fresh(page.of(&*shared.await?, "groups", "group")))
+}
+
+/// Lists the groups that have offsets in a topic, with their lag in that topic.
+pub(super) async fn of_topic(
+    State(console): State<Console>,
+    Extension(caller): Extension<Caller>,
+    Named(topic): Named<String>,
+    Asked(page): Asked<Page>,
+) -> Answer<Value> {
+    let asked = async {
+        let cluster = console.cluster(&caller);
+        // Fails unless the topic exists and the caller may describe it.
+        cluster.leaders_with_retry(&topic).await?;
+        let mut listed = groups::list(&cluster).await?;
+        // Describe on the cluster lists all groups. Fetching their offsets would log denials.
+        let rights = console.rights(&caller);
+        (listed.lines).retain(|it| rights.have(Operation::Describe, Resource::Group(&it.group)));
+        let found = select(&cluster, listed, &topic).await;
+        let rows = with_lag(&console.broker, &topic, &found.lines).await;
+        let lacks = found.check_complete().err().map(|lacks| lacks.to_string());
+        Ok(json!({ "lacks": lacks, "groups": rows }))
+    };
+    let shared = console.shared(&caller, Question::TopicGroups(topic.clone()), asked);
+    Ok(Fresh(page.of(&*shared.await?, "groups", "group")))
+}
+
+/// Returns a row for each group. The lag is unknown unless all its partitions report theirs.
+async fn with_lag(broker: &Broker, topic: &str, groups: &[TopicGroup]) -> Vec<Value> {
+    let Some(topic) = broker.metadata.image().topic(topic).map(|it| it.id) else {
+        return Vec::new();
+    };
+    let mut positions = Vec::new();
+    for group in groups {
+        positions.extend(group.offsets.iter().map(|&(partition, offset)| Position {
+            topic,
+            partition,
+            offset,
+        }));
+    }
+    let mut lags = lag::unread_at(broker, &positions).await.into_iter();
+    let rows = groups.iter().map(|it| {
+        let own: Vec<Option<Unread>> = lags.by_ref().take(it.offsets.len()).collect();
+        let sum = (own.into_iter()).try_fold(Unread::default(), |sum, lag| Some(sum.and(lag?)));
+        let mut row = json!(LaggingGroup {
+            group: &it.group,
+            lag: sum.map(|sum| sum.records),
+            lag_seconds: sum.and_then(|sum| sum.seconds),
+        });
+        row["partitions"] = json!(it.offsets.len());
+        row
+    });
+    rows.collect()
 }
 
 pub(super) async fn describe(

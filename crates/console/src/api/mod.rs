@@ -5,7 +5,9 @@ mod cluster;
 mod groups;
 mod mirrors;
 mod remote;
+mod security;
 mod topics;
+mod transactions;
 
 use axum::http::HeaderValue;
 use axum::http::header::CACHE_CONTROL;
@@ -31,11 +33,15 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/api/v1/topics/{topic}", get(topics::describe))
         .route("/api/v1/topics/{topic}/configs", get(topics::configs))
         .route("/api/v1/topics/{topic}/records", get(topics::find_records))
+        .route("/api/v1/topics/{topic}/groups", get(groups::of_topic))
         .route(RECORD, get(topics::one_record))
         .route("/api/v1/groups", get(groups::list))
         .route("/api/v1/groups/{group}", get(groups::describe))
         .route("/api/v1/groups/{group}/lag", get(groups::lag))
         .route("/api/v1/lag", get(groups::furthest_behind))
+        .route("/api/v1/transactions", get(transactions::list))
+        .route("/api/v1/acls", get(security::list_acls))
+        .route("/api/v1/users", get(security::list_users))
         .route("/api/v1/mirrors", get(mirrors::list))
         .route("/api/v1/remote", get(remote::status))
         .route("/api/{*path}", get(nothing))

@@ -3,7 +3,7 @@
 use axum::extract::{Extension, State};
 use drave_admin::inspect::configs::{self, Owner, Source};
 use drave_admin::inspect::sizes;
-use drave_admin::inspect::topics::{self, TopicLine};
+use drave_admin::inspect::topics::{self, PartitionLine, TopicLine};
 use drave_broker::http_server::Caller;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -58,12 +58,17 @@ pub(super) async fn describe(
     let asked = async {
         let cluster = console.cluster(&caller);
         let described = topics::describe(&cluster, &topic).await?;
+        let sampled_ms = console.broker.raft.clock().now_ms();
         let metadata = cluster.metadata_with_retry(Some(&[&topic])).await?;
         let sizes = sizes::of_topics(&cluster, &metadata, &[&topic]).await;
         let tiers = remote::tiers(&console, &caller, Some(&topic))
             .await
             .remove(&topic);
         let mut answer = json!(described);
+        let records = |it: &PartitionLine| Some((it.next_offset? - it.first_offset?).max(0));
+        answer["records"] = json!(sum(&described.partitions, records));
+        answer["next_offsets_sum"] = json!(sum(&described.partitions, |it| it.next_offset));
+        answer["sampled_ms"] = json!(sampled_ms);
         for (at, line) in described.partitions.iter().enumerate() {
             let size = sizes.get(&topic).and_then(|it| it.get(&line.partition));
             let row = &mut answer["partitions"][at];
@@ -85,6 +90,11 @@ pub(super) async fn describe(
     let shared = console.shared(&caller, Question::Topic(topic.clone()), asked);
     let answer = shared.await?;
     Ok(Fresh(page.or_all_of(&answer, "partitions", "partition")))
+}
+
+/// Sums a value over the partitions; `None` if it is unknown for any of them.
+fn sum(partitions: &[PartitionLine], value: fn(&PartitionLine) -> Option<i64>) -> Option<i64> {
+    (partitions.iter()).try_fold(0, |sum: i64, it| sum.checked_add(value(it)?))
 }
 
 pub(super) async fn configs(

@@ -63,7 +63,7 @@ export function useAnswer(path, parameters = {}, seconds = 5) {
           setKnown({ path, answer });
         } catch (error) {
           if (stop.signal.aborted) return;
-          const reason = error instanceof TypeError ? 'this broker does not respond' : error.message;
+          const reason = error instanceof TypeError ? 'the broker is not responding' : error.message;
           setKnown((before) => ({ ...(before.path === path ? before : { path }), error: reason }));
         }
       }

@@ -4,7 +4,16 @@
 import { Problem } from './parts.js';
 import { html, useState } from './vendor/preact.js';
 
-/** Whether people change such things here. */
+/** The notice of a console whose `console.allow` is empty. */
+export const ReadOnly = ({ broker }) => html`<details class="change read-only">
+  <summary>This console is read-only</summary>
+  <p>
+    To enable changes, set <code>console.allow</code> on broker ${broker} and restart the broker. For example,${' '}
+    <code>DRAVE_CONSOLE_ALLOW=produce,topics,configs,offsets,moves</code> enables all changes. ACLs still apply.
+  </p>
+</details>`;
+
+/** Whether `console.allow` enables this kind of change. */
 export const allows = (known, what) => Boolean(known.answer?.allows?.includes(what));
 
 export const Field = ({ label, ...rest }) => html`<label>${label}<input autocomplete="off" ...${rest} /></label>`;

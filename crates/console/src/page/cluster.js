@@ -156,7 +156,7 @@ export function Broker({ route, known }) {
   return html`
     <h1>Broker ${id}</h1>
     ${line && html`<${Table} label="State" columns=${broker} rows=${[line]} />`}
-    ${line?.refuses_because.map((reason) => html`<${Problem} text=${`This broker refuses records: ${reason}`} />`)}
+    ${line?.refuses_because.map((reason) => html`<${Problem} text=${`This broker rejects produce requests: ${reason}`} />`)}
     <${Plots} only=${id} />
     <${Settings} path=${path} alter=${alter} />
     ${line && html`<p class="quiet">${counted(line.groups ?? 0, 'replica')}, including those of the coordinator and metadata groups.</p>`}

@@ -4,7 +4,7 @@
 import { change, useAnswer } from './ask.js';
 import { Change, Field, allows } from './change.js';
 import { GroupLag } from './lag.js';
-import { Finder, Pages, Problem, Table, address, counted, number, paged, seconds } from './parts.js';
+import { Finder, List, Pages, Problem, Table, address, counted, number, paged, seconds } from './parts.js';
 import { html } from './vendor/preact.js';
 
 const groups = [
@@ -18,16 +18,20 @@ const groups = [
 
 export function Groups({ route }) {
   const { answer, error } = useAnswer('groups', paged(route));
-  return html`
-    <div class="head">
-      <h1>Groups</h1>
-      <${Finder} route=${route} label="Find a group" />
-      ${answer && html`<span class="quiet">${number(answer.found)} of ${number(answer.all)}</span>`}
-    </div>
+  return html`<${List} title="Groups" find="Find a group" route=${route} answer=${answer} error=${error}
+    columns=${groups} rows=${answer?.groups} empty="No groups." />`;
+}
+
+const TOPIC_GROUPS_MAX = 20;
+
+/** The groups with offsets in a topic, by descending lag in that topic. */
+export function TopicGroups({ path }) {
+  const { answer, error } = useAnswer(`${path}/groups`, { sort: 'lag', descending: true, per_page: TOPIC_GROUPS_MAX }, 10);
+  const columns = groups.map(({ title, kind, cell }) => ({ title, kind, cell }));
+  return html`<h2>Consumer groups</h2>
     <${Problem} text=${error || answer?.lacks} />
-    ${answer && html`<${Table} label="Groups" columns=${groups} rows=${answer.groups} route=${route} />`}
-    ${answer && html`<${Pages} route=${route} found=${answer.found} />`}
-  `;
+    ${answer && html`<${Table} label="Consumer groups" columns=${columns} rows=${answer.groups} empty="No group that you can describe has offsets in this topic." />`}
+    ${answer?.all > TOPIC_GROUPS_MAX && html`<p class="quiet">Not shown: ${counted(answer.all - TOPIC_GROUPS_MAX, 'more group')}.</p>`}`;
 }
 
 const offsets = [

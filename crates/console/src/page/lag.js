@@ -27,7 +27,7 @@ function trend({ samples }) {
   const before = samples.find((it) => it.at_ms >= last.at_ms - 60_000);
   const grown = last.lag - before.lag;
   if (grown === 0) return last.lag > 0 ? 'unchanged' : 'up to date';
-  return grown > 0 ? html`<span class="degraded">${number(grown)} more</span>` : `${number(-grown)} fewer`;
+  return grown > 0 ? html`<span class="degraded">up ${number(grown)}</span>` : `down ${number(-grown)}`;
 }
 
 const columns = [

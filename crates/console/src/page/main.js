@@ -2,6 +2,7 @@
 // The page layout and the router.
 
 import { useAnswer } from './ask.js';
+import { ReadOnly } from './change.js';
 import { Broker, HEALTH, Overview } from './cluster.js';
 import { Group, Groups } from './groups.js';
 import { Mirrors } from './mirrors.js';
@@ -9,7 +10,9 @@ import { Problem, address } from './parts.js';
 import { html, render, useEffect, useRef, useState } from './vendor/preact.js';
 import { Records } from './records.js';
 import { Remote } from './remote.js';
+import { Acls, Users } from './security.js';
 import { Topic, Topics } from './topics.js';
+import { Transactions } from './transactions.js';
 
 /** `#/topics/orders?sort=name` as its parts. */
 function routeOf(hash) {
@@ -28,6 +31,9 @@ function viewOf({ path }) {
   const [kind, name, part] = path;
   if (kind === 'topics') return !name ? Topics : part === 'records' ? Records : Topic;
   if (kind === 'groups') return name ? Group : Groups;
+  if (kind === 'transactions') return Transactions;
+  if (kind === 'acls') return Acls;
+  if (kind === 'users') return Users;
   if (kind === 'mirrors') return Mirrors;
   if (kind === 'remote') return Remote;
   if (kind === 'brokers' && name) return Broker;
@@ -39,6 +45,9 @@ const MENU = [
   ['Overview', []],
   ['Topics', ['topics']],
   ['Groups', ['groups']],
+  ['Transactions', ['transactions']],
+  ['ACLs', ['acls']],
+  ['Users', ['users']],
   ['Mirrors', ['mirrors']],
   ['Remote storage', ['remote']],
 ];
@@ -56,11 +65,11 @@ function Page() {
   const shown = useRef(place);
   useEffect(() => {
     document.title = [route.path[1] || route.path[0], 'drave'].filter(Boolean).join(' – ');
-    // Whoever follows a link goes on from the new view.
+    // Keyboard navigation continues in the new view.
     if (shown.current !== place) document.getElementById('content').focus();
     shown.current = place;
   }, [place]);
-  const menu = ['topics', 'groups', 'mirrors', 'remote'].find((kind) => kind === route.path[0]);
+  const menu = MENU.map(([, path]) => path[0]).find((kind) => kind === route.path[0]);
   const { answer } = known;
   return html`
     <a class="skip" href="#content" onClick=${(event) => {
@@ -76,6 +85,7 @@ function Page() {
       ${answer?.user && html`<span class="quiet user">${answer.user.replace(/^User:/, '')}</span>`}
     </header>
     <main id="content" tabindex="-1">
+      ${answer?.allows.length === 0 && html`<${ReadOnly} broker=${answer.this_broker} />`}
       <${Problem} text=${known.error} />
       <${View} key=${place} route=${route} known=${known} />
     </main>

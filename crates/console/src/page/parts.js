@@ -131,6 +131,20 @@ export function Pages({ route, found }) {
   </nav>`;
 }
 
+/** A view of one searchable, paginated list. The children are shown above the table. */
+export const List = ({ title, find, route, answer, error, columns, rows, empty, children }) => html`
+  <div class="head">
+    <h1>${title}</h1>
+    <${Finder} route=${route} label=${find} />
+    ${answer && html`<span class="quiet">${number(answer.found)} of ${number(answer.all)}</span>`}
+  </div>
+  ${children}
+  <${Problem} text=${error || answer?.lacks} />
+  ${answer &&
+  html`<${Table} label=${title} columns=${columns} rows=${rows} route=${route} empty=${answer.all ? 'No matches.' : empty} />
+    <${Pages} route=${route} found=${answer.found} />`}
+`;
+
 const style = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
 
 /** Whether the system is dark, as it changes. */

@@ -81,6 +81,13 @@ function Details({ topic, record }) {
   <${Problem} text=${problem} />`;
 }
 
+/** Explains each transaction outcome other than `committed`. */
+const OUTCOMES = {
+  aborted: 'The transaction was aborted, so read_committed consumers skip the record.',
+  pending: 'This or an earlier transaction was open when the record was read. Search again to see the outcome.',
+  unknown: 'The outcome of the transaction could not be determined. Search again to retry.',
+};
+
 function Row({ topic, record }) {
   const [open, setOpen] = useState(false);
   return html`<tr>
@@ -90,7 +97,10 @@ function Row({ topic, record }) {
       <td class="number">${record.partition}</td>
       <td class="number">${number(record.offset)}</td>
       <td class="cut"><${Value} content=${record.key} /></td>
-      <td class="cut wide"><${Value} content=${record.value} /></td>
+      <td class="cut wide">
+        ${OUTCOMES[record.transaction] && html`<span class=${`outcome ${record.transaction}`}>${record.transaction}</span>`}
+        <${Value} content=${record.value} />
+      </td>
     </tr>
     ${open &&
     html`<tr>
@@ -192,6 +202,9 @@ export function Records({ route, known }) {
     else location.hash = next;
   };
   const isNamed = PLACES.some(([name]) => name === from);
+  // Saving an aborted record would let `drave produce` turn it into a committed one.
+  const saved = found.records.filter((it) => !OUTCOMES[it.transaction]);
+  const outcomes = Object.keys(OUTCOMES).filter((outcome) => found.records.some((it) => it.transaction === outcome));
   const all = found.searched + (found.left ?? 0);
   const field = (name, label, current) => html`<label>${label}<input name=${name} defaultValue=${current} autocomplete="off" /></label>`;
   return html`
@@ -219,12 +232,13 @@ export function Records({ route, known }) {
       Searched ${number(found.searched)} of ${number(all)}, ${number(found.records.length)} found.
       ${isRunning && html`<button class="plain" onClick=${stop}>Stop</button>`}
       ${!isRunning && !found.done && html`<button class="plain" onClick=${() => run(found, 50)}>Load more</button>`}
-      ${found.records.length > 0 &&
-      html`<button class="plain" onClick=${() => save(topic, found.records).catch((error) => setProblem(error.message))}>Save ${counted(found.records.length, 'record')}</button>`}
+      ${saved.length > 0 &&
+      html`<button class="plain" onClick=${() => save(topic, saved).catch((error) => setProblem(error.message))}>Save ${counted(saved.length, 'record')}</button>`}
     </p>
     <${Problem} text=${found.unavailable && `Skipped partitions without a leader: ${found.unavailable.map((it) => `${topic}-${it}`).join(', ')}`} />
     ${isRunning && found.isStalled && html`<p class="quiet">Waiting for records. If the topic is tiered, see <a href="#/remote">Remote storage</a>.</p>`}
     ${found.unread && html`<p class="quiet">The expression could not be evaluated on ${counted(found.unread.count, 'record')}: ${found.unread.because}</p>`}
+    ${outcomes.map((it) => html`<p class="quiet"><span class=${`outcome ${it}`}>${it}</span>${OUTCOMES[it]} Such records are not saved.</p>`)}
     <div class="scroll" tabindex="0" role="region" aria-label="Records">
       <table class="records">
         <thead>

@@ -3,10 +3,11 @@
 
 import { change, useAnswer } from './ask.js';
 import { Change, Field, allows, typed } from './change.js';
-import { Finder, Pages, Problem, Table, address, bytes, counted, number, paged } from './parts.js';
+import { TopicGroups } from './groups.js';
+import { List, Pages, Problem, Table, address, bytes, counted, number, paged } from './parts.js';
 import { MODES } from './remote.js';
 import { Settings } from './settings.js';
-import { html } from './vendor/preact.js';
+import { html, useRef } from './vendor/preact.js';
 
 const flag = (value) => (value > 0 ? html`<b class="bad">${number(value)}</b>` : '0');
 
@@ -41,17 +42,11 @@ function NewTopic({ again }) {
 
 export function Topics({ route, known }) {
   const { answer, error, again } = useAnswer('topics', paged(route));
-  return html`
-    <div class="head">
-      <h1>Topics</h1>
-      <${Finder} route=${route} label="Find a topic" />
-      ${answer && html`<span class="quiet">${number(answer.found)} of ${number(answer.all)}</span>`}
-    </div>
+  const columns = topics(answer?.topics.some((it) => 'remote_bytes' in it));
+  return html`<${List} title="Topics" find="Find a topic" route=${route} answer=${answer} error=${error}
+    columns=${columns} rows=${answer?.topics} empty="No topics.">
     ${allows(known, 'topics') && html`<${NewTopic} again=${again} />`}
-    <${Problem} text=${error} />
-    ${answer && html`<${Table} label="Topics" columns=${topics(answer.topics.some((it) => 'remote_bytes' in it))} rows=${answer.topics} route=${route} />`}
-    ${answer && html`<${Pages} route=${route} found=${answer.found} />`}
-  `;
+  <//>`;
 }
 
 function TopicChanges({ name, known, again }) {
@@ -87,12 +82,29 @@ function TopicChanges({ name, known, again }) {
   `;
 }
 
+const RATE_WINDOW_MS = 60_000;
+
+/** Records per second, from the responses of the last minute; null until there are two. */
+function useRate(answer) {
+  const samples = useRef([]);
+  const { id, sampled_ms: ms, next_offsets_sum: sum } = answer ?? {};
+  if (typeof sum !== 'number') return null;
+  // The offsets of a recreated topic start again at 0.
+  samples.current = samples.current.filter((it) => it.id === id && it.sum <= sum && it.ms < ms && it.ms >= ms - RATE_WINDOW_MS);
+  const [first] = samples.current;
+  samples.current.push({ id, ms, sum });
+  if (!first) return null;
+  const rate = ((sum - first.sum) * 1000) / (ms - first.ms);
+  return Number(rate.toFixed(rate < 10 ? 2 : 0));
+}
+
 export function Topic({ route, known }) {
   const name = route.path[1];
   const path = `topics/${encodeURIComponent(name)}`;
   const { answer, error, again } = useAnswer(path, paged(route));
   const alter = allows(known, 'configs') && !answer?.internal && ((configs) => change('PATCH', path, { configs }));
   const look = (partition) => address(['topics', name, 'records'], { partition });
+  const rate = useRate(answer);
   const mode = MODES[answer?.remote_mode];
   const partitions = [
     { title: 'Partition', sort: 'partition', cell: (it) => html`<a href=${look(it.partition)}>${it.partition}</a>` },
@@ -121,6 +133,14 @@ export function Topic({ route, known }) {
     ${answer &&
     html`
       <p class="quiet">${counted(answer.all, 'partition')}${answer.internal ? ', internal' : ''}${mode ? `, ${mode}` : ''}, id ${answer.id}</p>
+      <ul class="facts">
+        <li title="Counted from offsets, so it includes aborted records, transaction markers and records that compaction removed">
+          <b>${number(answer.records)}</b> ${answer.records === 1 ? 'record' : 'records'}
+        </li>
+        <li title="Average over up to one minute, while this page is open"><b>${number(rate)}</b> records/s produced</li>
+      </ul>
+      ${!answer.internal && html`<${TopicGroups} path=${path} />`}
+      <h2>Partitions</h2>
       <${Table} label="Partitions" columns=${partitions} rows=${answer.partitions} route=${route} />
       <${Pages} route=${route} found=${answer.found} />
       <${Settings} path=${`${path}/configs`} alter=${alter} />

@@ -1,0 +1,37 @@
+//! The API endpoint for open transactions.
+
+use axum::extract::{Extension, State};
+use drave_admin::inspect::transactions::{self, OpenTransaction};
+use drave_broker::http_server::Caller;
+use serde_json::{Value, json};
+
+use super::{Answer, Fresh};
+use crate::Console;
+use crate::failure::Asked;
+use crate::paging::Page;
+use crate::sharing::Question;
+
+pub(super) async fn list(
+    State(console): State<Console>,
+    Extension(caller): Extension<Caller>,
+    Asked(page): Asked<Page>,
+) -> Answer<Value> {
+    let asked = async {
+        let open = transactions::open(&console.cluster(&caller)).await?;
+        let now_ms = console.broker.raft.clock().now_ms();
+        let rows: Value = open.lines.iter().map(|it| row(it, now_ms)).collect();
+        let lacks = open.check_complete().err().map(|lacks| lacks.to_string());
+        Ok(json!({ "lacks": lacks, "transactions": rows }))
+    };
+    let shared = console
+        .shared(&caller, Question::Transactions, asked)
+        .await?;
+    Ok(Fresh(page.of(&shared, "transactions", "transactional_id")))
+}
+
+fn row(transaction: &OpenTransaction, now_ms: i64) -> Value {
+    let age = |started_ms: i64| now_ms.saturating_sub(started_ms).max(0) as f64 / 1_000.0;
+    let mut row = json!(transaction);
+    row["open_seconds"] = json!(transaction.started_ms.map(age));
+    row
+}
