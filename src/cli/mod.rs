@@ -251,13 +251,6 @@ mod tests {
                 "lose-names",
                 "lose-directory-changes",
             ),
-            ("bench durability --scenario NAME", "calm", "baseline"),
-            ("bench durability --scenario NAME", "move", "reassign"),
-            (
-                "bench durability --scenario NAME",
-                "move-and-kill",
-                "reassign-and-kill",
-            ),
             ("cluster NAME 2", "forget-broker", "unregister"),
             ("recover NAME", "set-aside", "quarantine"),
             ("server --NAME stop", "on-damage", "on-corruption"),

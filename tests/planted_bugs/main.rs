@@ -81,7 +81,7 @@ fn forgetting_the_vote_loses_records_when_an_old_leader_returns() {
 #[test]
 fn reusing_a_replica_id_elects_a_leader_with_an_incomplete_log() {
     let found = ["acknowledged-and-lost", "dirty-read"];
-    for scenario in ["reassign", "reassign-and-kill"] {
+    for scenario in ["move", "move-and-kill"] {
         assert_found("reuse-replica-id", scenario, &["--rounds=1"], &found);
     }
 }
@@ -164,7 +164,7 @@ fn share_acknowledgements_without_a_quorum_cause_redelivery() {
 
 #[test]
 fn forgetting_an_acquisition_lock_gives_a_record_to_two_members() {
-    assert_found("forget-locks", "baseline", &[], &["two-holders"]);
+    assert_found("forget-locks", "calm", &[], &["two-holders"]);
 }
 
 #[test]

@@ -198,7 +198,7 @@ fn neither_a_lossy_nor_a_slow_network_loses_a_record() {
 #[test]
 fn an_interrupt_stops_all_started_processes() {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut process = command(folder.path(), &["--scenario=baseline"])
+    let mut process = command(folder.path(), &["--scenario=calm"])
         .spawn()
         .expect("the built binary");
     eventually("three brokers to start", || {

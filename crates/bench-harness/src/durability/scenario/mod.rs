@@ -30,8 +30,7 @@ use super::wall_clock;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
     /// No faults: the baseline for the other scenarios
-    #[value(alias = "calm")]
-    Baseline,
+    Calm,
     /// Repeated kill -9 of the leader
     KillLeader,
     /// Repeated kill -9 of a follower
@@ -80,12 +79,10 @@ pub enum Scenario {
     Compaction,
     /// Reassignment to three other brokers and back; with replication factor 1, it is throttled and
     /// brokers restart
-    #[value(alias = "move")]
-    Reassign,
+    Move,
     /// kill -9 of the leader, a target replica or the controller during a reassignment, with
     /// replication factors 1 and 3
-    #[value(alias = "move-and-kill")]
-    ReassignAndKill,
+    MoveAndKill,
     /// All machines are lost and restored from snapshots that were taken at different times
     Snapshots,
     /// Random overlapping faults of all kinds
@@ -172,7 +169,7 @@ impl Scenario {
             disk_bytes: None,
             without_holes: None,
             more_brokers: match self {
-                Scenario::Reassign | Scenario::ReassignAndKill => moves::MORE_BROKERS,
+                Scenario::Move | Scenario::MoveAndKill => moves::MORE_BROKERS,
                 _ => 0,
             },
         }
@@ -182,7 +179,7 @@ impl Scenario {
     pub(super) fn replicas(self) -> u32 {
         match self {
             // The logs of these partitions begin with a single voter.
-            Scenario::Reassign | Scenario::ReassignAndKill => 1,
+            Scenario::Move | Scenario::MoveAndKill => 1,
             _ => BROKERS,
         }
     }
@@ -208,7 +205,7 @@ impl Scenario {
     pub(super) async fn run(self, testbed: &mut Testbed<'_>, rounds: u32) -> anyhow::Result<()> {
         for _ in 0..if self.is_repeated() { rounds } else { 1 } {
             match self {
-                Scenario::Baseline => sleep(Duration::from_secs(10)).await,
+                Scenario::Calm => sleep(Duration::from_secs(10)).await,
                 Scenario::KillLeader => processes::kill_leader(testbed).await?,
                 Scenario::KillFollower => processes::kill_follower(testbed).await?,
                 Scenario::KillAll => processes::kill_all(testbed).await?,
@@ -233,11 +230,11 @@ impl Scenario {
                 Scenario::FullDisk => disks::full_disk(testbed).await?,
                 Scenario::ClockJump => clocks::clock_jump(testbed).await?,
                 Scenario::ClientRequests => requests::hurt(testbed).await?,
-                Scenario::Reassign => {
+                Scenario::Move => {
                     lone::there_and_slowly_back(testbed, lone::Ending::Stopped).await?;
                     moves::there_and_back(testbed).await?;
                 }
-                Scenario::ReassignAndKill => {
+                Scenario::MoveAndKill => {
                     lone::there_and_slowly_back(testbed, lone::Ending::Killed).await?;
                     moves::with_kills(testbed).await?;
                 }
@@ -267,7 +264,7 @@ impl Scenario {
                 | Scenario::FlippedBits
                 | Scenario::PowerCut
                 | Scenario::PowerCutAll
-                | Scenario::ReassignAndKill
+                | Scenario::MoveAndKill
                 | Scenario::Mix
         )
     }
