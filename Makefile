@@ -78,10 +78,10 @@ remote: build
 	@DRAVE=$(DRAVE) tests/remote/run
 	@DRAVE=$(DRAVE) tests/disaster/run
 
-# What docs/SECURING.md promises, tried for an hour: revocation, hostile clients, TLS scanners, secrets, fuzzing; some of it with TRIALS='guards fuzz'.
+# What docs/SECURING.md promises, tried for an hour: revocation, hostile clients, TLS scanners, secrets, fuzzing; some of it with TRIALS='denial_of_service fuzz'.
 trials: build
 	@scripts/install-tools --tests
-	@TEST_PROGRAM=$(DRAVE) tests/trials/run $(TRIALS)
+	@TEST_PROGRAM=$(DRAVE) tests/security/run $(TRIALS)
 
 # The console in a headless Chromium: each view light, dark and narrow, a search, a broker that dies and comes back.
 console: build

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use anyhow::Context;
-use drave_auth::login::Rule;
+use drave_auth::sasl::Rule;
 use drave_auth::tls::Tls;
 use drave_config::listeners::{self, Listener};
 use drave_config::protocol::ClientListener;
@@ -36,7 +36,7 @@ impl ClientListeners {
             let bound = socket.local_addr()?;
             let advertised = listener.advertised(bound);
             let (name, protocol) = (listener.name.clone(), listener.protocol);
-            if !listener.knows_clients() && !bound.ip().is_loopback() {
+            if !listener.authenticates_clients() && !bound.ip().is_loopback() {
                 opened.open += 1;
                 warn!(
                     listener = name,
@@ -89,14 +89,16 @@ fn access(
         .clone()
         .map(|it| Tls::load(it, &advertised.host));
     let is_private = protocol.has_tls() || bound.ip().is_loopback();
-    for mechanism in (listener.mechanisms.iter()).filter(|it| !is_private && it.shows_secret()) {
+    for mechanism in
+        (listener.mechanisms.iter()).filter(|it| !is_private && it.exposes_credentials())
+    {
         warn!(
             listener = listener.name,
             mechanism = mechanism.name(),
             "clients send their credentials unencrypted: use SASL_SSL or SCRAM"
         );
     }
-    let login = match protocol.has_login() {
+    let login = match protocol.has_sasl() {
         false => Rule::Nobody,
         true if !listener.mechanisms.is_empty() => Rule::only(&listener.mechanisms),
         true if is_private => Rule::Private,

@@ -26,7 +26,7 @@ use tracing::warn;
 const LAST_PEERS: &str = "last-peers";
 
 /// Discards the stored peer addresses if the data directory was relocated. Blocks.
-pub(crate) fn leave_former_peers(
+pub(crate) fn discard_stale_peers(
     config: &Config,
     directory: &DataDirectory,
     store: &SharedStore,

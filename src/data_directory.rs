@@ -7,7 +7,7 @@
 //! fails the startup with its cause.
 //!
 //! If corruption is found while the broker runs, the process stops immediately, as with `kill -9`.
-//! It re-executes its binary with a description of the corruption in [`DAMAGE_FOUND`].
+//! It re-executes its binary with a description of the corruption in [`CORRUPTION_FOUND`].
 
 use std::env;
 use std::io;
@@ -18,7 +18,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::bail;
 use drave_broker::restart::restart_process;
 use drave_config::memory::Memory;
-use drave_config::{Config, DAMAGE_FOUND, OnDamage};
+use drave_config::{CORRUPTION_FOUND, Config, OnCorruption};
 use drave_metadata::broker::redundancy;
 use drave_metadata::state::feature_level;
 use drave_raft::{Guest, Security};
@@ -40,17 +40,17 @@ pub(crate) async fn open(
     open_files_max: usize,
     security: Option<Arc<dyn Security>>,
 ) -> anyhow::Result<Opened> {
-    if config.on_corruption == OnDamage::Stop {
-        let stop = EngineOptions::default().on_damage;
+    if config.on_corruption == OnCorruption::Stop {
+        let stop = EngineOptions::default().on_corruption;
         return open_store(config.clone(), open_files_max, stop).await;
     }
-    let damage = match env::var(DAMAGE_FOUND) {
+    let damage = match env::var(CORRUPTION_FOUND) {
         Ok(found) => found,
         Err(_) => match open_store(config.clone(), open_files_max, restart_process).await {
             Ok(opened) => return Ok(opened),
             Err(error) => match error
                 .downcast_ref()
-                .and_then(StorageError::unrecoverable_damage)
+                .and_then(StorageError::unrecoverable_corruption)
             {
                 Some(damage) => damage,
                 None => return Err(error),
@@ -74,7 +74,7 @@ pub(crate) async fn open(
 async fn open_store(
     config: Arc<Config>,
     open_files_max: usize,
-    on_damage: fn(&StorageError),
+    on_corruption: fn(&StorageError),
 ) -> anyhow::Result<Opened> {
     let opened = tokio::task::spawn_blocking(move || {
         let directory = DataDirectory::open_or_format(&config.data, config.node_id)?;
@@ -89,11 +89,11 @@ async fn open_store(
             open_files_max: Some(open_files_max),
             reserve_bytes: config.disk_reserve_bytes,
             keeps_ballast: true,
-            on_damage,
+            on_corruption,
             ..EngineOptions::default()
         };
         let engine: SharedStore = Engine::open(&directory.store_path(), options)?;
-        copied_directory::leave_former_peers(&config, &directory, &engine)?;
+        copied_directory::discard_stale_peers(&config, &directory, &engine)?;
         anyhow::Ok((Arc::new(directory), engine))
     });
     opened.await?

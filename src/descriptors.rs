@@ -20,7 +20,7 @@ const STORE_MAX: usize = 4_000_000;
 
 /// The file descriptor budget of each part of the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Shares {
+pub(crate) struct DescriptorBudget {
     /// The limit of the whole process.
     pub limit: usize,
     /// Connections of Kafka clients.
@@ -60,7 +60,7 @@ pub(crate) fn raise_limit() -> Result<usize, DescriptorsError> {
     Ok(limit.unwrap_or(usize::MAX))
 }
 
-impl Shares {
+impl DescriptorBudget {
     /// Divides `limit`. Clients get up to `clients_max`, the store the rest, which is at least a
     /// quarter of `limit`.
     pub(crate) fn of(
@@ -68,7 +68,7 @@ impl Shares {
         clients_max: usize,
         brokers: usize,
         has_remote: bool,
-    ) -> Result<Shares, DescriptorsError> {
+    ) -> Result<DescriptorBudget, DescriptorsError> {
         if limit < LIMIT_MIN {
             return Err(DescriptorsError::TooFew(limit));
         }
@@ -87,7 +87,7 @@ impl Shares {
             kept + clients + store <= limit,
             "the file descriptor budget exceeds the limit"
         );
-        Ok(Shares {
+        Ok(DescriptorBudget {
             limit,
             clients,
             http,
@@ -105,20 +105,20 @@ mod tests {
     #[test]
     fn every_part_gets_descriptors_and_the_sum_fits_the_limit() {
         for limit in [192, 256, 1_024, 4_096, 20_000, 65_536, 524_288, 1 << 30] {
-            let shares = Shares::of(limit, 10_000, 3, false).unwrap();
+            let shares = DescriptorBudget::of(limit, 10_000, 3, false).unwrap();
             let strangers = shares.peers.min(drave_raft::PEER_HANDSHAKES_MAX);
             let all = OWN + shares.peers * PER_PEER + strangers + shares.http;
             assert!(all + shares.clients + shares.store <= limit, "{shares:?}");
             assert!(shares.clients >= 32 && shares.http >= 8, "{shares:?}");
             assert!(shares.store >= (limit / 4).min(STORE_MAX), "{shares:?}");
             assert!(shares.clients == 10_000 || limit < 20_000, "{shares:?}");
-            let tiered = Shares::of(limit, 10_000, 3, true).unwrap();
+            let tiered = DescriptorBudget::of(limit, 10_000, 3, true).unwrap();
             assert!(tiered.remote >= 16, "{tiered:?}");
             assert!(all + tiered.remote + tiered.clients + tiered.store <= limit);
         }
-        assert!(Shares::of(191, 10_000, 3, false).is_err());
+        assert!(DescriptorBudget::of(191, 10_000, 3, false).is_err());
         assert!(
-            Shares::of(256, 10_000, 60, false).is_err(),
+            DescriptorBudget::of(256, 10_000, 60, false).is_err(),
             "brokers that don't fit"
         );
     }

@@ -8,7 +8,7 @@ mod client_listeners;
 mod copied_directory;
 mod data_directory;
 mod descriptors;
-mod lost_past;
+mod divergence;
 mod node;
 mod service_manager;
 mod shutdown;

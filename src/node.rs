@@ -29,7 +29,7 @@ use drave_broker::startup::{serve_clients, serve_http, start_parts};
 use drave_config::listeners::{self, Listener};
 use drave_config::memory::Memory;
 use drave_config::protocol::SecurityProtocol;
-use drave_config::{Config, HostPort, OnDamage};
+use drave_config::{Config, HostPort, OnCorruption};
 use drave_kafka_server::listener::Server;
 use drave_metadata::name_brokers;
 use drave_metadata::state::feature_level;
@@ -45,8 +45,8 @@ use tracing::{info, warn};
 use crate::balancer;
 use crate::client_listeners::{ClientListeners, bind};
 use crate::data_directory;
-use crate::descriptors::{Shares, raise_limit};
-use crate::lost_past;
+use crate::descriptors::{DescriptorBudget, raise_limit};
+use crate::divergence;
 use crate::service_manager;
 use crate::shutdown::with_deadlines;
 
@@ -63,15 +63,15 @@ struct Running {
 /// Runs a broker until `shutdown` resolves, then stops it cleanly.
 pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> anyhow::Result<()> {
     let data = config.data.display().to_string();
-    let (id, on_damage) = (config.node_id, config.on_corruption);
-    let signs_of_life = service_manager::send_signs_of_life();
+    let (id, on_corruption) = (config.node_id, config.on_corruption);
+    let signs_of_life = service_manager::spawn_watchdog();
     let running = start(Arc::new(config)).await?;
     service_manager::started();
     let end = tokio::select! {
         () = shutdown => End::Shutdown,
         (reason, by) = running.broker.raft.rejected() => End::Rejected(reason, by),
         () = running.broker.raft.outdated() => End::Outdated(running.directory.mark_outdated()),
-        reason = lost_past::found(&running.broker, &running.directory) => End::Undecided(reason),
+        reason = divergence::found(&running.broker, &running.directory) => End::Undecided(reason),
     };
     info!("stopping");
     service_manager::stopping();
@@ -93,13 +93,13 @@ pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> a
              according to {}: stop that broker first, or give this broker a unique node_id",
             name_brokers(&by)
         ),
-        End::Rejected(Rejected::OldProgram, by) => bail!(
+        End::Rejected(Rejected::OldBinary, by) => bail!(
             "this version of drave is too old for the cluster, according to {}: upgrade this \
              broker to the version that the other brokers run",
             name_brokers(&by)
         ),
         End::Outdated(error) => {
-            if on_damage == OnDamage::Replace {
+            if on_corruption == OnCorruption::Replace {
                 drave_broker::restart::restart_process(&error);
             }
             Err(error.into())
@@ -121,7 +121,7 @@ enum End {
 async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
     let clients_max = config.max_connections as usize;
     let (brokers, has_remote) = (config.brokers().len(), config.remote_url().is_some());
-    let files = Shares::of(raise_limit()?, clients_max, brokers, has_remote)?;
+    let files = DescriptorBudget::of(raise_limit()?, clients_max, brokers, has_remote)?;
     let clients = ClientListeners::open(&config).await?;
     let HostPort { host, port } = &config.peer_listen;
     let peers = PeerListener::bind((host.as_str(), *port)).await;
@@ -153,7 +153,8 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
         endpoints,
         open,
     } = clients;
-    let is_hidden = |endpoint: &Endpoint| config.hides_from_remote_clients(&endpoint.address);
+    let is_hidden =
+        |endpoint: &Endpoint| config.is_unreachable_for_remote_clients(&endpoint.address);
     if endpoints.iter().all(is_hidden) {
         warn!(
             advertised = %endpoints[0].address,
@@ -271,18 +272,18 @@ fn http_access(
 ) -> anyhow::Result<http_server::Access> {
     let configured = listeners::of(&broker.config).unwrap_or_default();
     let default = match &configured[..] {
-        [first, ..] if configured.iter().all(Listener::knows_clients) => first.protocol,
+        [first, ..] if configured.iter().all(Listener::authenticates_clients) => first.protocol,
         _ => SecurityProtocol::Plaintext,
     };
     let protocol = broker.config.http_security_protocol.unwrap_or(default);
-    let has_login = protocol.has_login();
+    let has_sasl = protocol.has_sasl();
     let mut tls = None;
     if protocol.has_tls() {
         let secured = opened.iter().filter(|(_, access)| access.tls.is_some());
         // Prefers a listener with the same authentication method.
         let best = secured.max_by_key(|(_, access)| match &access.tls {
-            Some(tls) if !has_login => tls.needs_certificates(),
-            _ => access.listener.protocol.has_login(),
+            Some(tls) if !has_sasl => tls.needs_certificates(),
+            _ => access.listener.protocol.has_sasl(),
         });
         tls = best.and_then(|(_, access)| access.tls.clone());
         let name = protocol.name();
@@ -291,13 +292,13 @@ fn http_access(
             "http.security.protocol = {name} needs a client listener with TLS"
         );
     }
-    let by_certificate = !has_login && tls.as_ref().is_some_and(|tls| tls.needs_certificates());
-    let users = (has_login || by_certificate).then(|| broker.clone());
+    let by_certificate = !has_sasl && tls.as_ref().is_some_and(|tls| tls.needs_certificates());
+    let users = (has_sasl || by_certificate).then(|| broker.clone());
     Ok(http_server::Access::new(tls, users, by_certificate))
 }
 
-fn log_shares(config: &Config, shares: &Shares) {
-    let Shares {
+fn log_shares(config: &Config, shares: &DescriptorBudget) {
+    let DescriptorBudget {
         limit,
         clients,
         http,
@@ -325,7 +326,7 @@ impl Running {
         // An outdated broker must not choose other leaders.
         if !matches!(end, End::Outdated(_)) {
             let leases = self.broker.partitions.release_read_leases();
-            tokio::join!(leases, self.broker.raft.hand_over());
+            tokio::join!(leases, self.broker.raft.transfer_leaderships());
         }
         self.clients.stop().await;
         if self.broker.audit.is_on() && !matches!(end, End::Outdated(_)) {

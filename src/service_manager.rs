@@ -9,7 +9,7 @@ use tracing::warn;
 /// Sends watchdog heartbeats from the runtime that serves clients: without them, systemd restarts
 /// the broker. They start before the store is open, because the watchdog stays active when a broker
 /// restarts itself after corruption.
-pub(crate) fn send_signs_of_life() -> JoinHandle<()> {
+pub(crate) fn spawn_watchdog() -> JoinHandle<()> {
     tokio::spawn(async {
         let Some(silence_max) = sd_notify::watchdog_enabled().filter(|it| !it.is_zero()) else {
             return;

@@ -29,7 +29,7 @@ const REPLICA: ReplicaId = ReplicaId {
 
 /// Decodes a frame as the receivers do, in either direction. A frame may be accepted or rejected,
 /// but an accepted one must be safe to process.
-fn judge_frame(bytes: &[u8]) {
+fn check_frame(bytes: &[u8]) {
     let Ok(frame) = Frame::decode(Bytes::copy_from_slice(bytes)) else {
         return;
     };
@@ -235,7 +235,7 @@ async fn read_all(bytes: &[u8]) -> usize {
 fn frames_of_the_regression_corpus_are_rejected() {
     for (name, bytes) in corpus::known("peer_frame") {
         println!("{name}");
-        judge_frame(&bytes);
+        check_frame(&bytes);
         let frame = Frame::decode(bytes.into()).expect("a frame");
         let refused = match frame.message.kind {
             kind::APPEND => messages::decode_append(&frame.message).is_err(),
@@ -299,7 +299,7 @@ fn hello() -> Vec<u8> {
 
 #[test]
 fn fuzzed_peer_frames_never_panic() {
-    corpus::hunt("frames of peers", &good_frames(), 20_000, judge_frame);
+    corpus::fuzz("frames of peers", &good_frames(), 20_000, check_frame);
 }
 
 #[test]
@@ -307,7 +307,7 @@ fn fuzzed_peer_hellos_never_panic() {
     let runtime = runtime();
     let read = |mut bytes: &[u8]| runtime.block_on(Hello::read(&mut bytes)).is_ok();
     assert!(read(&hello()));
-    corpus::hunt("hellos of peers", &[hello()], 20_000, |bytes| {
+    corpus::fuzz("hellos of peers", &[hello()], 20_000, |bytes| {
         read(bytes);
     });
 }
@@ -317,19 +317,19 @@ proptest! {
 
     #[test]
     fn random_bytes_never_panic(bytes in corpus::noise(200)) {
-        judge_frame(&bytes);
+        check_frame(&bytes);
         judge_headers(&bytes);
         judge_persisted(&bytes);
         for kind in [kind::APPEND, kind::VOTE] {
             let message = Message { kind, group: 1, header: bytes.clone().into(), payload: Vec::new() };
-            judge_frame(&framed(FrameType::Request, message));
+            check_frame(&framed(FrameType::Request, message));
         }
     }
 
     #[test]
     fn mutated_messages_never_panic(edits in corpus::edits()) {
         for good in good_frames() {
-            judge_frame(&corpus::edited(&good, &edits));
+            check_frame(&corpus::edited(&good, &edits));
         }
     }
 

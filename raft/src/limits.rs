@@ -122,7 +122,7 @@ pub(crate) const LEADERSHIPS_PER_MESSAGE_MAX: usize = 4096;
 /// `Lagged`.
 pub(crate) const GROUPS_WON_QUEUED_MAX: usize = 1024;
 /// Groups that a node hands back to their preferred leaders in one round.
-pub(crate) const HAND_BACKS_PER_ROUND_MAX: usize = 100;
+pub(crate) const PREFERRED_TRANSFERS_PER_ROUND_MAX: usize = 100;
 /// Groups whose stalled replication a node restarts in one round.
 pub(crate) const NUDGES_PER_ROUND_MAX: usize = 50;
 

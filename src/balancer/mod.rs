@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use drave_admin::operate::balance::{
-    Change, Goal, Initiator, Outcome, cancel_stuck, carry_out, make_plan,
+    Change, Goal, Initiator, Outcome, cancel_stuck, execute, make_plan,
 };
 use drave_auth::authorizer::broker_principal;
 use drave_broker::broker::Broker;
@@ -26,7 +26,7 @@ use drave_metadata::placement::majority;
 use drave_metadata::state::command::{Command, Reply};
 use drave_metadata::state::feature_level::ARRIVALS;
 use drave_metadata::state::image::Image;
-use drave_metadata::state::topic_configs::config_in_force;
+use drave_metadata::state::topic_configs::effective_config;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
@@ -97,7 +97,7 @@ impl Balancer<'_> {
     /// The configuration in force, if this broker may reassign replicas.
     fn config_if_active(&self, image: &Image) -> Option<Config> {
         let may_reassign = self.is_controller() && image.feature_level >= ARRIVALS;
-        let config = may_reassign.then(|| config_in_force(image, &self.broker.config));
+        let config = may_reassign.then(|| effective_config(image, &self.broker.config));
         config.filter(|config| config.balancer_enable)
     }
 
@@ -209,7 +209,7 @@ impl Balancer<'_> {
                 let until = Instant::now() + RELIEF_COOLDOWN;
                 self.triggers.postpone(trigger, until);
             }
-            Trigger::Joined(id) if has_had_its_turn(&self.broker.metadata.image(), id) => {
+            Trigger::Joined(id) if has_received_share(&self.broker.metadata.image(), id) => {
                 self.set_fill(id, None).await?;
             }
             _ => {}
@@ -230,7 +230,7 @@ impl Balancer<'_> {
             bytes,
             "rebalancing the brokers; `drave cluster balance --pause` pauses the balancer"
         );
-        let outcome = carry_out(cluster, changes, |running| {
+        let outcome = execute(cluster, changes, |running| {
             self.may_continue(trigger, running)
         });
         let outcome = outcome.await?;
@@ -268,7 +268,7 @@ impl Balancer<'_> {
 
 /// Whether a finished rebalance has given a broker its share of replicas. It has not if the broker
 /// is still empty and partitions were left out of the plan.
-fn has_had_its_turn(image: &Image, broker: u32) -> bool {
+fn has_received_share(image: &Image, broker: u32) -> bool {
     let is_down = |id: u32| image.brokers.get(&id).is_none_or(|known| known.fenced);
     let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
     let were_left_out = partitions.any(|placed| {

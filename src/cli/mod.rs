@@ -177,14 +177,14 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Remote(command) => return client(remote::run(command)),
         Command::Doctor(args) => return client(doctor::run(args)),
         Command::Server(args) => {
-            close_new_files_to_others();
+            restrict_umask();
             return server::run(args);
         }
         Command::Config(command) => config::run(command),
         Command::Up(args) => client(up::up(args)),
         Command::Down(args) => client(up::down(args)),
         Command::Recover(args) => {
-            close_new_files_to_others();
+            restrict_umask();
             recover::run(args)
         }
         Command::Topic(command) => client(topic::run(command)),
@@ -215,7 +215,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
 
 /// A data directory holds records and credentials. The umask also covers RocksDB's files, and a
 /// volume whose root the broker does not own.
-fn close_new_files_to_others() {
+fn restrict_umask() {
     use rustix::fs::Mode;
     use rustix::process::umask;
     umask(umask(Mode::RWXO) | Mode::RWXO);

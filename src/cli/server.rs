@@ -129,7 +129,7 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
         .build()?;
     let outcome = runtime.block_on(async {
         let stop = stop_signal(args.stop_on_stdin_end)?;
-        tokio::spawn(read_again_on_hangup(signal(SignalKind::hangup())?));
+        tokio::spawn(reload_on_sighup(signal(SignalKind::hangup())?));
         crate::node::run(config, stop).await
     });
     // Drops the tasks' references to the store: the database must be closed before the process
@@ -154,7 +154,7 @@ fn log_filter(text: &str) -> anyhow::Result<EnvFilter> {
 
 /// Reloads keys and certificates on SIGHUP. If the signal comes from closing the broker's terminal,
 /// stops the broker instead.
-async fn read_again_on_hangup(mut hangup: Signal) {
+async fn reload_on_sighup(mut hangup: Signal) {
     let has_terminal = || std::io::stdin().is_terminal() || std::io::stderr().is_terminal();
     let had_terminal = has_terminal();
     while hangup.recv().await.is_some() {
@@ -166,7 +166,7 @@ async fn read_again_on_hangup(mut hangup: Signal) {
             }
         }
         tracing::info!("reloading keys and certificates on SIGHUP");
-        files::read_again();
+        files::reload_all();
     }
 }
 

@@ -1,7 +1,7 @@
 //! [`Engine`], the [`LogStore`] on disk: one journal and one RocksDB for all groups of a node.
 //!
 //! An engine has six threads: the committer ([`crate::engine::committer`]), the indexer
-//! ([`crate::engine::indexer`]), the housekeeper ([`crate::background::upkeep`]), the reclaimer
+//! ([`crate::engine::indexer`]), the housekeeper ([`crate::background::housekeeping`]), the reclaimer
 //! ([`crate::background::reclaim`]), the deleter ([`crate::background::deleter`]) and the
 //! read-ahead thread ([`crate::engine::read_ahead`]). The first five run step functions, which the
 //! simulation runs on one thread. Dropping the engine writes and syncs what is queued, and then
@@ -41,7 +41,7 @@ use drave_primitives::Unpoisoned;
 use crate::background::failures::Failures;
 use crate::background::housekeeper::Housekeeper;
 use crate::background::reclaim::Reclaimer;
-use crate::background::{deleter, upkeep};
+use crate::background::{deleter, housekeeping};
 use crate::engine::backlog::Backlog;
 use crate::engine::committer::Committer;
 use crate::engine::indexer::Indexer;
@@ -90,7 +90,7 @@ pub(crate) fn exists(path: &Path) -> io::Result<bool> {
 pub(crate) fn has_watermark(path: &Path) -> io::Result<bool> {
     match watermark::read(&path.join(WATERMARK)) {
         Ok(found) => Ok(found.is_some()),
-        Err(error) if watermark::is_damage(&error) => Ok(false),
+        Err(error) if watermark::is_corruption(&error) => Ok(false),
         Err(error) => Err(error),
     }
 }
@@ -113,7 +113,7 @@ pub struct Engine {
     /// Each log handle keeps the engine open.
     this: Weak<Engine>,
     shared: Arc<Shared>,
-    on_damage: fn(&StorageError),
+    on_corruption: fn(&StorageError),
     /// `None` in the simulation, where dropping the engine is a crash.
     threads: Option<Threads>,
 }
@@ -161,7 +161,7 @@ impl Parts {
         let (ballast, startup_reserve) = (Arc::new(ballast?), startup_reserve?);
         let watermark_path = path.join(WATERMARK);
         let watermark = watermark::read(&watermark_path).map_err(|error| {
-            if !watermark::is_damage(&error) {
+            if !watermark::is_corruption(&error) {
                 return io("reading the watermark")(error);
             }
             lost(format!(
@@ -243,7 +243,7 @@ impl Parts {
         })
     }
 
-    fn spawn(self, on_damage: fn(&StorageError)) -> io::Result<Threads> {
+    fn spawn(self, on_corruption: fn(&StorageError)) -> io::Result<Threads> {
         let spawn = |name: &str, body: Box<dyn FnOnce(&Shared) + Send>| {
             let shared = self.shared.clone();
             let thread = thread::Builder::new().name(name.into());
@@ -254,9 +254,9 @@ impl Parts {
             committer: spawn("store-writer", Box::new(|shared| committer.run(shared)))?,
             indexer: spawn(
                 "store-indexer",
-                Box::new(move |shared| indexer.run(shared, on_damage)),
+                Box::new(move |shared| indexer.run(shared, on_corruption)),
             )?,
-            housekeeper: spawn("store-housekeep", Box::new(upkeep::run))?,
+            housekeeper: spawn("store-housekeep", Box::new(housekeeping::run))?,
             reclaimer: spawn("store-reclaim", Box::new(|shared| reclaimer.run(shared)))?,
             deleter: spawn("store-delete", Box::new(deleter::run))?,
             read_ahead: spawn(
@@ -282,8 +282,8 @@ impl Engine {
         let parts = Parts::open(path, device, sizes, &options)?;
         let shared = parts.shared.clone();
         let threads =
-            (parts.spawn(options.on_damage)).map_err(io("starting the storage threads"))?;
-        Ok(Engine::new(shared, options.on_damage, Some(threads)))
+            (parts.spawn(options.on_corruption)).map_err(io("starting the storage threads"))?;
+        Ok(Engine::new(shared, options.on_corruption, Some(threads)))
     }
 
     /// An engine whose jobs the caller drives.
@@ -294,13 +294,13 @@ impl Engine {
 
     fn new(
         shared: Arc<Shared>,
-        on_damage: fn(&StorageError),
+        on_corruption: fn(&StorageError),
         threads: Option<Threads>,
     ) -> Arc<Engine> {
         Arc::new_cyclic(|this| Engine {
             this: this.clone(),
             shared,
-            on_damage,
+            on_corruption,
             threads,
         })
     }
@@ -370,10 +370,10 @@ pub(crate) fn finish(shared: &Shared) {
 }
 
 impl Engine {
-    /// Calls `on_damage` if the result shows that the database is corrupt. Returns the result.
-    fn report_damage<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+    /// Calls `on_corruption` if the result shows that the database is corrupt. Returns the result.
+    fn report_corruption<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(error @ StorageError::Damaged { .. }) = &result {
-            (self.on_damage)(error);
+            (self.on_corruption)(error);
         }
         result
     }
@@ -382,14 +382,14 @@ impl Engine {
 impl LogStore for Engine {
     fn log(&self, group: GroupId) -> Result<SharedLog, StorageError> {
         let engine = self.this.upgrade().expect("`self` keeps it alive");
-        let group = self.report_damage(self.shared.group(group))?;
+        let group = self.report_corruption(self.shared.group(group))?;
         Ok(Arc::new(log::EngineLog { engine, group }))
     }
 
     fn groups(&self) -> Result<Vec<GroupId>, StorageError> {
         let writer = &self.shared.writer;
         writer.wait_written(writer.push(None, None, 0));
-        self.report_damage(Reader::new(&self.shared.index).groups())
+        self.report_corruption(Reader::new(&self.shared.index).groups())
     }
 
     fn scrub(&self, cursor: &ScrubCursor) -> Result<ScrubStep, StorageError> {
@@ -412,7 +412,7 @@ impl LogStore for Engine {
         StoreActivity {
             unflushed_bytes: Reader::new(&self.shared.index).unflushed_bytes(),
             journal_bytes: self.shared.index.segments.bytes(),
-            gathered_bytes: self.shared.moved_bytes.load(Ordering::Relaxed),
+            gc_moved_bytes: self.shared.moved_bytes.load(Ordering::Relaxed),
             packed_bytes: self.shared.packed_bytes.load(Ordering::Relaxed),
             ..self.shared.writer.activity()
         }

@@ -86,7 +86,7 @@ impl StorageError {
     }
 
     /// Describes the corruption if it requires [`StorageError::RECOVERY_ADVICE`].
-    pub fn unrecoverable_damage(&self) -> Option<String> {
+    pub fn unrecoverable_corruption(&self) -> Option<String> {
         match self {
             StorageError::Damaged { path, reason } => {
                 Some(format!("the database in {path} is corrupt: {reason}"))

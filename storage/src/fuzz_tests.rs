@@ -17,7 +17,7 @@ use crate::journal::Position;
 use crate::log::{Entry, GroupState};
 
 /// Decodes keys and values, and computes with those that are accepted, as loading a group does.
-fn judge_keys(bytes: &[u8]) {
+fn check_keys(bytes: &[u8]) {
     if let Some(key) = EntryKey::decode(bytes) {
         let state = GroupState {
             last: Some((key.index, key.term)),
@@ -88,12 +88,12 @@ static WATERMARK: LazyLock<Vec<u8>> = LazyLock::new(|| {
 fn inputs_that_once_panicked_are_refused() {
     for (name, bytes) in corpus::known("entry_key") {
         println!("{name}");
-        judge_keys(&bytes);
+        check_keys(&bytes);
         assert_eq!(EntryKey::decode(&bytes), None, "{name}");
     }
     for (name, bytes) in corpus::known("purge") {
         println!("{name}");
-        judge_keys(&bytes);
+        check_keys(&bytes);
         assert_eq!(keys::decode_purged(&bytes), None, "{name}");
     }
 }
@@ -103,7 +103,7 @@ proptest! {
 
     #[test]
     fn random_keys_and_values_cause_no_panic(bytes in corpus::noise(64)) {
-        judge_keys(&bytes);
+        check_keys(&bytes);
     }
 
     #[test]
@@ -114,7 +114,7 @@ proptest! {
             &keys::checkpoint_value(3, b"state"),
             &keys::numbered(GroupId(1024), keys::Kind::TermStart, 3),
         ] {
-            judge_keys(&corpus::edited(good, &edits));
+            check_keys(&corpus::edited(good, &edits));
         }
     }
 }

@@ -8,7 +8,6 @@
 mod blocks;
 pub(crate) mod change;
 pub(crate) mod checkpoint_list;
-pub(crate) mod damage;
 pub(crate) mod entries;
 pub(crate) mod keys;
 pub(crate) mod log_ends;
@@ -17,6 +16,7 @@ pub(crate) mod opening;
 pub(crate) mod options;
 pub(crate) mod piece;
 pub(crate) mod reader;
+pub(crate) mod repair;
 pub(crate) mod run_reader;
 pub(crate) mod run_table;
 pub(crate) mod unreadable;
@@ -189,7 +189,7 @@ impl Index {
         for number in numbers {
             self.occupancy().forget(*number);
             self.segments.free(*number);
-            last_step::FREED.end_here();
+            last_step::FREED.crash_here();
         }
         Ok(())
     }
@@ -231,7 +231,7 @@ impl Index {
         batch.put(keys::JOURNAL_KEY, position.to_u64().to_be_bytes());
         write(&self.db, batch)?;
         flush_files(&self.db)?;
-        last_step::FLUSHED.end_here();
+        last_step::FLUSHED.crash_here();
         self.unflushed_changes.fetch_sub(changes, Ordering::Relaxed);
         self.occupancy().stored(position);
         (self.flushed_segment).store(position.segment, Ordering::Release);

@@ -150,7 +150,7 @@ impl PlantedBug {
     }
 
     /// Crash points need their own process: see `tests/crashes.rs`.
-    pub(crate) const fn end_here(self) {}
+    pub(crate) const fn crash_here(self) {}
 
     /// Whether this thread has the bug.
     pub(crate) fn is_planted(self) -> bool {

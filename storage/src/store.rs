@@ -25,7 +25,7 @@ pub struct StoreActivity {
     /// Bytes of the journal's files.
     pub journal_bytes: u64,
     /// Bytes that garbage collection has moved.
-    pub gathered_bytes: u64,
+    pub gc_moved_bytes: u64,
     /// Bytes that were written as packs.
     pub packed_bytes: u64,
 }

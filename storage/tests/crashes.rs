@@ -26,7 +26,7 @@ const ROUNDS: u64 = 4;
 
 /// The durable writes and the purges that the child processes have reported.
 #[derive(Default)]
-struct Told {
+struct Reported {
     /// By group: the last durable index, and the index up to which it may be purged.
     groups: HashMap<u64, (u64, u64)>,
 }
@@ -77,7 +77,7 @@ fn child() {
 }
 
 /// Runs a child until it exits or `time` has passed. Adds its reports to `told`.
-fn run(store: &Path, bug: PlantedBug, count: u64, time: Duration, told: &mut Told) {
+fn run(store: &Path, bug: PlantedBug, count: u64, time: Duration, told: &mut Reported) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "child", "--nocapture"]);
     command
@@ -110,7 +110,7 @@ fn run(store: &Path, bug: PlantedBug, count: u64, time: Duration, told: &mut Tol
 }
 
 /// Compares a store with the children's reports. The error describes a mismatch.
-fn judge(store: &Path, told: &Told) -> Result<(), String> {
+fn judge(store: &Path, told: &Reported) -> Result<(), String> {
     let text = |error: StorageError| error.to_string();
     let engine = drave_storage::Engine::open(store, small()).map_err(text)?;
     for (group, (written, purged)) in &told.groups {
@@ -140,7 +140,7 @@ fn judge(store: &Path, told: &Told) -> Result<(), String> {
 fn a_crash_at_any_step_loses_no_durable_write() {
     for step in last_step::ALL {
         let store = tempfile::tempdir().unwrap();
-        let mut told = Told::default();
+        let mut told = Reported::default();
         for round in 0..ROUNDS {
             // Some steps occur once a second, others hundreds of times.
             let is_rare = [

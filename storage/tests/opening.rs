@@ -60,7 +60,7 @@ fn a_store_whose_first_start_was_interrupted_is_created() {
     // A database with data is never recreated.
     undo(&["log"]);
     let refused = refusal(store.path());
-    assert!(refused.unrecoverable_damage().is_some(), "{refused}");
+    assert!(refused.unrecoverable_corruption().is_some(), "{refused}");
     assert!(!of_kind(store.path(), "sst").is_empty());
 }
 
@@ -114,7 +114,7 @@ fn an_io_error_at_startup_is_not_treated_as_corruption() {
             refused.to_string().contains("Input/output error"),
             "{refused}"
         );
-        assert_eq!(refused.unrecoverable_damage(), None, "{refused}");
+        assert_eq!(refused.unrecoverable_corruption(), None, "{refused}");
         fs::remove_file(&file).unwrap();
         fs::rename(&kept, &file).unwrap();
     }

@@ -156,7 +156,7 @@ fn a_store_with_empty_journal_files_is_refused() {
     let refusal = drave_storage::Engine::open(directory.path(), small())
         .map(drop)
         .unwrap_err();
-    let damage = refusal.unrecoverable_damage().unwrap();
+    let damage = refusal.unrecoverable_corruption().unwrap();
     assert!(damage.contains("of the journal is missing"), "{damage}");
 }
 

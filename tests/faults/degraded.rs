@@ -4,8 +4,8 @@
 use std::process::Command;
 use std::time::Duration;
 
+use drave_bench::checker::FindingKind::{HighLatency, SlowRecovery, Unavailable};
 use drave_bench::durability::Scenario;
-use drave_bench::judge::FindingKind::{HighLatency, SlowRecovery, Unavailable};
 use drave_bench::report::Report;
 
 use crate::cluster;

@@ -36,7 +36,7 @@ impl Draw {
     }
 
     /// A fault duration of up to 8 s, which can be below, near or far above `peer_dead_after_ms`.
-    fn while_(&mut self) -> Duration {
+    fn fault_duration(&mut self) -> Duration {
         Duration::from_millis(match self.below(3) {
             0 => 100 + self.below(700),
             1 => 800 + self.below(1_200),
@@ -96,7 +96,7 @@ fn acknowledged_records_survive_random_faults() {
 
 /// Causes one fault and repairs it; returns its description.
 fn fault(cluster: &mut Cluster, network: Option<&Network>, draw: &mut Draw) -> String {
-    let (id, lasts) = (draw.broker(), draw.while_());
+    let (id, lasts) = (draw.broker(), draw.fault_duration());
     match (draw.below(6), network) {
         (0, _) => {
             cluster.node_mut(id).kill();

@@ -2,15 +2,15 @@
 //! A storm is a period in which members join and leave at random.
 
 mod claims;
-mod gathering;
 mod kinds;
+mod scenario;
 mod storm;
 mod streams;
 
 use std::time::Duration;
 
-use self::gathering::Gathering;
 use self::kinds::Kind;
+use self::scenario::Gathering;
 
 const TOPIC: &str = "crowded";
 const PARTITIONS: usize = 200;

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::cluster::kafka::eventually;
 use crate::cluster::whole::status;
 use crate::cluster::{self, Cluster};
-use crate::moves::traffic::Traffic;
+use crate::reassignments::traffic::Traffic;
 use crate::retention_load::say;
 
 /// The topic with the existing data to move.

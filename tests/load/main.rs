@@ -3,13 +3,13 @@
 
 mod consoles;
 mod coordinator_scale;
+mod disk_usage;
 mod full_disks;
 mod groups;
 mod growth;
-mod hostile;
-mod moves;
+mod malformed_requests;
+mod reassignments;
 mod retention_load;
-mod room;
 mod scale;
 mod steady_writes;
 mod transactions;

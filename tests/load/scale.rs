@@ -23,7 +23,7 @@ const GIVE_UP: Duration = Duration::from_secs(60);
 /// write.
 const USABLE_MAX: Duration = Duration::from_secs(10);
 /// Limit on the total CPU cores of the three idle brokers.
-const REST_CORES_MAX: f64 = 0.05;
+const IDLE_CORES_MAX: f64 = 0.05;
 /// Time limit from a kill until all partitions of the broker have accepted a write.
 const FAILOVER_MAX: Duration = Duration::from_secs(3);
 /// Partitions of the second test, unless `DRAVE_SCALE_PARTITIONS` is set.
@@ -78,7 +78,7 @@ fn a_thousand_partitions_start_quickly_use_little_idle_cpu_and_fail_over() {
     ));
 
     assert!(usable <= USABLE_MAX, "usable after {usable:?}");
-    assert!(cores <= REST_CORES_MAX, "{cores:.3} cores at rest");
+    assert!(cores <= IDLE_CORES_MAX, "{cores:.3} cores at rest");
     assert!(
         failed_over <= FAILOVER_MAX,
         "failed over after {failed_over:?}"
@@ -227,7 +227,7 @@ fn write_at(kafka: &Kafka, partitions: &[i32]) -> Vec<(i32, Instant)> {
     let Ok(mut wire) = kafka.leader(TOPIC, partitions[0]) else {
         return taken;
     };
-    if wire.set_patience(Duration::from_secs(5)).is_err() {
+    if wire.set_timeout(Duration::from_secs(5)).is_err() {
         return taken;
     }
     for some in partitions.chunks(PARTITIONS_PER_REQUEST) {

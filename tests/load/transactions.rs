@@ -52,14 +52,14 @@ fn a_partition_with_many_transactions_restarts_quickly_and_reads_fast() {
     let brokers = Brokers::new(&cluster.bootstrap(), "load");
     let began = Instant::now();
     let written = runtime.block_on(async {
-        side_by_side(PRODUCERS, |number| {
+        concurrently(PRODUCERS, |number| {
             abort(&brokers, number, aborted / PRODUCERS)
         })
         .await?;
         // These records are also visible to `read_committed` consumers.
         write_plain(&brokers).await?;
-        side_by_side(idle, |number| start(&brokers, format!("idle-{number}"))).await?;
-        side_by_side(open, |number| leave_open(&brokers, number)).await
+        concurrently(idle, |number| start(&brokers, format!("idle-{number}"))).await?;
+        concurrently(open, |number| leave_open(&brokers, number)).await
     });
     written.expect("transactions");
     say(&format!(
@@ -96,7 +96,7 @@ fn a_partition_with_many_transactions_restarts_quickly_and_reads_fast() {
 }
 
 /// Runs a step for each number, [`PRODUCERS`] at a time.
-async fn side_by_side<T, F: Future<Output = Result<T, ClientError>>>(
+async fn concurrently<T, F: Future<Output = Result<T, ClientError>>>(
     count: usize,
     step: impl FnMut(usize) -> F,
 ) -> Result<(), ClientError> {

@@ -2,7 +2,7 @@
 //! names, and finds no violation without the bug. Requires the feature `planted-bugs`, which is
 //! never shipped.
 
-mod cleaning_steps;
+mod compaction_crashes;
 
 use std::process::{Command, Stdio};
 

@@ -199,9 +199,9 @@ const KAFKA_DIFFERS: &[(&str, i16)] = &[
 ];
 
 /// A codec's name, its id in the batch attributes, and its compression function.
-type Packing = (&'static str, u8, fn(&[u8]) -> Vec<u8>);
+type Codec = (&'static str, u8, fn(&[u8]) -> Vec<u8>);
 
-const PACKINGS: &[Packing] = &[
+const PACKINGS: &[Codec] = &[
     ("gzip", 1, |bytes| {
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
         gzip.write_all(bytes).expect("packed");
@@ -250,9 +250,9 @@ fn announcing(count: i32, compression: u8, records: &[u8]) -> Vec<u8> {
 }
 
 /// Name, expected error code, and a function from three valid records and a compression to a corrupt batch.
-type PackedCase = (&'static str, i16, fn(&[u8], &Packing) -> Vec<u8>);
+type CompressedCase = (&'static str, i16, fn(&[u8], &Codec) -> Vec<u8>);
 
-const PACKED_CASES: &[PackedCase] = &[
+const PACKED_CASES: &[CompressedCase] = &[
     ("nothing wrong", code::NONE, |records, (_, id, pack)| {
         announcing(3, *id, &pack(records))
     }),

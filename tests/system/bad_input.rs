@@ -49,7 +49,7 @@ fn observe(address: &str, bytes: &[u8], expected: Does) -> (Does, Option<Bytes>)
         Waits => Duration::from_millis(700),
         Answers | Closes => BEFORE_DISCONNECT,
     };
-    wire.set_patience(timeout).expect("a time-out");
+    wire.set_timeout(timeout).expect("a time-out");
     wire.send_bytes(bytes).ok(); // the broker may disconnect first
     match wire.read_frame() {
         Ok(Some(frame)) => (Answers, Some(frame)),
@@ -207,7 +207,7 @@ fn the_broker_survives_requests_of_random_bytes() {
         };
         wire.send_bytes(&frame(key, version, 1, &body)).ok();
         if round % 10 == 0 {
-            wire.set_patience(Duration::from_millis(100))
+            wire.set_timeout(Duration::from_millis(100))
                 .expect("a time-out");
             wire.read_frame().ok();
         }
@@ -328,7 +328,7 @@ fn incomplete_frames_do_not_block_other_requests_and_time_out() {
         Duration::from_secs(5),
     );
     for wire in &mut slow {
-        wire.set_patience(Duration::from_secs(20))
+        wire.set_timeout(Duration::from_secs(20))
             .expect("a time-out");
         assert!(
             matches!(wire.read_frame(), Ok(None)),

@@ -47,7 +47,7 @@ fn write(kafka: &Kafka, topic: &str, pairs: &[Pair]) -> i64 {
 }
 
 /// Waits until exactly these records remain in partition 0.
-fn wait_left(kafka: &Kafka, topic: &str, expected: &[(i64, Pair)]) -> Vec<Left> {
+fn wait_remaining(kafka: &Kafka, topic: &str, expected: &[(i64, Pair)]) -> Vec<Left> {
     let mut last = Vec::new();
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         eventually("a round of cleaning", || {
@@ -127,7 +127,7 @@ fn a_tombstone_is_removed_after_its_retention() {
     write(&kafka, &topic, &[deleted("a")]);
     // Consumers see the tombstone first. After its retention, the next record triggers another
     // round.
-    wait_left(&kafka, &topic, &[(1, pair("b", "1")), (2, deleted("a"))]);
+    wait_remaining(&kafka, &topic, &[(1, pair("b", "1")), (2, deleted("a"))]);
     eventually("the deletion to go", || {
         write(&kafka, &topic, &[pair("c", "1")]);
         std::thread::sleep(Duration::from_millis(100));
@@ -170,7 +170,7 @@ fn with_holes(kafka: &Kafka) -> (String, i64) {
     }
     let expected = [("b", 1), ("c", 4), ("a", 6)];
     let expected = expected.map(|(key, offset)| (offset, pair(key, &offset.to_string())));
-    wait_left(kafka, &topic, &expected);
+    wait_remaining(kafka, &topic, &expected);
     (topic, start)
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::cluster::batch::now_ms;
 use crate::cluster::moves::throttle;
 use crate::cluster::{self, Cluster, kafka::eventually};
-use crate::moves::{FILLED, fill};
+use crate::reassignments::{FILLED, fill};
 use crate::security::{Secured, run, succeeds};
 
 pub(crate) fn ask(address: &str, path: &str, more: &[&str]) -> (Value, String) {

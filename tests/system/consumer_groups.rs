@@ -1,15 +1,15 @@
 //! Groups with `group.protocol=consumer` (KIP-848): real clients, a killed coordinator, and the
 //! errors for invalid requests. `DRAVE_TEST_BOOTSTRAP=HOST:PORT,…` runs these tests against Kafka.
 
-mod caller;
 mod java;
+mod requests;
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
 use kafka_protocol::messages::GroupId;
 
-use self::caller::{Caller, Heartbeat, wait_for_protocol};
+use self::requests::{Caller, Heartbeat, wait_for_protocol};
 use crate::clients::{compat, install};
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::groups::coordinator;
@@ -256,7 +256,7 @@ fn a_group_is_described_listed_and_deleted() {
         let assigned = &described.members[0].assignment.topic_partitions;
         (!assigned.is_empty()).then_some(described)
     });
-    let partitions = |assignment: &caller::Assignment| {
+    let partitions = |assignment: &requests::Assignment| {
         let topics = assignment.topic_partitions.iter();
         let named = topics.map(|topic| (topic.topic_name.to_string(), topic.partitions.clone()));
         named.collect::<Vec<_>>()

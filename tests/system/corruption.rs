@@ -6,7 +6,7 @@ use std::time::Duration;
 use drave_storage::{Engine, EngineOptions, LogStore};
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{self, journal_files, noise, read_patiently};
+use crate::cluster::damage::{self, journal_files, noise, read_with_retries};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::moves::{partitions, start_move, wait_moved};
 use crate::cluster::{self, Cluster};
@@ -31,7 +31,7 @@ fn produce(kafka: &Kafka, topic: &str, offsets: std::ops::Range<i64>) {
 
 /// Reads and compares all records; returns the retriable errors.
 fn check(kafka: &Kafka, topic: &str) -> Vec<i16> {
-    let (records, errors) = read_patiently(kafka, topic, 0, RECORDS);
+    let (records, errors) = read_with_retries(kafka, topic, 0, RECORDS);
     for (record, offset) in records.iter().zip(0..) {
         assert!(record.value == value(offset).as_bytes(), "offset {offset}");
     }

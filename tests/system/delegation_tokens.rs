@@ -81,19 +81,19 @@ impl Users {
 
     /// Authenticates, with a token if `extension` selects that. Returns the connection and the
     /// session lifetime.
-    fn log_in(&self, name: &str, password: &str, extension: &str) -> io::Result<(Wire, i64)> {
+    fn authenticate(&self, name: &str, password: &str, extension: &str) -> io::Result<(Wire, i64)> {
         let mut wire = Wire::connect(&self.address)?;
         let lifetime = prove(&mut wire, name, password, extension)?;
         Ok((wire, lifetime))
     }
 
     pub(crate) fn user(&self, name: &str) -> Wire {
-        self.log_in(name, PASSWORD, "").unwrap().0
+        self.authenticate(name, PASSWORD, "").unwrap().0
     }
 
     fn by_token(&self, token: &CreateDelegationTokenResponse) -> io::Result<(Wire, i64)> {
         let password = BASE64_STANDARD.encode(&token.hmac);
-        self.log_in(&token.token_id, &password, ",tokenauth=true")
+        self.authenticate(&token.token_id, &password, ",tokenauth=true")
     }
 }
 
@@ -275,7 +275,7 @@ fn only_the_owner_and_the_renewers_have_access_to_a_token() {
     assert!(users.by_token(&forged).is_err());
     let password = BASE64_STANDARD.encode(&token.hmac);
     assert!(
-        users.log_in(&token.token_id, &password, "").is_err(),
+        users.authenticate(&token.token_id, &password, "").is_err(),
         "it is no user"
     );
 

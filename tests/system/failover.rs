@@ -105,7 +105,7 @@ fn writes_succeed_with_two_of_three_brokers_but_not_with_one() {
         let Ok(mut wire) = Wire::connect(&cluster.address(1)) else {
             panic!("broker 1 is gone too")
         };
-        wire.set_patience(Duration::from_secs(3))
+        wire.set_timeout(Duration::from_secs(3))
             .expect("a time-out");
         // An error or no response at all: the write must not be acknowledged.
         if let Ok(answer) = cluster::kafka::produce(&mut wire, TOPIC, partition, batch()) {

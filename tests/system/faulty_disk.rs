@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{noise, read_patiently};
+use crate::cluster::damage::{noise, read_with_retries};
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::moves::partitions;
-use crate::cluster::whole::wait_whole;
+use crate::cluster::whole::wait_fully_replicated;
 use crate::cluster::{Cluster, drave};
 
 const TOPIC: &str = "archive";
@@ -57,7 +57,7 @@ fn restart_with_faults(cluster: &mut Cluster, id: i32) -> [PathBuf; 2] {
     .unwrap();
     fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
     assert!(cluster.node_mut(id).terminate().success());
-    cluster.node_mut(id).set_program(&program);
+    cluster.node_mut(id).set_binary(&program);
     cluster.node_mut(id).start();
     cluster.wait_ready();
     [bad, hung]
@@ -107,7 +107,7 @@ fn consumers_continue_on_another_broker_and_the_directory_is_replaced() {
     let (kafka, node) = (cluster.kafka(), cluster.node(broken));
     // The broker hits the fault once it leads again, in a read for a consumer or a follower.
     eventually("the table to be reported", || {
-        read_patiently(&kafka, TOPIC, 0, RECORDS);
+        read_with_retries(&kafka, TOPIC, 0, RECORDS);
         (node.metric("drave_storage_unreadable") == 1.0).then_some(())
     });
     wait_for_health(&cluster, ".sst is unreadable");
@@ -123,7 +123,7 @@ fn consumers_continue_on_another_broker_and_the_directory_is_replaced() {
     });
     fs::remove_file(fault).unwrap();
     cluster.wait_ready();
-    wait_whole(&cluster, broken);
+    wait_fully_replicated(&cluster, broken);
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn a_single_broker_reports_the_table_and_completes_its_scrub_passes() {
     });
     fs::remove_file(fault).unwrap();
     wait(0.0);
-    read_patiently(&cluster.kafka(), TOPIC, 0, RECORDS);
+    read_with_retries(&cluster.kafka(), TOPIC, 0, RECORDS);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{files, noise, read_patiently};
+use crate::cluster::damage::{files, noise, read_with_retries};
 use crate::cluster::kafka::{self, Kafka, code, eventually};
 use crate::cluster::small_disk::{self, FileSystem, SmallDisk};
 use crate::cluster::{self, Cluster};
@@ -72,7 +72,7 @@ fn fill(kafka: &Kafka, topic: &str, partition: i32, batches: i64) -> (i64, Optio
 }
 
 fn check(kafka: &Kafka, topic: &str, partition: i32, end: i64) {
-    let (records, errors) = read_patiently(kafka, topic, partition, end);
+    let (records, errors) = read_with_retries(kafka, topic, partition, end);
     assert!(errors.is_empty(), "{errors:?}");
     for (record, offset) in records.iter().zip(0..) {
         assert!(record.value == value(offset).as_bytes(), "offset {offset}");

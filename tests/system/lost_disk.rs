@@ -2,7 +2,7 @@
 //! and the other brokers rebuild all their replicas. Records that were only on the lost disk are
 //! reported as lost.
 
-mod copied;
+mod cloned_cluster;
 mod in_sync;
 mod restored;
 mod snapshots;
@@ -16,7 +16,7 @@ use crate::cluster::damage::{self, journal_files};
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{self, Kafka, code, eventually};
 use crate::cluster::latency::is_speed_checked;
-use crate::cluster::whole::{directory_id, status, wait_whole};
+use crate::cluster::whole::{directory_id, status, wait_fully_replicated};
 use crate::cluster::wire::Wire;
 use crate::cluster::{Cluster, Node};
 
@@ -112,7 +112,7 @@ pub(crate) fn lose_disk(cluster: &mut Cluster, id: i32) -> String {
 /// Waits until a broker that has just started on an empty disk is rebuilt. A rebuild cannot be
 /// throttled, so on a loaded machine it can finish before the first status request.
 fn wait_rebuilt(cluster: &Cluster, id: i32) {
-    let was_catching_up = wait_whole(cluster, id);
+    let was_catching_up = wait_fully_replicated(cluster, id);
     assert!(
         was_catching_up || !is_speed_checked(),
         "broker {id} was never shown as catching up"
@@ -152,7 +152,7 @@ fn brokers_that_lose_their_disks_in_turn_are_fully_rebuilt() {
         commit(&kafka, TOPIC, group, offset, "before");
     }
     // On a loaded machine, a replica of a new topic can still be catching up.
-    let was_catching_up = wait_whole(&cluster, 1);
+    let was_catching_up = wait_fully_replicated(&cluster, 1);
     assert!(
         !was_catching_up || !is_speed_checked(),
         "nothing was missing"
@@ -241,14 +241,14 @@ fn a_reattached_old_disk_is_used_with_its_replicas() {
     cluster.node_mut(2).kill();
     fs::rename(&data, &kept).expect("moved");
     cluster.node_mut(2).start();
-    wait_whole(&cluster, 2);
+    wait_fully_replicated(&cluster, 2);
     write();
     let new = lose_disk(&mut cluster, 2);
     write();
     fs::rename(&kept, &data).expect("moved back");
     assert_ne!(directory_id(&data), new);
     cluster.node_mut(2).start();
-    wait_whole(&cluster, 2);
+    wait_fully_replicated(&cluster, 2);
     cluster.node_mut(3).kill();
     write();
     for writer in &writers {
@@ -268,7 +268,7 @@ fn a_partition_whose_only_replica_is_lost_is_not_recreated_empty() {
     let produce = |partition: i32| {
         let batch = Batch::of(&[("k", "v")]).encode();
         let mut wire = kafka.leader("single", partition).ok()?;
-        wire.set_patience(Duration::from_secs(10)).ok()?;
+        wire.set_timeout(Duration::from_secs(10)).ok()?;
         Some(
             kafka::produce(&mut wire, "single", partition, batch)
                 .ok()?
@@ -322,7 +322,7 @@ fn a_partition_whose_only_replica_is_lost_is_not_recreated_empty() {
         (0..3).map(produce).collect::<Vec<_>>(),
         [Some(code::NONE); 3]
     );
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
 }
 
 #[test]
@@ -337,7 +337,7 @@ fn a_broker_that_lost_synced_data_does_not_start_until_its_directory_is_removed(
     for writer in &mut writers {
         (0..20).for_each(|_| writer.write(&kafka, 2_000));
     }
-    wait_whole(&cluster, 2);
+    wait_fully_replicated(&cluster, 2);
     let data = cluster.node(2).data();
     let synced = data.join("store/synced");
     // The journal is truncated to 8,000 bytes below.
@@ -381,13 +381,13 @@ fn a_broker_that_lost_synced_data_does_not_start_until_its_directory_is_removed(
     cluster.node_mut(2).start();
     std::thread::sleep(Duration::from_secs(3));
     let mut wire = Wire::connect(&cluster.address(1)).expect("broker 1 lives");
-    wire.set_patience(Duration::from_secs(3))
+    wire.set_timeout(Duration::from_secs(3))
         .expect("a time-out");
     let answer = kafka::produce(&mut wire, PROBED, 0, Batch::of(&[("k", "v")]).encode());
     assert!(answer.is_err() || answer.is_ok_and(|answer| answer.error_code != code::NONE));
     cluster.node_mut(3).start();
     cluster.wait_ready();
-    wait_whole(&cluster, 2);
+    wait_fully_replicated(&cluster, 2);
     assert_ne!(directory_id(&data), before);
     cluster.node_mut(1).kill();
     for writer in &mut writers {

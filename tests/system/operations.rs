@@ -211,7 +211,7 @@ fn topic_configs_table() -> String {
     for config in TOPIC_CONFIGS {
         let does = match config.support {
             Support::Acts => config.doc.to_owned(),
-            Support::NoMeaning(why) => format!("Accepted, changes nothing: {why}."),
+            Support::NoEffect(why) => format!("Accepted, changes nothing: {why}."),
             Support::OnlyDefault(why) => format!("Refused unless the default: {why}."),
         };
         let default = match config.default {

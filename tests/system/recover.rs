@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use crate::cluster::batch::Batch;
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::whole::wait_whole;
+use crate::cluster::whole::wait_fully_replicated;
 use crate::cluster::{self, Cluster, Node};
 
 const PARTITIONS: i32 = 6;
@@ -72,7 +72,7 @@ fn the_survivor_of_two_replicas_continues_after_recover() {
     }
 
     // The lost broker's new disk gets all records.
-    wait_whole(&cluster, 2);
+    wait_fully_replicated(&cluster, 2);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn one_of_three_brokers_recovers_the_whole_cluster() {
         cluster.node_mut(id).start();
     }
     write_all(&kafka, "all", "after");
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
     for partition in 0..PARTITIONS {
         let records = kafka.read_all("all", partition);
         let values: Vec<_> = records.iter().map(|record| &record.value[..]).collect();

@@ -8,9 +8,9 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, CreateTopicsRequest, DeleteAclsRequest};
 
+use crate::authorization::{PASSWORD, authenticate, upsertion};
 use crate::cluster::kafka::{code, eventually, text, topic_name};
 use crate::cluster::{Cluster, signal};
-use crate::rights::{PASSWORD, log_in, upsertion};
 
 /// Kafka's codes for an ACL that allows creating any topic.
 const TOPIC: i8 = 2;
@@ -40,7 +40,9 @@ fn a_paused_broker_does_not_honor_a_revoked_permission() {
     }
     let admin = |id| {
         let address = cluster.address(id);
-        eventually("an admin to log in", || log_in(&address, "admin").ok())
+        eventually("an admin to log in", || {
+            authenticate(&address, "admin").ok()
+        })
     };
     eventually("alice to have a password", || {
         let made = admin(1).call(0, &upsertion("alice")).ok()?;
@@ -73,7 +75,7 @@ fn a_paused_broker_does_not_honor_a_revoked_permission() {
             (made.results[0].error_code == code::NONE).then_some(())
         });
         let mut alice = eventually("alice to log in", || {
-            log_in(&cluster.address(asleep), "alice").ok()
+            authenticate(&cluster.address(asleep), "alice").ok()
         });
         eventually("alice to create a topic", || {
             let made = alice.call(5, &creation(&format!("before-{round}"))).ok()?;

@@ -3,9 +3,9 @@
 use std::fs;
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{self, noise, read_patiently};
+use crate::cluster::damage::{self, noise, read_with_retries};
 use crate::cluster::kafka::{code, eventually};
-use crate::cluster::whole::{directory_id, wait_whole};
+use crate::cluster::whole::{directory_id, wait_fully_replicated};
 use crate::cluster::{Cluster, Node};
 use crate::packs::wait_packed;
 
@@ -50,7 +50,7 @@ fn corrupt(cluster: &mut Cluster, id: i32, extension: &str, value: &str) {
 fn a_flipped_bit_in_old_data_is_repaired_from_another_replica_without_any_read() {
     let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY, UNPACKED]);
     fill(&cluster, 20, 20_000);
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
     corrupt(&mut cluster, 3, "journal", &noise(4, 20_000));
     cluster.wait_ready();
     let node = cluster.node(3);
@@ -68,7 +68,7 @@ fn a_flipped_bit_in_old_data_is_repaired_from_another_replica_without_any_read()
 fn a_flipped_bit_in_a_pack_is_repaired_from_another_replica_without_any_read() {
     let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY, UNPACKED]);
     fill(&cluster, 20, 20_000);
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
     cluster.node_mut(3).terminate();
     cluster.node_mut(3).set_flag("pack-interval-ms", "100");
     cluster.node_mut(3).start();
@@ -107,7 +107,7 @@ fn a_broker_with_a_corrupt_table_is_rebuilt_from_the_other_replicas() {
     let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY, UNPACKED]);
     // Payloads this small are stored in tables.
     fill(&cluster, 150, 300);
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
     let data = cluster.node(3).data();
     let before = directory_id(&data);
     corrupt(&mut cluster, 3, "sst", &noise(75, 300));
@@ -115,9 +115,9 @@ fn a_broker_with_a_corrupt_table_is_rebuilt_from_the_other_replicas() {
         has_logged(cluster.node(3), "data.damaged-").then_some(())
     });
     cluster.wait_ready();
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
     assert_ne!(directory_id(&data), before);
-    let (records, _) = read_patiently(&cluster.kafka(), TOPIC, 0, 150);
+    let (records, _) = read_with_retries(&cluster.kafka(), TOPIC, 0, 150);
     assert_eq!(records[75].value, noise(75, 300).as_bytes());
 }
 

@@ -1,10 +1,10 @@
 //! Share groups (KIP-932): Java's KafkaShareConsumer, killed members and brokers, and the responses
 //! to individual requests. `DRAVE_TEST_BOOTSTRAP=HOST:PORT,…` sends these requests to Kafka.
 
-mod caller;
 pub(crate) mod dead_letters;
 mod delivery;
 pub(crate) mod java;
+mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -13,9 +13,9 @@ use std::time::Duration;
 use kafka_protocol::messages::GroupId;
 use kafka_protocol::messages::ShareGroupHeartbeatRequest as Heartbeat;
 
-use self::caller::{Acknowledgement, alter, beat, delete, forget, join};
-pub(crate) use self::caller::{Caller, start_offset};
 use self::java::Members;
+use self::requests::{Acknowledgement, alter, beat, delete, forget, join};
+pub(crate) use self::requests::{Caller, start_offset};
 use crate::clients::install;
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::groups::{configure, coordinator, wait_for_feature};

@@ -8,7 +8,7 @@ use drave_bench::network::{Link, Network};
 use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::moves::{held_bytes, start_move, wait_moved};
 use crate::cluster::{Cluster, skipped};
-use crate::moves::{FILLED, fill};
+use crate::reassignments::{FILLED, fill};
 
 const PARTITIONS: i32 = 4;
 /// Number of 500 kB batches.

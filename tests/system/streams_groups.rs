@@ -1,4 +1,4 @@
-//! Request-level tests of streams groups (KIP-1071); `programs.rs` tests Kafka Streams itself.
+//! Request-level tests of streams groups (KIP-1071); `kafka_streams.rs` tests Kafka Streams itself.
 //! kafka-protocol lacks these messages, so the tests use the broker's definitions.
 
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! Invalid transaction requests get the errors of Apache Kafka 4.4, append nothing, and leave no
 //! transaction open. Running with `DRAVE_TEST_BOOTSTRAP` against Kafka validates the expectations.
 
-mod caller;
+mod requests;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,7 +13,7 @@ use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 
-use self::caller::{CONTROL, Caller};
+use self::requests::{CONTROL, Caller};
 use crate::cluster;
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{Kafka, code, eventually, topic_name};
@@ -503,7 +503,7 @@ fn a_producer_can_continue_after_a_timeout_unless_it_was_fenced() {
             assert_eq!(after.producer_id, before.producer_id);
             seen.push((code, after.epoch - before.epoch));
         };
-        let [commits, sends, goes_on, replaced] = slow;
+        let [commits, sends, assert_progress, replaced] = slow;
         let mut now = commits.clone();
         see(now.end(end, true), &commits, &now);
         see(now.end(end, false), &commits, &now);
@@ -511,8 +511,8 @@ fn a_producer_can_continue_after_a_timeout_unless_it_was_fenced() {
         let batch = now.batch(1);
         see(now.produce(produce, &topic, &[(0, batch)])[0], &sends, &now);
         see(now.end(end, false), &sends, &now);
-        let mut now = goes_on.clone();
-        see(now.init(TIMEOUT_MS), &goes_on, &now);
+        let mut now = assert_progress.clone();
+        see(now.init(TIMEOUT_MS), &assert_progress, &now);
         let mut now = Caller::new(&kafka, &replaced.id);
         see(now.init(TIMEOUT_MS), &replaced, &now);
         let mut now = replaced.clone();

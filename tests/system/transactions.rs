@@ -12,7 +12,7 @@ use crate::cluster::batch::{self, Batch};
 use crate::cluster::groups::committed;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::transactions::{Producer, Protocol, coordinator};
-use crate::cluster::whole::wait_whole;
+use crate::cluster::whole::wait_fully_replicated;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster, signal};
 
@@ -191,7 +191,7 @@ fn a_prepared_commit_completes_after_the_loss_of_its_coordinator() {
         let stalls = stalls.expect("topics are spread over the brokers");
         let pid = cluster.node(stalls).pid();
         signal("STOP", pid);
-        producer.ask_to_end(&mut wire, COMMIT).expect("sent");
+        producer.send_end_txn(&mut wire, COMMIT).expect("sent");
         std::thread::sleep(Duration::from_millis(100));
         cluster.node_mut(prepares).kill();
         signal("CONT", pid);
@@ -202,7 +202,7 @@ fn a_prepared_commit_completes_after_the_loss_of_its_coordinator() {
         }
         assert_eq!(committed(&kafka, &topics[0], &id).0, 1);
         cluster.node_mut(prepares).start();
-        wait_whole(&cluster, prepares);
+        wait_fully_replicated(&cluster, prepares);
     }
 }
 
@@ -249,10 +249,10 @@ fn a_transactional_producer_can_write_only_within_its_open_transaction() {
     let topic = unique("mixed");
     kafka.create(&topic, 2, &[]);
     let mut producer = Producer::start(&kafka, Protocol::One, &topic, LONG_MS);
-    let unasked = producer.produce_unasked(&topic, 0, "hanging");
+    let unasked = producer.produce_without_adding(&topic, 0, "hanging");
     assert_eq!(unasked, code::INVALID_TXN_STATE, "in no transaction");
     assert_eq!(producer.produce(&topic, 0, "in it"), code::NONE);
-    let unasked = producer.produce_unasked(&topic, 1, "hanging");
+    let unasked = producer.produce_without_adding(&topic, 1, "hanging");
     assert_eq!(unasked, code::INVALID_TXN_STATE, "of another partition");
     let plain = Batch::of(&[("k", "mixed in")]).by(producer.producer_id, producer.epoch, 1);
     let refused = kafka.produce(&topic, 0, plain.encode());

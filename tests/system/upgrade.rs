@@ -234,7 +234,7 @@ pub(crate) fn unpack(archive: &Path, node: &mut Node) {
 
 /// Writes a data directory of a binary's newest level to `tests/levels/`.
 fn keep(program: &Path) {
-    let mut cluster = Cluster::start_program(program, 1);
+    let mut cluster = Cluster::start_binary(program, 1);
     fill(&cluster.kafka());
     if level(&cluster) >= MIRRORS {
         keep_mirror(&cluster);
@@ -347,7 +347,7 @@ fn directories_of_every_level_are_opened() {
 fn roll(cluster: &mut Cluster, program: &Path, topics: &[&str]) {
     for id in 1..=3 {
         assert!(cluster.node_mut(id).terminate().success());
-        cluster.node_mut(id).set_program(program);
+        cluster.node_mut(id).set_binary(program);
         cluster.node_mut(id).start();
         cluster.wait_ready();
         wait_in_sync(&cluster.addresses(), topics);
@@ -362,7 +362,7 @@ fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
             "TEST_EARLIER names no program: see scripts/earlier",
         );
     };
-    let mut cluster = Cluster::start_program(&earlier, 3);
+    let mut cluster = Cluster::start_binary(&earlier, 3);
     let kafka = cluster.kafka();
     fill(&kafka);
     kafka.create("written", 3, &[]);
@@ -390,7 +390,7 @@ fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
     check(&kafka, "written", &writers.stop());
     // The earlier binary can't read the new formats, so the brokers refuse it until it is replaced.
     cluster.node_mut(3).kill();
-    cluster.node_mut(3).set_program(&earlier);
+    cluster.node_mut(3).set_binary(&earlier);
     cluster.node_mut(3).start();
     let log = cluster.node(3).log();
     eventually("the earlier program to be refused", || {
@@ -399,7 +399,7 @@ fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
     });
     is_whole(&Kafka::new(&cluster.bootstrap_without(3)));
     cluster.node_mut(3).kill();
-    cluster.node_mut(3).set_program(drave());
+    cluster.node_mut(3).set_binary(drave());
     cluster.node_mut(3).start();
     cluster.wait_ready();
     wait_in_sync(&cluster.addresses(), &topics);

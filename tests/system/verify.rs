@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::damage::{self, noise};
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::whole::wait_whole;
+use crate::cluster::whole::wait_fully_replicated;
 use crate::cluster::{self, Cluster, moves};
 
 const TOPIC: &str = "orders";
@@ -79,7 +79,7 @@ fn tamper(cluster: &mut Cluster, id: i32, change: impl FnOnce(&SharedLog)) {
     }
     cluster.node_mut(id).start();
     cluster.wait_ready();
-    wait_whole(cluster, id);
+    wait_fully_replicated(cluster, id);
 }
 
 /// Replaces the start of the last occurrence of a record's text by `word`.

@@ -1,6 +1,6 @@
 //! Checks the project rules that a test can enforce. docs/ARCHITECTURE.md lists all rules.
 
-mod circles;
+mod cycles;
 mod dashboard;
 mod dependencies;
 
@@ -153,8 +153,8 @@ fn only_the_bindings_to_aws_lc_have_their_own_lints() {
 fn modules_have_no_dependency_cycles() {
     for folder in BROKER.into_iter().chain(LIBRARIES) {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
-        let circles = circles::circles(&root, &sources(folder));
-        assert!(circles.is_empty(), "in {folder}: {circles:#?}");
+        let cycles = cycles::cycles(&root, &sources(folder));
+        assert!(cycles.is_empty(), "in {folder}: {cycles:#?}");
     }
 }
 
@@ -167,14 +167,14 @@ fn partition_modules_import_only_from_their_own_and_lower_layers() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     for (file, text) in sources(folder) {
         let file = file.strip_prefix(&root).expect("a file of the crate");
-        let Some(module) = circles::module(file) else {
+        let Some(module) = cycles::module(file) else {
             continue;
         };
         let own = module.split("::").next().and_then(layer);
         let own = own.unwrap_or_else(|| panic!("{module} is in none of {layers:?}"));
         // `paths` would stop at this declaration, which precedes the imports.
         let text = text.replace("mod tests;", "");
-        for path in circles::paths(&module, &text) {
+        for path in cycles::paths(&module, &text) {
             assert!(
                 layer(&path[0]).is_some_and(|used| used <= own),
                 "{module} uses {}, but may only use {:?}",
@@ -447,7 +447,8 @@ fn every_setting_is_read_by_some_code() {
 #[test]
 fn every_test_listed_in_kafka_cases_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let cases = std::fs::read_to_string(root.join("tests/system/rights/kafka-cases.tsv")).unwrap();
+    let cases =
+        std::fs::read_to_string(root.join("tests/system/authorization/kafka-cases.tsv")).unwrap();
     let named = cases.lines().filter(|line| !line.starts_with('#'));
     let named = named.filter_map(|line| line.split('\t').nth(1));
     let named: Vec<&str> = named.flat_map(|all| all.split("; ")).collect();

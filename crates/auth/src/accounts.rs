@@ -16,7 +16,7 @@ use drave_metadata::state::image::Image;
 use tokio::sync::Semaphore;
 
 use super::failures::Failures;
-use super::login::Basis;
+use super::sasl::Basis;
 use super::scram::{Credential, Mechanism};
 use crate::scram::Hashing;
 

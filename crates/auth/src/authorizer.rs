@@ -17,7 +17,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::accounts::ADMIN;
-use super::login::Roles;
+use super::sasl::Roles;
 use crate::audit::recorder::Recorder;
 
 /// The principal type of brokers.
@@ -145,13 +145,13 @@ impl Authorizer {
     }
 
     /// The permissions of a client. `principal` is type and name, such as `User:alice`.
-    pub fn rights_of(self: &Arc<Self>, principal: Arc<str>, host: IpAddr) -> Permissions {
-        self.rights_with(principal, host, Roles::default())
+    pub fn permissions_of(self: &Arc<Self>, principal: Arc<str>, host: IpAddr) -> Permissions {
+        self.permissions_with_roles(principal, host, Roles::default())
     }
 
     /// The permissions of a client that has roles from an identity provider. In mode `Auto`, ACLs
     /// that arrive later apply too, because a broker that has just started may lack them.
-    pub fn rights_with(
+    pub fn permissions_with_roles(
         self: &Arc<Self>,
         principal: Arc<str>,
         host: IpAddr,
@@ -191,7 +191,7 @@ impl Authorizer {
             Answer::WithoutAcls if self.allows_without_acls => return true,
             _ if !is_asked => return false,
             Answer::Denied(acl) => acl.to_string(),
-            Answer::Unmentioned | Answer::WithoutAcls => "no ACL allows it".to_owned(),
+            Answer::NoMatchingAcl | Answer::WithoutAcls => "no ACL allows it".to_owned(),
         };
         drop(image);
         let (of, name) = resource.name();
@@ -247,7 +247,7 @@ impl Permissions {
     }
 
     /// Whether the permissions are unrestricted.
-    pub fn are_all(&self) -> bool {
+    pub fn is_unrestricted(&self) -> bool {
         self.0.is_none()
     }
 
@@ -269,7 +269,7 @@ impl Permissions {
 
     /// Checks a permission with lasting effect, such as access to another user's token. Neither the
     /// absence of ACLs nor audit mode grants it.
-    pub fn have_by_acl(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    pub fn allows_by_acl(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let Some(Limited {
             authorizer,
             subject,
@@ -338,7 +338,7 @@ impl Permissions {
     }
 
     /// Authorizes an operation on a topic by id. An unknown id is left for the handler to reject.
-    pub fn may_to_id(&self, operation: Operation, id: &Uuid) -> bool {
+    pub fn authorize_topic_id(&self, operation: Operation, id: &Uuid) -> bool {
         let name = self.topic_name(id);
         name.is_none_or(|name| self.may(operation, Resource::Topic(&name)))
     }
@@ -460,7 +460,7 @@ mod tests {
     }
 
     fn rights(authorizer: &Arc<Authorizer>, user: &str) -> Permissions {
-        authorizer.rights_of(format!("User:{user}").into(), [10, 0, 0, 1].into())
+        authorizer.permissions_of(format!("User:{user}").into(), [10, 0, 0, 1].into())
     }
 
     const ORDERS: Resource<'_> = Resource::Topic("orders");
@@ -494,7 +494,7 @@ mod tests {
         assert_eq!(alice.among(0b1_0001_1000, ORDERS), 0b1_0000_1000);
         assert!(!rights(&authorizer, "eve").may(Operation::Read, ORDERS));
         for user in ["admin", "root", "bob"] {
-            assert!(rights(&authorizer, user).are_all(), "{user}");
+            assert!(rights(&authorizer, user).is_unrestricted(), "{user}");
         }
     }
 
@@ -520,7 +520,7 @@ mod tests {
         assert!(rights(&audit, "eve").may(Operation::Read, ORDERS));
         assert_eq!(audit.denied(), 1);
         let off = authorizer(AuthorizerMode::Off, |_| ());
-        assert!(rights(&off, "eve").are_all());
+        assert!(rights(&off, "eve").is_unrestricted());
     }
 
     #[test]

@@ -64,19 +64,19 @@ pub(crate) fn identity(keystore: &Keystore) -> anyhow::Result<Identity> {
 static ASKED: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::channel(0).0);
 
 /// Reloads all files, whether or not they look changed.
-pub fn read_again() {
+pub fn reload_all() {
     ASKED.send_modify(|asked| *asked += 1);
 }
 
 /// Reloads all files when a certificate becomes valid, if that is in the future. The clock of a CA
 /// may be ahead, and nothing will touch the file again.
-pub(crate) fn read_again_when_valid(certificate: &Certificate) {
+pub(crate) fn reload_when_valid(certificate: &Certificate) {
     let valid_s = u64::try_from(certificate.not_before_s()).unwrap_or(0);
     let wait_s = valid_s.saturating_sub(UnixTime::now().as_secs());
     if let (1.., Ok(runtime)) = (wait_s, tokio::runtime::Handle::try_current()) {
         runtime.spawn(async move {
             tokio::time::sleep(Duration::from_secs(wait_s + 1)).await;
-            read_again();
+            reload_all();
         });
     }
 }
@@ -101,7 +101,7 @@ impl Watched {
         }
     }
 
-    /// Calls `reread` whenever a file has been written or replaced, and on [`read_again`]. `reread`
+    /// Calls `reread` whenever a file has been written or replaced, and on [`reload_all`]. `reread`
     /// may block.
     pub(crate) async fn follow(
         mut self,

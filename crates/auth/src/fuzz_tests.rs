@@ -7,7 +7,7 @@ use std::sync::Arc;
 use drave_client::ScramHash;
 use drave_config::Config;
 use drave_config::principal_rules::PrincipalRules;
-use drave_corpus::hunt;
+use drave_corpus::fuzz;
 use drave_metadata::state::acls::{
     Acl, Acls, AddressRange, Answer, Operation, PatternType, Permission, ResourceType, Subject,
 };
@@ -40,7 +40,7 @@ fn arbitrary_scram_messages_cause_no_panic() {
                 .0,
         )
     };
-    hunt("SCRAM", &good, CASES, |message| {
+    fuzz("SCRAM", &good, CASES, |message| {
         begin(message);
         let exchange = begin(&good[0]).expect("a good first message");
         assert!(
@@ -88,7 +88,7 @@ fn arbitrary_oauth_messages_and_tokens_cause_no_panic() {
     ]);
     let check = |message: &[u8]| runtime.block_on(provider.check(message));
     assert!(good.iter().all(|message| check(message).is_ok()));
-    hunt("OAUTHBEARER", &good, CASES, |message| {
+    fuzz("OAUTHBEARER", &good, CASES, |message| {
         if let Ok((proof, _)) = check(message) {
             assert_eq!(&*proof.user, "alice", "a signature covers all that counts");
         }
@@ -105,7 +105,7 @@ fn arbitrary_principal_mapping_rules_and_names_cause_no_panic() {
     let rules = |text| PrincipalRules::parse(text).unwrap();
     let known = rules("RULE:^CN=([^,]*),OU=(é|.)*,.*$/$1$2/L,RULE:.*/x$0y/U");
     // Fewer cases, because compiling a pattern is slow.
-    hunt("principal rules", &good, CASES / 20, |text| {
+    fuzz("principal rules", &good, CASES / 20, |text| {
         let text = String::from_utf8_lossy(text);
         known.apply(&text);
         if let Ok(rules) = PrincipalRules::parse(&text) {
@@ -122,7 +122,7 @@ fn arbitrary_certificate_subjects_cause_no_panic() {
         let issued = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
         issued.cert.der().to_vec()
     });
-    hunt("certificates", &good, CASES, |der| {
+    fuzz("certificates", &good, CASES, |der| {
         if let Ok(certificate) = drave_tls::Certificate::parse(der) {
             certificate.check_host("kafka-1.example.com").ok();
         }
@@ -141,7 +141,7 @@ fn arbitrary_acl_names_and_hosts_cause_no_panic() {
     ]);
     let host: IpAddr = [10, 0, 0, 1].into();
     let principal: Arc<str> = "User:alice".into();
-    hunt("ACLs", &good, CASES, |text| {
+    fuzz("ACLs", &good, CASES, |text| {
         let text = String::from_utf8_lossy(text);
         AddressRange::parse(&text);
         let acl = |pattern, host: &str| Acl {

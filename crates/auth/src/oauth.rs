@@ -21,7 +21,7 @@ use self::claims::Expected;
 use self::keys::Keys;
 use self::token::{Refused, Token};
 use super::accounts::ADMIN;
-use super::login::{Proof, Roles};
+use super::sasl::{Proof, Roles};
 use super::scram::unescape;
 
 /// A session lasts at least this long, so that the client has time to re-authenticate.

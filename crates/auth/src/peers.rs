@@ -15,7 +15,7 @@ use arc_swap::ArcSwap;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use drave_config::Config;
-use drave_raft::{PeerStream, Proved, Secured, Security, hang_up};
+use drave_raft::{PeerIdentity, PeerStream, Secured, Security, hang_up};
 use drave_tls::{
     Certificate, ClientAuth, Connector, Identity, Keystore, Protocols, Purpose, Reason,
     ServerCheck, Source, Trust, Truststore, explained, server_config,
@@ -39,7 +39,7 @@ pub fn uri(broker: u32, cluster: Option<&str>) -> String {
     }
 }
 
-fn parse_uri(uri: &str) -> Option<Proved> {
+fn parse_uri(uri: &str) -> Option<PeerIdentity> {
     let path = uri.strip_prefix("drave:")?;
     let (cluster_id, broker) = match path.strip_prefix("cluster/") {
         Some(rest) => {
@@ -49,14 +49,14 @@ fn parse_uri(uri: &str) -> Option<Proved> {
         }
         None => (None, path),
     };
-    Some(Proved {
+    Some(PeerIdentity {
         broker: broker.strip_prefix("broker/")?.parse().ok()?,
         cluster_id,
     })
 }
 
 /// The brokers that the first certificate of a chain identifies.
-fn proved_by(chain: &[CertificateDer<'_>]) -> Vec<Proved> {
+fn proved_by(chain: &[CertificateDer<'_>]) -> Vec<PeerIdentity> {
     let own = chain.first().and_then(|own| Certificate::parse(own).ok());
     own.map_or_else(Vec::new, |own| own.uris().filter_map(parse_uri).collect())
 }
@@ -81,7 +81,7 @@ impl Stores {
     /// Reads the keystore, and rejects it if brokers with this `trust` would.
     fn identity(&self, broker: u32, trust: &Trust) -> anyhow::Result<Identity> {
         let identity = files::identity(&self.keystore)?;
-        files::read_again_when_valid(identity.certificate());
+        files::reload_when_valid(identity.certificate());
         let (keystore, truststore) = (&self.keystore.source, &self.truststore.source);
         let verified = identity.verify(trust, Purpose::Client);
         verified

@@ -144,7 +144,7 @@ impl Tls {
             self.served.load_full(),
             files::identity(&self.settings.keystore)?,
         );
-        files::read_again_when_valid(new.certificate());
+        files::reload_when_valid(new.certificate());
         let tolerated = defects(current.identity.certificate(), &self.advertised);
         for pair in defects(new.certificate(), &self.advertised)
             .into_iter()
@@ -175,14 +175,14 @@ impl Tls {
         stream: TcpStream,
         config: fn(&Served) -> &Arc<ServerConfig>,
     ) -> io::Result<TlsStream<TcpStream>> {
-        let handshake = explained(self.shake_hands(stream, config));
+        let handshake = explained(self.perform_handshake(stream, config));
         let accepted = tokio::time::timeout(HANDSHAKE_MAX, handshake).await;
         accepted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
     /// Responding to the ClientHello is the most expensive step. It runs on another thread, so that
     /// many handshakes do not delay requests. A silent client holds no permit.
-    async fn shake_hands(
+    async fn perform_handshake(
         &self,
         stream: TcpStream,
         config: fn(&Served) -> &Arc<ServerConfig>,
@@ -257,7 +257,7 @@ mod tests {
     use drave_config::tls_settings::ClientCertificates;
     use drave_tls::{Keystore, Truststore};
 
-    use super::super::authority::CertificateAuthority;
+    use super::super::ca::CertificateAuthority;
     use super::*;
 
     struct Files {

@@ -195,7 +195,7 @@ fn escaped(letters: &mut Peekable<Chars<'_>>) -> Option<char> {
 
 #[cfg(test)]
 mod tests {
-    use drave_corpus::{self as corpus, hunt};
+    use drave_corpus::{self as corpus, fuzz};
     use proptest::prelude::*;
 
     use super::*;
@@ -250,7 +250,7 @@ mod tests {
     #[test]
     fn no_input_panics() {
         let good = [br#"a.B required /* c */ x="\377\"" y='z'; // d"#.to_vec()];
-        hunt("JAAS", &good, 5_000, |bytes| {
+        fuzz("JAAS", &good, 5_000, |bytes| {
             drop(parse(&String::from_utf8_lossy(bytes)));
         });
     }

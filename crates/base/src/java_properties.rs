@@ -155,7 +155,7 @@ fn unescape(text: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use drave_corpus::{self as corpus, hunt};
+    use drave_corpus::{self as corpus, fuzz};
     use proptest::prelude::*;
 
     use super::*;
@@ -234,7 +234,7 @@ mod tests {
             b"# x\na\\ b : \\u00e4\\\r\n c\n".to_vec(),
             b"\xff\xfea\0=\0".to_vec(),
         ];
-        hunt("properties", &good, 5_000, |bytes| drop(parse(bytes)));
+        fuzz("properties", &good, 5_000, |bytes| drop(parse(bytes)));
     }
 
     proptest! {

@@ -4,7 +4,7 @@
 //! Limits that an operator can change are settings in `drave-config`. Most timeouts and intervals
 //! are defined where they are used.
 
-use drave_protocol::limits::{UNPACKED_BYTES_FREE, WRITE_COPY_BYTES_MAX};
+use drave_protocol::limits::{DECOMPRESSED_BYTES_BASE, WRITE_COPY_BYTES_MAX};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -30,9 +30,9 @@ pub const LOGIN_REQUEST_BYTES_MAX: usize = 64 * KIB;
 /// Total size of the requests of all unauthenticated clients.
 pub const LOGIN_BYTES_MAX: usize = 32 * MIB;
 /// Connections that have not completed the TLS handshake or authentication.
-pub const VISITORS_MAX: usize = 2_048;
-/// The share of [`VISITORS_MAX`] that one IP address can use.
-pub const VISITORS_PER_ADDRESS_MAX: usize = 256;
+pub const UNAUTHENTICATED_CONNECTIONS_MAX: usize = 2_048;
+/// The share of [`UNAUTHENTICATED_CONNECTIONS_MAX`] that one IP address can use.
+pub const UNAUTHENTICATED_PER_ADDRESS_MAX: usize = 256;
 /// Concurrent TLS handshake computations per CPU core.
 pub const HANDSHAKES_PER_CORE_MAX: usize = 2;
 /// Slots in the hash table of addresses with failed authentications.
@@ -200,7 +200,7 @@ pub const METADATA_CHECKPOINT_BYTES: u64 = scaled!(MIB as u64, 8 * KIB as u64);
 pub const RECONCILED_GROUPS_MAX: usize = 8;
 /// The share of [`RECONCILED_GROUPS_MAX`] for reassignments. One group fills a replica while the
 /// other changes its voters.
-pub const MOVED_GROUPS_MAX: usize = 2;
+pub const REASSIGNED_GROUPS_MAX: usize = 2;
 /// Groups that this broker checks at the same time when another one wants to discard its data.
 pub const REDUNDANCY_CHECKS_MAX: usize = 128;
 /// Bytes of a coordinator's log after which it stores a checkpoint.
@@ -237,12 +237,12 @@ pub const TRANSACTION_BYTES_MAX: usize = 4 * MIB;
 /// `transactional.id.expiration.ms`.
 pub const TRANSACTIONAL_IDS_BYTES_KEPT: usize = 8 * MIB;
 /// Transactions that are aborted or ended at the same time after a timeout or a change of leaders.
-pub const TRANSACTIONS_TENDED_MAX: usize = 64;
+pub const TRANSACTION_RECOVERIES_MAX: usize = 64;
 /// Length of the metadata of a committed offset, as Kafka's `offset.metadata.max.bytes`.
 pub const OFFSET_METADATA_LENGTH_MAX: usize = 4_096;
 
 /// Polling interval of requests that wait for unsent responses to go below their limit.
-pub const ROOM_POLL_MS: u64 = 20;
+pub const RESPONSE_MEMORY_POLL_MS: u64 = 20;
 /// Time for a request to arrive completely, in addition to the time for its size.
 pub const FRAME_READ_MS_MAX: u64 = 60_000;
 /// In each window of this length, [`FRAME_PROGRESS_BYTES_MIN`] of a request have to arrive.
@@ -267,9 +267,9 @@ pub const HTTP_CONNECTION_MS_MAX: u64 = 30_000;
 pub(crate) const MESSAGE_BYTES_MAX_DEFAULT: usize = 1_048_588;
 /// Decompressed bytes of a batch that the connection's task validates. Larger batches are validated
 /// on a blocking thread.
-pub const QUICK_CHECK_UNPACKED_BYTES_MAX: u64 = 256 * KIB as u64;
+pub const QUICK_CHECK_DECOMPRESSED_BYTES_MAX: u64 = 256 * KIB as u64;
 /// Compressed batches above this size are always validated on a blocking thread.
-pub const QUICK_CHECK_PACKED_BYTES_MAX: usize = 64 * KIB;
+pub const QUICK_CHECK_COMPRESSED_BYTES_MAX: usize = 64 * KIB;
 /// Decompressed bytes of one request that the connection's task recompresses. Larger requests are
 /// recompressed on a blocking thread.
 pub const QUICK_RECOMPRESSION_BYTES_MAX: u64 = 8 * KIB as u64;
@@ -400,13 +400,13 @@ pub const INPUT_RECORD_BYTES_MAX: usize = 64 << 20;
 
 const _: () = assert!(LOGIN_REQUEST_BYTES_MAX < LOGIN_BYTES_MAX);
 const _: () = assert!(TOKENS_PER_USER_MAX < TOKENS_MAX);
-const _: () = assert!(VISITORS_PER_ADDRESS_MAX < VISITORS_MAX);
+const _: () = assert!(UNAUTHENTICATED_PER_ADDRESS_MAX < UNAUTHENTICATED_CONNECTIONS_MAX);
 const _: () = assert!(GROUP_BYTES_MAX < COORDINATOR_BYTES_MAX);
 const _: () = assert!(AUDIT_BATCH_BYTES_MAX <= AUDIT_QUEUED_BYTES_MAX);
 const _: () = assert!(TRANSACTION_BYTES_MAX < COORDINATOR_BYTES_MAX);
 const _: () = assert!(OFFSET_METADATA_LENGTH_MAX < GROUP_BYTES_MAX);
-const _: () = assert!(QUICK_CHECK_UNPACKED_BYTES_MAX < UNPACKED_BYTES_FREE);
-const _: () = assert!(QUICK_RECOMPRESSION_BYTES_MAX <= QUICK_CHECK_UNPACKED_BYTES_MAX);
+const _: () = assert!(QUICK_CHECK_DECOMPRESSED_BYTES_MAX < DECOMPRESSED_BYTES_BASE);
+const _: () = assert!(QUICK_RECOMPRESSION_BYTES_MAX <= QUICK_CHECK_DECOMPRESSED_BYTES_MAX);
 const _: () = assert!(MESSAGE_BYTES_MAX_DEFAULT <= FETCH_BYTES_MAX);
 const _: () = assert!(MESSAGE_BYTES_MAX_DEFAULT < FRAME_STEP_BYTES);
 const _: () = assert!(FETCH_BYTES_MAX <= i32::MAX as usize);

@@ -94,7 +94,7 @@ pub mod last_step {
 }
 
 /// Kills the process as `kill -9` does, if this crash point is enabled.
-pub fn end_after(step: PlantedBug) {
+pub fn crash_after(step: PlantedBug) {
     if step.is_planted() {
         let killed = kill_process(getpid(), Signal::KILL);
         unreachable!("the process survived SIGKILL: {killed:?}");

@@ -5,11 +5,11 @@
 //! A durability run produces a [`history`]: every client request with its response, and every
 //! record that consumers read. These modules evaluate the history:
 //!
-//! - [`judge`] checks it for violated guarantees, using [`linearizable`] for topics and committed
+//! - [`checker`] checks it for violated guarantees, using [`linearizable`] for topics and committed
 //!   offsets.
 //! - [`availability`] measures how long partitions acknowledged no records.
 //! - [`report`] holds the results of all scenarios.
-//! - [`saved`] stores a history, so that it can be checked again later.
+//! - [`history_file`] stores a history, so that it can be checked again later.
 //!
 //! These modules inject faults:
 //!
@@ -18,11 +18,12 @@
 //! - [`proxy`] delays and duplicates client requests, and drops their responses.
 
 pub mod availability;
+pub mod checker;
 pub mod disk;
 pub mod durability;
 pub mod file;
 pub mod history;
-pub mod judge;
+pub mod history_file;
 pub mod linearizable;
 pub mod load;
 pub mod network;
@@ -30,6 +31,5 @@ pub mod operation;
 pub mod proxy;
 pub mod record;
 pub mod report;
-pub mod saved;
 mod units;
 pub mod visibility;

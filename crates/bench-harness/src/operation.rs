@@ -10,14 +10,14 @@ pub struct Operation {
     /// The object that the operation reads or changes.
     pub object: Object,
     /// Type of the operation.
-    pub asked: Asked,
+    pub asked: OperationKind,
     /// When the request was sent, in microseconds since the scenario began.
     pub called_us: u64,
     /// When the response arrived or the client gave up, in microseconds since the scenario
     /// began.
     pub answered_us: u64,
     /// Result, as far as the client knows it.
-    pub answer: Answer,
+    pub answer: OperationResult,
 }
 
 /// An object with independent state: operations on other objects don't affect it.
@@ -38,7 +38,7 @@ pub enum Object {
 /// Type of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Asked {
+pub enum OperationKind {
     /// CreateTopics.
     CreateTopic,
     /// DeleteTopics.
@@ -57,7 +57,7 @@ pub enum Asked {
 /// Result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Answer {
+pub enum OperationResult {
     /// Success: the topic is created or deleted, or the offset is committed.
     Done,
     /// TOPIC_ALREADY_EXISTS.

@@ -4,8 +4,8 @@ use drave_bench::availability::{
     AFTERMATH_US, Availability, BUCKETS_MAX, ERRORS_MAX, FaultImpact, Gap, INTERRUPTION_US_MIN,
     Latency, OUTAGE_US_DEFAULT, Spread, measure,
 };
+use drave_bench::checker::{FindingKind, judge};
 use drave_bench::history::{Bound, Fault, History, Outcome, ProducerKind, Timing, Write};
-use drave_bench::judge::{FindingKind, judge};
 use drave_bench::record::RecordId;
 use proptest::prelude::*;
 

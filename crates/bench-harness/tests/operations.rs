@@ -1,8 +1,8 @@
 //! Tests of the checker on operations on topics and committed offsets.
 
+use drave_bench::checker::{Counts, Finding, FindingKind, Verdict, judge};
 use drave_bench::history::History;
-use drave_bench::judge::{Counts, Finding, FindingKind, Verdict, judge};
-use drave_bench::operation::{Answer, Asked, Object, Operation};
+use drave_bench::operation::{Object, Operation, OperationKind, OperationResult};
 
 const MS: u64 = 1_000;
 
@@ -17,12 +17,15 @@ fn offset() -> Object {
     }
 }
 
-fn lost() -> Answer {
-    Answer::Unknown("timed out".to_owned())
+fn lost() -> OperationResult {
+    OperationResult::Unknown("timed out".to_owned())
 }
 
 /// Operations on one object: client, operation, begin and end in milliseconds, result.
-fn about(object: &Object, operations: &[(u32, Asked, u64, u64, Answer)]) -> History {
+fn about(
+    object: &Object,
+    operations: &[(u32, OperationKind, u64, u64, OperationResult)],
+) -> History {
     let operations = operations
         .iter()
         .map(|(client, asked, called, answered, answer)| Operation {
@@ -39,8 +42,8 @@ fn about(object: &Object, operations: &[(u32, Asked, u64, u64, Answer)]) -> Hist
     }
 }
 
-fn metadata(broker: i32) -> Asked {
-    Asked::TopicExists { broker }
+fn metadata(broker: i32) -> OperationKind {
+    OperationKind::TopicExists { broker }
 }
 
 #[track_caller]
@@ -67,12 +70,42 @@ fn sequential_commits_and_fetches_are_accepted_and_counted() {
     let history = about(
         &offset(),
         &[
-            (0, Asked::FetchOffset, 0, 1, Answer::Offset(None)),
-            (1, Asked::CommitOffset(1), 2, 9, Answer::Done),
-            (2, Asked::FetchOffset, 3, 4, Answer::Offset(Some(1))),
-            (0, Asked::CommitOffset(2), 3, 8, Answer::Done),
-            (0, Asked::FetchOffset, 10, 11, Answer::Offset(Some(2))),
-            (1, Asked::FetchOffset, 12, 13, lost()),
+            (
+                0,
+                OperationKind::FetchOffset,
+                0,
+                1,
+                OperationResult::Offset(None),
+            ),
+            (
+                1,
+                OperationKind::CommitOffset(1),
+                2,
+                9,
+                OperationResult::Done,
+            ),
+            (
+                2,
+                OperationKind::FetchOffset,
+                3,
+                4,
+                OperationResult::Offset(Some(1)),
+            ),
+            (
+                0,
+                OperationKind::CommitOffset(2),
+                3,
+                8,
+                OperationResult::Done,
+            ),
+            (
+                0,
+                OperationKind::FetchOffset,
+                10,
+                11,
+                OperationResult::Offset(Some(2)),
+            ),
+            (1, OperationKind::FetchOffset, 12, 13, lost()),
         ],
     );
     let counts = Counts {
@@ -92,9 +125,27 @@ fn a_fetch_of_an_overwritten_offset_is_detected() {
     let history = about(
         &offset(),
         &[
-            (0, Asked::CommitOffset(1), 0, 1, Answer::Done),
-            (0, Asked::CommitOffset(2), 2, 3, Answer::Done),
-            (1, Asked::FetchOffset, 4, 5, Answer::Offset(Some(1))),
+            (
+                0,
+                OperationKind::CommitOffset(1),
+                0,
+                1,
+                OperationResult::Done,
+            ),
+            (
+                0,
+                OperationKind::CommitOffset(2),
+                2,
+                3,
+                OperationResult::Done,
+            ),
+            (
+                1,
+                OperationKind::FetchOffset,
+                4,
+                5,
+                OperationResult::Offset(Some(1)),
+            ),
         ],
     );
     assert_violated(
@@ -110,9 +161,21 @@ fn a_lost_commit_is_detected() {
     let history = about(
         &offset(),
         &[
-            (0, Asked::CommitOffset(1), 0, 1, Answer::Done),
-            (1, Asked::CommitOffset(2), 2, 9, lost()),
-            (2, Asked::FetchOffset, 4, 5, Answer::Offset(None)),
+            (
+                0,
+                OperationKind::CommitOffset(1),
+                0,
+                1,
+                OperationResult::Done,
+            ),
+            (1, OperationKind::CommitOffset(2), 2, 9, lost()),
+            (
+                2,
+                OperationKind::FetchOffset,
+                4,
+                5,
+                OperationResult::Offset(None),
+            ),
         ],
     );
     assert_violated(
@@ -128,11 +191,41 @@ fn two_fetches_that_disagree_on_the_order_of_commits_are_detected() {
         about(
             &offset(),
             &[
-                (0, Asked::CommitOffset(1), 0, 10, Answer::Done),
-                (1, Asked::CommitOffset(2), 0, 10, Answer::Done),
-                (2, Asked::FetchOffset, 1, 2, Answer::Offset(Some(1))),
-                (2, Asked::FetchOffset, 3, 4, Answer::Offset(Some(first))),
-                (2, Asked::FetchOffset, 11, 12, Answer::Offset(Some(second))),
+                (
+                    0,
+                    OperationKind::CommitOffset(1),
+                    0,
+                    10,
+                    OperationResult::Done,
+                ),
+                (
+                    1,
+                    OperationKind::CommitOffset(2),
+                    0,
+                    10,
+                    OperationResult::Done,
+                ),
+                (
+                    2,
+                    OperationKind::FetchOffset,
+                    1,
+                    2,
+                    OperationResult::Offset(Some(1)),
+                ),
+                (
+                    2,
+                    OperationKind::FetchOffset,
+                    3,
+                    4,
+                    OperationResult::Offset(Some(first)),
+                ),
+                (
+                    2,
+                    OperationKind::FetchOffset,
+                    11,
+                    12,
+                    OperationResult::Offset(Some(second)),
+                ),
             ],
         )
     };
@@ -152,11 +245,35 @@ fn a_commit_without_a_response_takes_effect_at_most_once_at_any_time() {
         about(
             &offset(),
             &[
-                (0, Asked::CommitOffset(1), 0, 1, lost()),
-                (1, Asked::CommitOffset(2), 2, 3, Answer::Done),
-                (1, Asked::FetchOffset, 4, 5, Answer::Offset(Some(2))),
-                (1, Asked::FetchOffset, 6, 7, Answer::Offset(Some(third))),
-                (1, Asked::FetchOffset, 8, 9, Answer::Offset(Some(fourth))),
+                (0, OperationKind::CommitOffset(1), 0, 1, lost()),
+                (
+                    1,
+                    OperationKind::CommitOffset(2),
+                    2,
+                    3,
+                    OperationResult::Done,
+                ),
+                (
+                    1,
+                    OperationKind::FetchOffset,
+                    4,
+                    5,
+                    OperationResult::Offset(Some(2)),
+                ),
+                (
+                    1,
+                    OperationKind::FetchOffset,
+                    6,
+                    7,
+                    OperationResult::Offset(Some(third)),
+                ),
+                (
+                    1,
+                    OperationKind::FetchOffset,
+                    8,
+                    9,
+                    OperationResult::Offset(Some(fourth)),
+                ),
             ],
         )
     };
@@ -171,33 +288,39 @@ fn a_commit_without_a_response_takes_effect_at_most_once_at_any_time() {
 fn many_commits_without_a_response_do_not_hide_a_lost_commit() {
     // Every second commit took effect, in order, and was observed.
     let mut operations: Vec<_> = (0..100)
-        .map(|n| (n as u32, Asked::CommitOffset(n), 0, 1, lost()))
+        .map(|n| (n as u32, OperationKind::CommitOffset(n), 0, 1, lost()))
         .collect();
     for n in (1..100).step_by(2) {
-        let told = Answer::Offset(Some(n));
+        let told = OperationResult::Offset(Some(n));
         operations.push((
             100,
-            Asked::FetchOffset,
+            OperationKind::FetchOffset,
             n as u64 * 3,
             n as u64 * 3 + 1,
             told,
         ));
     }
     assert_clean(&about(&offset(), &operations));
-    let told = Answer::Offset(Some(1));
-    operations.push((100, Asked::FetchOffset, 1_000, 1_001, told));
+    let told = OperationResult::Offset(Some(1));
+    operations.push((100, OperationKind::FetchOffset, 1_000, 1_001, told));
     let verdict = judge(&about(&offset(), &operations));
     assert_eq!(verdict.violations[0].kind, FindingKind::NotLinearizable);
 }
 
 #[test]
 fn a_fetch_of_an_uncommitted_or_rejected_offset_is_detected() {
-    let refused = Answer::Refused("ILLEGAL_GENERATION".to_owned());
+    let refused = OperationResult::Refused("ILLEGAL_GENERATION".to_owned());
     let history = about(
         &offset(),
         &[
-            (0, Asked::CommitOffset(1), 0, 1, refused.clone()),
-            (1, Asked::FetchOffset, 2, 3, Answer::Offset(Some(1))),
+            (0, OperationKind::CommitOffset(1), 0, 1, refused.clone()),
+            (
+                1,
+                OperationKind::FetchOffset,
+                2,
+                3,
+                OperationResult::Offset(Some(1)),
+            ),
         ],
     );
     assert_violated(
@@ -208,16 +331,28 @@ fn a_fetch_of_an_uncommitted_or_rejected_offset_is_detected() {
     let history = about(
         &offset(),
         &[
-            (0, Asked::CommitOffset(1), 0, 1, refused),
-            (1, Asked::FetchOffset, 2, 3, Answer::Offset(None)),
+            (0, OperationKind::CommitOffset(1), 0, 1, refused),
+            (
+                1,
+                OperationKind::FetchOffset,
+                2,
+                3,
+                OperationResult::Offset(None),
+            ),
         ],
     );
     assert_clean(&history);
     let from_the_future = about(
         &offset(),
         &[
-            (1, Asked::FetchOffset, 0, 1, Answer::Offset(Some(1))),
-            (0, Asked::CommitOffset(1), 2, 3, lost()),
+            (
+                1,
+                OperationKind::FetchOffset,
+                0,
+                1,
+                OperationResult::Offset(Some(1)),
+            ),
+            (0, OperationKind::CommitOffset(1), 2, 3, lost()),
         ],
     );
     let verdict = judge(&from_the_future);
@@ -230,15 +365,15 @@ fn only_one_of_two_creates_of_a_topic_may_succeed() {
         about(
             &topic("t"),
             &[
-                (0, Asked::CreateTopic, 0, 5, Answer::Done),
-                (1, Asked::CreateTopic, 1, 4, second),
+                (0, OperationKind::CreateTopic, 0, 5, OperationResult::Done),
+                (1, OperationKind::CreateTopic, 1, 4, second),
             ],
         )
     };
-    assert_clean(&told(Answer::AlreadyExists));
+    assert_clean(&told(OperationResult::AlreadyExists));
     assert_clean(&told(lost()));
     assert_violated(
-        &told(Answer::Done),
+        &told(OperationResult::Done),
         "topic t: client 1 create: done (0.001 to 0.004 s) is not linearizable; state at that \
          point: present; before: client 0 create: done (0.000 to 0.005 s)",
     );
@@ -250,15 +385,15 @@ fn a_deleted_topic_that_reappears_is_detected() {
         about(
             &topic("t"),
             &[
-                (0, Asked::CreateTopic, 0, 1, Answer::Done),
-                (0, Asked::DeleteTopic, 2, 3, Answer::Done),
-                (1, Asked::CreateTopic, 4, 5, answer),
+                (0, OperationKind::CreateTopic, 0, 1, OperationResult::Done),
+                (0, OperationKind::DeleteTopic, 2, 3, OperationResult::Done),
+                (1, OperationKind::CreateTopic, 4, 5, answer),
             ],
         )
     };
-    assert_clean(&told(Answer::Done));
+    assert_clean(&told(OperationResult::Done));
     assert_violated(
-        &told(Answer::AlreadyExists),
+        &told(OperationResult::AlreadyExists),
         "topic t: client 1 create: already exists (0.004 to 0.005 s) is not linearizable; state \
          at that point: absent; before: client 0 create: done (0.000 to 0.001 s), client 0 \
          delete: done (0.002 to 0.003 s)",
@@ -270,8 +405,14 @@ fn a_delete_that_misses_an_existing_topic_is_detected() {
     let history = about(
         &topic("t"),
         &[
-            (0, Asked::CreateTopic, 0, 1, Answer::Done),
-            (1, Asked::DeleteTopic, 2, 3, Answer::UnknownTopic),
+            (0, OperationKind::CreateTopic, 0, 1, OperationResult::Done),
+            (
+                1,
+                OperationKind::DeleteTopic,
+                2,
+                3,
+                OperationResult::UnknownTopic,
+            ),
         ],
     );
     assert_violated(
@@ -286,12 +427,24 @@ fn a_create_without_a_response_may_take_effect_after_a_failed_lookup() {
     let history = about(
         &topic("t"),
         &[
-            (0, Asked::CreateTopic, 0, 3, lost()),
-            (1, Asked::DeleteTopic, 4, 5, Answer::UnknownTopic),
-            (1, metadata(1), 6, 7, Answer::Exists(false)),
-            (1, Asked::CreateTopic, 8, 9, Answer::AlreadyExists),
-            (1, Asked::DeleteTopic, 10, 11, Answer::Done),
-            (1, metadata(1), 12, 13, Answer::Exists(false)),
+            (0, OperationKind::CreateTopic, 0, 3, lost()),
+            (
+                1,
+                OperationKind::DeleteTopic,
+                4,
+                5,
+                OperationResult::UnknownTopic,
+            ),
+            (1, metadata(1), 6, 7, OperationResult::Exists(false)),
+            (
+                1,
+                OperationKind::CreateTopic,
+                8,
+                9,
+                OperationResult::AlreadyExists,
+            ),
+            (1, OperationKind::DeleteTopic, 10, 11, OperationResult::Done),
+            (1, metadata(1), 12, 13, OperationResult::Exists(false)),
         ],
     );
     assert_clean(&history);
@@ -299,10 +452,10 @@ fn a_create_without_a_response_may_take_effect_after_a_failed_lookup() {
     twice.operations.push(Operation {
         client: 1,
         object: topic("t"),
-        asked: Asked::CreateTopic,
+        asked: OperationKind::CreateTopic,
         called_us: 14 * MS,
         answered_us: 15 * MS,
-        answer: Answer::AlreadyExists,
+        answer: OperationResult::AlreadyExists,
     });
     assert_eq!(
         judge(&twice).violations[0].kind,
@@ -315,11 +468,11 @@ fn each_stale_metadata_response_is_reported_as_tolerated() {
     let history = about(
         &topic("t"),
         &[
-            (0, Asked::CreateTopic, 0, 1, Answer::Done),
-            (1, metadata(1), 2, 3, Answer::Exists(true)),
-            (1, metadata(2), 4, 5, Answer::Exists(false)),
-            (1, metadata(2), 6, 7, Answer::Exists(false)),
-            (1, metadata(2), 8, 9, Answer::Exists(true)),
+            (0, OperationKind::CreateTopic, 0, 1, OperationResult::Done),
+            (1, metadata(1), 2, 3, OperationResult::Exists(true)),
+            (1, metadata(2), 4, 5, OperationResult::Exists(false)),
+            (1, metadata(2), 6, 7, OperationResult::Exists(false)),
+            (1, metadata(2), 8, 9, OperationResult::Exists(true)),
         ],
     );
     let verdict = judge(&history);
@@ -343,9 +496,9 @@ fn contradictory_metadata_is_reported_even_if_either_broker_may_be_right() {
     let history = about(
         &topic("t"),
         &[
-            (0, Asked::CreateTopic, 0, 9, Answer::Done),
-            (1, metadata(1), 2, 3, Answer::Exists(true)),
-            (1, metadata(2), 4, 5, Answer::Exists(false)),
+            (0, OperationKind::CreateTopic, 0, 9, OperationResult::Done),
+            (1, metadata(1), 2, 3, OperationResult::Exists(true)),
+            (1, metadata(2), 4, 5, OperationResult::Exists(false)),
         ],
     );
     let verdict = judge(&history);
@@ -358,13 +511,16 @@ fn contradictory_metadata_is_reported_even_if_either_broker_may_be_right() {
 
 #[test]
 fn each_object_is_checked_independently() {
-    let mut history = about(&topic("a"), &[(0, Asked::CreateTopic, 0, 1, Answer::Done)]);
+    let mut history = about(
+        &topic("a"),
+        &[(0, OperationKind::CreateTopic, 0, 1, OperationResult::Done)],
+    );
     let other = about(
         &topic("b"),
         &[
-            (0, Asked::CreateTopic, 2, 3, Answer::Done),
-            (0, Asked::DeleteTopic, 4, 5, Answer::Done),
-            (0, Asked::DeleteTopic, 6, 7, Answer::Done),
+            (0, OperationKind::CreateTopic, 2, 3, OperationResult::Done),
+            (0, OperationKind::DeleteTopic, 4, 5, OperationResult::Done),
+            (0, OperationKind::DeleteTopic, 6, 7, OperationResult::Done),
         ],
     );
     history.operations.extend(other.operations);
@@ -379,11 +535,19 @@ fn each_object_is_checked_independently() {
 #[test]
 fn an_undecided_check_is_a_violation() {
     let mut operations: Vec<_> = (0..64)
-        .map(|n| (n as u32, Asked::CommitOffset(n), 0, 9, Answer::Done))
+        .map(|n| {
+            (
+                n as u32,
+                OperationKind::CommitOffset(n),
+                0,
+                9,
+                OperationResult::Done,
+            )
+        })
         .collect();
     // None of the 2^64 subsets of commits results in this offset.
-    let fetched = Answer::Offset(Some(99));
-    operations.push((64, Asked::FetchOffset, 10, 11, fetched));
+    let fetched = OperationResult::Offset(Some(99));
+    operations.push((64, OperationKind::FetchOffset, 10, 11, fetched));
     let verdict = judge(&about(&offset(), &operations));
     let expected = Finding {
         kind: FindingKind::Undecided,
@@ -396,15 +560,27 @@ fn an_undecided_check_is_a_violation() {
 #[test]
 fn an_impossible_response_makes_the_history_invalid() {
     for (asked, answered, answer) in [
-        (Asked::CommitOffset(1), 1, Answer::AlreadyExists),
-        (Asked::CreateTopic, 3, Answer::Done),
-        (Asked::FetchOffset, 1, Answer::Offset(None)),
+        (
+            OperationKind::CommitOffset(1),
+            1,
+            OperationResult::AlreadyExists,
+        ),
+        (OperationKind::CreateTopic, 3, OperationResult::Done),
+        (OperationKind::FetchOffset, 1, OperationResult::Offset(None)),
     ] {
         let verdict = judge(&about(&offset(), &[(0, asked, 2, answered, answer)]));
         let kinds: Vec<_> = verdict.violations.iter().map(|it| it.kind).collect();
         assert_eq!(kinds, [FindingKind::BrokenHistory], "{asked:?}");
     }
-    let twice = [1, 2].map(|at| (0, Asked::CommitOffset(7), at, at, Answer::Done));
+    let twice = [1, 2].map(|at| {
+        (
+            0,
+            OperationKind::CommitOffset(7),
+            at,
+            at,
+            OperationResult::Done,
+        )
+    });
     let verdict = judge(&about(&offset(), &twice));
     let sample = "offset of group g in partition 3: 7 is committed twice";
     assert_eq!(verdict.violations[0].kind, FindingKind::BrokenHistory);
@@ -416,9 +592,9 @@ fn operations_round_trip_through_json_and_older_histories_have_none() {
     let history = about(
         &topic("t"),
         &[
-            (0, Asked::CreateTopic, 0, 1, Answer::Done),
-            (1, metadata(1), 2, 3, Answer::Exists(true)),
-            (1, Asked::CommitOffset(5), 2, 3, lost()),
+            (0, OperationKind::CreateTopic, 0, 1, OperationResult::Done),
+            (1, metadata(1), 2, 3, OperationResult::Exists(true)),
+            (1, OperationKind::CommitOffset(5), 2, 3, lost()),
         ],
     );
     let mut json = serde_json::to_value(&history).unwrap();

@@ -1,9 +1,9 @@
 //! The checker accepts all histories of objects that process their operations sequentially, and
 //! detects any planted contradiction.
 
+use drave_bench::checker::{FindingKind, judge};
 use drave_bench::history::History;
-use drave_bench::judge::{FindingKind, judge};
-use drave_bench::operation::{Answer, Asked, Object, Operation};
+use drave_bench::operation::{Object, Operation, OperationKind, OperationResult};
 use proptest::prelude::*;
 
 const CLIENTS: usize = 5;
@@ -36,8 +36,8 @@ fn plans() -> impl Strategy<Value = Vec<Plan>> {
 fn history(
     plans: &[Plan],
     object: &Object,
-    asked: impl Fn(usize, u32) -> Asked,
-    mut does: impl FnMut(Asked) -> Answer,
+    asked: impl Fn(usize, u32) -> OperationKind,
+    mut does: impl FnMut(OperationKind) -> OperationResult,
 ) -> History {
     let mut free_us = [0_u64; CLIENTS];
     let mut effects = Vec::new();
@@ -59,7 +59,7 @@ fn history(
             asked: asked(number, plan.which),
             called_us,
             answered_us: *free_us,
-            answer: Answer::Unknown("lost".to_owned()),
+            answer: OperationResult::Unknown("lost".to_owned()),
         });
     }
     effects.sort_unstable();
@@ -83,36 +83,36 @@ fn offset_history(plans: &[Plan]) -> History {
     };
     let mut committed = None;
     let asked = |number, which| match which {
-        0 => Asked::CommitOffset(number as i64),
-        _ => Asked::FetchOffset,
+        0 => OperationKind::CommitOffset(number as i64),
+        _ => OperationKind::FetchOffset,
     };
     history(plans, &object, asked, move |asked| match asked {
-        Asked::CommitOffset(offset) => {
+        OperationKind::CommitOffset(offset) => {
             committed = Some(offset);
-            Answer::Done
+            OperationResult::Done
         }
-        _ => Answer::Offset(committed),
+        _ => OperationResult::Offset(committed),
     })
 }
 
 fn topic_history(plans: &[Plan]) -> History {
     let mut exists = false;
     let asked = |_, which| match which {
-        0 => Asked::CreateTopic,
-        1 => Asked::DeleteTopic,
-        _ => Asked::TopicExists { broker: 1 },
+        0 => OperationKind::CreateTopic,
+        1 => OperationKind::DeleteTopic,
+        _ => OperationKind::TopicExists { broker: 1 },
     };
     history(plans, &Object::Topic("t".to_owned()), asked, move |asked| {
         let before = exists;
         match asked {
-            Asked::CreateTopic => exists = true,
-            Asked::DeleteTopic => exists = false,
-            _ => return Answer::Exists(exists),
+            OperationKind::CreateTopic => exists = true,
+            OperationKind::DeleteTopic => exists = false,
+            _ => return OperationResult::Exists(exists),
         }
         match asked {
-            _ if before != exists => Answer::Done,
-            Asked::CreateTopic => Answer::AlreadyExists,
-            _ => Answer::UnknownTopic,
+            _ if before != exists => OperationResult::Done,
+            OperationKind::CreateTopic => OperationResult::AlreadyExists,
+            _ => OperationResult::UnknownTopic,
         }
     })
 }
@@ -121,11 +121,11 @@ fn topic_history(plans: &[Plan]) -> History {
 /// been replaced before, and one that was never committed.
 fn impossible(operations: &[Operation], fetch: &Operation) -> Vec<i64> {
     let before = |earlier: &Operation, later: &Operation| {
-        earlier.answer == Answer::Done && earlier.answered_us < later.called_us
+        earlier.answer == OperationResult::Done && earlier.answered_us < later.called_us
     };
     let mut offsets = vec![i64::MAX];
     for commit in operations {
-        let Asked::CommitOffset(offset) = commit.asked else {
+        let OperationKind::CommitOffset(offset) = commit.asked else {
             continue;
         };
         let mut others = operations.iter();
@@ -162,12 +162,12 @@ proptest! {
     ) {
         let mut history = offset_history(&plans);
         assert_clean(&history)?;
-        let told = |it: &usize| matches!(history.operations[*it].answer, Answer::Offset(_));
+        let told = |it: &usize| matches!(history.operations[*it].answer, OperationResult::Offset(_));
         let fetches: Vec<usize> = (0..history.operations.len()).filter(told).collect();
         if !fetches.is_empty() {
             let fetch = *pick.get(&fetches);
             let offsets = impossible(&history.operations, &history.operations[fetch]);
-            history.operations[fetch].answer = Answer::Offset(Some(*wrong.get(&offsets)));
+            history.operations[fetch].answer = OperationResult::Offset(Some(*wrong.get(&offsets)));
             assert_not_linearizable(&history)?;
         }
     }
@@ -178,7 +178,7 @@ proptest! {
         assert_clean(&history)?;
         // Each delete with a lost response allows one more successful create.
         let lost = history.operations.iter().filter(|it| {
-            it.asked == Asked::DeleteTopic && matches!(it.answer, Answer::Unknown(_))
+            it.asked == OperationKind::DeleteTopic && matches!(it.answer, OperationResult::Unknown(_))
         });
         let creates = lost.count() as u64 + 2;
         let end_us = history.operations.iter().map(|it| it.answered_us).max();
@@ -187,10 +187,10 @@ proptest! {
             history.operations.push(Operation {
                 client: 0,
                 object: Object::Topic("t".to_owned()),
-                asked: Asked::CreateTopic,
+                asked: OperationKind::CreateTopic,
                 called_us: at_us,
                 answered_us: at_us,
-                answer: Answer::Done,
+                answer: OperationResult::Done,
             });
         }
         // The operations don't overlap: the clock advances by a microsecond each time.

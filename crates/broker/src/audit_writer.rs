@@ -52,7 +52,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Option<JoinHandle<()>> {
 
 /// Writes the final audit records before shutdown, within a time limit.
 pub async fn finish(broker: &Broker) {
-    broker.audit.sum_up(true);
+    broker.audit.flush_summaries(true);
     let last = [Event::Stop];
     let written = timeout(FINISH_MAX, broker.audit.write(&last)).await;
     if written != Ok(true) {
@@ -65,7 +65,7 @@ async fn run(broker: Arc<Broker>) {
     loop {
         if summed_up.elapsed() >= SUM_INTERVAL {
             summed_up = Instant::now();
-            broker.audit.sum_up(false);
+            broker.audit.flush_summaries(false);
         }
         let records = broker.audit.take(AUDIT_BATCH_BYTES_MAX);
         if records.is_empty() {

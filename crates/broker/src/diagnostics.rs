@@ -15,12 +15,12 @@ use drave_base::log_tail;
 use drave_base::version;
 use drave_config::SETTINGS;
 use drave_metadata::state::stored_image::groups;
-use drave_metadata::state::topic_configs::config_in_force;
+use drave_metadata::state::topic_configs::effective_config;
 use drave_protocol::report::Files;
 
 use crate::broker::Broker;
+use crate::metrics::aggregation::Detail;
 use crate::metrics::scrape::scrape;
-use crate::metrics::summed::Detail;
 use crate::metrics::text_format::TextFormat;
 
 /// The duration for which threads are sampled.
@@ -62,7 +62,7 @@ fn end_of(text: String) -> String {
 
 /// Lists the settings that differ from their defaults.
 fn settings(broker: &Broker) -> String {
-    let config = config_in_force(&broker.metadata.image(), &broker.config);
+    let config = effective_config(&broker.metadata.image(), &broker.config);
     let defaults = drave_config::Config::default();
     let mut text = String::new();
     for setting in SETTINGS {

@@ -12,7 +12,7 @@ use drave_metadata::controller::capacity::{DescribeDisk, DiskReport, Disks, desc
 use drave_metadata::peer_calls;
 use drave_metadata::placement::Disk;
 use drave_metadata::state::image::PARTITION_GROUP_MIN;
-use drave_metadata::state::topic_configs::config_in_force;
+use drave_metadata::state::topic_configs::effective_config;
 use drave_partition::log::retained::records_size;
 use drave_protocol::placement_state::PlacementState;
 use drave_raft::{DiskState, GroupId};
@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::broker::Broker;
-use crate::unreadable;
+use crate::unreadable_tables;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A broker gets no leadership until it has accepted producers for this long. A disk near its
@@ -60,7 +60,7 @@ async fn report(broker: Arc<Broker>, request: DescribeDisk) -> Option<DiskReport
 }
 
 fn disk_load_max(broker: &Broker) -> f64 {
-    let config = config_in_force(&broker.metadata.image(), &broker.config);
+    let config = effective_config(&broker.metadata.image(), &broker.config);
     config.balancer_disk_max_load
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn placement_state(broker: &Broker) -> PlacementState {
 /// Polls the disks of all live brokers, and checks for unreadable tables, until the task is aborted.
 pub fn start(broker: Arc<Broker>) -> JoinHandle<()> {
     tokio::spawn(async move {
-        tokio::join!(run(broker.clone()), unreadable::run(broker));
+        tokio::join!(run(broker.clone()), unreadable_tables::run(broker));
     })
 }
 
@@ -129,7 +129,7 @@ async fn run(broker: Arc<Broker>) {
         }
         let (reports, polled) = tokio::join!(
             describe_disks(&broker.raft, false),
-            unreadable::poll(&broker.raft)
+            unreadable_tables::poll(&broker.raft)
         );
         is_unreadable.extend(polled);
         let previous = capacity.disks.load_full();

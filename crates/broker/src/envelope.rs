@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use drave_auth::login::Rule;
+use drave_auth::sasl::Rule;
 use drave_base::limits::{ENVELOPE_BYTES_MAX, ENVELOPE_PIPE_BYTES};
 use drave_client::{Cluster, Security, host_port};
 use drave_config::listeners;

@@ -8,7 +8,7 @@
 mod access;
 #[cfg(test)]
 mod fuzz_tests;
-mod remembered;
+mod login_cache;
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -40,7 +40,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 pub use self::access::{Access, Caller};
-use crate::metrics::summed::Detail;
+use crate::metrics::aggregation::Detail;
 use crate::metrics::text_format::TextFormat;
 
 /// Response of `/health`, as JSON.

@@ -26,4 +26,4 @@ pub mod scrub;
 pub mod simulated_broker;
 pub mod startup;
 pub(crate) mod transactions;
-mod unreadable;
+mod unreadable_tables;

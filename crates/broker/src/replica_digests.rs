@@ -19,7 +19,7 @@ use drave_partition::log::read::{ReadRange, Records};
 use drave_primitives::crc32c_append;
 use drave_protocol::batch_layout::{ATTRIBUTES, CHECKED_FROM, HEADER_BYTES};
 use drave_protocol::batches::{Batch, Batches};
-use drave_protocol::unpack;
+use drave_protocol::decompress;
 use drave_raft::{GroupId, StoredLog};
 use drave_storage::StorageError;
 use siphasher::sip::SipHasher24;
@@ -313,7 +313,8 @@ fn digest_of(batch: &Batch<'_>, is_compacted: bool) -> u64 {
 }
 
 fn decompressed_checksum(compression: i16, records: &[u8]) -> io::Result<u32> {
-    let mut records = unpack::records(compression, records, unpack::bytes_max(records.len()))?;
+    let mut records =
+        decompress::records(compression, records, decompress::bytes_max(records.len()))?;
     let mut checksum = 0;
     loop {
         let piece = records.fill_buf()?;

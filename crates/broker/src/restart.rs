@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::Mutex;
 
-use drave_config::{DAMAGE_FOUND, OnDamage};
+use drave_config::{CORRUPTION_FOUND, OnCorruption};
 use drave_metadata::state::stored_image::groups;
 use drave_raft::ReplicaId;
 use drave_storage::{EngineOptions, StorageError, Unpoisoned};
@@ -18,7 +18,7 @@ pub fn restart_process(error: &StorageError) {
     static STARTING: Mutex<()> = Mutex::new(());
     // Several threads may detect corruption; the first one replaces the process.
     let _only_once = STARTING.lock().unpoisoned();
-    if let Some(damage) = error.unrecoverable_damage() {
+    if let Some(damage) = error.unrecoverable_corruption() {
         error!(
             damage,
             "the data directory has become unusable, restarting the broker"
@@ -28,11 +28,11 @@ pub fn restart_process(error: &StorageError) {
         for program in running.into_iter().chain(["/proc/self/exe".into()]) {
             let mut command = Command::new(program);
             command.args(env::args_os().skip(1));
-            let error = command.env(DAMAGE_FOUND, &damage).exec();
+            let error = command.env(CORRUPTION_FOUND, &damage).exec();
             warn!(%error, "cannot re-execute the broker binary");
         }
     }
-    (EngineOptions::default().on_damage)(error);
+    (EngineOptions::default().on_corruption)(error);
 }
 
 /// Whether every group on this broker keeps an in-sync majority without it, and the disk has space
@@ -48,7 +48,7 @@ pub(crate) fn can_be_rebuilt(broker: &Broker, stored_bytes: u64) -> bool {
         voters.iter().filter(is_other_live).count() * 2 > voters.len()
     });
     let disk = broker.partitions.disk.room();
-    broker.config.on_corruption == OnDamage::Replace
+    broker.config.on_corruption == OnCorruption::Replace
         && broker.metadata.has_caught_up()
         && is_redundant
         && broker.metadata.is_all_in_sync()

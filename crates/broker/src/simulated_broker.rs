@@ -321,7 +321,7 @@ impl SimulatedBroker {
 
     /// Shuts the broker down gracefully.
     pub async fn stop(&self) {
-        self.broker.raft.hand_over().await;
+        self.broker.raft.transfer_leaderships().await;
         self.broker.partitions.stop();
         self.broker.metadata.stop();
         for task in &self.tasks {

@@ -220,7 +220,7 @@ pub fn health(broker: &Broker, readiness: Readiness) -> Health {
         reasons.push("the controller has fenced this broker".to_owned());
     }
     if readiness == Readiness::InSync {
-        let behind = broker.metadata.view().behind_here();
+        let behind = broker.metadata.view().local_out_of_sync_count();
         reasons
             .extend((behind > 0).then(|| format!("out-of-sync replicas on this broker: {behind}")));
     }

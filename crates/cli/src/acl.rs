@@ -281,7 +281,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
                     print_done(output, &format!("allowed by {acl}"), done)
                 }
                 Answer::Denied(acl) => bail!("denied by {acl}"),
-                Answer::Unmentioned | Answer::WithoutAcls => {
+                Answer::NoMatchingAcl | Answer::WithoutAcls => {
                     bail!(
                         "denied: no ACL allows it (this check ignores super.users and \
                          allow.everyone.if.no.acl.found)"

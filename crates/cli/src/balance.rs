@@ -3,7 +3,7 @@
 use anyhow::bail;
 use clap::Args;
 use drave_admin::inspect::configs::Owner;
-use drave_admin::operate::balance::{Change, Goal, Initiator, Outcome, carry_out, make_plan};
+use drave_admin::operate::balance::{Change, Goal, Initiator, Outcome, execute, make_plan};
 use drave_admin::operate::configs;
 use drave_client::Cluster;
 use serde_json::json;
@@ -56,7 +56,7 @@ pub(crate) async fn run(args: BalanceArgs) -> anyhow::Result<()> {
     }
     if !planned.is_empty() {
         let cluster = args.connect.cluster();
-        match waiting::with_messages(&cluster, carry_out(&cluster, &planned, |_| true)).await? {
+        match waiting::with_messages(&cluster, execute(&cluster, &planned, |_| true)).await? {
             Outcome::Done => {}
             Outcome::Interrupted => {
                 bail!("a reassignment of the rebalance was cancelled: run the command again")

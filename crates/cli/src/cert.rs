@@ -14,7 +14,7 @@ use anyhow::Context;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use clap::Subcommand;
-use drave_auth::authority::CertificateAuthority;
+use drave_auth::ca::CertificateAuthority;
 use drave_auth::peers;
 use drave_base::text;
 use serde_json::json;

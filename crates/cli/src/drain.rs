@@ -17,8 +17,8 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::members::MemberArgs;
-use super::moving;
 use super::output::{count, print_done};
+use super::reassignment_progress;
 use super::{unsafe_change, waiting};
 
 const POLL: Duration = Duration::from_millis(500);
@@ -106,12 +106,12 @@ pub(crate) async fn begin(cluster: &Cluster, broker: i32) -> anyhow::Result<()> 
 pub(crate) async fn follow(cluster: &Cluster, broker: i32) -> anyhow::Result<usize> {
     let (mut moved, mut most) = (0, 0);
     loop {
-        let mut leaving = moving::leaving(cluster, broker).await?;
+        let mut leaving = reassignment_progress::leaving(cluster, broker).await?;
         if leaving == 0 {
             moved += std::mem::take(&mut most);
             // An operator may have cancelled a reassignment, or started one to this broker.
             begin(cluster, broker).await?;
-            leaving = moving::leaving(cluster, broker).await?;
+            leaving = reassignment_progress::leaving(cluster, broker).await?;
         }
         if leaving == 0 {
             return Ok(moved);

@@ -3,6 +3,7 @@
 //! The binary lists the commands and dispatches them.
 
 pub mod acl;
+mod assignment;
 mod balance;
 pub mod bench;
 mod cancellation;
@@ -35,7 +36,6 @@ mod remove;
 mod roles;
 mod secrets;
 mod sizes;
-mod spread;
 pub mod tenant;
 pub mod topic;
 mod topic_names;
@@ -48,7 +48,7 @@ pub mod user;
 mod verify;
 mod waiting;
 
-use drave_admin::inspect::{moving, start_position};
+use drave_admin::inspect::{reassignment_progress, start_position};
 
 use self::connect::Connect;
 

@@ -111,14 +111,14 @@ impl Directory {
     }
 
     /// Requests that the supervisor restart the brokers that have exited.
-    /// [`Directory::is_asked_to_start`] consumes the request.
-    pub(crate) fn ask_to_start(&self) -> anyhow::Result<()> {
+    /// [`Directory::take_restart_request`] consumes the request.
+    pub(crate) fn request_restart(&self) -> anyhow::Result<()> {
         let file = self.0.join(START_FILE);
         std::fs::write(&file, "").with_context(|| format!("{}", file.display()))
     }
 
     /// Consumes a pending restart request, and returns whether there was one.
-    pub(crate) fn is_asked_to_start(&self) -> bool {
+    pub(crate) fn take_restart_request(&self) -> bool {
         std::fs::remove_file(self.0.join(START_FILE)).is_ok()
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, ValueEnum};
 use comfy_table::{Table, presets};
-pub use drave_admin::inspect::words::count;
+pub use drave_admin::inspect::plural::count;
 use serde::Serialize;
 use serde_json::Value;
 

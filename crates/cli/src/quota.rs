@@ -21,7 +21,7 @@ pub enum QuotaCommand {
     Set {
         /// user:NAME, role:NAME, client:ID, user:NAME/client:ID or ip:ADDRESS; the name * sets the
         /// default quota
-        who: Who,
+        who: QuotaEntity,
         /// producer_byte_rate, consumer_byte_rate, request_percentage or controller_mutation_rate;
         /// for an IP address, connection_creation_rate
         #[arg(required = true, value_name = "QUOTA=NUMBER", value_parser = quota)]
@@ -45,7 +45,7 @@ pub enum QuotaCommand {
     /// Delete all quotas of a user, role, client ID or IP address
     Delete {
         /// The entity, as shown by `drave quota list`
-        who: Who,
+        who: QuotaEntity,
         /// Connection options.
         #[command(flatten)]
         connect: Connect,
@@ -65,19 +65,19 @@ const TYPES: [(&str, &str); 4] = [
 
 /// A quota entity: a name for each of Kafka's entity types, or `None` for the default.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Who(Vec<(String, Option<String>)>);
+pub struct QuotaEntity(Vec<(String, Option<String>)>);
 
-impl Who {
+impl QuotaEntity {
     /// The entity that the members of a role share.
-    pub(crate) fn role(name: &str) -> Who {
-        Who(vec![("role".to_owned(), Some(name.to_owned()))])
+    pub(crate) fn role(name: &str) -> QuotaEntity {
+        QuotaEntity(vec![("role".to_owned(), Some(name.to_owned()))])
     }
 }
 
-impl FromStr for Who {
+impl FromStr for QuotaEntity {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Who, String> {
+    fn from_str(text: &str) -> Result<QuotaEntity, String> {
         // A name can contain a slash.
         let (first, second) = match text.split_once("/client:") {
             Some((user, client)) if user.starts_with("user:") => (user, Some(client)),
@@ -89,11 +89,11 @@ impl FromStr for Who {
         let parts = [(*kind, Some(name)), ("client-id", second)].into_iter();
         let parts = parts.filter_map(|(kind, name)| Some((kind.to_owned(), name?)));
         let parts = parts.map(|(kind, name)| (kind, (name != "*").then(|| name.to_owned())));
-        Ok(Who(parts.collect()))
+        Ok(QuotaEntity(parts.collect()))
     }
 }
 
-impl fmt::Display for Who {
+impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, (kind, name)) in self.0.iter().enumerate() {
             let word = TYPES.iter().find(|(_, it)| it == kind);
@@ -155,7 +155,7 @@ pub async fn run(command: QuotaCommand) -> anyhow::Result<()> {
 
 pub(crate) async fn set(
     cluster: &Cluster,
-    who: &Who,
+    who: &QuotaEntity,
     quotas: &[(String, f64)],
 ) -> anyhow::Result<()> {
     let ops = quotas.iter().map(|(name, value)| {
@@ -165,7 +165,7 @@ pub(crate) async fn set(
     alter(cluster, who, ops.collect()).await
 }
 
-async fn alter(cluster: &Cluster, who: &Who, ops: Vec<OpData>) -> anyhow::Result<()> {
+async fn alter(cluster: &Cluster, who: &QuotaEntity, ops: Vec<OpData>) -> anyhow::Result<()> {
     let entity = who.0.iter().map(|(kind, name)| {
         let part = EntityData::default().with_entity_type(str_bytes(kind));
         part.with_entity_name(name.as_deref().map(str_bytes))
@@ -184,14 +184,14 @@ async fn alter(cluster: &Cluster, who: &Who, ops: Vec<OpData>) -> anyhow::Result
     Ok(())
 }
 
-async fn delete(cluster: &Cluster, who: &Who) -> anyhow::Result<()> {
+async fn delete(cluster: &Cluster, who: &QuotaEntity) -> anyhow::Result<()> {
     let removed = clear(cluster, who).await?;
     ensure!(removed > 0, "{who} has no quota");
     Ok(())
 }
 
 /// Removes all quotas of an entity, and returns how many there were.
-pub(crate) async fn clear(cluster: &Cluster, who: &Who) -> anyhow::Result<usize> {
+pub(crate) async fn clear(cluster: &Cluster, who: &QuotaEntity) -> anyhow::Result<usize> {
     let (quotas, name) = (list(cluster).await?, who.to_string());
     let own = quotas.iter().filter(|line| line.who == name);
     let ops = own.map(|line| {
@@ -217,7 +217,7 @@ pub(crate) async fn list(cluster: &Cluster) -> anyhow::Result<Vec<QuotaLine>> {
             let name = part.entity_name.as_ref().map(|name| name.to_string());
             (part.entity_type.to_string(), name)
         });
-        let mut who = Who(parts.collect());
+        let mut who = QuotaEntity(parts.collect());
         // Sort the user first.
         who.0.sort_by(|(one, _), (other, _)| other.cmp(one));
         quotas.extend(entry.values.iter().map(|value| QuotaLine {
@@ -243,16 +243,16 @@ mod tests {
             "user:CN=a/b:c/client:*",
             "ip:::1",
         ] {
-            assert_eq!(text.parse::<Who>().unwrap().to_string(), text);
+            assert_eq!(text.parse::<QuotaEntity>().unwrap().to_string(), text);
         }
-        let both: Who = "user:alice/client:*".parse().unwrap();
+        let both: QuotaEntity = "user:alice/client:*".parse().unwrap();
         let named = |kind: &str, name: Option<&str>| (kind.to_owned(), name.map(str::to_owned));
         assert_eq!(
             both.0,
             [named("user", Some("alice")), named("client-id", None)]
         );
         for bad in ["alice", "group:a"] {
-            assert!(bad.parse::<Who>().is_err());
+            assert!(bad.parse::<QuotaEntity>().is_err());
         }
         assert_eq!(quota("a=1.5").unwrap(), ("a".to_owned(), 1.5));
         assert!(quota("a=b").is_err());

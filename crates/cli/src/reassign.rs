@@ -14,9 +14,9 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::Connect;
-use super::moving::{self, Moving};
+use super::assignment::spread;
 use super::output::{OutputArgs, commas, count, print_done, print_line, print_list};
-use super::spread::spread;
+use super::reassignment_progress::{self, ReassignmentProgress};
 use super::waiting;
 
 /// Interval for polling the progress of reassignments.
@@ -159,7 +159,7 @@ pub(crate) async fn reassign(args: ReassignArgs) -> anyhow::Result<()> {
 /// after a cancellation.
 async fn begin(cluster: &Cluster, args: &ReassignArgs) -> anyhow::Result<BTreeMap<i32, Vec<i32>>> {
     let wanted = if args.cancel {
-        let moving = moving::of_topic(cluster, &args.topic).await?;
+        let moving = reassignment_progress::of_topic(cluster, &args.topic).await?;
         let partitions = moving.into_iter().map(|it| (it.partition, Vec::new()));
         partitions.collect()
     } else {
@@ -227,13 +227,13 @@ async fn follow(
 ) -> anyhow::Result<()> {
     let bar = progress_bar();
     loop {
-        let mut moving = moving::of_topic(cluster, topic).await?;
+        let mut moving = reassignment_progress::of_topic(cluster, topic).await?;
         moving.retain(|it| begun.contains_key(&it.partition));
         if moving.is_empty() {
             bar.finish_and_clear();
             return check_not_cancelled(cluster, topic, begun).await;
         }
-        moving::add_progress(cluster, topic, &mut moving).await?;
+        reassignment_progress::add_progress(cluster, topic, &mut moving).await?;
         let total: u64 = moving.iter().map(|it| it.total_bytes).sum();
         let copied: u64 = moving.iter().map(|it| it.copied_bytes).sum();
         bar.set_length(total);
@@ -279,10 +279,10 @@ fn progress_bar() -> ProgressBar {
 async fn status(cluster: &Cluster, args: &ReassignArgs) -> anyhow::Result<()> {
     let metadata = cluster.metadata_with_retry(Some(&[&args.topic])).await?;
     replicas(&metadata, &args.topic)?;
-    let mut moving = moving::of_topic(cluster, &args.topic).await?;
+    let mut moving = reassignment_progress::of_topic(cluster, &args.topic).await?;
     let chosen = args.partitions.as_ref();
     moving.retain(|it| chosen.is_none_or(|list| list.contains(it.partition)));
-    moving::add_progress(cluster, &args.topic, &mut moving).await?;
+    reassignment_progress::add_progress(cluster, &args.topic, &mut moving).await?;
     if moving.is_empty() && args.output.output == super::output::Output::Table {
         return print_line(&format!(
             "no partition of {} is being reassigned",
@@ -297,21 +297,26 @@ async fn status(cluster: &Cluster, args: &ReassignArgs) -> anyhow::Result<()> {
         "COPIED",
         "WAITING FOR",
     ];
-    print_list(args.output, &moving, &header, |it: &Moving| {
-        let waits_for = it.waits_for.join("; ");
-        vec![
-            it.partition.to_string(),
-            commas(&it.replicas),
-            commas(&it.adding),
-            commas(&it.removing),
-            format!("{:.0}%", it.share() * 100.0),
-            if waits_for.is_empty() {
-                "-".to_owned()
-            } else {
-                waits_for
-            },
-        ]
-    })
+    print_list(
+        args.output,
+        &moving,
+        &header,
+        |it: &ReassignmentProgress| {
+            let waits_for = it.waits_for.join("; ");
+            vec![
+                it.partition.to_string(),
+                commas(&it.replicas),
+                commas(&it.adding),
+                commas(&it.removing),
+                format!("{:.0}%", it.share() * 100.0),
+                if waits_for.is_empty() {
+                    "-".to_owned()
+                } else {
+                    waits_for
+                },
+            ]
+        },
+    )
 }
 
 /// Waits until each partition is led by its preferred leader.

@@ -9,7 +9,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use drave_auth::authority::CertificateAuthority;
+use drave_auth::ca::CertificateAuthority;
 use drave_auth::peers;
 use drave_base::{jaas, java_properties};
 use drave_client::{Security, random_text};

@@ -150,7 +150,7 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
                 // Create the ACLs last, so that no member has permissions without the limits.
                 operate::configs::alter(cluster, Owner::Role(&name), &configs, &[]).await?;
                 if !quota.is_empty() {
-                    quota::set(cluster, &quota::Who::role(&name), &quota).await?;
+                    quota::set(cluster, &quota::QuotaEntity::role(&name), &quota).await?;
                 }
                 acl::create(cluster, OWN.map(|of| rights(&name, of)).into(), &name).await
             };
@@ -230,7 +230,7 @@ async fn change(args: Members, are_in: bool) -> anyhow::Result<()> {
 async fn remove(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     let keys: Vec<String> = known(cluster, name).await?.into_keys().collect();
     acl::delete_all_of(cluster, &principal(name)).await?;
-    quota::clear(cluster, &quota::Who::role(name)).await?;
+    quota::clear(cluster, &quota::QuotaEntity::role(name)).await?;
     operate::configs::alter(cluster, Owner::Role(name), &[], &keys).await
 }
 
@@ -243,7 +243,7 @@ async fn list(cluster: &Cluster) -> anyhow::Result<Vec<TenantLine>> {
         let topics = metadata.topics.iter();
         let own = topics.filter(|it| it.name.as_ref().is_some_and(|it| it.starts_with(&**prefix)));
         let partitions = own.map(|topic| topic.partitions.len()).sum();
-        let who = quota::Who::role(&name).to_string();
+        let who = quota::QuotaEntity::role(&name).to_string();
         let quotas = quotas.iter().filter(|line| line.who == who);
         let quotas = quotas
             .map(|line| (line.quota.clone(), line.value))

@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use drave_admin::inspect::configs::{self, InForce};
+use drave_admin::inspect::configs::{self, EffectiveConfig};
 use drave_admin::inspect::topics::{self, PartitionLine};
 use drave_admin::operate;
 use drave_admin::operate::topics::Wanted;
@@ -278,10 +278,10 @@ async fn describe(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::
         ", internal: its partitions represent the group coordinators"
     };
     print_line(&format!("topic {name}, id {}{internal}", topic.id))?;
-    for InForce { name, value, .. } in &topic.configs {
+    for EffectiveConfig { name, value, .. } in &topic.configs {
         print_line(&format!("  {name}={value}"))?;
     }
-    for InForce {
+    for EffectiveConfig {
         name,
         value,
         source,
@@ -337,7 +337,7 @@ fn print_partitions(lines: &[PartitionLine]) -> anyhow::Result<()> {
 struct ConfigLine {
     topic: String,
     #[serde(flatten)]
-    config: InForce,
+    config: EffectiveConfig,
 }
 
 async fn show_configs(

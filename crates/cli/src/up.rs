@@ -163,7 +163,7 @@ async fn complete(mut plan: Plan, partial: Partial, data: &Path) -> anyhow::Resu
     let mut started = Vec::new();
     let was_supervised = running.is_supervised();
     if was_supervised {
-        plan.directory.ask_to_start()?;
+        plan.directory.request_restart()?;
     } else {
         // Detach the new brokers, like the running ones.
         plan.detach = true;
@@ -335,7 +335,7 @@ fn supervise(plan: &Plan, nodes: &mut [Node]) -> anyhow::Result<bool> {
             eprintln!("node {id} exited with {status}, restarting it in {pause} s; log: {log}");
         }
     }
-    let is_asked = plan.directory.is_asked_to_start();
+    let is_asked = plan.directory.take_restart_request();
     for position in 0..nodes.len() {
         let State::Ended(at) = nodes[position].state else {
             continue;

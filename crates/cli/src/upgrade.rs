@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 use clap::Subcommand;
-use drave_admin::inspect::controller::ASK_TIMEOUT;
+use drave_admin::inspect::controller::REQUEST_TIMEOUT;
 use drave_admin::inspect::overview::visible_overview;
 use drave_client::{Cluster, check};
 use drave_metadata::state::feature_level::FEATURE;
@@ -168,7 +168,7 @@ async fn ask(cluster: &Cluster, address: &str) -> Option<(Supported, i16)> {
         .with_client_software_name(StrBytes::from_static_str("drave"))
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
     let connection = cluster.connection(address).await.ok()?;
-    let answer = connection.call(&request, ASK_TIMEOUT).await.ok()?;
+    let answer = connection.call(&request, REQUEST_TIMEOUT).await.ok()?;
     Some(levels(&answer))
 }
 

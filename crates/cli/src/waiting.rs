@@ -7,7 +7,7 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use anyhow::bail;
-use drave_admin::inspect::controller::{ASK_TIMEOUT, outage};
+use drave_admin::inspect::controller::{REQUEST_TIMEOUT, outage};
 use drave_client::{ClientError, Cluster, WaitReason};
 use futures_util::future::join;
 use tokio::time::{Instant, sleep};
@@ -166,7 +166,7 @@ async fn explain(cluster: &Cluster, reason: String, cause: Option<&ClientError>)
 /// Prints a note that the result may be outdated if there is no controller.
 pub(crate) async fn warn_if_outdated(cluster: &Cluster, controller_id: i32) {
     if controller_id < 0
-        && let Some(reason) = outage(cluster, ASK_TIMEOUT).await
+        && let Some(reason) = outage(cluster, REQUEST_TIMEOUT).await
     {
         print_message("note", &format!("this information may be stale: {reason}"));
     }

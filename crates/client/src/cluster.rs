@@ -18,7 +18,7 @@ use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::connection::Connection;
 use super::error::{ClientError, check, check_topic};
-use super::login::{AUTHENTICATION_FAILED, log_in};
+use super::sasl::{AUTHENTICATION_FAILED, authenticate};
 use super::security::Security;
 use super::waits::{Wait, Waits};
 
@@ -193,7 +193,7 @@ impl Cluster {
             .store(is_unreachable, Ordering::Relaxed);
         let connection = connected?;
         if let Some(sasl) = &security.sasl {
-            log_in(&connection, sasl, CONNECT_TIMEOUT).await?;
+            authenticate(&connection, sasl, CONNECT_TIMEOUT).await?;
         }
         let mut connections = self.0.connections.lock().unpoisoned();
         connections.retain(|_, it| !it.is_lost());

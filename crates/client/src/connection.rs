@@ -169,7 +169,7 @@ impl Connection {
             waits,
             replace_at: Mutex::new(None),
         };
-        inner.supported = inner.ask_versions(timeout).await?;
+        inner.supported = inner.request_versions(timeout).await?;
         Ok(Connection(Arc::new(inner)))
     }
 
@@ -307,7 +307,10 @@ impl Connection {
     }
 
     /// Sends an encoded request that gets no response (`acks=0`).
-    pub(super) async fn send_unanswered(&self, mut chunks: Vec<Bytes>) -> Result<(), ClientError> {
+    pub(super) async fn send_without_response(
+        &self,
+        mut chunks: Vec<Bytes>,
+    ) -> Result<(), ClientError> {
         let bytes: usize = chunks.iter().map(Bytes::len).sum();
         chunks.insert(0, Bytes::copy_from_slice(&(bytes as u32).to_be_bytes()));
         let outgoing = Outgoing {
@@ -422,7 +425,7 @@ impl Inner {
     }
 
     /// Tries version 3 first; brokers older than Kafka 2.4 need version 0.
-    async fn ask_versions(&self, timeout: Duration) -> Result<Supported, ClientError> {
+    async fn request_versions(&self, timeout: Duration) -> Result<Supported, ClientError> {
         for version in [3, 0] {
             let request = ApiVersionsRequest::default()
                 .with_client_software_name(StrBytes::from_static_str("drave"))

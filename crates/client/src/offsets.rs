@@ -78,7 +78,7 @@ pub async fn available_offsets(
     let asked = by_leader
         .into_iter()
         .map(|(leader, partitions)| async move {
-            let asked = ask_offsets(cluster, topic, timestamp, false, leader, &partitions);
+            let asked = fetch_offsets(cluster, topic, timestamp, false, leader, &partitions);
             tokio::time::timeout(LEADER_TIMEOUT, asked).await
         });
     let answers = join_all(asked).await.into_iter().flatten().flatten();
@@ -90,7 +90,7 @@ pub async fn available_offsets(
         .collect())
 }
 
-async fn ask_offsets(
+async fn fetch_offsets(
     cluster: &Cluster,
     topic: &str,
     timestamp: i64,
@@ -175,7 +175,7 @@ async fn list_offsets_once(
     }
     let mut offsets = BTreeMap::new();
     for (leader, partitions) in by_leader {
-        let asked = ask_offsets(
+        let asked = fetch_offsets(
             cluster,
             topic,
             timestamp,

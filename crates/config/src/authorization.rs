@@ -8,7 +8,7 @@ use super::{AuthorizerMode, Config};
 pub fn mode_of(config: &Config) -> AuthorizerMode {
     config.authorizer.unwrap_or_else(|| {
         let listeners = listeners::of(config).unwrap_or_default();
-        if listeners.iter().any(Listener::knows_clients) {
+        if listeners.iter().any(Listener::authenticates_clients) {
             AuthorizerMode::On
         } else {
             AuthorizerMode::Auto

@@ -3,13 +3,13 @@
 use drave_base::spelling;
 
 use super::kafka_settings::{self, Class, Match, TIERING_PLUGIN, USERS_REMEDY};
-use super::listeners::OfListeners;
+use super::listeners::PerListenerSettings;
 use super::sources::{Entry, Source};
 use super::{RACK_AWARE_SELECTOR, SETTINGS, Setting, TopicDefaults, canonical, find};
 use crate::dynamic::{Support, TOPIC_CONFIGS};
 
 /// The classification of an entry.
-pub(crate) enum Meaning {
+pub(crate) enum Classification {
     Setting(&'static Setting),
     TopicDefault,
     /// `listener.name.NAME.KEY`
@@ -25,34 +25,34 @@ pub(crate) enum Meaning {
     Error(String),
 }
 
-pub(crate) fn classify(entry: &Entry) -> Meaning {
+pub(crate) fn classify(entry: &Entry) -> Classification {
     let (key, source) = (entry.key.as_str(), entry.source);
     // An empty `log.cleanup.policy` is not its default: it disables retention.
     if source.is_kafkas() && entry.value.is_empty() && key != "log.cleanup.policy" {
         if is_known(key) {
-            return Meaning::Unset;
+            return Classification::Unset;
         }
         return unknown(entry);
     }
     if source.is_kafkas()
         && let Some(reason) = kafka_settings::ignored_value(key, &entry.value)
     {
-        return Meaning::Warning(entry.message(&format!("is ignored: {reason}")));
+        return Classification::Warning(entry.message(&format!("is ignored: {reason}")));
     }
     if canonical(key) == "replica_selector_class"
         && !["", RACK_AWARE_SELECTOR].contains(&entry.value.trim())
     {
         let text = format!("is ignored: only {RACK_AWARE_SELECTOR} is supported");
-        return Meaning::Warning(entry.message(&text));
+        return Classification::Warning(entry.message(&text));
     }
     if let Some(setting) = find(key).filter(|it| !source.is_kafka_variable() || is_for_kafka(it)) {
-        return Meaning::Setting(setting);
+        return Classification::Setting(setting);
     }
     if TopicDefaults::has(key) {
-        return Meaning::TopicDefault;
+        return Classification::TopicDefault;
     }
-    if OfListeners::has(key) {
-        return Meaning::OfListener;
+    if PerListenerSettings::has(key) {
+        return Classification::OfListener;
     }
     if let Some(rest) = canonical(key).strip_prefix("listener_name_") {
         return of_listener(entry, rest);
@@ -73,9 +73,7 @@ fn is_known(key: &str) -> bool {
 pub(crate) fn has_no_effect(key: &str) -> bool {
     let key = canonical(key).replace("_hours", "_ms");
     let mut rows = TOPIC_CONFIGS.iter();
-    rows.any(|row| {
-        canonical(row.broker_name) == key && matches!(row.support, Support::NoMeaning(_))
-    })
+    rows.any(|row| canonical(row.broker_name) == key && matches!(row.support, Support::NoEffect(_)))
 }
 
 /// Variables such as `KAFKA_DATA` and `KAFKA_LOG` belong to other programs.
@@ -83,20 +81,21 @@ fn is_for_kafka(setting: &Setting) -> bool {
     setting.key.contains('.') || ["node_id", "listeners", "authorizer"].contains(&setting.key)
 }
 
-fn by_class(entry: &Entry, found: Match) -> Meaning {
-    let refused = |remedy| Meaning::Error(entry.message(&format!("is not supported: {remedy}")));
-    let ignored = |reason| Meaning::Warning(entry.message(&format!("is ignored: {reason}")));
+fn by_class(entry: &Entry, found: Match) -> Classification {
+    let refused =
+        |remedy| Classification::Error(entry.message(&format!("is not supported: {remedy}")));
+    let ignored = |reason| Classification::Warning(entry.message(&format!("is ignored: {reason}")));
     if !entry.source.is_kafkas()
         && let Some(own) = own_name(found)
     {
         return unknown_key(entry, &format!(" (use `{}`)", spelled(entry, own)));
     }
     match found.class {
-        _ if found.is_harmless(&entry.value) => Meaning::Irrelevant,
-        Class::Renamed(key) => Meaning::Setting(find(key).expect("the key is in SETTINGS")),
-        TIERING_PLUGIN => Meaning::TieringPlugin,
-        Class::Checked(_) => Meaning::Checked(found.name),
-        Class::Irrelevant(_) => Meaning::Irrelevant,
+        _ if found.is_harmless(&entry.value) => Classification::Irrelevant,
+        Class::Renamed(key) => Classification::Setting(find(key).expect("the key is in SETTINGS")),
+        TIERING_PLUGIN => Classification::TieringPlugin,
+        Class::Checked(_) => Classification::Checked(found.name),
+        Class::Irrelevant(_) => Classification::Irrelevant,
         Class::Ignored(reason) => ignored(reason),
         Class::Refused(remedy) => refused(remedy),
         Class::Users if entry.source.is_kafka_variable() => ignored(USERS_REMEDY),
@@ -117,15 +116,15 @@ fn own_name(found: Match) -> Option<&'static str> {
 
 /// Classifies `listener.name.NAME[.MECHANISM].KEY` for a key that a single listener cannot have.
 /// A listener's name can contain separators, so the longest known ending is the key.
-fn of_listener(entry: &Entry, rest: &str) -> Meaning {
+fn of_listener(entry: &Entry, rest: &str) -> Classification {
     for key in rest.match_indices('_').map(|(at, _)| &rest[at + 1..]) {
         if let Some(setting) = find(key).filter(|setting| setting.key.contains('.')) {
             let name = setting.key;
             let remedy = format!("it cannot be set for one listener. Set {name} for the broker");
             return if matches!(name, "max.connections" | "replica.selector.class") {
-                Meaning::Warning(entry.message(&format!("is ignored: {remedy}")))
+                Classification::Warning(entry.message(&format!("is ignored: {remedy}")))
             } else {
-                Meaning::Error(entry.message(&format!("is not supported: {remedy}")))
+                Classification::Error(entry.message(&format!("is not supported: {remedy}")))
             };
         }
         let is_general = |class| !matches!(class, Class::Renamed(_) | Class::Checked(_));
@@ -135,18 +134,20 @@ fn of_listener(entry: &Entry, rest: &str) -> Meaning {
     }
     match unknown(entry) {
         // A misspelled listener key is most likely a security setting.
-        Meaning::Warning(message) if entry.source == Source::Variable => Meaning::Error(message),
+        Classification::Warning(message) if entry.source == Source::Variable => {
+            Classification::Error(message)
+        }
         meaning => meaning,
     }
 }
 
-fn unknown(entry: &Entry) -> Meaning {
+fn unknown(entry: &Entry) -> Classification {
     let is_name = |letter: char| matches!(letter, 'a'..='z' | '0'..='9' | '.' | '_' | '-');
     let looks_like_key = entry.key.contains('.') && entry.key.chars().all(is_name);
     let near = nearest(&entry.key);
     if entry.source == Source::Properties && !looks_like_key && near.is_none() {
         // The line can be the rest of a password or of a private key.
-        return Meaning::Warning(format!(
+        return Classification::Warning(format!(
             "{} is ignored: it is not a setting. Check that the line before it ends with a \
              backslash if it continues here",
             entry.origin
@@ -157,12 +158,12 @@ fn unknown(entry: &Entry) -> Meaning {
 }
 
 /// Kafka ignores unknown keys, and other programs may share the environment. Only TOML is strict.
-fn unknown_key(entry: &Entry, hint: &str) -> Meaning {
+fn unknown_key(entry: &Entry, hint: &str) -> Classification {
     let Entry { key, origin, .. } = entry;
     if entry.source == Source::Toml {
-        Meaning::Error(format!("{origin}: unknown key `{key}`{hint}"))
+        Classification::Error(format!("{origin}: unknown key `{key}`{hint}"))
     } else {
-        Meaning::Warning(entry.message(&format!("is not a known setting{hint}")))
+        Classification::Warning(entry.message(&format!("is not a known setting{hint}")))
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::classify::{Meaning, classify, has_no_effect};
+use super::classify::{Classification, classify, has_no_effect};
 use super::report::Report;
 use super::sources::{Entry, Source};
 use super::{Config, TopicDefaults, canonical, find};
@@ -46,15 +46,15 @@ impl Draft {
         let (mut topic_defaults, mut of_plugins) = (Vec::new(), Vec::new());
         for entry in entries {
             match classify(&entry) {
-                Meaning::Setting(setting) => draft.choose(&mut settings, setting.key, entry),
-                Meaning::TopicDefault => topic_defaults.push(entry),
-                Meaning::OfListener => draft.apply_to_listener(entry),
-                Meaning::Checked(name) => drop(draft.checked.insert(name, entry)),
-                Meaning::Irrelevant => draft.report.irrelevant.push(entry.name().to_owned()),
-                Meaning::TieringPlugin => of_plugins.push(entry),
-                Meaning::Unset => {}
-                Meaning::Warning(message) => draft.report.warnings.push(message),
-                Meaning::Error(message) => draft.report.errors.push(message),
+                Classification::Setting(setting) => draft.choose(&mut settings, setting.key, entry),
+                Classification::TopicDefault => topic_defaults.push(entry),
+                Classification::OfListener => draft.apply_to_listener(entry),
+                Classification::Checked(name) => drop(draft.checked.insert(name, entry)),
+                Classification::Irrelevant => draft.report.irrelevant.push(entry.name().to_owned()),
+                Classification::TieringPlugin => of_plugins.push(entry),
+                Classification::Unset => {}
+                Classification::Warning(message) => draft.report.warnings.push(message),
+                Classification::Error(message) => draft.report.errors.push(message),
             }
         }
         for (key, entry) in settings {
@@ -121,7 +121,7 @@ impl Draft {
     }
 
     fn apply_to_listener(&mut self, entry: Entry) {
-        if let Some(Err(reason)) = self.config.of_listeners.set(&entry.key, &entry.value) {
+        if let Some(Err(reason)) = self.config.per_listener.set(&entry.key, &entry.value) {
             self.report.errors.push(entry.invalid(&entry.key, &reason));
         }
         self.applied.insert(entry.key.clone(), entry);

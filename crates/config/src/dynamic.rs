@@ -99,7 +99,7 @@ pub enum Support {
     /// Acts as in Kafka.
     Acts,
     /// Stored and shown, without effect, for this reason.
-    NoMeaning(&'static str),
+    NoEffect(&'static str),
     /// Any value but the default is refused, for this reason.
     OnlyDefault(&'static str),
 }
@@ -157,7 +157,7 @@ const fn row(
 }
 
 /// Whether the controller chooses the voters of the metadata.
-pub const VOTERS_FOLLOW: &str = "controller.quorum.auto.join.enable";
+pub const QUORUM_AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 /// Whether a broker gets no new replicas.
 pub const CORDONED: &str = "cordoned.log.dirs";
 /// Whether the balancer fills a broker or leaves it empty.
@@ -195,17 +195,17 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
             "Whether share groups may use this topic as their dead-letter queue \
              (errors.deadletterqueue.topic.name)."),
         row("file.delete.delay.ms", "log.segment.delete.delay.ms", Long(0, i64::MAX), "60000",
-            NoMeaning(NO_FILES), "Delay before a deleted segment file is removed."),
+            NoEffect(NO_FILES), "Delay before a deleted segment file is removed."),
         row("flush.messages", "log.flush.interval.messages", Long(1, i64::MAX), LONG_MAX,
-            NoMeaning(ALWAYS_SYNCED), "Number of records after which the log is synced to disk."),
+            NoEffect(ALWAYS_SYNCED), "Number of records after which the log is synced to disk."),
         row("flush.ms", "log.flush.interval.ms", Long(0, i64::MAX), LONG_MAX,
-            NoMeaning(ALWAYS_SYNCED), "Time after which the log is synced to disk."),
+            NoEffect(ALWAYS_SYNCED), "Time after which the log is synced to disk."),
         row("follower.replication.throttled.replicas", "follower.replication.throttled.replicas",
             Replicas, "", Acts,
             "New replicas that are throttled to follower.replication.throttled.rate until they \
              have caught up. A list of PARTITION:BROKER, or * for all."),
         row("index.interval.bytes", "log.index.interval.bytes", Int(0, i64::MAX), "4096",
-            NoMeaning(NO_FILES), "Bytes between entries of the offset index."),
+            NoEffect(NO_FILES), "Bytes between entries of the offset index."),
         row("leader.replication.throttled.replicas", "leader.replication.throttled.replicas",
             Replicas, "", Acts,
             "Leaders that throttle replication to new replicas to \
@@ -247,7 +247,7 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
         row("min.insync.replicas", "min.insync.replicas", Int(1, i64::MAX), "1", Acts,
             "Minimum number of replicas that must have a record on disk before an acks=all write \
              is acknowledged and consumers can read it. A majority is always required."),
-        row("preallocate", "log.preallocate", Boolean, "false", NoMeaning(NO_FILES),
+        row("preallocate", "log.preallocate", Boolean, "false", NoEffect(NO_FILES),
             "Whether segment files are preallocated."),
         row("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", Long(-1, i64::MAX), "-1",
             Acts,
@@ -271,9 +271,9 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
             "Amount of new data that makes a compacted log eligible for compaction, regardless of \
              its age. Values above 16 MiB act as 16 MiB."),
         row("segment.index.bytes", "log.index.size.max.bytes", Int(4, i64::MAX), "10485760",
-            NoMeaning(NO_FILES), "Size of an index file."),
+            NoEffect(NO_FILES), "Size of an index file."),
         row("segment.jitter.ms", "log.roll.jitter.ms", Long(0, i64::MAX), "0",
-            NoMeaning(NO_FILES),
+            NoEffect(NO_FILES),
             "Maximum random jitter of the time at which a new segment is rolled."),
         row("segment.ms", "log.roll.ms", Long(1, i64::MAX), "604800000", Acts,
             "Age of the oldest new record that makes a compacted log eligible for compaction, \
@@ -321,9 +321,9 @@ fn kind(setting: &Setting) -> Kind {
 #[rustfmt::skip]
 const ONLY_ALTERED: &[TopicConfig] = {
     use Kind::{Boolean, Long, Words};
-    use Support::{Acts, NoMeaning};
+    use Support::{Acts, NoEffect};
     &[
-        row("", VOTERS_FOLLOW, Boolean, "true", Acts,
+        row("", QUORUM_AUTO_JOIN, Boolean, "true", Acts,
             "Whether the controller selects the metadata voters automatically: 3 voters for 3 or \
              4 brokers, and 5 voters for 5 or more."),
         row("", CORDONED, Words(&["", "*"]), "", Acts,
@@ -340,7 +340,7 @@ const ONLY_ALTERED: &[TopicConfig] = {
             "Maximum bytes per second that this broker sends to throttled replicas that are \
              catching up."),
         row("", "replica.alter.log.dirs.io.max.bytes.per.second", Long(0, i64::MAX), LONG_MAX,
-            NoMeaning("a broker has one data directory"), "Bytes per second that are moved between data directories."),
+            NoEffect("a broker has one data directory"), "Bytes per second that are moved between data directories."),
     ]
 };
 

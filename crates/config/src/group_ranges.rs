@@ -112,7 +112,7 @@ pub const SESSIONS_AND_HEARTBEATS: [[&str; 2]; 3] = [
 
 impl Config {
     /// Reports an empty range, or a session timeout that does not exceed its heartbeat interval.
-    pub(crate) fn group_fault(&self) -> Option<String> {
+    pub(crate) fn group_settings_error(&self) -> Option<String> {
         let ranges = GROUP_RANGES.map(|(name, range)| (name, range(self)));
         let empty = ranges.iter().find(|(_, [min, _, max])| min > max);
         if let Some((kind, rest)) = empty.and_then(|(name, _)| name.split_once('.')) {

@@ -83,7 +83,7 @@ pub(crate) fn complete_authorizer(draft: &mut Draft) {
         return;
     }
     let listeners = listeners::of(&draft.config).unwrap_or_default();
-    if explicit.is_some() || !listeners.iter().any(Listener::knows_clients) {
+    if explicit.is_some() || !listeners.iter().any(Listener::authenticates_clients) {
         return;
     }
     let is_kafkas = |it: &Entry| it.source.is_kafkas();

@@ -1,6 +1,6 @@
 //! A configuration that was written for Kafka is honoured or refused, and never silently changed.
 
-use super::classify::{Meaning, classify};
+use super::classify::{Classification, classify};
 use super::sources::{Entry, Source};
 use super::tests::{Setup, assert_messages};
 use super::value::Value;
@@ -31,7 +31,7 @@ fn every_setting_of_kafka_4_4_is_classified() {
             source: Source::Properties,
             origin: String::new(),
         };
-        if let Meaning::Warning(message) = classify(&entry) {
+        if let Classification::Warning(message) = classify(&entry) {
             assert!(
                 message.contains(&format!("{key} is ignored: ")),
                 "{message}"

@@ -53,12 +53,12 @@ pub use self::overrides::Overrides;
 pub use self::report::ConfigError;
 pub use self::setting::Setting;
 use self::setting::canonical;
-pub use self::sources::DAMAGE_FOUND;
+pub use self::sources::CORRUPTION_FOUND;
 use self::table::find;
 pub use self::table::{Config, RACK_AWARE_SELECTOR, SETTINGS, is_setting};
 pub use self::topic_defaults::TopicDefaults;
 pub use self::value::{
     AuditFailurePolicy, AuthorizerMode, ClientAuth, ConsoleChange, ConsoleChanges, HostPort,
-    InvalidValue, MigrationPolicy, OnDamage, Peers,
+    InvalidValue, MigrationPolicy, OnCorruption, Peers,
 };
 pub use self::value_type::ValueType;

@@ -33,9 +33,9 @@ pub struct Listener {
 
 impl Listener {
     /// Whether all clients must authenticate.
-    pub fn knows_clients(&self) -> bool {
+    pub fn authenticates_clients(&self) -> bool {
         let certificates = self.tls.as_ref().and_then(|it| it.clients.as_ref());
-        self.protocol.has_login() || certificates.is_some_and(|it| it.are_required)
+        self.protocol.has_sasl() || certificates.is_some_and(|it| it.are_required)
     }
 
     /// The address advertised to clients. `bound` supplies the port if the configured port is 0.
@@ -109,11 +109,11 @@ pub(crate) fn collect(config: &Config, problems: &mut Vec<String>) -> Vec<Listen
     let has_password = config.sasl_admin_password_file.is_some();
     check(check_use(
         &listeners,
-        SecurityProtocol::has_login,
+        SecurityProtocol::has_sasl,
         PASSWORD,
         has_password,
     ));
-    let names: BTreeSet<_> = config.of_listeners.names().collect();
+    let names: BTreeSet<_> = config.per_listener.names().collect();
     for name in names.into_iter().filter(|name| !has(&listeners, name)) {
         problems.push(format!(
             "listener.name.{name}: listeners has no client listener named {name}. Remove its \
@@ -125,11 +125,11 @@ pub(crate) fn collect(config: &Config, problems: &mut Vec<String>) -> Vec<Listen
 
 /// The SASL mechanisms that are configured for a listener.
 fn mechanisms(config: &Config, listener: &Listener) -> Result<Vec<Mechanism>, String> {
-    if !listener.protocol.has_login() {
+    if !listener.protocol.has_sasl() {
         return Ok(Vec::new());
     }
     let fault = |why: String| format!("listener {}: {MECHANISMS}: {why}", listener.name);
-    let own = config.of_listeners.get(&listener.name, MECHANISMS);
+    let own = config.per_listener.get(&listener.name, MECHANISMS);
     let own = own.map(Names::parse).transpose().map_err(fault)?;
     let names = own.as_ref().unwrap_or(&config.sasl_enabled_mechanisms);
     let has_keys = config.sasl_oauthbearer_jwks_endpoint_url.is_some();
@@ -389,9 +389,9 @@ fn join(entries: impl Iterator<Item = String>) -> String {
 
 /// The values of `listener.name.NAME.KEY`. Some are passwords, so none is printed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OfListeners(BTreeMap<(String, &'static str), Secret>);
+pub struct PerListenerSettings(BTreeMap<(String, &'static str), Secret>);
 
-impl OfListeners {
+impl PerListenerSettings {
     /// Sets a per-listener setting by its key in any spelling; `None` if the key is not such a
     /// setting.
     pub(crate) fn set(&mut self, key: &str, text: &str) -> Option<Result<(), String>> {
@@ -415,7 +415,7 @@ impl OfListeners {
 
     /// Whether `key` is a per-listener setting.
     pub(crate) fn has(key: &str) -> bool {
-        matches!(OfListeners::default().set(key, ""), Some(Ok(())))
+        matches!(PerListenerSettings::default().set(key, ""), Some(Ok(())))
     }
 
     /// Returns the value of `listener.name.NAME.KEY`, without falling back to the broker-wide

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use drave_base::config_providers;
 
 use super::canonical;
-use super::classify::{Meaning, classify};
+use super::classify::{Classification, classify};
 use super::sources::Entry;
 
 /// Returns an error for each entry that cannot be resolved, and removes that entry. Placeholders in
@@ -27,7 +27,11 @@ pub(crate) fn resolve(
         }
         match config_providers::resolve(&providers, &entry.value, variable) {
             Ok(value) => entry.value = value.trim().to_owned(),
-            Err(_) if matches!(classify(entry), Meaning::Irrelevant | Meaning::Warning(_)) => {}
+            Err(_)
+                if matches!(
+                    classify(entry),
+                    Classification::Irrelevant | Classification::Warning(_)
+                ) => {}
             Err(error) => {
                 errors.push(entry.message(&format!("cannot be resolved: {error}")));
                 return false;

@@ -31,7 +31,7 @@ impl SecurityProtocol {
     }
 
     /// Whether clients authenticate with SASL.
-    pub fn has_login(self) -> bool {
+    pub fn has_sasl(self) -> bool {
         matches!(
             self,
             SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl

@@ -34,7 +34,7 @@ impl Mechanism {
     }
 
     /// Whether an eavesdropper could reuse the credentials.
-    pub fn shows_secret(self) -> bool {
+    pub fn exposes_credentials(self) -> bool {
         matches!(self, Mechanism::Plain | Mechanism::OAuthBearer)
     }
 }

@@ -184,7 +184,7 @@ pub(crate) fn drave_variables(variables: &[(String, String)]) -> Vec<Entry> {
 }
 
 /// Set when the broker restarts itself because of corruption: describes it to the new process.
-pub const DAMAGE_FOUND: &str = "DRAVE_DAMAGE_FOUND";
+pub const CORRUPTION_FOUND: &str = "DRAVE_DAMAGE_FOUND";
 
 const OTHER_VARIABLES: [&str; 7] = [
     "DRAVE_CONFIG",
@@ -192,7 +192,7 @@ const OTHER_VARIABLES: [&str; 7] = [
     "DRAVE_BOOTSTRAP",
     "DRAVE_COMMAND_CONFIG",
     "DRAVE_PROFILE",
-    DAMAGE_FOUND,
+    CORRUPTION_FOUND,
     drave_base::http_client::PROXY_VARIABLE,
 ];
 

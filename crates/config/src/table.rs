@@ -9,13 +9,13 @@ use std::path::PathBuf;
 use drave_base::limits::PRODUCERS_MAX_DEFAULT;
 use drave_tls::Secret;
 
-use super::listeners::{Addresses, Names, OfListeners, Protocols};
+use super::listeners::{Addresses, Names, PerListenerSettings, Protocols};
 use super::protocol::SecurityProtocol;
 use super::setting::{Setting, canonical};
 use super::topic_defaults::TopicDefaults;
 use super::value::{
     AuditFailurePolicy, AuthorizerMode, ClientAuth, ConsoleChanges, HostPort, MigrationPolicy,
-    OnDamage, Peers, Value,
+    OnCorruption, Peers, Value,
 };
 use super::value_type;
 
@@ -29,7 +29,7 @@ macro_rules! settings {
             /// Defaults of topic configs.
             pub topic_defaults: TopicDefaults,
             /// Per-listener settings.
-            pub of_listeners: OfListeners,
+            pub per_listener: PerListenerSettings,
         }
 
         impl Default for Config {
@@ -37,7 +37,7 @@ macro_rules! settings {
                 Config {
                     $($field: $default,)+
                     topic_defaults: TopicDefaults::default(),
-                    of_listeners: OfListeners::default(),
+                    per_listener: PerListenerSettings::default(),
                 }
             }
         }
@@ -217,7 +217,7 @@ settings! {
     "disk.reserve.bytes" disk_reserve_bytes: Option<u64> = None;
     /// Handling of a data directory that is corrupt beyond repair or outdated: replace (quarantine
     /// it and copy the data from the other brokers if they have all of it, otherwise stop) or stop.
-    "on.corruption" | "on.damage" on_corruption: OnDamage = OnDamage::Replace;
+    "on.corruption" | "on.damage" on_corruption: OnCorruption = OnCorruption::Replace;
     /// Interval at which small record batches are rewritten so that each partition is contiguous on
     /// disk. 0 disables it. It needs feature level 8.
     "pack.interval.ms" pack_interval_ms: u64 = 30_000, min 0, max 86_400_000;

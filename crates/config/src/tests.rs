@@ -141,7 +141,7 @@ fn a_renamed_setting_is_accepted_under_both_keys_in_every_source() {
             (Setup::new().container(&[])).env(&[(variable("KAFKA").as_str(), "stop")]),
             Setup::new().flags(&[format!("--on-{name}=stop").as_str()]),
         ] {
-            assert_eq!(setup.config().on_corruption, OnDamage::Stop, "{name}");
+            assert_eq!(setup.config().on_corruption, OnCorruption::Stop, "{name}");
         }
         assert!(is_setting(&format!("on.{name}")));
     }

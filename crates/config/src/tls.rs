@@ -75,7 +75,7 @@ impl ListenerSettings<'_> {
     }
 
     fn own(&self, key: &'static str) -> Option<&str> {
-        self.config.of_listeners.get(self.name, key)
+        self.config.per_listener.get(self.name, key)
     }
 
     fn get<T: Value + Clone>(&self, key: &'static str, default: &T) -> Result<T, String> {
@@ -183,7 +183,7 @@ impl ListenerSettings<'_> {
                 password: self.get(TRUSTSTORE_PASSWORD, &config.ssl_truststore_password)?,
             },
             crls: self.get(CRLS, &config.ssl_crl_location)?.map(PathBuf::from),
-            principal_rules: (!self.protocol.has_login()).then(|| Arc::new(rules)),
+            principal_rules: (!self.protocol.has_sasl()).then(|| Arc::new(rules)),
         }))
     }
 }

@@ -160,7 +160,7 @@ impl Config {
                 problems.push(format!("{} {fault}", setting.key));
             }
         }
-        problems.extend(self.group_fault());
+        problems.extend(self.group_settings_error());
         if self.group_min_session_timeout_ms > self.group_max_session_timeout_ms {
             problems.push(
                 "group.min.session.timeout.ms is larger than group.max.session.timeout.ms"
@@ -185,7 +185,7 @@ impl Config {
 
     /// Whether this broker advertises a loopback address to clients while other brokers run on other
     /// machines: then clients there can't reach it.
-    pub fn hides_from_remote_clients(&self, advertised: &HostPort) -> bool {
+    pub fn is_unreachable_for_remote_clients(&self, advertised: &HostPort) -> bool {
         let is_elsewhere = |address: &HostPort| address.ip().is_none_or(|ip| !ip.is_loopback());
         !is_elsewhere(advertised) && self.peers.0.iter().any(|(_, peer)| is_elsewhere(peer))
     }
@@ -309,7 +309,7 @@ mod tests {
         let is_hidden = |peers: &str, advertised: &str| {
             let listener = ["--peers", peers, "--peer-listen", "0.0.0.0:9093"];
             let config = load(None, &listener).unwrap();
-            config.hides_from_remote_clients(&advertised.parse().unwrap())
+            config.is_unreachable_for_remote_clients(&advertised.parse().unwrap())
         };
         let apart = "1@10.0.0.1:9093,2@10.0.0.2:9093";
         assert!(is_hidden(apart, "127.0.0.1:9092"));

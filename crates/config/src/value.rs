@@ -13,25 +13,25 @@ pub struct Peers(pub Vec<(u32, HostPort)>);
 
 /// Handling of a data directory that is outdated or corrupt beyond repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnDamage {
+pub enum OnCorruption {
     /// Stops and leaves the directory as it is.
     Stop,
     /// Quarantines it and starts with an empty one, if the other brokers have all data.
     Replace,
 }
 
-impl Value for OnDamage {
+impl Value for OnCorruption {
     fn parse(text: &str) -> Result<Self, String> {
         match text {
-            "stop" => Ok(OnDamage::Stop),
-            "replace" => Ok(OnDamage::Replace),
+            "stop" => Ok(OnCorruption::Stop),
+            "replace" => Ok(OnCorruption::Replace),
             _ => Err("stop or replace is expected".to_owned()),
         }
     }
     fn show(&self) -> String {
         let text = match self {
-            OnDamage::Stop => "stop",
-            OnDamage::Replace => "replace",
+            OnCorruption::Stop => "stop",
+            OnCorruption::Replace => "replace",
         };
         text.to_owned()
     }
@@ -217,7 +217,7 @@ pub enum ConsoleChange {
     /// Reset the offsets of groups.
     Offsets,
     /// Reassign partitions.
-    Moves,
+    Reassignments,
 }
 
 impl ConsoleChange {
@@ -226,7 +226,7 @@ impl ConsoleChange {
         ConsoleChange::Topics,
         ConsoleChange::Configs,
         ConsoleChange::Offsets,
-        ConsoleChange::Moves,
+        ConsoleChange::Reassignments,
     ];
 
     /// The name in `console.allow`.
@@ -236,14 +236,14 @@ impl ConsoleChange {
             ConsoleChange::Topics => "topics",
             ConsoleChange::Configs => "configs",
             ConsoleChange::Offsets => "offsets",
-            ConsoleChange::Moves => "reassignments",
+            ConsoleChange::Reassignments => "reassignments",
         }
     }
 
     /// The name in the console's API. `console.allow` accepts it too.
     fn api_name(self) -> &'static str {
         match self {
-            ConsoleChange::Moves => "moves",
+            ConsoleChange::Reassignments => "moves",
             other => other.name(),
         }
     }

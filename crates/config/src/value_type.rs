@@ -7,7 +7,7 @@ use super::listeners::{Addresses, Names, Protocols};
 use super::protocol::SecurityProtocol;
 use super::{
     AuditFailurePolicy, AuthorizerMode, ClientAuth, ConsoleChanges, HostPort, MigrationPolicy,
-    OnDamage, Peers,
+    OnCorruption, Peers,
 };
 
 /// Kafka's config types, with their numbers in the protocol.
@@ -54,7 +54,7 @@ value_types! {
     Option<String>: String,
     Option<drave_tls::Secret>: Password,
     MigrationPolicy: String,
-    OnDamage: String,
+    OnCorruption: String,
     SecurityProtocol: String,
     Option<SecurityProtocol>: String,
     Option<AuthorizerMode>: String,

@@ -11,7 +11,7 @@ use axum::routing::{patch, post};
 use axum::{Json, Router};
 use drave_admin::inspect::configs::Owner;
 use drave_admin::inspect::json_fields::JsonFields;
-use drave_admin::inspect::moving;
+use drave_admin::inspect::reassignment_progress;
 use drave_admin::inspect::start_position::StartPosition;
 use drave_admin::operate::group_offsets::{IdleGroup, Offsets, To};
 use drave_admin::operate::reassignments::Placements;
@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 
 use super::Console;
 use super::api::{Answer, Fresh};
-use super::failure::{Failure, Named};
+use super::error::{ApiError, PathParams};
 
 pub(crate) fn routes() -> Router<Console> {
     Router::new()
@@ -50,12 +50,12 @@ pub(crate) fn routes() -> Router<Console> {
 struct Body<T>(T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
-    type Rejection = Failure;
+    type Rejection = ApiError;
 
-    async fn from_request(request: axum::extract::Request, state: &S) -> Result<Body<T>, Failure> {
+    async fn from_request(request: axum::extract::Request, state: &S) -> Result<Body<T>, ApiError> {
         let read = Json::<T>::from_request(request, state).await;
         read.map(|Json(body)| Body(body))
-            .map_err(|rejection: JsonRejection| Failure {
+            .map_err(|rejection: JsonRejection| ApiError {
                 status: rejection.status(),
                 reason: rejection.body_text(),
             })
@@ -64,12 +64,12 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
 
 impl Console {
     /// Rejects a change that `console.allow` does not list.
-    fn check(&self, change: ConsoleChange) -> Result<(), Failure> {
+    fn check(&self, change: ConsoleChange) -> Result<(), ApiError> {
         if self.broker.config.console_allow.0.contains(&change) {
             return Ok(());
         }
         let name = change.name();
-        Err(Failure {
+        Err(ApiError {
             status: StatusCode::FORBIDDEN,
             reason: format!(
                 "this change is disabled in this broker's console: add {name} to console.allow"
@@ -95,7 +95,7 @@ async fn create_topic(
 ) -> Answer<Value> {
     console.check(ConsoleChange::Topics)?;
     let name = new.name;
-    let wanted = topics::Wanted {
+    let wanted = topics::SearchParams {
         partitions: new.partitions,
         replication_factor: new.replication_factor,
         configs: new.configs,
@@ -109,7 +109,7 @@ async fn create_topic(
 async fn delete_topic(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(topic): Named<String>,
+    PathParams(topic): PathParams<String>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Topics)?;
     topics::delete(&console.cluster(&caller), &topic).await?;
@@ -131,7 +131,7 @@ struct TopicChange {
 async fn alter_topic(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(topic): Named<String>,
+    PathParams(topic): PathParams<String>,
     Body(change): Body<TopicChange>,
 ) -> Answer<Value> {
     let cluster = console.cluster(&caller);
@@ -172,7 +172,7 @@ async fn alter(
     caller: &Caller,
     owner: Owner<'_>,
     wanted: Configs,
-) -> Result<(), Failure> {
+) -> Result<(), ApiError> {
     console.check(ConsoleChange::Configs)?;
     let (set, reset) = split(wanted);
     Ok(configs::alter(&console.cluster(caller), owner, &set, &reset).await?)
@@ -187,7 +187,7 @@ struct BrokerChange {
 async fn alter_broker(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(broker): Named<u32>,
+    PathParams(broker): PathParams<u32>,
     Body(change): Body<BrokerChange>,
 ) -> Answer<Value> {
     console.check_broker(broker)?;
@@ -207,13 +207,13 @@ async fn alter_brokers(
 async fn write_record(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(topic): Named<String>,
+    PathParams(topic): PathParams<String>,
     Body(record): Body<JsonFields>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Produce)?;
     // The record and its request overhead must fit in one inter-broker envelope.
     if record.bytes() > ENVELOPE_BYTES_MAX - ENVELOPE_BYTES_MAX / 8 {
-        return Err(Failure {
+        return Err(ApiError {
             status: StatusCode::PAYLOAD_TOO_LARGE,
             reason: "the record is too large: the console produces records of up to 896 KiB"
                 .to_owned(),
@@ -240,21 +240,21 @@ struct Reset {
 async fn reset_offsets(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(name): Named<String>,
+    PathParams(name): PathParams<String>,
     Body(wanted): Body<Reset>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Offsets)?;
-    let start: StartPosition = wanted.to.parse().map_err(Failure::bad)?;
+    let start: StartPosition = wanted.to.parse().map_err(ApiError::bad)?;
     let cluster = console.cluster(&caller);
     let group = IdleGroup::find(&cluster, &name)
         .await
-        .map_err(Failure::conflict)?;
+        .map_err(ApiError::conflict)?;
     let topics: Vec<String> = match wanted.topic {
         Some(topic) => vec![topic],
         None => group.before.keys().cloned().collect(),
     };
     if topics.is_empty() {
-        return Err(Failure {
+        return Err(ApiError {
             status: StatusCode::NOT_FOUND,
             reason: format!(
                 "group {name} does not exist or has no committed offsets: specify a topic"
@@ -283,10 +283,10 @@ struct Moves {
 async fn begin_moves(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(topic): Named<String>,
+    PathParams(topic): PathParams<String>,
     Body(moves): Body<Moves>,
 ) -> Answer<Value> {
-    console.check(ConsoleChange::Moves)?;
+    console.check(ConsoleChange::Reassignments)?;
     let placements = moves.partitions.into_iter();
     let placements = placements.map(|(partition, replicas)| (partition, Some(replicas)));
     let topics = BTreeMap::from([(&*topic, placements.collect())]);
@@ -297,11 +297,11 @@ async fn begin_moves(
 async fn cancel_moves(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(topic): Named<String>,
+    PathParams(topic): PathParams<String>,
 ) -> Answer<Value> {
-    console.check(ConsoleChange::Moves)?;
+    console.check(ConsoleChange::Reassignments)?;
     let cluster = console.cluster(&caller);
-    let moving = moving::of_topic(&cluster, &topic).await?;
+    let moving = reassignment_progress::of_topic(&cluster, &topic).await?;
     let placements: Placements = moving.iter().map(|it| (it.partition, None)).collect();
     let cancelled = placements.len();
     if cancelled > 0 {

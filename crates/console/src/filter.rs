@@ -10,8 +10,8 @@ use memchr::memmem::Finder;
 use serde::Serialize;
 
 use super::expression::Expression;
+use super::record_view::{Contents, RecordView};
 use super::schemas::Schemas;
-use super::shown::{Contents, Shown};
 
 /// Substrings that a record's key, value and headers must contain, and an expression that the
 /// record must match.
@@ -55,7 +55,7 @@ impl Filter {
     }
 
     /// Returns the record for display if it matches. May block.
-    pub(crate) fn show(&self, partition: i32, record: &Record) -> Option<Shown> {
+    pub(crate) fn show(&self, partition: i32, record: &Record) -> Option<RecordView> {
         if !self.has_texts(record) {
             return None;
         }
@@ -80,7 +80,7 @@ impl Filter {
                 }
             }
         }
-        Some(Shown::new(
+        Some(RecordView::new(
             partition,
             record,
             &read,

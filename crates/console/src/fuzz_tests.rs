@@ -3,11 +3,11 @@
 use axum::extract::Query;
 use axum::http::Uri;
 use drave_client::Record;
-use drave_corpus::hunt;
+use drave_corpus::fuzz;
 
 use super::cursor::Cursor;
 use super::expression::Expression;
-use super::records::Wanted;
+use super::records::SearchParams;
 
 const CASES: u64 = 20_000;
 
@@ -22,11 +22,11 @@ fn arbitrary_search_parameters_cause_no_panic() {
         "/api/v1/topics/a.b/records?next=up,0.17.40,2.0.5&expression=value.total%3E1",
         "/api/v1/topics/a.b/records?next=down.800,0.17.40&header=x+y",
     ]);
-    hunt("searches", &good, CASES, |bytes| {
+    fuzz("searches", &good, CASES, |bytes| {
         let Ok(uri) = Uri::try_from(bytes) else {
             return;
         };
-        if let Ok(Query(wanted)) = Query::<Wanted>::try_from_uri(&uri) {
+        if let Ok(Query(wanted)) = Query::<SearchParams>::try_from_uri(&uri) {
             let cursor = wanted.next.as_deref().and_then(Cursor::parse);
             if let Some(cursor) = cursor {
                 assert!(cursor.left() >= 0);
@@ -52,7 +52,7 @@ fn arbitrary_expressions_cause_no_panic() {
         headers: vec![("trace".to_owned(), Some("abc".into()))],
     };
     // Fewer cases, because parsing takes about as long as a request.
-    hunt("expressions", &good, CASES / 20, |bytes| {
+    fuzz("expressions", &good, CASES / 20, |bytes| {
         if let Ok(expression) = Expression::parse(&String::from_utf8_lossy(bytes)) {
             let contents = (record.key.as_ref(), record.value.as_ref());
             expression.passes(&record, 3, contents).ok();

@@ -27,12 +27,12 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// Counts refused requests.
 #[derive(Default)]
-pub struct Forged {
+pub struct RejectedRequests {
     origin: AtomicU64,
     host: AtomicU64,
 }
 
-impl Forged {
+impl RejectedRequests {
     /// Returns the number of requests refused for their `Origin` header and for their `Host`
     /// header.
     pub fn counts(&self) -> (u64, u64) {

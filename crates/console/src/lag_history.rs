@@ -59,16 +59,16 @@ impl Samples {
         }
     }
 
-    fn find(&self, asked: &AskSamples) -> Vec<(Arc<str>, i64, Unread)> {
+    fn find(&self, asked: &SamplesRequest) -> Vec<(Arc<str>, i64, Unread)> {
         let named =
             |group: &Arc<str>, (at_ms, unread): &(i64, Unread)| (group.clone(), *at_ms, *unread);
         match asked {
-            AskSamples::Newest => {
+            SamplesRequest::Newest => {
                 let groups = self.groups.iter();
                 let newest = groups.filter_map(|(group, all)| Some(named(group, all.back()?)));
                 (newest.filter(|(_, at_ms, _)| *at_ms == self.newest_ms)).collect()
             }
-            AskSamples::AllOf(groups) => {
+            SamplesRequest::AllOf(groups) => {
                 let known = (groups.iter()).filter_map(|it| self.groups.get_key_value(it));
                 let all = known.flat_map(|(group, all)| all.iter().map(|it| named(group, it)));
                 all.collect()
@@ -112,13 +112,13 @@ fn sums(parts: impl Iterator<Item = (Arc<str>, Unread)>) -> HashMap<Arc<str>, Un
 
 /// Requests a broker's samples.
 #[derive(Serialize, Deserialize)]
-enum AskSamples {
+enum SamplesRequest {
     /// The newest sample of each group.
     Newest,
     AllOf(Vec<Arc<str>>),
 }
 
-impl PeerRequest for AskSamples {
+impl PeerRequest for SamplesRequest {
     /// The samples, each with its group and time.
     type Response = Vec<(Arc<str>, i64, Unread)>;
     const SERVICE: Service = Service::LagHistory;
@@ -138,23 +138,23 @@ pub(crate) fn serve(raft: &RaftNode, history: &Arc<LagHistory>) {
 /// Collects the samples of all brokers that respond.
 async fn ask_all(
     broker: &Broker,
-    asked: AskSamples,
+    asked: SamplesRequest,
 ) -> impl Iterator<Item = (Arc<str>, i64, Unread)> {
     let image = broker.metadata.image();
-    let up = image.brokers_here().map(|it| it.replica.broker);
+    let up = image.advertised_brokers().map(|it| it.replica.broker);
     let calls = up.map(|id| peer_calls::call(&broker.raft, id, &asked, TIMEOUT));
     join_all(calls).await.into_iter().flatten().flatten()
 }
 
 /// Returns the newest lag sample, a few seconds old, of each group with offsets.
 pub(crate) async fn newest(broker: &Broker) -> HashMap<Arc<str>, Unread> {
-    let samples = ask_all(broker, AskSamples::Newest).await;
+    let samples = ask_all(broker, SamplesRequest::Newest).await;
     sums(samples.map(|(group, _, unread)| (group, unread)))
 }
 
 pub(crate) async fn series(broker: &Broker, groups: &[Arc<str>]) -> HashMap<Arc<str>, LagSeries> {
     let mut series: HashMap<Arc<str>, LagSeries> = HashMap::new();
-    for (group, at_ms, unread) in ask_all(broker, AskSamples::AllOf(groups.to_vec())).await {
+    for (group, at_ms, unread) in ask_all(broker, SamplesRequest::AllOf(groups.to_vec())).await {
         let sum = series.entry(group).or_default().entry(at_ms).or_default();
         *sum = sum.and(unread);
     }
@@ -174,22 +174,22 @@ mod tests {
         samples.add(number * INTERVAL_MS, groups.collect());
     }
 
-    fn records(samples: &Samples, asked: &AskSamples) -> Vec<i64> {
+    fn records(samples: &Samples, asked: &SamplesRequest) -> Vec<i64> {
         let found = samples.find(asked).into_iter();
         found.map(|(_, _, unread)| unread.records).collect()
     }
 
     #[test]
     fn samples_of_a_group_that_moved_to_another_broker_are_kept_for_15_minutes() {
-        let (mut samples, of_a) = (Samples::default(), AskSamples::AllOf(vec!["a".into()]));
+        let (mut samples, of_a) = (Samples::default(), SamplesRequest::AllOf(vec!["a".into()]));
         for number in 1..=3 {
             round(&mut samples, number, ["a".to_owned()]);
         }
-        assert_eq!(records(&samples, &AskSamples::Newest), [3]);
+        assert_eq!(records(&samples, &SamplesRequest::Newest), [3]);
         round(&mut samples, 3, ["a".to_owned()]);
         round(&mut samples, 4, []);
         assert_eq!(records(&samples, &of_a), [1, 2, 3], "each time once");
-        assert!(records(&samples, &AskSamples::Newest).is_empty());
+        assert!(records(&samples, &SamplesRequest::Newest).is_empty());
         round(&mut samples, 182, []);
         assert_eq!(records(&samples, &of_a), [3]);
         round(&mut samples, 183, []);
@@ -203,7 +203,7 @@ mod tests {
             let groups = (0..CONSOLE_LAG_SAMPLES_MAX / 2).map(|at| at.to_string());
             round(&mut samples, number, groups);
         }
-        let of_one = AskSamples::AllOf(vec!["1".into()]);
+        let of_one = SamplesRequest::AllOf(vec!["1".into()]);
         assert_eq!(records(&samples, &of_one), [3, 4]);
     }
 }

@@ -3,7 +3,7 @@
 //! - [`api`] serves `/api/v1`, the page's only source of data.
 //! - [`changes`] serves the mutating requests, if they are enabled.
 //! - [`history`] and [`lag_history`] keep the samples for the charts.
-//! - [`sharing`] shares one response among identical requests.
+//! - [`response_cache`] shares one response among identical requests.
 //!
 //! Any broker's console covers the whole cluster. [`drave_broker::envelope`] forwards requests to
 //! the other brokers with the user's principal, so ACLs are enforced as for Kafka clients.
@@ -11,8 +11,8 @@
 mod api;
 mod changes;
 mod cursor;
+mod error;
 mod expression;
-mod failure;
 mod filter;
 #[cfg(test)]
 mod fuzz_tests;
@@ -22,10 +22,10 @@ mod lag_history;
 mod outcomes;
 mod page;
 mod paging;
+mod record_view;
 mod records;
+mod response_cache;
 mod schemas;
-mod sharing;
-mod shown;
 
 use std::sync::Arc;
 
@@ -44,10 +44,10 @@ use tokio::task::JoinHandle;
 use tracing::warn;
 
 use self::history::History;
-use self::hosts::Forged;
+use self::hosts::RejectedRequests;
 use self::lag_history::LagHistory;
+use self::response_cache::Answers;
 use self::schemas::Schemas;
-use self::sharing::Answers;
 
 /// The state that the request handlers share.
 #[derive(Clone)]
@@ -55,7 +55,7 @@ struct Console {
     broker: Arc<Broker>,
     answers: Arc<Answers>,
     older: Older,
-    forged: Arc<Forged>,
+    forged: Arc<RejectedRequests>,
     /// A permit for each search.
     searches: Arc<Semaphore>,
     schemas: Schemas,
@@ -63,11 +63,11 @@ struct Console {
 
 /// Why the console is disabled; `None` if it is enabled. It may run without authentication only if
 /// Kafka clients need none either, since it would otherwise expose their data.
-fn why_off(config: &Config, has_login: bool, is_loopback: bool) -> Option<&'static str> {
+fn why_off(config: &Config, has_sasl: bool, is_loopback: bool) -> Option<&'static str> {
     let listeners = listeners::of(config).unwrap_or_default();
     match config.console_enable {
         Some(false) => Some("console.enable is false"),
-        wanted if !has_login && listeners.iter().any(Listener::knows_clients) => {
+        wanted if !has_sasl && listeners.iter().any(Listener::authenticates_clients) => {
             let why = "Kafka clients must authenticate but HTTP clients need not: change \
                        http.security.protocol";
             if wanted.is_some() {
@@ -75,7 +75,7 @@ fn why_off(config: &Config, has_login: bool, is_loopback: bool) -> Option<&'stat
             }
             Some(why)
         }
-        None if !has_login && !is_loopback => Some(
+        None if !has_sasl && !is_loopback => Some(
             "anyone who can reach this port could read all records without authentication; to \
              allow that, set console.enable = true (DRAVE_CONSOLE_ENABLE=true)",
         ),
@@ -90,12 +90,12 @@ pub struct Started {
     /// The tasks that sample metrics and lag, which other brokers' consoles use too.
     pub tasks: [JoinHandle<()>; 2],
     /// Counts of requests refused for their `Origin` or `Host` header, for the metrics.
-    pub forged: Arc<Forged>,
+    pub forged: Arc<RejectedRequests>,
 }
 
 /// Starts this broker's console, and registers the peer services that other consoles query.
 pub fn start(broker: &Arc<Broker>, access: &Access, is_loopback: bool) -> anyhow::Result<Started> {
-    let forged = Arc::<Forged>::default();
+    let forged = Arc::<RejectedRequests>::default();
     let router = match why_off(
         &broker.config,
         access.requires_authentication(),
@@ -124,7 +124,7 @@ pub fn start(broker: &Arc<Broker>, access: &Access, is_loopback: bool) -> anyhow
     })
 }
 
-fn routes(broker: &Arc<Broker>, forged: &Arc<Forged>) -> anyhow::Result<Router> {
+fn routes(broker: &Arc<Broker>, forged: &Arc<RejectedRequests>) -> anyhow::Result<Router> {
     let console = Console {
         broker: broker.clone(),
         answers: Arc::default(),
@@ -134,7 +134,7 @@ fn routes(broker: &Arc<Broker>, forged: &Arc<Forged>) -> anyhow::Result<Router> 
         schemas: Schemas::of(&broker.config)?,
     };
     let check = from_fn_with_state(console.clone(), hosts::check);
-    let renew = from_fn_with_state(console.clone(), sharing::renew);
+    let renew = from_fn_with_state(console.clone(), response_cache::renew);
     let router = api::routes()
         .merge(changes::routes().layer(renew))
         .merge(page::routes())

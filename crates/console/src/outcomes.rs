@@ -14,7 +14,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{BrokerId, FetchRequest};
 use tokio::time::{Instant, timeout_at};
 
-use super::shown::{Outcome, Shown};
+use super::record_view::{Outcome, RecordView};
 
 /// Time budget of a response. Outcomes that take longer stay [`Outcome::Unknown`].
 const TIME: Duration = Duration::from_secs(2);
@@ -25,7 +25,7 @@ type Offsets = BTreeMap<i32, BTreeSet<i64>>;
 type Outcomes = BTreeMap<(i32, i64), Outcome>;
 
 /// Replaces [`Outcome::Unknown`] in the records, as far as the leaders respond in time.
-pub(crate) async fn resolve(cluster: &Cluster, topic: &str, records: &mut [Shown]) {
+pub(crate) async fn resolve(cluster: &Cluster, topic: &str, records: &mut [RecordView]) {
     if records.iter().all(|it| it.transaction.is_none()) {
         return;
     }

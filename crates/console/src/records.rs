@@ -20,11 +20,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::cursor::{Cursor, Ranges, UNAVAILABLE};
-use super::failure::Failure;
+use super::error::ApiError;
 use super::filter::{Filter, Unread};
 use super::outcomes;
+use super::record_view::{Contents, Outcome, RecordView};
 use super::schemas::Schemas;
-use super::shown::{Contents, Outcome, Shown};
 
 /// Time budget of a request.
 const TIME: Duration = Duration::from_millis(1_500);
@@ -40,7 +40,7 @@ const NEWEST: &str = "newest";
 /// otherwise match every record.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Wanted {
+pub(crate) struct SearchParams {
     /// Restricts the search to this partition.
     partition: Option<i32>,
     from: Option<String>,
@@ -57,8 +57,8 @@ pub(crate) struct Wanted {
 
 /// The matching records, and the cursor for the next request.
 #[derive(Debug, Serialize)]
-pub(crate) struct Found {
-    records: Vec<Shown>,
+pub(crate) struct SearchResult {
+    records: Vec<RecordView>,
     next: String,
     /// Whether the search has no more records at present.
     done: bool,
@@ -79,24 +79,24 @@ pub(crate) async fn find(
     cluster: &Cluster,
     schemas: &Schemas,
     topic: &str,
-    wanted: &Wanted,
-) -> Result<Found, Failure> {
+    wanted: &SearchParams,
+) -> Result<SearchResult, ApiError> {
     let texts = [&*wanted.key, &*wanted.value, &*wanted.header];
     let filter = Filter::of(texts, &wanted.expression, schemas.clone());
-    let filter = filter.map_err(|why| Failure::bad(format!("expression: {why}")))?;
+    let filter = filter.map_err(|why| ApiError::bad(format!("expression: {why}")))?;
     let count = wanted.count.unwrap_or(COUNT).clamp(1, CONSOLE_RECORDS_MAX);
     let mut cursor = match &wanted.next {
         None => begin(cluster, topic, wanted).await?,
         Some(text) => {
             let cursor = Cursor::parse(text);
             let cursor = cursor.ok_or_else(|| {
-                Failure::bad("next: invalid cursor: pass the value from the previous response")
+                ApiError::bad("next: invalid cursor: pass the value from the previous response")
             })?;
             follow(cluster, topic, cursor, wanted).await?
         }
     };
     if cursor.ranges.len() > CONSOLE_PARTITIONS_MAX {
-        return Err(Failure::bad(
+        return Err(ApiError::bad(
             "the topic has too many partitions to search at once: specify a partition",
         ));
     }
@@ -115,7 +115,7 @@ pub(crate) async fn find(
     outcomes::resolve(cluster, topic, &mut records).await;
     let left = cursor.left();
     let unavailable = cursor.ranges.iter().filter(|(_, it)| **it == UNAVAILABLE);
-    Ok(Found {
+    Ok(SearchResult {
         records,
         next: cursor.text(),
         done: left == 0,
@@ -133,7 +133,7 @@ pub(crate) async fn one(
     topic: &str,
     partition: i32,
     offset: i64,
-) -> Result<Option<Shown>, Failure> {
+) -> Result<Option<RecordView>, ApiError> {
     let offsets = BTreeMap::from([(partition, offset)]);
     let mut consumer = Consumer::start(cluster.clone(), topic, &offsets, config()).await?;
     let mut fetched = timeout(TIME, consumer.next()).await;
@@ -158,7 +158,7 @@ pub(crate) async fn one(
         if let Some(record) = records.find(|record| record.offset == offset) {
             let show = || {
                 let contents = Contents::of(&record, schemas);
-                Shown::new(partition, &record, &contents, CONSOLE_RECORD_BYTES_MAX)
+                RecordView::new(partition, &record, &contents, CONSOLE_RECORD_BYTES_MAX)
             };
             found = Some(in_batch(tokio::task::block_in_place(show), batch));
             break;
@@ -169,26 +169,26 @@ pub(crate) async fn one(
 }
 
 /// Marks the record of a transactional batch for [`outcomes::resolve`].
-fn in_batch(mut shown: Shown, batch: &Batch) -> Shown {
+fn in_batch(mut shown: RecordView, batch: &Batch) -> RecordView {
     shown.transaction = batch.is_transactional().then_some(Outcome::Unknown);
     shown
 }
 
-fn unreadable(what: &str) -> Failure {
-    Failure {
+fn unreadable(what: &str) -> ApiError {
+    ApiError {
         status: StatusCode::SERVICE_UNAVAILABLE,
         reason: format!("{what} cannot be read now: its storage is slow or failing"),
     }
 }
 
-async fn begin(cluster: &Cluster, topic: &str, wanted: &Wanted) -> Result<Cursor, Failure> {
+async fn begin(cluster: &Cluster, topic: &str, wanted: &SearchParams) -> Result<Cursor, ApiError> {
     let from = wanted.from.as_deref().unwrap_or(NEWEST);
     let newest_first = from == NEWEST;
     let position = if newest_first {
         StartPosition::Beginning
     } else {
         from.parse()
-            .map_err(|why| Failure::bad(format!("from: {why}")))?
+            .map_err(|why| ApiError::bad(format!("from: {why}")))?
     };
     // A search by time can wait for remote storage. That must not count as a missing leader.
     let mut led = match position {
@@ -223,7 +223,7 @@ async fn check_available(
     topic: &str,
     partition: i32,
     has_answered: bool,
-) -> Result<(), Failure> {
+) -> Result<(), ApiError> {
     if has_answered {
         return Ok(());
     }
@@ -234,7 +234,7 @@ async fn check_available(
         (StatusCode::NOT_FOUND, "does not exist")
     };
     let reason = format!("{topic}-{partition} {why}");
-    Err(Failure { status, reason })
+    Err(ApiError { status, reason })
 }
 
 /// Updates a cursor's ranges. A forward search that has reached the end continues with new records,
@@ -243,8 +243,8 @@ async fn follow(
     cluster: &Cluster,
     topic: &str,
     mut cursor: Cursor,
-    wanted: &Wanted,
-) -> Result<Cursor, Failure> {
+    wanted: &SearchParams,
+) -> Result<Cursor, ApiError> {
     if !cursor.newest_first && cursor.left() == 0 {
         for (partition, end) in available_offsets(cluster, topic, LATEST).await? {
             match cursor.ranges.get_mut(&partition) {
@@ -284,7 +284,7 @@ async fn read(
     topic: &str,
     ranges: &mut Ranges,
     filter: &Filter,
-    mut add: impl FnMut(Shown) -> bool,
+    mut add: impl FnMut(RecordView) -> bool,
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
     let until = Instant::now() + TIME;
     let mut first_times = BTreeMap::new();
@@ -353,7 +353,7 @@ fn take(
 }
 
 /// Records of each partition, the newest last.
-type ByPartition = BTreeMap<i32, VecDeque<Shown>>;
+type ByPartition = BTreeMap<i32, VecDeque<RecordView>>;
 
 /// Reads the ends of the ranges in growing windows, until the newest `count` matches are found.
 async fn newest(
@@ -362,7 +362,7 @@ async fn newest(
     cursor: &mut Cursor,
     filter: &Filter,
     count: usize,
-) -> Result<Vec<Shown>, ClientError> {
+) -> Result<Vec<RecordView>, ClientError> {
     let began = Instant::now();
     let Cursor {
         ranges,
@@ -392,7 +392,7 @@ async fn newest(
         let ends: Ranges = ends.collect();
         let mut rest = ends.clone();
         let mut caught = ByPartition::new();
-        let add = |shown: Shown| {
+        let add = |shown: RecordView| {
             let records = caught.entry(shown.partition).or_default();
             records.push_back(shown);
             if records.len() > kept_max {
@@ -446,7 +446,7 @@ async fn newest(
 
 /// Merges the newest records of all partitions, newest first. The offsets of the remaining records
 /// are returned to the ranges.
-fn merge(mut found: ByPartition, ranges: &mut Ranges, count: usize) -> Vec<Shown> {
+fn merge(mut found: ByPartition, ranges: &mut Ranges, count: usize) -> Vec<RecordView> {
     let mut newest = Vec::new();
     while newest.len() < count {
         let last = found.iter().filter_map(|(partition, records)| {
@@ -470,8 +470,8 @@ fn merge(mut found: ByPartition, ranges: &mut Ranges, count: usize) -> Vec<Shown
 mod tests {
     use super::*;
 
-    fn record(partition: i32, offset: i64, timestamp: i64) -> Shown {
-        Shown {
+    fn record(partition: i32, offset: i64, timestamp: i64) -> RecordView {
+        RecordView {
             partition,
             offset,
             timestamp,

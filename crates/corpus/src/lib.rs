@@ -4,14 +4,14 @@
 //! that decoder's folder in `tests/corpus/`, as hexadecimal text with a descriptive comment, and is
 //! retried in every run.
 
-mod hunt;
+mod fuzz;
 
 use std::fs;
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-pub use self::hunt::hunt;
+pub use self::fuzz::fuzz;
 
 /// Configures a property test with `cases` deterministic cases.
 pub fn config(cases: u32) -> ProptestConfig {

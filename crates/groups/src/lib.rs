@@ -30,11 +30,11 @@ mod membership;
 pub mod offset_expiry;
 pub mod offsets;
 mod open_transactions;
-mod opening;
 mod part_key;
 pub(crate) mod pending_offsets;
 #[cfg(test)]
 mod pending_offsets_tests;
+mod replica_lifecycle;
 pub mod stored_group;
 pub mod streams;
 mod tracked_map;
@@ -172,7 +172,7 @@ impl Groups {
             coordinators: RwLock::default(),
             may_store_parts: Arc::default(),
         });
-        let task = tokio::spawn(opening::follow_placement(groups.clone()));
+        let task = tokio::spawn(replica_lifecycle::follow_placement(groups.clone()));
         (groups, task)
     }
 
@@ -315,7 +315,7 @@ impl Groups {
         listener: &ClientListener,
     ) -> Result<CoordinatorAddress, ResponseError> {
         let image = self.image();
-        let broker = image.broker_here(leader);
+        let broker = image.advertised_broker(leader);
         let endpoint = broker.and_then(|broker| broker.endpoint(listener));
         let (host, port) = endpoint.ok_or(ResponseError::CoordinatorNotAvailable)?;
         Ok(CoordinatorAddress {

@@ -167,16 +167,16 @@ impl State {
 
     /// Whether a commit fits in `bytes_max`. A commit always fits if it needs no more memory than
     /// the offsets that it replaces.
-    pub(crate) fn has_room(&self, commit: &CommitOffsets, bytes_max: usize) -> bool {
+    pub(crate) fn has_capacity(&self, commit: &CommitOffsets, bytes_max: usize) -> bool {
         let known = self.groups.get(&commit.group);
         self.bytes() < bytes_max
             || known.is_some_and(|group| group.offsets.fits_in_place(&commit.topics))
     }
 
-    /// As [`State::has_room`], for pending offsets. They are stored in addition to the offsets that
+    /// As [`State::has_capacity`], for pending offsets. They are stored in addition to the offsets that
     /// they will replace, so partitions with committed offsets may use twice the budget.
     pub(crate) fn has_room_for_pending(&self, commit: &CommitOffsets, bytes_max: usize) -> bool {
-        self.bytes < bytes_max * 2 && self.has_room(commit, bytes_max)
+        self.bytes < bytes_max * 2 && self.has_capacity(commit, bytes_max)
     }
 
     fn count_bytes(&mut self) {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use drave_base::limits::LOGIN_BYTES_MAX;
 
 use super::pool::{Charge, Pool};
+use super::principal_shares::Shares;
 use super::response_queue::UnsentBytes;
-use super::shares::Shares;
 
 #[derive(Debug, Clone)]
 pub struct Budget {
@@ -32,7 +32,7 @@ impl Budget {
     }
 
     /// Adds a limit for each principal.
-    pub(crate) fn shared_out(self) -> Self {
+    pub(crate) fn with_principal_limits(self) -> Self {
         Self {
             shares: Some(Arc::new(Shares::of(self.requests.bytes_max))),
             ..self

@@ -17,11 +17,11 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use drave_auth::login::{Login, Rule};
 use drave_auth::quotas;
+use drave_auth::sasl::{Login, Rule};
 use drave_base::limits::{
     CONNECTION_REQUESTS_IN_FLIGHT_MAX, CONNECTION_REQUESTS_QUEUED_MAX,
-    CONNECTION_RESPONSE_BYTES_MAX, ROOM_POLL_MS, WRITE_STALLED_CROWDED_MS_MAX,
+    CONNECTION_RESPONSE_BYTES_MAX, RESPONSE_MEMORY_POLL_MS, WRITE_STALLED_CROWDED_MS_MAX,
     WRITE_STALLED_MS_MAX,
 };
 use drave_base::log_message_rate;
@@ -147,7 +147,7 @@ pub(crate) async fn serve<R, W>(
     let (queue, received) = mpsc::channel(CONNECTION_REQUESTS_QUEUED_MAX);
     let frames = FrameReader::new(reader, budget, options.request_bytes_max, options.pace);
     let client = connection.clone();
-    let frames = frames.owned_by(move || client.login.proven_principal());
+    let frames = frames.owned_by(move || client.login.authenticated_principal());
     let reading = {
         let connection = connection.clone();
         async move {
@@ -243,7 +243,7 @@ async fn read<R: AsyncRead + Unpin>(
             Err(FrameError::Idle) if connection.unanswered.load(Ordering::Relaxed) > 0 => continue,
             Err(error) => return ReadEnd::Frame(error),
         };
-        let decoded = if connection.login.is_bare() {
+        let decoded = if connection.login.uses_raw_tokens() {
             Ok(header::bare_sasl(frame.bytes.clone()))
         } else {
             header::decode(&frame.bytes)
@@ -432,7 +432,7 @@ fn poll_in_flight(in_flight: &mut VecDeque<InFlight>, context: &mut Context<'_>)
 /// Waits until clients have read enough of their responses for `unsent` to be below its limit.
 async fn wait_for_room(unsent: &UnsentBytes) {
     while unsent.is_full() {
-        tokio::time::sleep(Duration::from_millis(ROOM_POLL_MS)).await;
+        tokio::time::sleep(Duration::from_millis(RESPONSE_MEMORY_POLL_MS)).await;
     }
 }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use drave_auth::login::is_before_login;
+use drave_auth::sasl::is_before_login;
 use drave_base::limits::{
     FRAME_CHARGE_BYTES_MAX, FRAME_CHARGE_BYTES_MIN, FRAME_STEP_BYTES, LOGIN_REQUEST_BYTES_MAX,
     SCRATCH_BUSY_BYTES, SCRATCH_BYTES,

@@ -28,9 +28,9 @@ pub mod listener;
 mod mute;
 pub(crate) mod pace;
 mod pool;
+mod principal_shares;
 pub mod request_metrics;
 mod response_queue;
-mod shares;
 
 pub use connection::Connection;
 pub use listener::bind;

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use drave_auth::login::Rule;
+use drave_auth::sasl::Rule;
 use drave_auth::tls::{Tls, is_about_certificate};
 use drave_base::limits::{
-    ACCEPT_RETRY_MS, DRAIN_MS_MAX, KEEPALIVE_IDLE_S, KEEPALIVE_PROBES_S, VISITORS_MAX,
-    VISITORS_PER_ADDRESS_MAX,
+    ACCEPT_RETRY_MS, DRAIN_MS_MAX, KEEPALIVE_IDLE_S, KEEPALIVE_PROBES_S,
+    UNAUTHENTICATED_CONNECTIONS_MAX, UNAUTHENTICATED_PER_ADDRESS_MAX,
 };
 use drave_base::log_message_rate;
 use drave_config::protocol::ClientListener;
@@ -54,7 +54,7 @@ pub struct Access {
 
 impl Access {
     /// Whether the listener authenticates clients.
-    fn knows_clients(&self) -> bool {
+    fn authenticates_clients(&self) -> bool {
         let has_certificates = |tls: &Arc<Tls>| tls.needs_certificates();
         self.login != Rule::Nobody || self.tls.as_ref().is_some_and(has_certificates)
     }
@@ -88,8 +88,11 @@ impl Server {
         let (stop, stopped) = watch::channel(false);
         let request_bytes = options.in_flight_bytes_max.max(options.request_bytes_max);
         let budget = Budget::new(request_bytes, options.response_bytes_max);
-        let budget = if listeners.iter().any(|(_, access)| access.knows_clients()) {
-            budget.shared_out()
+        let budget = if listeners
+            .iter()
+            .any(|(_, access)| access.authenticates_clients())
+        {
+            budget.with_principal_limits()
         } else {
             budget
         };
@@ -152,7 +155,10 @@ async fn accept(
     connection_count: Arc<AtomicUsize>,
 ) {
     let quotas = ConnectionQuotas::new(usize::MAX, options.connections_per_address_max);
-    let visitors = ConnectionQuotas::new(VISITORS_MAX, VISITORS_PER_ADDRESS_MAX);
+    let visitors = ConnectionQuotas::new(
+        UNAUTHENTICATED_CONNECTIONS_MAX,
+        UNAUTHENTICATED_PER_ADDRESS_MAX,
+    );
     let mut connections = JoinSet::new();
     let mut last = 0;
     loop {

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{BufMut, BytesMut};
-use drave_auth::login::{Proof, Rule, Step};
+use drave_auth::sasl::{Proof, Rule, Step};
 use drave_storage::Unpoisoned;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

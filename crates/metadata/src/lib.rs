@@ -11,7 +11,7 @@
 //! - [`controller::duties`] and [`controller::membership`] act only while this broker leads the
 //!   group.
 //! - [`controller::internal_groups`] adds coordinator replicas and voters as the cluster grows.
-//! - [`broker::reconcile`] applies placement changes, including reassignments ([`state::moves`]),
+//! - [`broker::reconcile`] applies placement changes, including reassignments ([`state::reassignments`]),
 //!   to the groups that this broker leads.
 //! - [`broker::outage`] logs why there is no controller.
 //!
@@ -130,7 +130,7 @@ pub struct Metadata {
     /// Held from the lookup of a request with several steps until its reply is recorded.
     in_steps: tokio::sync::Mutex<()>,
     /// The replies that the state machine has recorded.
-    answered: watch::Sender<state::answered::Answered>,
+    answered: watch::Sender<state::reply_cache::ReplyCache>,
     producer_ids: broker::producer_ids::Block,
     last_contact: broker::freshness::LastContact,
     catch_ups: broker::confirmation::CatchUps,
@@ -178,7 +178,7 @@ impl Metadata {
         });
         controller::service::serve(&metadata);
         broker::propagation::serve(&metadata);
-        broker::replica_ends::serve(&metadata);
+        broker::log_end_offsets::serve(&metadata);
         broker::broker_discovery::serve(&metadata);
         broker::redundancy::serve(&metadata);
         broker::in_sync::serve(&metadata);
@@ -232,7 +232,7 @@ impl Metadata {
 
     /// Whether all replicas are in sync, as last reported by their leaders.
     pub fn is_all_in_sync(&self) -> bool {
-        self.in_sync.is_nobody_behind()
+        self.in_sync.has_no_lagging_replica()
     }
 
     /// Subscribes to new images.

@@ -60,7 +60,7 @@ const TICK: Duration = Duration::from_millis(200);
 const SECRET_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A topic name and a partition index.
-type Place = (String, i32);
+type TopicPartition = (String, i32);
 
 /// The mirrors, as one broker runs them.
 pub struct Mirroring {
@@ -74,7 +74,7 @@ pub struct Mirroring {
     restrictions: Arc<Restrictions>,
     /// The progress of each mirror, by mirror id.
     progress: Mutex<BTreeMap<Uuid, Arc<Progress>>>,
-    budget: records::pace::Budget,
+    budget: records::throttle::Budget,
     /// Limits the memory of decompressed messages in old formats.
     converting: tokio::sync::Mutex<()>,
 }
@@ -133,7 +133,7 @@ impl Mirroring {
         authorizer: Arc<Authorizer>,
         audit: Arc<Recorder>,
     ) -> (Arc<Mirroring>, JoinHandle<()>) {
-        let budget = records::pace::Budget::of(&config);
+        let budget = records::throttle::Budget::of(&config);
         let broker = Arc::new(Mirroring {
             restrictions: access::restrictions(&config),
             authorizer,

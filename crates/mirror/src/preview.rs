@@ -10,7 +10,7 @@ use drave_raft::FormatError;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::{Mirroring, Place};
+use crate::{Mirroring, TopicPartition};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -30,12 +30,12 @@ pub(crate) struct Preview {
 struct Request {
     /// The leader must have the configs up to this entry.
     metadata_index: u64,
-    places: Vec<Place>,
+    places: Vec<TopicPartition>,
 }
 
 impl PeerRequest for Request {
     /// Omits the partitions that the broker does not lead, or cannot read.
-    type Response = BTreeMap<Place, Preview>;
+    type Response = BTreeMap<TopicPartition, Preview>;
     const SERVICE: Service = Service::MirrorPreview;
 
     fn refuse(_: Option<FormatError>) -> Self::Response {
@@ -64,7 +64,7 @@ pub(crate) fn serve(broker: &Arc<Mirroring>) {
     );
 }
 
-async fn local(broker: &Mirroring, (topic, index): &Place) -> Option<Preview> {
+async fn local(broker: &Mirroring, (topic, index): &TopicPartition) -> Option<Preview> {
     let (replica, _) = broker
         .partitions
         .registry()
@@ -92,12 +92,15 @@ async fn local(broker: &Mirroring, (topic, index): &Place) -> Option<Preview> {
 }
 
 /// Omits the partitions whose leader does not respond.
-pub(crate) async fn gather(broker: &Mirroring, places: Vec<Place>) -> BTreeMap<Place, Preview> {
+pub(crate) async fn gather(
+    broker: &Mirroring,
+    places: Vec<TopicPartition>,
+) -> BTreeMap<TopicPartition, Preview> {
     let (registry, metadata_index) = (
         broker.partitions.registry(),
         broker.metadata.image().applied_index,
     );
-    let mut by_leader: BTreeMap<u32, Vec<Place>> = BTreeMap::new();
+    let mut by_leader: BTreeMap<u32, Vec<TopicPartition>> = BTreeMap::new();
     for place in places {
         let slot = registry
             .by_name(&place.0)

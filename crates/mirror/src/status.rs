@@ -183,7 +183,10 @@ impl Mirroring {
             .get(name)
             .ok_or(MirrorError::Unknown)?;
         let request = Request(name.to_owned());
-        let brokers: Vec<u32> = image.brokers_here().map(|it| it.replica.broker).collect();
+        let brokers: Vec<u32> = image
+            .advertised_brokers()
+            .map(|it| it.replica.broker)
+            .collect();
         let calls = (brokers.into_iter())
             .map(|id| peer_calls::call(&self.raft, id, &request, CALL_TIMEOUT));
         let (mut all, mut sync) = (Vec::new(), None);

@@ -345,7 +345,7 @@ fn compare(
             let Some(batch) = batch else { continue };
             let records = record_digests::of(batch.bytes)
                 .ok()
-                .filter(|_| batch.is_sound());
+                .filter(|_| batch.has_valid_checksum());
             let corrupt = [
                 "the source's batch is corrupt",
                 "the copied batch is corrupt",

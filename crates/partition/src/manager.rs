@@ -11,7 +11,7 @@ use std::time::Duration;
 use drave_base::limits::{REPLICAS_CHANGING_MAX, scaled};
 use drave_metadata::broker::confirmation::{Confirmed, Decision, Premise};
 use drave_metadata::broker::freshness::has_caught_up;
-use drave_metadata::state::feature_level::NOTED_WITHHELD;
+use drave_metadata::state::feature_level::HELD_RECORD_ENTRIES;
 use drave_metadata::state::image::{Image, PARTITION_GROUP_MIN, Placement, Topic};
 use drave_raft::{
     COMMIT_NOTICE_WAIT, DataAfterClose, GroupId, GroupSpec, RaftNode, ReplicaId, blocking,
@@ -175,8 +175,8 @@ impl Manager {
         // Requests stop finding a partition before it is closed.
         let registry = registry.updated(image, caught_up, &self.partitions.config, &self.open);
         self.partitions.registry.store(Arc::new(registry));
-        let may_note = image.feature_level >= NOTED_WITHHELD;
-        (self.appenders.may_note_withheld).store(may_note, Ordering::Relaxed);
+        let may_note = image.feature_level >= HELD_RECORD_ENTRIES;
+        (self.appenders.supports_holds).store(may_note, Ordering::Relaxed);
         if !closing.is_empty() {
             let topics: BTreeSet<&str> = closing
                 .iter()

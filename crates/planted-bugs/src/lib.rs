@@ -30,7 +30,7 @@ impl PlantedBug {
     /// Kills the process with SIGKILL if this crash point is selected. `DRAVE_LAST_STEP_COUNT` is
     /// the number of times that the point is passed first.
     #[cfg(feature = "planted-bugs")]
-    pub fn end_here(self) {
+    pub fn crash_here(self) {
         use std::sync::atomic::{AtomicU64, Ordering};
         static TIMES: AtomicU64 = AtomicU64::new(0);
         let count = std::env::var("DRAVE_LAST_STEP_COUNT").map(|count| count.parse());
@@ -48,7 +48,7 @@ impl PlantedBug {
     /// Does nothing in this build.
     #[cfg(not(feature = "planted-bugs"))]
     #[inline]
-    pub const fn end_here(self) {}
+    pub const fn crash_here(self) {}
 
     /// Whether this process has the bug.
     #[cfg(not(feature = "planted-bugs"))]

@@ -5,16 +5,16 @@ use bytes::{Bytes, BytesMut};
 use drave_corpus::{config, edited, edits, noise};
 use proptest::prelude::*;
 
+use super::compress::Compression;
 use super::header;
 use super::inspect::{self, Inspected, TimeRange};
-use super::pack::Compression;
 use super::recompress::Recompression;
 use super::record_batch::{BatchHeader, validate, with_log_append_time};
 use crate::batch_layout::{BATCH_LENGTH, CHECKED_FROM, CRC, HEADER_BYTES, LENGTH_OVERHEAD};
 use crate::batches::Batches;
 
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
-const UNPACKED_BYTES_MAX: u64 = 1 << 20;
+const DECOMPRESSED_BYTES_MAX: u64 = 1 << 20;
 
 /// A valid batch of three records without keys.
 fn good() -> Vec<u8> {
@@ -62,18 +62,21 @@ fn judge(records: &[u8]) -> bool {
     assert!(header.last_offset_delta >= 0 && header.record_count > 0);
     let times = TimeRange::around(1_700_000_000_000, i64::MAX, 3_600_000);
     times.check_header(&header).ok();
-    let checked = inspect::check_records(records, &header, TimeRange::ANY, UNPACKED_BYTES_MAX);
-    let Ok(Inspected { unpacked_bytes, .. }) = checked else {
+    let checked = inspect::check_records(records, &header, TimeRange::ANY, DECOMPRESSED_BYTES_MAX);
+    let Ok(Inspected {
+        decompressed_bytes, ..
+    }) = checked
+    else {
         return false;
     };
     let recompression = Recompression {
         to: Compression::Snappy,
-        unpacked_bytes,
+        decompressed_bytes,
         batch_bytes_max: MESSAGE_BYTES_MAX,
     };
     let packed = recompression.of(records).expect("it was unpacked before");
     let header = BatchHeader::parse(&packed).expect("a batch");
-    let again = inspect::check_records(&packed, &header, TimeRange::ANY, unpacked_bytes);
+    let again = inspect::check_records(&packed, &header, TimeRange::ANY, decompressed_bytes);
     assert_eq!(again, checked);
     let stamped = with_log_append_time(records, i64::MAX);
     assert_eq!(stamped.len(), records.len());

@@ -26,7 +26,7 @@ impl Batch<'_> {
     }
 
     /// Whether the batch's CRC is correct.
-    pub fn is_sound(&self) -> bool {
+    pub fn has_valid_checksum(&self) -> bool {
         crc_fast::crc32_iscsi(&self.bytes[CHECKED_FROM..]) == CRC.of(self.bytes)
     }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drave_corpus::{config, edited, edits, hunt, noise};
+use drave_corpus::{config, edited, edits, fuzz, noise};
 use proptest::prelude::*;
 
 use crate::api_key::ApiKey;
@@ -132,7 +132,7 @@ fn frames_with_requests() {
         })
     };
     assert!(frames.iter().all(|frame| is_taken(frame)));
-    hunt("requests", &frames, 20_000, |frame| {
+    fuzz("requests", &frames, 20_000, |frame| {
         is_taken(frame);
     });
 }

@@ -11,14 +11,14 @@ use super::batch_layout::{
     ATTRIBUTES, BASE_TIMESTAMP, BATCH_LENGTH, CHECKED_FROM, CRC, HEADER_BYTES, LENGTH_OVERHEAD,
     MAX_TIMESTAMP, RECORD_COUNT,
 };
-use super::pack::Compression;
+use super::compress::Compression;
+use super::decompress;
 use super::record_batch::{
     BatchHeader, COMPRESSION_MASK, CONTROL, DELETE_HORIZON, LOG_APPEND_TIME, NO_TIMESTAMP,
     TRANSACTIONAL,
 };
 use super::records::{self, RecordHead, Start};
-use super::unpack;
-use crate::limits::UNPACKED_BYTES_MAX;
+use crate::limits::DECOMPRESSED_BYTES_MAX;
 
 /// Calls `visitor` with each record of a batch, and with a copy of `hasher` that was given the record's key.
 ///
@@ -32,7 +32,7 @@ pub fn visit<H: Hasher + Clone>(
     match header.compression() {
         0 => walk(&mut body, &header, hasher, visitor),
         compression => {
-            let mut unpacked = unpack::records(compression, body, UNPACKED_BYTES_MAX)?;
+            let mut unpacked = decompress::records(compression, body, DECOMPRESSED_BYTES_MAX)?;
             walk(&mut unpacked, &header, hasher, visitor)
         }
     }
@@ -161,12 +161,12 @@ impl Selection {
         let compression = compression(&header)?;
         match header.compression() {
             0 => {
-                let staying = Staying::new(self, &header, base_timestamp, body);
+                let staying = RetainedRecords::new(self, &header, base_timestamp, body);
                 compression.pack(staying, bytes, &mut written)?;
             }
             number => {
-                let unpacked = unpack::records(number, body, UNPACKED_BYTES_MAX)?;
-                let staying = Staying::new(self, &header, base_timestamp, unpacked);
+                let unpacked = decompress::records(number, body, DECOMPRESSED_BYTES_MAX)?;
+                let staying = RetainedRecords::new(self, &header, base_timestamp, unpacked);
                 compression.pack(staying, bytes, &mut written)?;
             }
         }
@@ -200,7 +200,7 @@ fn compression(header: &BatchHeader) -> io::Result<Compression> {
 }
 
 /// Reads the retained records, with timestamps relative to a new base.
-struct Staying<'a, R> {
+struct RetainedRecords<'a, R> {
     selection: &'a Selection,
     header: &'a BatchHeader,
     base_timestamp: i64,
@@ -214,14 +214,14 @@ struct Staying<'a, R> {
     bytes_left: u64,
 }
 
-impl<'a, R: BufRead> Staying<'a, R> {
+impl<'a, R: BufRead> RetainedRecords<'a, R> {
     fn new(
         selection: &'a Selection,
         header: &'a BatchHeader,
         base_timestamp: i64,
         from: R,
-    ) -> Staying<'a, R> {
-        Staying {
+    ) -> RetainedRecords<'a, R> {
+        RetainedRecords {
             selection,
             header,
             base_timestamp,
@@ -255,7 +255,7 @@ impl<'a, R: BufRead> Staying<'a, R> {
     }
 }
 
-impl<R: BufRead> Read for Staying<'_, R> {
+impl<R: BufRead> Read for RetainedRecords<'_, R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let mut read = 0;
         while read < into.len() {

@@ -53,7 +53,7 @@ mod tests {
             let (mut payload, mut next) = (Vec::new(), 7);
             fill(7..7 + count, &mut payload);
             for batch in Batches::of(&payload) {
-                assert!(batch.is_gap() && batch.is_sound());
+                assert!(batch.is_gap() && batch.has_valid_checksum());
                 assert_eq!((batch.base_offset(), batch.record_count()), (next, 0));
                 next += batch.offset_count();
             }

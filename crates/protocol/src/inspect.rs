@@ -7,9 +7,9 @@
 use std::io::{self, BufRead, ErrorKind};
 
 use super::batch_layout::HEADER_BYTES;
+use super::decompress::{self, LIMIT_EXCEEDED};
 use super::record_batch::{BatchError, BatchHeader, NO_TIMESTAMP, RecordError};
 use super::records;
-use super::unpack::{self, TOO_MUCH};
 use crate::limits::RECORD_ERRORS_MAX;
 
 const LZ4: i16 = 3;
@@ -73,18 +73,18 @@ pub struct Inspected {
     /// Greatest timestamp of any record.
     pub timestamp_max: i64,
     /// Total decompressed size of the records.
-    pub unpacked_bytes: u64,
+    pub decompressed_bytes: u64,
     /// Decompressed size of the largest record.
     pub record_bytes_max: u64,
 }
 
-/// Checks all records of a batch. Decompresses up to `unpacked_bytes_max`, then fails with
-/// [`BatchError::UnpacksToTooMuch`].
+/// Checks all records of a batch. Decompresses up to `decompressed_bytes_max`, then fails with
+/// [`BatchError::DecompressionLimit`].
 pub fn check_records(
     batch: &[u8],
     header: &BatchHeader,
     times: TimeRange,
-    unpacked_bytes_max: u64,
+    decompressed_bytes_max: u64,
 ) -> Result<Inspected, BatchError> {
     let mut records = &batch[HEADER_BYTES..];
     if header.compression() == 0 {
@@ -93,7 +93,7 @@ pub fn check_records(
         })??;
         return Ok(Inspected {
             timestamp_max: walked.timestamp_max,
-            unpacked_bytes: (batch.len() - HEADER_BYTES) as u64,
+            decompressed_bytes: (batch.len() - HEADER_BYTES) as u64,
             record_bytes_max: walked.record_bytes_max,
         });
     }
@@ -105,17 +105,17 @@ pub fn check_records(
         ));
     }
     let refused = |error: io::Error| match error.kind() {
-        TOO_MUCH => BatchError::UnpacksToTooMuch {
-            bytes_max: unpacked_bytes_max,
+        LIMIT_EXCEEDED => BatchError::DecompressionLimit {
+            bytes_max: decompressed_bytes_max,
         },
         _ => BatchError::Unreadable,
     };
-    let mut records =
-        unpack::records(header.compression(), records, unpacked_bytes_max).map_err(refused)?;
+    let mut records = decompress::records(header.compression(), records, decompressed_bytes_max)
+        .map_err(refused)?;
     let walked = walk(&mut records, header, times).map_err(refused)??;
     Ok(Inspected {
         timestamp_max: walked.timestamp_max,
-        unpacked_bytes: unpacked_bytes_max - records.get_ref().left(),
+        decompressed_bytes: decompressed_bytes_max - records.get_ref().left(),
         record_bytes_max: walked.record_bytes_max,
     })
 }

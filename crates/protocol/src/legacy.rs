@@ -12,11 +12,11 @@ use crate::batch_layout::{
     HEADER_BYTES, LAST_OFFSET_DELTA, LEADER_EPOCH, LENGTH_OVERHEAD, MAGIC, MAX_TIMESTAMP,
     PATCHED_BYTES, PRODUCER_EPOCH, PRODUCER_ID, RECORD_COUNT,
 };
+use crate::compress::Compression;
+use crate::decompress;
 use crate::limits::LEGACY_UNPACKED_BYTES_MAX;
 use crate::new_batch::write_nullable;
-use crate::pack::Compression;
 use crate::records::{Start, write_varint};
-use crate::unpack;
 
 const CODEC: u8 = 0b111;
 const LOG_APPEND_TIME: u8 = 0b1000;
@@ -115,9 +115,9 @@ fn decompress(outer: &Message<'_>, codec: Compression) -> Option<Vec<u8>> {
                 .is_ok()
         })?;
     }
-    let bytes_max = unpack::bytes_max(packed.len()).min(LEGACY_UNPACKED_BYTES_MAX);
+    let bytes_max = decompress::bytes_max(packed.len()).min(LEGACY_UNPACKED_BYTES_MAX);
     let mut unpacked = Vec::new();
-    unpack::records(codec.number(), &packed, bytes_max)
+    decompress::records(codec.number(), &packed, bytes_max)
         .ok()?
         .read_to_end(&mut unpacked)
         .ok()?;
@@ -234,7 +234,7 @@ mod tests {
         let mut plain = batch.to_vec();
         if let codec @ 1.. = ATTRIBUTES.of(batch) & 7 {
             plain.truncate(HEADER_BYTES);
-            unpack::records(codec, &batch[HEADER_BYTES..], 999)
+            decompress::records(codec, &batch[HEADER_BYTES..], 999)
                 .unwrap()
                 .read_to_end(&mut plain)
                 .unwrap();

@@ -8,11 +8,11 @@ pub const REQUEST_ELEMENTS_MAX: usize = 1 << 19;
 /// Byte strings up to this size are copied into a response's buffer instead of being a chunk of their own.
 pub const WRITE_COPY_BYTES_MAX: usize = 128;
 /// The base of the decompression limit, which every compressed batch gets.
-pub const UNPACKED_BYTES_FREE: u64 = 16 * MIB;
+pub const DECOMPRESSED_BYTES_BASE: u64 = 16 * MIB;
 /// The decompression limit grows by this many bytes per compressed byte.
-pub const UNPACKED_RATIO_MAX: u64 = 256;
+pub const DECOMPRESSION_RATIO_MAX: u64 = 256;
 /// The upper bound of the decompression limit.
-pub const UNPACKED_BYTES_MAX: u64 = 1024 * MIB;
+pub const DECOMPRESSED_BYTES_MAX: u64 = 1024 * MIB;
 /// Decompressed bytes of a message in format v0 or v1, which is converted in memory.
 pub(crate) const LEGACY_UNPACKED_BYTES_MAX: u64 = 32 * MIB;
 /// The base-2 logarithm of the zstd window for recompression. With a larger window, the highest
@@ -21,4 +21,4 @@ pub const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 /// Records of one batch that an error response lists.
 pub const RECORD_ERRORS_MAX: usize = 100;
 
-const _: () = assert!(UNPACKED_BYTES_FREE < UNPACKED_BYTES_MAX);
+const _: () = assert!(DECOMPRESSED_BYTES_BASE < DECOMPRESSED_BYTES_MAX);

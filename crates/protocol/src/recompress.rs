@@ -7,9 +7,9 @@ use bytes::Bytes;
 use super::batch_layout::{
     ATTRIBUTES, BATCH_LENGTH, CHECKED_FROM, CRC, HEADER_BYTES, LENGTH_OVERHEAD,
 };
-use super::pack::Compression;
+use super::compress::Compression;
+use super::decompress::{self, LIMIT_EXCEEDED};
 use super::record_batch::{BatchError, COMPRESSION_MASK};
-use super::unpack::{self, TOO_MUCH};
 
 /// Settings for recompressing the records of one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub struct Recompression {
     /// The compression of the topic.
     pub to: Compression,
     /// Decompressed size of the records, as measured by [`inspect`](super::inspect).
-    pub unpacked_bytes: u64,
+    pub decompressed_bytes: u64,
     /// `max.message.bytes` of the topic.
     pub batch_bytes_max: usize,
 }
@@ -34,7 +34,7 @@ impl Recompression {
         into.bytes.extend_from_slice(header);
         self.pack(ATTRIBUTES.of(batch) & COMPRESSION_MASK, records, &mut into)
             .map_err(|error| match error.kind() {
-                TOO_MUCH => BatchError::RecompressedTooLarge {
+                LIMIT_EXCEEDED => BatchError::RecompressedTooLarge {
                     bytes_max: self.batch_bytes_max,
                 },
                 _ => BatchError::Corrupt("the compressed records cannot be decoded"),
@@ -52,17 +52,17 @@ impl Recompression {
     }
 
     fn pack(&self, from: i16, records: &[u8], into: &mut Bounded) -> io::Result<()> {
-        let bytes = self.unpacked_bytes;
+        let bytes = self.decompressed_bytes;
         match from {
             0 => self.to.pack(records, bytes, into),
             _ => self
                 .to
-                .pack(unpack::records(from, records, bytes)?, bytes, into),
+                .pack(decompress::records(from, records, bytes)?, bytes, into),
         }
     }
 }
 
-/// Fails with [`TOO_MUCH`] instead of growing beyond its limit.
+/// Fails with [`LIMIT_EXCEEDED`] instead of growing beyond its limit.
 struct Bounded {
     bytes: Vec<u8>,
     bytes_max: usize,
@@ -71,7 +71,7 @@ struct Bounded {
 impl Write for Bounded {
     fn write(&mut self, more: &[u8]) -> io::Result<usize> {
         if more.len() > self.bytes_max.saturating_sub(self.bytes.len()) {
-            return Err(TOO_MUCH.into());
+            return Err(LIMIT_EXCEEDED.into());
         }
         self.bytes.extend_from_slice(more);
         Ok(more.len())

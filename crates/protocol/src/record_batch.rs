@@ -113,7 +113,7 @@ pub enum BatchError {
     WithoutKey(Vec<RecordError>),
     /// The batch exceeds the decompression limit for its size.
     #[error("the record batch decompresses to more than {bytes_max} bytes")]
-    UnpacksToTooMuch {
+    DecompressionLimit {
         /// Limit for a batch of this size.
         bytes_max: u64,
     },
@@ -131,7 +131,7 @@ impl BatchError {
             // Java's producer splits the batch and sends the parts.
             Self::TooLarge { .. }
             | Self::RecompressedTooLarge { .. }
-            | Self::UnpacksToTooMuch { .. } => ResponseError::MessageTooLarge,
+            | Self::DecompressionLimit { .. } => ResponseError::MessageTooLarge,
             Self::UnsupportedCompression(_) => ResponseError::UnsupportedCompressionType,
             Self::TimestampType | Self::Timestamps(_) => ResponseError::InvalidTimestamp,
         }

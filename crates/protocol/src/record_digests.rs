@@ -5,7 +5,7 @@ use std::io::{self, BufRead, ErrorKind};
 
 use crate::batch_layout::HEADER_BYTES;
 use crate::record_batch::BatchHeader;
-use crate::{filter, records, unpack};
+use crate::{decompress, filter, records};
 
 /// Returns the offset of each record of a batch, and a digest of its timestamp, key, value and
 /// headers. Digests are comparable only within one process.
@@ -15,8 +15,8 @@ pub fn of(batch: &[u8]) -> io::Result<Vec<(i64, u64)>> {
     match header.compression() {
         0 => read(&header, &mut body),
         codec => {
-            let bytes_max = unpack::bytes_max(batch.len());
-            read(&header, &mut unpack::records(codec, body, bytes_max)?)
+            let bytes_max = decompress::bytes_max(batch.len());
+            read(&header, &mut decompress::records(codec, body, bytes_max)?)
         }
     }
 }

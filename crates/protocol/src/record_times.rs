@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use super::batch_layout::HEADER_BYTES;
 use super::record_batch::BatchHeader;
-use super::{records, unpack};
+use super::{decompress, records};
 
 /// Returns the offset delta and timestamp of the first record from `delta_min` on that is not
 /// earlier than `timestamp`. A batch that can't be decompressed counts as only its first record.
@@ -54,7 +54,8 @@ fn visit<T>(
     match header.compression() {
         0 => walk(&mut body, header, visitor),
         compression => {
-            let mut unpacked = unpack::records(compression, body, unpack::bytes_max(body.len()))?;
+            let mut unpacked =
+                decompress::records(compression, body, decompress::bytes_max(body.len()))?;
             walk(&mut unpacked, header, visitor)
         }
     }

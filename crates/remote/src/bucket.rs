@@ -11,7 +11,7 @@ use drave_config::Config;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::kafka_uuid;
 use drave_metadata::state::remote::CatalogId;
-use drave_metadata::state::topic_configs::config_in_force;
+use drave_metadata::state::topic_configs::effective_config;
 use drave_object_store::{Connector, Statistics, Store, StoreError};
 use drave_partition::log::ReadError;
 use drave_partition::tiers::chain::{Node, ObjectId};
@@ -69,7 +69,7 @@ impl Bucket {
     pub fn settings(&self) -> Arc<Config> {
         let (image, mut known) = (self.image(), self.in_force.lock().unpoisoned());
         if !known.1.broker_configs.ptr_eq(&image.broker_configs) {
-            *known = (Arc::new(config_in_force(&image, &self.config)), image);
+            *known = (Arc::new(effective_config(&image, &self.config)), image);
         }
         known.0.clone()
     }
@@ -186,7 +186,7 @@ impl Bucket {
             blocks.push(
                 match part.map(|part| Block::decode(node, verified(node, part?)?)) {
                     Ok(Some(block)) => Ok(block),
-                    Err(error) if !error.is_damage() => Err(unreadable(node, error.clone())),
+                    Err(error) if !error.is_corruption() => Err(unreadable(node, error.clone())),
                     _ => self.block(node).await,
                 },
             );
@@ -247,7 +247,7 @@ impl Pages for Bucket {
                         StoreError::NotFound(Key::Data(object).to_string()).into(),
                     ))
                 }
-                Err(error) if !error.is_damage() => self.page(page).await,
+                Err(error) if !error.is_corruption() => self.page(page).await,
                 outcome => outcome,
             }
         })
@@ -310,7 +310,7 @@ async fn get_confirmed(store: &Store, key: &str, bytes_max: usize) -> Result<Byt
 pub(crate) async fn read_latest(store: &Store) -> Result<Option<CatalogId>, RemoteError> {
     for _ in 0..LATEST_READS_MAX {
         match read_json(store, LATEST_KEY).await {
-            Err(error) if error.is_damage() => {}
+            Err(error) if error.is_corruption() => {}
             outcome => return outcome,
         }
     }
@@ -322,7 +322,7 @@ pub(crate) async fn read_latest(store: &Store) -> Result<Option<CatalogId>, Remo
 pub(crate) async fn newest_catalog(store: &Store) -> Result<Option<CatalogId>, RemoteError> {
     let pointer = get_confirmed(store, LATEST_KEY, REMOTE_TEXT_BYTES_MAX).await;
     let mut newest: Option<CatalogId> = match parse_json(LATEST_KEY, pointer) {
-        Err(error) if error.is_damage() => None,
+        Err(error) if error.is_corruption() => None,
         outcome => outcome?,
     };
     if planted_bugs::TRUST_LISTING.is_planted() {
@@ -354,7 +354,7 @@ pub(crate) async fn catalog_before(
             && id.sequence < damaged.sequence
         {
             match read_catalog(store, id).await {
-                Err(error) if error.is_damage() => {}
+                Err(error) if error.is_corruption() => {}
                 outcome => return outcome.map(Some),
             }
         }

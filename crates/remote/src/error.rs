@@ -110,9 +110,9 @@ impl From<ReadError> for RemoteError {
 
 impl RemoteError {
     /// Whether the store has responded, but the object is missing or corrupt.
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         match self {
-            RemoteError::Unreadable { cause, .. } => cause.is_damage(),
+            RemoteError::Unreadable { cause, .. } => cause.is_corruption(),
             RemoteError::Corrupt(_)
             | RemoteError::Store(StoreError::NotFound(_) | StoreError::WrongSize(_)) => true,
             _ => false,

@@ -23,8 +23,8 @@ pub mod catalog;
 mod check;
 mod collector;
 pub mod error;
+mod eviction_check;
 pub mod format;
-mod guard;
 pub mod metrics;
 pub mod problems;
 mod rate;
@@ -83,7 +83,7 @@ pub struct Remote {
     repairs: repair::Requests,
     rebuilds: upload::Rebuilds,
     restore: restore::Local,
-    guard: guard::Guard,
+    guard: eviction_check::EvictionCheck,
     checks: check::Checks,
     time_reads: record_times::TimeReads,
     backup_wait: status::BackupWait,
@@ -115,7 +115,7 @@ impl Remote {
             repairs: repair::Requests::default(),
             rebuilds: upload::Rebuilds::default(),
             restore: restore::Local::default(),
-            guard: guard::Guard::default(),
+            guard: eviction_check::EvictionCheck::default(),
             checks: check::Checks::default(),
             time_reads: record_times::TimeReads::default(),
             backup_wait: status::BackupWait::default(),

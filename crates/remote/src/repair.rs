@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use crate::error::RemoteError;
-use crate::guard::evicted_part;
+use crate::eviction_check::evicted_part;
 use crate::problems::Activity;
 use crate::read::remote_tier;
 use crate::upload::Rebuild;
@@ -155,7 +155,7 @@ async fn first_lost(
     while let Some(node) = stack.pop() {
         if node.offsets.start.max(offsets.start) < node.offsets.end.min(offsets.end) {
             match remote.expand(&node, &mut stack).await {
-                Err(error) if error.is_damage() => return Ok(Some(node)),
+                Err(error) if error.is_corruption() => return Ok(Some(node)),
                 outcome => outcome?,
             }
         }

@@ -66,7 +66,7 @@ struct Check {
     /// Set if retention by time is due.
     now_ms: Option<i64>,
     /// Whether a replica's disk is nearly full.
-    is_pressed: bool,
+    is_disk_low: bool,
 }
 
 pub(crate) async fn run(remote: Arc<Remote>) {
@@ -112,7 +112,7 @@ pub(crate) async fn run(remote: Arc<Remote>) {
             let placement = &topic.topic.partitions[replica.index as usize];
             let by_time = by_time || retried.contains(&replica.group());
             let check = Check {
-                is_pressed: pressed.iter().any(|broker| placement.is_on(*broker)),
+                is_disk_low: pressed.iter().any(|broker| placement.is_on(*broker)),
                 now_ms: by_time.then(|| remote.partitions.now_ms()),
                 remote: remote.clone(),
                 image: image.clone(),
@@ -147,7 +147,7 @@ impl Check {
             Kind::Evict | Kind::DropCopies if self.remote.bucket.url().is_err() => false,
             Kind::Evict => settings.remote.tiering().is_some_and(|it| {
                 shared.evictable_end() > shared.log.start_offset()
-                    && (by_time || self.is_pressed || it.local_retention_bytes.is_some())
+                    && (by_time || self.is_disk_low || it.local_retention_bytes.is_some())
             }),
             Kind::Expire => {
                 !is_local
@@ -194,7 +194,7 @@ impl Check {
             .settings
             .remote
             .tiering()
-            .filter(|_| !self.is_pressed)
+            .filter(|_| !self.is_disk_low)
         {
             let tiering = Tiering {
                 local_retention_ms: self.now_ms.and(tiering.local_retention_ms),
@@ -215,7 +215,7 @@ impl Check {
         while start < offset {
             let offset = self
                 .remote
-                .end_of_present(replica, offset, self.is_pressed)
+                .end_of_present(replica, offset, self.is_disk_low)
                 .await?;
             if offset > start {
                 let evict = replica.decide(Evict { offset }, &self.image);

@@ -78,7 +78,7 @@ impl Remote {
         if !self.is_used() {
             return Status::default();
         }
-        let (brokers, tiers) = self.gather_status(topic.clone()).await;
+        let (brokers, tiers) = self.collect_status(topic.clone()).await;
         let mut topics = BTreeMap::new();
         for handle in self.partitions.registry().topics() {
             let name = &handle.topic.name;
@@ -111,7 +111,7 @@ impl Remote {
     }
 
     /// Returns the brokers, and the partitions by group.
-    pub(crate) async fn gather_status(
+    pub(crate) async fn collect_status(
         &self,
         topic: Option<String>,
     ) -> (Vec<BrokerStatus>, BTreeMap<u64, Tiers>) {

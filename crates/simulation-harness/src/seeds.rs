@@ -71,7 +71,7 @@ fn cpu_time(pid: u32) -> Option<Duration> {
 }
 
 /// Runs one seed in another process. `filter` selects the log lines of its trace.
-fn run_apart(seed: u64, breakage: Breakage, filter: Option<&str>) -> Ended {
+fn run_in_subprocess(seed: u64, breakage: Breakage, filter: Option<&str>) -> Ended {
     let mut file = tempfile::tempfile().unwrap();
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
@@ -162,8 +162,8 @@ pub fn finds_bug(test: &str, bug: &str, violation: &str, variables: &[(&str, &st
 pub fn assert_deterministic(seeds: std::ops::RangeInclusive<u64>) {
     for seed in seeds {
         let everything = Some("trace");
-        let one = run_apart(seed, Breakage::None, everything);
-        let two = run_apart(seed, Breakage::None, everything);
+        let one = run_in_subprocess(seed, Breakage::None, everything);
+        let two = run_in_subprocess(seed, Breakage::None, everything);
         assert!(one.outcome().contains("trace"), "{}", one.output);
         assert_eq!(one.outcome(), two.outcome());
     }
@@ -173,7 +173,7 @@ pub fn assert_deterministic(seeds: std::ops::RangeInclusive<u64>) {
 /// lines to print. `run` returns the summary line and the first violation.
 pub fn run_here(run: fn(u64, Breakage) -> (String, Option<String>)) {
     let Some(seed) = number("SIM_SEED") else {
-        let ended = run_apart(0, Breakage::None, None);
+        let ended = run_in_subprocess(0, Breakage::None, None);
         assert!(ended.passed, "{}", ended.output);
         return;
     };
@@ -226,7 +226,7 @@ pub fn run_until(
                     if seed >= first + count {
                         return;
                     }
-                    let ended = run_apart(seed, breakage, None);
+                    let ended = run_in_subprocess(seed, breakage, None);
                     passed.fetch_add(u64::from(ended.passed), Ordering::Relaxed);
                     if !is_match(&ended) {
                         continue;

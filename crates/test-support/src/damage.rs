@@ -108,7 +108,7 @@ pub fn cut(path: &Path, bytes: u64) {
 
 /// Reads a partition from its start and retries retriable errors. Returns the records and the
 /// errors.
-pub fn read_patiently(
+pub fn read_with_retries(
     kafka: &Kafka,
     topic: &str,
     partition: i32,

@@ -330,7 +330,7 @@ impl Kafka {
         let Ok(mut wire) = self.leader(topic, partition) else {
             return Ok(Lookup::LeaderNotReady);
         };
-        wire.set_patience(LOOKUP_TIMEOUT)?;
+        wire.set_timeout(LOOKUP_TIMEOUT)?;
         let response = wire.call(7, &list_offsets_request(topic, partition, -1))?;
         let end = match response.topics.first().and_then(|it| it.partitions.first()) {
             Some(end) if end.error_code != code::NONE => return Ok(failed(end.error_code)),

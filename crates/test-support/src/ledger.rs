@@ -234,7 +234,7 @@ fn attempt(
             Target::Leader(kafka) => kafka.leader(topic, partition)?,
             Target::Broker(address) => Wire::connect(address)?,
         };
-        wire.set_patience(Duration::from_secs(3))?;
+        wire.set_timeout(Duration::from_secs(3))?;
         *connection = Some(wire);
     }
     let wire = connection.as_mut().expect("connected above");

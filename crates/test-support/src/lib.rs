@@ -76,9 +76,9 @@ impl Cluster {
     }
 
     /// Starts `count` brokers with a binary other than the one under test.
-    pub fn start_program(program: &Path, count: u16) -> Cluster {
+    pub fn start_binary(program: &Path, count: u16) -> Cluster {
         Cluster::start_at(Cluster::loopback(count), &[], |node| {
-            node.set_program(program)
+            node.set_binary(program)
         })
     }
 

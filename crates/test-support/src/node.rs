@@ -84,7 +84,7 @@ impl Node {
     }
 
     /// Changes the executable for the next start.
-    pub fn set_program(&mut self, program: &Path) {
+    pub fn set_binary(&mut self, program: &Path) {
         self.program = program.to_owned();
     }
 

@@ -79,7 +79,7 @@ impl Shared {
                 Err(_) => {
                     let mut cluster = Cluster::start_with(3, self.flags);
                     cluster.disable_timeout();
-                    end_with_this_program(&cluster);
+                    kill_on_exit(&cluster);
                     show_logs_after_a_failure(&cluster);
                     Target::Own(cluster)
                 }
@@ -104,7 +104,7 @@ pub fn shared() -> &'static Target {
 /// Kills the brokers when the test binary exits. Statics are never dropped, so a shell waits until
 /// this process's end of a pipe closes, and then kills the brokers. The folder is kept if a test
 /// has failed.
-fn end_with_this_program(cluster: &Cluster) {
+fn kill_on_exit(cluster: &Cluster) {
     let pids: Vec<_> = cluster
         .nodes
         .iter()

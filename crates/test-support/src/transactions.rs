@@ -108,7 +108,7 @@ impl<'a> Producer<'a> {
     /// Writes a record in the transaction. Returns the error code.
     pub fn produce(&mut self, topic: &str, partition: i32, value: &str) -> i16 {
         match self.add(topic, partition) {
-            code::NONE => self.produce_unasked(topic, partition, value),
+            code::NONE => self.produce_without_adding(topic, partition, value),
             error => error,
         }
     }
@@ -153,7 +153,7 @@ impl<'a> Producer<'a> {
     }
 
     /// Like [`Producer::produce`], but does not add the partition to the transaction first.
-    pub fn produce_unasked(&mut self, topic: &str, partition: i32, value: &str) -> i16 {
+    pub fn produce_without_adding(&mut self, topic: &str, partition: i32, value: &str) -> i16 {
         self.append(topic, partition, 1, |(id, epoch, sequence)| {
             let mut batch = Batch::of(&[("k", value)]).by(id, epoch, sequence);
             batch.attributes = TRANSACTIONAL;
@@ -243,7 +243,7 @@ impl<'a> Producer<'a> {
     }
 
     /// Sends EndTxn once, without waiting for the response.
-    pub fn ask_to_end(&self, coordinator: &mut Wire, committed: bool) -> io::Result<()> {
+    pub fn send_end_txn(&self, coordinator: &mut Wire, committed: bool) -> io::Result<()> {
         let (version, request) = self.end_request(committed);
         coordinator.send(version, &request).map(drop)
     }

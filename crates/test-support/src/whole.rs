@@ -30,7 +30,7 @@ pub fn status(address: &str) -> Option<Value> {
 
 /// Waits until the cluster is fully replicated. Returns whether broker `id` was ever shown as
 /// catching up.
-pub fn wait_whole(cluster: &Cluster, id: i32) -> bool {
+pub fn wait_fully_replicated(cluster: &Cluster, id: i32) -> bool {
     let deadline = Instant::now() + REBUILT_MAX;
     let mut seen = false;
     loop {

@@ -52,7 +52,7 @@ impl Wire {
     }
 
     /// Sets the time limit for responses.
-    pub fn set_patience(&mut self, patience: Duration) -> io::Result<()> {
+    pub fn set_timeout(&mut self, patience: Duration) -> io::Result<()> {
         self.stream.set_read_timeout(Some(patience))
     }
 

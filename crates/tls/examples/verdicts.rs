@@ -1,4 +1,4 @@
-//! Prints drave's verdict on each case of `tests/trials/certificates/`.
+//! Prints drave's verdict on each case of `tests/security/certificates/`.
 //!
 //! Each input line has `client` or `server`, a space, and a directory with `chain.pem`,
 //! `trusted.pem` and optionally `crls.pem`.

@@ -6,7 +6,7 @@
 //! on each path.
 
 use crate::certificate::Certificate;
-use crate::refusal::{Reason, Refusal, printable};
+use crate::rejection::{Reason, Refusal, printable};
 
 /// Maximum number of certificates in a path, without the trusted CA.
 const PATH_LENGTH_MAX: usize = 10;

@@ -7,7 +7,7 @@ use drave_x509::{AlternativeName, Extension, Purpose};
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::der::{self, BIT_STRING, Element, Malformed, OCTET_STRING};
-use crate::refusal::{Reason, Refusal, printable};
+use crate::rejection::{Reason, Refusal, printable};
 use crate::signature::{self, PublicKey};
 use crate::subject::Subject;
 

@@ -20,7 +20,7 @@ use tokio_rustls::client::TlsStream;
 use crate::certificate::Certificate;
 use crate::protocols::{Protocols, ProtocolsError};
 
-use crate::refusal::{Reason, Refusal};
+use crate::rejection::{Reason, Refusal};
 use crate::signature::ALGORITHMS;
 use crate::store::Identity;
 use crate::trust::Trust;

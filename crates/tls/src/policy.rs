@@ -4,7 +4,7 @@
 use drave_x509::{Fault, Finding, Purpose, Validation};
 
 use crate::certificate::Certificate;
-use crate::refusal::{Reason, Refusal};
+use crate::rejection::{Reason, Refusal};
 use crate::revocation::Crls;
 
 /// The circumstances in which paths are validated.

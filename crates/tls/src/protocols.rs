@@ -94,7 +94,7 @@ impl Protocols {
         let available = std::mem::take(&mut protocols.suites);
         for wanted in entries(suites) {
             let mut all = aws_lc_rs::DEFAULT_CIPHER_SUITES.iter();
-            match all.find(|it| essence(&name(it)) == essence(wanted)) {
+            match all.find(|it| normalize_suite_name(&name(it)) == normalize_suite_name(wanted)) {
                 Some(it) if !available.contains(it) || protocols.suites.contains(it) => {}
                 Some(suite) => protocols.suites.push(*suite),
                 None => protocols.unsupported.push(wanted.to_owned()),
@@ -145,7 +145,7 @@ fn name(suite: &SupportedCipherSuite) -> String {
 }
 
 /// Normalizes a suite's name, so that its IANA and OpenSSL names compare equal.
-fn essence(name: &str) -> String {
+fn normalize_suite_name(name: &str) -> String {
     let name = name.to_ascii_uppercase().replace(['_', '-'], "");
     let name = name.trim_start_matches("TLS").replace("WITH", "");
     name.replace("POLY1305SHA256", "POLY1305")

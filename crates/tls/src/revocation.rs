@@ -13,7 +13,7 @@ use x509_parser::revocation_list::CertificateRevocationList;
 
 use crate::certificate::Certificate;
 use crate::der::{self, Element, INTEGER, Malformed};
-use crate::refusal::{Refusal, printable};
+use crate::rejection::{Refusal, printable};
 use crate::signature::PublicKey;
 use crate::store_error::Problem;
 use crate::subject::Subject;

@@ -3,7 +3,7 @@
 use std::io;
 
 use crate::der::Malformed;
-use crate::refusal::Refusal;
+use crate::rejection::Refusal;
 
 /// A store cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -11,7 +11,7 @@ use tracing::warn;
 use crate::candidates;
 use crate::certificate::{Certificate, seconds};
 use crate::policy::Policy;
-use crate::refusal::{Reason, Refusal};
+use crate::rejection::{Reason, Refusal};
 use crate::revocation::Crls;
 use crate::store::{Identity, Source, Truststore};
 use crate::store_error::StoreError;

@@ -81,7 +81,7 @@ impl State {
         }
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.mode != Mode::Closed
             && (self.bytes < self.limit()
                 || self.credits < self.shape.credits_min
@@ -172,7 +172,7 @@ impl Window {
         let mut state = self.lock();
         let bytes = bytes.unwrap_or_else(|| state.expected_bytes());
         // The window is always full while writes are waiting.
-        state.has_room().then(|| self.issue(&mut state, bytes))
+        state.has_capacity().then(|| self.issue(&mut state, bytes))
     }
 
     /// Waits for a credit.
@@ -180,7 +180,7 @@ impl Window {
         let (_waiter, admitted) = {
             let mut state = self.lock();
             let bytes = bytes.unwrap_or_else(|| state.expected_bytes());
-            if state.has_room() {
+            if state.has_capacity() {
                 return self.issue(&mut state, bytes);
             }
             state.turns += 1;
@@ -205,7 +205,7 @@ impl Window {
 
     fn admit_waiters(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let mut admitted = Vec::new();
-        while state.has_room()
+        while state.has_capacity()
             && let Some(((finish, _), (bytes, waiter))) = state.waiters.pop_first()
         {
             state.clock = finish;

@@ -79,28 +79,28 @@ impl Activity {
 }
 
 /// Reports the changes of one log. It takes the lock once per period.
-pub(crate) struct Pulse {
+pub(crate) struct ActivityReporter {
     group: GroupId,
     activity: Arc<Activity>,
     /// The last period in which a change was reported.
-    told_in: AtomicU64,
+    reported_in: AtomicU64,
 }
 
-impl Pulse {
-    pub(crate) fn new(group: GroupId, activity: Arc<Activity>) -> Pulse {
-        Pulse {
+impl ActivityReporter {
+    pub(crate) fn new(group: GroupId, activity: Arc<Activity>) -> ActivityReporter {
+        ActivityReporter {
             group,
             activity,
-            told_in: AtomicU64::new(u64::MAX),
+            reported_in: AtomicU64::new(u64::MAX),
         }
     }
 
     pub(crate) fn beat(&self) {
         let period = || self.activity.period.load(Ordering::Relaxed);
-        if self.told_in.load(Ordering::Relaxed) != period() {
+        if self.reported_in.load(Ordering::Relaxed) != period() {
             let [now, _] = &mut *self.activity.changed.lock().unpoisoned();
             now.insert(self.group);
-            self.told_in.store(period(), Ordering::Relaxed);
+            self.reported_in.store(period(), Ordering::Relaxed);
         }
     }
 }
@@ -118,10 +118,10 @@ mod tests {
     #[test]
     fn a_group_is_active_until_a_whole_period_has_passed_without_a_change() {
         let activity = Arc::new(Activity::default());
-        let pulses = [1, 2].map(|group| Pulse::new(GroupId(group), activity.clone()));
+        let pulses = [1, 2].map(|group| ActivityReporter::new(GroupId(group), activity.clone()));
         let active = || [1, 2].map(|group| activity.groups().contains(GroupId(group)));
         assert_eq!(active(), [false, false]);
-        pulses.iter().for_each(Pulse::beat);
+        pulses.iter().for_each(ActivityReporter::beat);
         activity.end_period();
         pulses[1].beat();
         assert_eq!(active(), [true, true]);

@@ -6,7 +6,7 @@ use drave_storage::Entry;
 use tokio::time::Instant;
 
 use crate::log::entry::{EntryId, LogEntry, entry_id};
-use crate::log::lineage::TermHistory;
+use crate::log::term_history::TermHistory;
 use crate::replication::messages::RaftVote;
 use crate::types::ReplicaId;
 
@@ -29,7 +29,7 @@ pub(super) struct Head {
     pub(super) voted_at: Option<Instant>,
     /// Bytes that were appended since the log was opened.
     pub(super) appended_bytes: u64,
-    pub(super) lineage: TermHistory,
+    pub(super) term_history: TermHistory,
     /// Until the group is open, the memberships after its newest checkpoint, unless one is corrupt.
     pub(super) memberships: Option<Vec<Entry>>,
 }
@@ -43,7 +43,7 @@ impl Head {
             if let Some(found) = found {
                 return Some(LogEntry::from(found.clone()));
             }
-            let term = self.lineage.term_at(index)?;
+            let term = self.term_history.term_at(index)?;
             Some(LogEntry::blank(entry_id(term, index)))
         };
         (from..to).map(outline).collect()
@@ -62,12 +62,13 @@ impl Head {
         let (vote, (last, term)) = (self.vote.filter(is_own)?, self.last?);
         let first = self.purged.map_or(0, |(index, _)| index);
         // A new leader has not sent its first entry yet.
-        let is_new = term == vote.leader_id.term && self.lineage.term_start(last) == Some(last);
+        let is_new =
+            term == vote.leader_id.term && self.term_history.term_start(last) == Some(last);
         Some(LeaderOutline {
             vote,
             indexes: first..=last - u64::from(is_new && first < last),
             purged: self.purged,
-            terms: self.lineage.clone(),
+            terms: self.term_history.clone(),
         })
     }
 }
@@ -108,7 +109,7 @@ mod tests {
             purged: None,
             last: Some((120, 3)),
             vote: None,
-            lineage: TermHistory::default(),
+            term_history: TermHistory::default(),
             ..Head::default()
         };
         assert!(!head.loses_committed(100), "what follows was not committed");
@@ -118,8 +119,8 @@ mod tests {
 
     #[test]
     fn opening_a_group_needs_only_entry_ids_and_memberships() {
-        let mut lineage = TermHistory::default();
-        lineage.append([(0, 1), (1, 1), (2, 3), (3, 3)]);
+        let mut term_history = TermHistory::default();
+        term_history.append([(0, 1), (1, 1), (2, 3), (3, 3)]);
         let voter = ReplicaId {
             broker: 1,
             directory: 1,
@@ -131,7 +132,7 @@ mod tests {
             purged: None,
             last: Some((3, 3)),
             vote: None,
-            lineage,
+            term_history,
             memberships: Some(vec![membership]),
             ..Head::default()
         };

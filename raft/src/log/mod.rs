@@ -1,11 +1,11 @@
 //! The Raft log of a replica, kept in the store that all groups of a node share.
 
 pub(crate) mod activity;
-pub(crate) mod commit_notes;
+pub(crate) mod commit_index;
 pub(crate) mod entry;
 pub(crate) mod error;
 mod head;
-pub(crate) mod lineage;
 pub(crate) mod owner;
 pub(crate) mod repairs;
 pub(crate) mod storage;
+pub(crate) mod term_history;

@@ -24,7 +24,7 @@ pub enum StoredLog {
     /// The log belongs to this replica.
     Own,
     /// The log belongs to an earlier or later replica on this node.
-    OfAnother,
+    Foreign,
 }
 
 /// Determines the owner of the log. Blocks.
@@ -32,7 +32,7 @@ pub(crate) fn find(log: &SharedLog, replica: ReplicaId) -> Result<StoredLog, Log
     Ok(match log.state().last {
         None => StoredLog::Empty,
         Some(_) if is_of(log, replica)? => StoredLog::Own,
-        Some(_) => StoredLog::OfAnother,
+        Some(_) => StoredLog::Foreign,
     })
 }
 

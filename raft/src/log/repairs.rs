@@ -36,7 +36,7 @@ const TASK: &str = "the repair of a corrupt entry";
 /// Time limit for finding the file of a corrupt entry, which the log message names.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for one peer's response.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Backoff after the first round in which no peer had the entry. It doubles with each round.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Maximum backoff between rounds.
@@ -391,11 +391,11 @@ enum Obstacle {
 
 impl Task {
     async fn run(&self) {
-        self.report_damage().await;
+        self.report_corruption().await;
         let group = self.group;
         let (mut next, mut pause) = (self.first, PAUSE_MIN);
         let mut reported: Option<Instant> = None;
-        while let Some(damaged) = self.damaged_at(next).await {
+        while let Some(damaged) = self.corrupt_at(next).await {
             next = damaged;
             let obstacle = match self.repair_from(next).await {
                 Ok(repaired) => {
@@ -431,7 +431,7 @@ impl Task {
         info!(%group, from = self.first, before = next, "repaired corrupt entries");
     }
 
-    async fn report_damage(&self) {
+    async fn report_corruption(&self) {
         let (group, index) = (self.group, self.first);
         let file = (self.repairs).blocking(group, move |log| Ok(log.file_of(index)));
         // Readers are waiting for the entry, so the search for the file name has a short timeout.
@@ -454,7 +454,7 @@ impl Task {
     }
 
     /// Returns `index` if the entry at that index is corrupt.
-    async fn damaged_at(&self, index: u64) -> Option<u64> {
+    async fn corrupt_at(&self, index: u64) -> Option<u64> {
         let read = (self.repairs).blocking(self.group, move |log| log.read(index, index + 1, 1));
         match read.await {
             Ok(Err(StorageError::Corrupt { index, .. })) => Some(index),
@@ -494,7 +494,7 @@ impl Task {
             if !self.repairs.take_space(&entries) {
                 return Err(Obstacle::DiskFull);
             }
-            if self.write(entries).await.is_ok() && self.damaged_at(index).await.is_none() {
+            if self.write(entries).await.is_ok() && self.corrupt_at(index).await.is_none() {
                 return Ok(last + 1);
             }
             warn!(
@@ -508,7 +508,7 @@ impl Task {
     async fn request(&self, broker: u32, from: u64, to: u64) -> Result<Vec<Entry>, EntriesError> {
         let request = messages::encode_entries_request(self.group.0, from, to);
         let transport = &self.repairs.transport;
-        let answer = transport.request(broker, request, ANSWER_TIMEOUT).await?;
+        let answer = transport.request(broker, request, RESPONSE_TIMEOUT).await?;
         messages::decode_entries(&answer, from)
     }
 

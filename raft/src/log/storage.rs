@@ -18,13 +18,13 @@ use tracing::error;
 use crate::blocking;
 use crate::config::Types;
 use crate::flow::Flow;
-use crate::log::activity::{Activity, Pulse};
-use crate::log::commit_notes::{self, CommitNote, CommitNotes};
+use crate::log::activity::{Activity, ActivityReporter};
+use crate::log::commit_index::{self, CommitIndexWriter, PendingCommitIndex};
 use crate::log::entry::{EntryId, LogEntry, TAG_MEMBERSHIP, entry_id};
 use crate::log::error::LogError;
 use crate::log::head::{Head, LeaderOutline};
-use crate::log::lineage::TermHistory;
 use crate::log::repairs::{Lifecycle, Repairs};
+use crate::log::term_history::TermHistory;
 use crate::planted_bugs;
 use crate::replication::messages::{self, RaftVote};
 use crate::types::{Leadership, ReplicaId};
@@ -32,7 +32,7 @@ use crate::types::{Leadership, ReplicaId};
 /// The parts of a node that all its logs use.
 pub(crate) struct LogServices {
     pub(crate) repairs: Arc<Repairs>,
-    pub(crate) notes: Arc<CommitNotes>,
+    pub(crate) notes: Arc<CommitIndexWriter>,
     pub(crate) activity: Arc<Activity>,
     pub(crate) flow: Arc<Flow>,
 }
@@ -44,9 +44,9 @@ pub(crate) struct LogStorage {
     log: SharedLog,
     repairs: Arc<Repairs>,
     lifecycle: Lifecycle,
-    note: Arc<CommitNote>,
-    notes: Arc<CommitNotes>,
-    pulse: Arc<Pulse>,
+    note: Arc<PendingCommitIndex>,
+    notes: Arc<CommitIndexWriter>,
+    pulse: Arc<ActivityReporter>,
     flow: Arc<Flow>,
     head: Arc<Mutex<Head>>,
     unsynced: Arc<Unsynced>,
@@ -71,8 +71,8 @@ impl LogStorage {
             .map(messages::decode_vote)
             .transpose()?;
         let vote = vote.filter(|_| !planted_bugs::FORGET_VOTE.is_planted());
-        let note = CommitNote::new(group, log.clone());
-        let noted = commit_notes::read(&log)?;
+        let note = PendingCommitIndex::new(group, log.clone());
+        let noted = commit_index::read(&log)?;
         // A checkpoint covers only committed entries.
         let checkpointed = state.checkpoints.last().copied();
         // A power cut may have lost the last entries here; the other replicas have them.
@@ -86,7 +86,7 @@ impl LogStorage {
             purged: state.purged,
             last: state.last,
             vote,
-            lineage: TermHistory::read(&log, state)?,
+            term_history: TermHistory::read(&log, state)?,
             memberships: memberships_after(&log, checkpointed).ok(),
             ..Head::default()
         };
@@ -97,7 +97,7 @@ impl LogStorage {
             lifecycle,
             note,
             notes: services.notes,
-            pulse: Arc::new(Pulse::new(group, services.activity)),
+            pulse: Arc::new(ActivityReporter::new(group, services.activity)),
             flow: services.flow,
             head: Arc::new(Mutex::new(head)),
             unsynced: Arc::default(),
@@ -127,7 +127,7 @@ impl LogStorage {
     /// Index after the last entry that is known to be committed, and the terms of the log.
     pub(crate) fn committed(&self) -> (u64, TermHistory) {
         let head = self.head();
-        (head.committed_end, head.lineage.clone())
+        (head.committed_end, head.term_history.clone())
     }
 
     /// Runs a blocking read of the log in the store.
@@ -254,7 +254,7 @@ impl RaftLogStorage<Types> for LogStorage {
                 "{}: an append has a lower term than the last entry",
                 self.group
             );
-            (head.lineage).append(entries.iter().map(|entry| (entry.index, entry.term)));
+            (head.term_history).append(entries.iter().map(|entry| (entry.index, entry.term)));
             head.appended_bytes += bytes as u64;
         }
         let (metered, unsynced) = (self.flow.disk.begin(bytes), self.unsynced.0.clone());
@@ -289,7 +289,7 @@ impl RaftLogStorage<Types> for LogStorage {
                 return Err(io::Error::other("the leader lacks committed entries"));
             }
             head.last = last.map(|id| (id.index(), id.committed_leader_id().term));
-            head.lineage.truncate(end);
+            head.term_history.truncate(end);
         }
         let write = Write::Truncate { last: keep };
         blocking::submit(&self.log, write, None).await
@@ -305,7 +305,7 @@ impl RaftLogStorage<Types> for LogStorage {
             if head.last.is_none_or(|(last, _)| last <= index) {
                 head.last = Some((index, term));
             }
-            head.lineage.purge(index, term)
+            head.term_history.purge(index, term)
         };
         // Write the terms first: they are ignored unless the purge follows.
         blocking::submit(&self.log, Write::Keys(vec![terms]), None).await?;

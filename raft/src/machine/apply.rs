@@ -28,7 +28,7 @@ use tracing::{debug, error};
 use crate::blocking;
 use crate::codec::FormatError;
 use crate::config::Types;
-use crate::log::commit_notes;
+use crate::log::commit_index;
 use crate::log::entry::{EntryId, entry_id};
 use crate::log::error::LogError;
 use crate::machine::checkpoint::{self, GroupSnapshot, StoredMembership, snapshot_of};
@@ -387,7 +387,7 @@ impl RaftStateMachine<Types> for OwnedMutexGuard<Driver> {
             // committed.
             keys.extend(
                 self.applied
-                    .map(|applied| commit_notes::pair(applied.index())),
+                    .map(|applied| commit_index::pair(applied.index())),
             );
             blocking::submit(&self.log, Write::Keys(keys), None).await?;
         }

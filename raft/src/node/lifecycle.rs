@@ -30,10 +30,10 @@ use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replica::votes::Votes;
 use crate::replication::confirmations::Confirmations;
+use crate::replication::divergence::ReplicaHistory;
 use crate::replication::messages::{RaftVote, encode_vote};
 use crate::replication::network::Network;
 use crate::replication::notices::ServingFollowers;
-use crate::replication::past::ReplicaHistory;
 use crate::replication::replay::Replay;
 use crate::replication::streams::Streams;
 use crate::runtime::Tasks;
@@ -127,7 +127,7 @@ async fn open(
         activity: inner.activity.clone(),
         flow: inner.flow.clone(),
     };
-    let founders: BTreeSet<ReplicaId> = spec.voters.iter().copied().collect();
+    let initial_voters: BTreeSet<ReplicaId> = spec.voters.iter().copied().collect();
     let store = inner.store.clone();
     let opened = blocking::run(store.never_blocks(), move || {
         let stored = store.log(id)?;
@@ -147,7 +147,7 @@ async fn open(
             stored.submit(Write::Purge { index, term }, None);
             state = stored.state();
         }
-        let is_new = state.last.is_none() && !founders.is_empty();
+        let is_new = state.last.is_none() && !initial_voters.is_empty();
         if is_new {
             if spec.first_term > 0 && state.vote.is_none() {
                 let vote = RaftVote::new(spec.first_term, spec.replica);
@@ -155,7 +155,7 @@ async fn open(
             }
             // All initial voters write the same first entry, so that any majority of them can elect
             // a leader.
-            let first = membership_entry(0, 0, founders)?;
+            let first = membership_entry(0, 0, initial_voters)?;
             stored.submit(Write::Append(vec![first]), None);
             state = stored.state();
         }

@@ -27,20 +27,20 @@ use crate::machine::state_machine::{Erased, StateMachine};
 use crate::node::announcements::{run_announcements, run_resyncs};
 use crate::node::clock::Clock;
 use crate::node::disk_states::{DiskState, DiskStates};
-use crate::node::hand_over::{
-    hand_over, hand_over_all, is_avoided, leads_no_more, run_balance, successor,
+use crate::node::lagging_followers::run_nudges;
+use crate::node::leadership_transfer::{
+    hand_over_all, is_avoided, leads_no_more, run_balance, successor, transfer_leaderships,
 };
 use crate::node::lifecycle::{self, DataAfterClose, GroupSpec, OpenWith, stop};
-use crate::node::nudge::run_nudges;
 use crate::node::parker::run_parker;
 use crate::node::parking::ParkingPolicy;
 use crate::node::stalled_disks::run_stalled_disks;
 use crate::node::state::{NodeInner, Service, run_elections, run_purges};
 use crate::replica::group::Group;
 use crate::replica::handle::Replica;
+use crate::replication::divergence::{Divergence, HistoryComparison};
+use crate::replication::history_requests::{self, HISTORY_SERVICE};
 use crate::replication::messages::{self, kind};
-use crate::replication::past::{Divergence, HistoryComparison};
-use crate::replication::past_requests::{self, PAST_SERVICE};
 use crate::replication::peer_requests::Receiver;
 use crate::transport::secured::Security;
 use crate::transport::sockets::TcpListener;
@@ -158,12 +158,12 @@ impl RaftNode {
                 parking: Arc::default(),
             }
         });
-        let answers = past_requests::service(Arc::downgrade(&inner));
+        let answers = history_requests::service(Arc::downgrade(&inner));
         inner
             .services
             .write()
             .unpoisoned()
-            .insert(PAST_SERVICE, answers);
+            .insert(HISTORY_SERVICE, answers);
         inner.transport.start(config.listener)?;
         let mut tasks = JoinSet::new();
         tasks.spawn(run_elections(inner.clone()));
@@ -393,14 +393,14 @@ impl RaftNode {
             for reason in [
                 Rejected::OtherCluster,
                 Rejected::IdInUse,
-                Rejected::OldProgram,
+                Rejected::OldBinary,
             ] {
                 let by = by.iter().filter(|(_, theirs)| *theirs == reason);
                 let mut by: Vec<u32> = by.map(|(broker, _)| *broker).collect();
                 // One peer suffices for a duplicate id or an old binary. For a cluster id mismatch,
                 // most peers must reject this node.
                 let is_certain = match reason {
-                    Rejected::IdInUse | Rejected::OldProgram => !by.is_empty(),
+                    Rejected::IdInUse | Rejected::OldBinary => !by.is_empty(),
                     Rejected::OtherCluster => by.len() * 2 > others,
                 };
                 if is_certain {
@@ -425,21 +425,21 @@ impl RaftNode {
     /// Watches for divergence: leaders that lack entries that this node has committed. This happens
     /// only if other nodes' disks were restored from backups. No entries are accepted from those
     /// leaders.
-    pub fn watch_lost_pasts(&self) -> watch::Receiver<Vec<Divergence>> {
+    pub fn watch_divergences(&self) -> watch::Receiver<Vec<Divergence>> {
         self.inner.pasts.watch_lost()
     }
 
     /// Compares this node's committed history of these groups with their leaders' logs, whether or
     /// not the groups are open on this node.
     pub async fn compare_histories(&self, groups: &[GroupId]) -> HistoryComparison {
-        past_requests::compare(&self.inner, groups).await
+        history_requests::compare(&self.inner, groups).await
     }
 
     /// Stores the incarnations and peer addresses that nodes have registered. This node can then
     /// detect a stale copy of a directory that it never connected to, and find its peers after a
     /// full cluster restart.
-    pub async fn note_registrations(&self, nodes: Vec<(ReplicaId, u64, HostPort)>) {
-        self.inner.transport.note_registrations(nodes).await;
+    pub async fn store_registrations(&self, nodes: Vec<(ReplicaId, u64, HostPort)>) {
+        self.inner.transport.store_registrations(nodes).await;
     }
 
     /// Sets which brokers have disk space for producers, this one included. Leadership of groups
@@ -536,7 +536,7 @@ impl RaftNode {
         }
     }
 
-    /// Stops every group, task and connection. Call [`RaftNode::hand_over`] first.
+    /// Stops every group, task and connection. Call [`RaftNode::transfer_leaderships`] first.
     pub async fn shutdown(&self) {
         // First, so that no task uses a group that is stopped.
         let mut tasks = std::mem::take(&mut *self.tasks.lock().unpoisoned());
@@ -564,7 +564,7 @@ impl RaftNode {
 
     /// Transfers the leadership of a group to a live voter, `to` if possible. Returns whether this
     /// node no longer leads it.
-    pub async fn hand_over_group(
+    pub async fn transfer_group_leadership(
         &self,
         group: GroupId,
         to: Option<ReplicaId>,
@@ -575,7 +575,7 @@ impl RaftNode {
         };
         if let Some(to) = to.or_else(|| successor(&self.inner, &group)) {
             // The task continues after `within`: a started transfer must end with another leader.
-            tokio::spawn(hand_over(self.inner.clone(), group.clone(), to));
+            tokio::spawn(transfer_leaderships(self.inner.clone(), group.clone(), to));
             drop(tokio::time::timeout(within, leads_no_more(&group)).await);
         }
         group.raft.leading_term().is_none()
@@ -583,7 +583,7 @@ impl RaftNode {
 
     /// Transfers all leaderships of this node to live voters, and waits for a few seconds until
     /// they lead.
-    pub fn hand_over(&self) -> BoxFuture<'_, ()> {
+    pub fn transfer_leaderships(&self) -> BoxFuture<'_, ()> {
         Box::pin(hand_over_all(&self.inner))
     }
 }

@@ -16,7 +16,7 @@ use tracing::{debug, info, warn};
 use crate::flow::Flow;
 use crate::limits::BACKGROUND_WAKES_MAX;
 use crate::log::activity::{Activity, Selection, sweep_interval};
-use crate::log::commit_notes::CommitNotes;
+use crate::log::commit_index::CommitIndexWriter;
 use crate::log::repairs::Repairs;
 use crate::machine::apply::PurgeDue;
 use crate::machine::side_data::SideDataSlot;
@@ -27,7 +27,7 @@ use crate::node::parking::Parking;
 use crate::node::resyncs::Resyncs;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
-use crate::replication::past::NodeHistories;
+use crate::replication::divergence::NodeHistories;
 use crate::transport::{PeerEvent, Transport};
 use crate::types::{Leadership, ReplicaId};
 
@@ -43,7 +43,7 @@ pub(crate) struct NodeInner {
     pub(crate) elections: Arc<Elections>,
     pub(crate) store: SharedStore,
     pub(crate) repairs: Arc<Repairs>,
-    pub(crate) commit_notes: Arc<CommitNotes>,
+    pub(crate) commit_notes: Arc<CommitIndexWriter>,
     pub(crate) activity: Arc<Activity>,
     pub(crate) pasts: Arc<NodeHistories>,
     pub(crate) disk_states: DiskStates,
@@ -141,7 +141,7 @@ impl NodeInner {
     }
 
     /// Returns whether the replica's process has been alive for at least `calm`.
-    pub(crate) fn is_calm(&self, replica: ReplicaId, calm: Duration) -> bool {
+    pub(crate) fn has_been_up_for(&self, replica: ReplicaId, calm: Duration) -> bool {
         let node = self.transport.replica_of(replica.broker);
         let up_since = self.up_since.lock().unpoisoned();
         let up = node.and_then(|node| up_since.get(&node));

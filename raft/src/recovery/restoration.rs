@@ -11,10 +11,10 @@ use bytes::Bytes;
 use drave_storage::{GroupId, SharedLog, SharedStore, Write};
 
 use crate::codec;
-use crate::log::commit_notes;
+use crate::log::commit_index;
 use crate::log::entry::{EntryId, entry_id};
 use crate::log::error::LogError;
-use crate::log::lineage::TermHistory;
+use crate::log::term_history::TermHistory;
 use crate::recovery::quorum_loss;
 use crate::types::ReplicaId;
 
@@ -26,7 +26,7 @@ const VERSION: u8 = 1;
 #[derive(Clone, Debug)]
 pub struct StoredReplica {
     /// Terms of its log.
-    pub lineage: TermHistory,
+    pub term_history: TermHistory,
     /// Index after the last entry that is known to be committed.
     pub committed_end: u64,
     /// Voters of the group.
@@ -55,7 +55,7 @@ pub fn read(store: &SharedStore, group: GroupId) -> Result<Option<StoredReplica>
     }
     let membership = quorum_loss::membership(&log, &state)?;
     Ok(Some(StoredReplica {
-        lineage: TermHistory::read(&log, &state)?,
+        term_history: TermHistory::read(&log, &state)?,
         committed_end: committed_end(&log)?,
         voters: membership.map_or_else(Vec::new, |it| it.voter_ids().collect()),
         last_ms: quorum_loss::last_ms(&log, &state)?,
@@ -65,7 +65,7 @@ pub fn read(store: &SharedStore, group: GroupId) -> Result<Option<StoredReplica>
 /// Index after the last entry that is known to be committed. Blocks.
 pub(crate) fn committed_end(log: &SharedLog) -> Result<u64, LogError> {
     let state = log.state();
-    let known = commit_notes::read(log)?.max(state.checkpoints.last().copied());
+    let known = commit_index::read(log)?.max(state.checkpoints.last().copied());
     Ok(known.map_or(0, |index| index + 1).min(state.next_index()))
 }
 

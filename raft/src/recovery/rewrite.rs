@@ -5,10 +5,10 @@
 
 use drave_storage::{Checkpoint, GroupId, SharedStore, Write};
 
-use crate::log::commit_notes;
+use crate::log::commit_index;
 use crate::log::entry::{LogEntry, TAG_MEMBERSHIP, decode_membership, entry_id};
 use crate::log::error::LogError;
-use crate::log::lineage::TermHistory;
+use crate::log::term_history::TermHistory;
 use crate::machine::checkpoint::{self, StoredMembership};
 use crate::machine::state_machine::{AnyMachine, Erased, StateMachine};
 use crate::recovery::quorum_loss::read_after;
@@ -27,7 +27,7 @@ pub fn rewrite<M: StateMachine>(
     let log = store.log(group)?;
     let state = log.state();
     let newest = checkpoint::newest(&log, &state)?;
-    let committed = commit_notes::read(&log)?;
+    let committed = commit_index::read(&log)?;
     let mut membership = StoredMembership::default();
     let mut end = None;
     if let Some(newest) = &newest {

@@ -23,9 +23,9 @@ use crate::node::leaders::Leaders;
 use crate::replica::leadership::{Action, Event, GroupView, LEASE};
 use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
+use crate::replication::divergence::ReplicaHistory;
 use crate::replication::network::Network;
 use crate::replication::parked_notices::ParkedNotices;
-use crate::replication::past::ReplicaHistory;
 use crate::runtime::Tasks;
 use crate::transport::Transport;
 use crate::types::{Leadership, ProposeError, ReplicaId};
@@ -161,7 +161,7 @@ impl ReplicaInner {
     }
 
     /// Runs `work` for at most `base` plus the patience, which grows while a sync takes long.
-    pub(crate) async fn within_patience<T>(
+    pub(crate) async fn with_step_timeout<T>(
         &self,
         base: Duration,
         work: impl Future<Output = T>,
@@ -260,7 +260,7 @@ impl ReplicaInner {
         let mut changes = self.raft.instance.server_changes();
         loop {
             self.step(Event::Changed);
-            let goes_on = tokio::select! {
+            let assert_progress = tokio::select! {
                 changed = changes.next() => changed,
                 () = self.progress.raft_entry_applied() => true,
                 () = self.closed() => return,
@@ -269,7 +269,7 @@ impl ReplicaInner {
             if self.is_closed() {
                 return;
             }
-            if failure.is_some() || !goes_on {
+            if failure.is_some() || !assert_progress {
                 // A dropped runtime may cancel openraft's tasks first. This task is then cancelled
                 // here.
                 sleep(RUNTIME_END).await;

@@ -293,7 +293,11 @@ impl OpenraftGroup {
 /// Whether the instance, a follower of `leader`, started with all entries up to `last` and has
 /// written nothing since. openraft does not know that those entries are durable. It would refuse to
 /// take over until the leader writes again, which a transferring leader never does.
-pub(crate) fn has_only_found(instance: &Instance, leader: RaftVote, last: Option<EntryId>) -> bool {
+pub(crate) fn has_not_written_since_start(
+    instance: &Instance,
+    leader: RaftVote,
+    last: Option<EntryId>,
+) -> bool {
     let written = instance.watch_log_progress().get();
     let metrics = instance.metrics();
     let metrics = metrics.borrow_watched();

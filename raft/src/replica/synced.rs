@@ -77,8 +77,8 @@ impl Replica {
     /// Index of the first entry that fewer than `count` voters can have had when this replica was
     /// elected for `term`, if there is one. A voter that did not vote is assumed to have had every
     /// entry.
-    pub fn never_common_from(&self, term: u64, count: usize) -> Option<u64> {
+    pub fn first_underreplicated_index(&self, term: u64, count: usize) -> Option<u64> {
         let voters = self.voters().into_iter();
-        (self.inner.network.votes).never_common_from(term, count, voters)
+        (self.inner.network.votes).first_underreplicated_index(term, count, voters)
     }
 }

@@ -41,8 +41,8 @@ impl Votes {
         }
     }
 
-    /// As [`crate::Replica::never_common_from`], for these voters.
-    pub(crate) fn never_common_from(
+    /// As [`crate::Replica::first_underreplicated_index`], for these voters.
+    pub(crate) fn first_underreplicated_index(
         &self,
         term: u64,
         count: usize,
@@ -88,7 +88,8 @@ mod tests {
         });
         let [own, other, silent] = replicas;
         let votes = Votes::default();
-        let from = |term, count| votes.never_common_from(term, count, replicas.into_iter());
+        let from =
+            |term, count| votes.first_underreplicated_index(term, count, replicas.into_iter());
         assert_eq!(from(5, 3), None, "nobody voted");
         votes.granted(5, 9, other, 4);
         assert_eq!([1, 2, 3].map(|count| from(5, count)), [None, None, Some(4)]);

@@ -13,8 +13,8 @@ use crate::limits::{BULK_APPEND_BYTES_MIN, RECORDS_APPEND_BYTES_MIN, SMALL_ENTRI
 use crate::log::entry::LogEntry;
 use crate::node::state::NodeInner;
 use crate::replica::inner::ReplicaInner;
+use crate::replication::history_requests::is_shared;
 use crate::replication::messages::Append;
-use crate::replication::past_requests::is_shared;
 use crate::types::ReplicaId;
 
 /// By this time the leader knows that a follower's disk is full, and refuses producers.

@@ -5,12 +5,12 @@ mod appends;
 #[cfg(test)]
 mod appends_tests;
 pub(crate) mod confirmations;
+pub(crate) mod divergence;
+pub(crate) mod history_requests;
 pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod notices;
 pub(crate) mod parked_notices;
-pub(crate) mod past;
-pub(crate) mod past_requests;
 pub(crate) mod peer_requests;
 #[cfg(test)]
 mod peer_requests_tests;

@@ -24,16 +24,16 @@ use crate::codec;
 use crate::config::Types;
 use crate::limits::{APPENDS_IN_RAFT_MAX, APPENDS_QUEUED_MAX};
 use crate::log::entry::decode_membership;
-use crate::node::hand_over::ATTEMPT;
+use crate::node::leadership_transfer::ATTEMPT;
 use crate::node::state::NodeInner;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::instance::Instance;
 use crate::replica::leadership::{Action, Event};
-use crate::replica::openraft_group::has_only_found;
+use crate::replica::openraft_group::has_not_written_since_start;
 use crate::replication::admission;
+use crate::replication::history_requests::is_shared;
 use crate::replication::messages::{self, Append, AppendReply, kind};
 use crate::replication::network::VOTE_TIMEOUT;
-use crate::replication::past_requests::is_shared;
 use crate::replication::snapshot_install;
 use crate::replication::snapshot_pieces::Transfers;
 use crate::runtime::mpsc;
@@ -322,14 +322,14 @@ async fn on_transfer(group: Arc<ReplicaInner>, message: Message, reply: ReplySen
     let Some(instance) = group.raft.instance.wake().await else {
         return;
     };
-    if header.to == group.replica && has_only_found(&instance, from, last) {
+    if header.to == group.replica && has_not_written_since_start(&instance, from, last) {
         group.raft.take_over().await;
         return reply.send(header_only(kind::TRANSFER, &true));
     }
     let request = TransferLeaderRequest::new(from, header.to, last);
     // The successor first syncs the leader's last entry.
     let handled = instance.handle_transfer_leader(request);
-    let accepted = matches!(group.within_patience(ATTEMPT, handled).await, Some(Ok(_)));
+    let accepted = matches!(group.with_step_timeout(ATTEMPT, handled).await, Some(Ok(_)));
     reply.send(header_only(kind::TRANSFER, &accepted));
 }
 

@@ -81,7 +81,7 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener) {
                     admit(&shared, channel, hello, evicted, &logged, address).await
                 }
                 Err((hello, error)) => {
-                    tell_refusal(&shared, address, &error);
+                    report_refusal(&shared, address, &error);
                     log_fault(&logged, address, hello, &error);
                 }
             }
@@ -110,7 +110,7 @@ async fn find_refusal(
     hello: Hello,
 ) -> Result<Option<HandshakeRefusal>, HandshakeError> {
     if !shared.can_follow(&hello) {
-        return Ok(Some(HandshakeRefusal::OldProgram));
+        return Ok(Some(HandshakeRefusal::OldBinary));
     }
     if !shared.recognises(&hello)? {
         return Ok(Some(HandshakeRefusal::Outdated));
@@ -163,7 +163,7 @@ fn should_log(logged: &Logged, address: SocketAddr, fault: String) -> bool {
 }
 
 /// Reports a refused connection to the application. A broken connection is not reported.
-fn tell_refusal(shared: &Shared, address: SocketAddr, error: &HandshakeError) {
+fn report_refusal(shared: &Shared, address: SocketAddr, error: &HandshakeError) {
     let is_refused = matches!(
         error,
         HandshakeError::RefusedHere(_) | HandshakeError::Insecure(_) | HandshakeError::Magic

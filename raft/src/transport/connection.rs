@@ -223,7 +223,7 @@ async fn run_incoming_split(
     };
     let first = match first {
         Ok(Ok(Some(frame))) if frame.frame_type == FrameType::Request => {
-            let answered = answer_guest(shared, identity.replica, frame, reader, write);
+            let answered = serve_guest(shared, identity.replica, frame, reader, write);
             return tokio::select! {
                 () = answered => {}
                 () = evicted.wait() => {}
@@ -290,7 +290,7 @@ async fn run_incoming_split(
 }
 
 /// Serves a guest's single request, and waits until the guest has disconnected.
-async fn answer_guest(
+async fn serve_guest(
     shared: &Shared,
     from: ReplicaId,
     request: Frame,

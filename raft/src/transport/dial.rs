@@ -132,7 +132,7 @@ fn note_refusal(
     let patience = PREDECESSOR_GONE + 3 * shared.config.dead_after;
     let is_in_use = in_use.is_some_and(|(_, since)| since.elapsed() > patience);
     *lock(&peer.rejected) = match refusal {
-        HandshakeRefusal::OldProgram if by_peer => Some(Rejected::OldProgram),
+        HandshakeRefusal::OldBinary if by_peer => Some(Rejected::OldBinary),
         HandshakeRefusal::OtherCluster => Some(Rejected::OtherCluster),
         HandshakeRefusal::Duplicate if is_in_use => Some(Rejected::IdInUse),
         _ => None,
@@ -152,7 +152,7 @@ async fn dial(
         let mut channel = Channel::dial(address, shared.config.security.as_ref()).await?;
         let hello = initiate(&mut channel, &shared.hello(peer.broker)).await?;
         if !shared.can_follow(&hello) {
-            return Err(HandshakeError::RefusedHere(HandshakeRefusal::OldProgram));
+            return Err(HandshakeError::RefusedHere(HandshakeRefusal::OldBinary));
         }
         if !shared.meet(&hello).await? {
             return Err(HandshakeError::RefusedHere(HandshakeRefusal::Outdated));

@@ -90,7 +90,7 @@ pub(crate) enum HandshakeRefusal {
     #[error("another process runs on the same data directory")]
     InUse = 7,
     #[error("the drave version does not support the cluster's feature level")]
-    OldProgram = 8,
+    OldBinary = 8,
     #[error("the certificate is for another broker or cluster")]
     Certificate = 9,
 }
@@ -301,7 +301,7 @@ pub(crate) async fn initiate(
         5 => return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::Duplicate)),
         6 => return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::Outdated)),
         7 => return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::InUse)),
-        8 => return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::OldProgram)),
+        8 => return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::OldBinary)),
         9 => {
             return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::Certificate));
         }
@@ -404,7 +404,7 @@ mod tests {
             HandshakeRefusal::Duplicate,
             HandshakeRefusal::Outdated,
             HandshakeRefusal::InUse,
-            HandshakeRefusal::OldProgram,
+            HandshakeRefusal::OldBinary,
             HandshakeRefusal::Certificate,
         ];
         assert_eq!(

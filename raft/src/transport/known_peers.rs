@@ -38,7 +38,7 @@ impl Shared {
     }
 
     /// Stores the incarnations and addresses that the nodes have registered.
-    pub(super) async fn note_registrations(&self, nodes: Vec<(ReplicaId, u64, HostPort)>) {
+    pub(super) async fn store_registrations(&self, nodes: Vec<(ReplicaId, u64, HostPort)>) {
         let Some(directory) = self.config.directory.clone() else {
             return;
         };
@@ -78,10 +78,10 @@ impl Shared {
             return;
         }
         for (broker, address) in directory.peer_addresses().into_iter().rev() {
-            let has_room = self.peers.load().len() < self.config.peers_max;
+            let has_capacity = self.peers.load().len() < self.config.peers_max;
             if let Ok(address) = address.parse::<HostPort>()
                 && address.fault().is_none()
-                && (has_room || self.peer(broker).is_some())
+                && (has_capacity || self.peer(broker).is_some())
             {
                 self.learn(broker, |addresses| addresses.proven = Some(address));
             }

@@ -20,7 +20,7 @@ use tracing::{info, warn};
 
 use super::frames::Heartbeat;
 use super::handshake::Identity;
-use super::peer::{Peer, Vitals};
+use super::peer::{LivenessState, Peer};
 use super::{PeerEvent, Shared};
 use crate::node::clock::wall_clock_us;
 
@@ -107,7 +107,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 fn judge(
     shared: &Shared,
     peer: &Peer,
-    vitals: Vitals,
+    vitals: LivenessState,
     before: Option<Identity>,
     patient: bool,
 ) -> Option<PeerEvent> {

@@ -359,8 +359,8 @@ impl Transport {
     }
 
     /// Stores the incarnations and addresses that the nodes have registered.
-    pub async fn note_registrations(&self, nodes: Vec<(ReplicaId, u64, HostPort)>) {
-        self.shared.note_registrations(nodes).await;
+    pub async fn store_registrations(&self, nodes: Vec<(ReplicaId, u64, HostPort)>) {
+        self.shared.store_registrations(nodes).await;
     }
 
     /// Returns the brokers that reject this node, and the reason. Returns `None` if there are none,

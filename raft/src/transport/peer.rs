@@ -29,7 +29,7 @@ pub enum Rejected {
     /// Another live broker has this node's id, on another data directory.
     IdInUse,
     /// The cluster has a feature level that this binary does not support.
-    OldProgram,
+    OldBinary,
 }
 
 /// Status of a broker as this node sees it.
@@ -101,7 +101,7 @@ struct State {
 
 /// The liveness state of a peer, for the liveness task.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Vitals {
+pub(crate) struct LivenessState {
     pub(crate) identity: Identity,
     /// When any byte last arrived; 0: not since it was last declared down.
     pub(crate) heard_ms: u64,
@@ -326,11 +326,11 @@ impl Peer {
         lock(&self.state).incoming.clone()
     }
 
-    pub(crate) fn vitals(&self) -> Option<Vitals> {
+    pub(crate) fn vitals(&self) -> Option<LivenessState> {
         let state = lock(&self.state);
         let can_send = self.outgoing.load().is_some();
         let refused = self.refused.load(Ordering::Acquire) >= 2;
-        Some(Vitals {
+        Some(LivenessState {
             identity: state.identity?,
             heard_ms: self.heard_ms.load(Ordering::Acquire),
             met_ms: state.met_ms,

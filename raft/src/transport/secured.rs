@@ -52,19 +52,19 @@ pub struct Secured {
     /// The byte stream between the peer and this node.
     pub stream: Box<dyn Duplex>,
     /// The authenticated identities of the peer.
-    pub proved: Vec<Proved>,
+    pub proved: Vec<PeerIdentity>,
 }
 
 /// A broker identity that a peer is authenticated for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Proved {
+pub struct PeerIdentity {
     /// Id of the broker.
     pub broker: u32,
     /// The broker's cluster, or `None` for any cluster.
     pub cluster_id: Option<u128>,
 }
 
-impl Proved {
+impl PeerIdentity {
     /// Whether this identity matches the broker. A cluster that is not formed yet has no id.
     fn covers(self, broker: u32, cluster_id: Option<u128>) -> bool {
         let is_other = matches!((self.cluster_id, cluster_id), (Some(a), Some(b)) if a != b);
@@ -187,11 +187,11 @@ mod tests {
 
     #[test]
     fn a_certificate_authenticates_only_its_broker_in_its_cluster() {
-        let anywhere = Proved {
+        let anywhere = PeerIdentity {
             broker: 2,
             cluster_id: None,
         };
-        let in_seven = Proved {
+        let in_seven = PeerIdentity {
             cluster_id: Some(7),
             ..anywhere
         };

@@ -200,7 +200,7 @@ impl Cluster {
     }
 
     /// The replicas before any disk was lost.
-    pub(crate) fn founders(&self) -> Vec<ReplicaId> {
+    pub(crate) fn initial_voters(&self) -> Vec<ReplicaId> {
         let founder = |at| ReplicaId {
             broker: at as u32 + 1,
             directory: 100 + at as u128,
@@ -223,8 +223,8 @@ impl Cluster {
         loop {
             for node in self.running() {
                 let open = node.raft.group_of::<Recorder>(GroupId(group)).unwrap();
-                if let Ok(tenure) = open.tenure() {
-                    let changed = tenure.change_voters(voters.clone(), LONG).await;
+                if let Ok(leader_term) = open.leader_term() {
+                    let changed = leader_term.change_voters(voters.clone(), LONG).await;
                     let status = open.status();
                     if changed.is_ok() && status.voters == voters {
                         assert_eq!(status.learners, []);
@@ -265,14 +265,14 @@ impl Cluster {
         purge_behind: Option<u32>,
     ) -> Group<Recorder> {
         let node = self.nodes[at].as_ref().unwrap();
-        let mut founders = self.founders();
-        if !founders.contains(&self.replica(at)) {
-            founders.clear();
+        let mut initial_voters = self.initial_voters();
+        if !initial_voters.contains(&self.replica(at)) {
+            initial_voters.clear();
         }
         let spec = GroupSpec {
             group: GroupId(group),
             replica: self.replica(at),
-            voters: founders,
+            voters: initial_voters,
             first_term: 0,
             checkpoint_bytes: 20 * 1024,
             purge_behind_checkpoints: purge_behind,

@@ -297,8 +297,11 @@ async fn a_concurrent_second_transfer_also_waits_for_the_new_leader() {
     }
     let (leader, _) = cluster.leader(7).await;
     let raft = &cluster.nodes[leader].as_ref().unwrap().raft;
-    let hand_over = || raft.hand_over_group(GroupId(7), None, LONG);
-    assert_eq!(tokio::join!(hand_over(), hand_over()), (true, true));
+    let transfer_leaderships = || raft.transfer_group_leadership(GroupId(7), None, LONG);
+    assert_eq!(
+        tokio::join!(transfer_leaderships(), transfer_leaderships()),
+        (true, true)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -357,7 +360,7 @@ async fn a_restarted_idle_follower_takes_over_from_a_stopping_leader() {
         .as_ref()
         .unwrap()
         .raft
-        .hand_over()
+        .transfer_leaderships()
         .await;
     while its_group.ready_term().is_none() {
         assert!(

@@ -108,7 +108,12 @@ async fn a_parked_leader_transfers_its_leadership_to_a_parked_follower() {
     let cluster = start(3).await;
     let (at, leader) = cluster.leader(GROUP).await;
     all_parked(&cluster).await;
-    cluster.nodes[at].as_ref().unwrap().raft.hand_over().await;
+    cluster.nodes[at]
+        .as_ref()
+        .unwrap()
+        .raft
+        .transfer_leaderships()
+        .await;
     eventually("the leader still serves", || leader.ready_term().is_none()).await;
     cluster.write(GROUP, "second").await;
     cluster.expect(at, &["first".into(), "second".into()]).await;

@@ -53,7 +53,10 @@ async fn a_postponed_purge_is_completed_after_a_leadership_transfer() {
         let replica = node.raft.group(GroupId(GROUP)).unwrap();
         replica.set_placement(placement.to_vec());
     }
-    assert!(raft.hand_over_group(GroupId(GROUP), None, LONG).await);
+    assert!(
+        raft.transfer_group_leadership(GroupId(GROUP), None, LONG)
+            .await
+    );
     purge(&group, boundary).await;
 }
 

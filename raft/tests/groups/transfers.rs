@@ -25,7 +25,7 @@ async fn a_voter_with_a_full_disk_takes_over_if_the_target_does_not_catch_up() {
     raft(leader).set_disk_states(states);
 
     let target = Some(cluster.replica(stalled));
-    let transferred = raft(leader).hand_over_group(GroupId(GROUP), target, LONG);
+    let transferred = raft(leader).transfer_group_leadership(GroupId(GROUP), target, LONG);
     assert!(transferred.await);
     cluster.write(GROUP, "two").await;
 }
@@ -39,10 +39,11 @@ async fn the_only_voter_accepts_writes_after_a_transfer_to_a_removed_voter() {
     let (leader, group) = cluster.leader(GROUP).await;
     // The target is chosen before the change of voters, and the transfer begins after it.
     let target = Some(cluster.replica(1 - leader));
-    let (tenure, voters) = (group.tenure().unwrap(), vec![cluster.replica(leader)]);
-    tenure.change_voters(voters, LONG).await.unwrap();
+    let (leader_term, voters) = (group.leader_term().unwrap(), vec![cluster.replica(leader)]);
+    leader_term.change_voters(voters, LONG).await.unwrap();
     let raft = &cluster.nodes[leader].as_ref().unwrap().raft;
-    raft.hand_over_group(GroupId(GROUP), target, LONG).await;
+    raft.transfer_group_leadership(GroupId(GROUP), target, LONG)
+        .await;
 
     cluster.write(GROUP, "one").await;
     cluster.expect(leader, &["one".into()]).await;

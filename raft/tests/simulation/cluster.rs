@@ -23,8 +23,8 @@ use turmoil::net::TcpListener;
 use super::disk::{Breakage, Disk};
 use super::nodes::{Nodes, Shape};
 use super::oracle::{CommandId, Oracle};
+use super::placed_replicas;
 use super::placements::Placements;
-use super::residents;
 use super::trace::now_ms;
 
 const PORT: u16 = 9000;
@@ -124,12 +124,12 @@ impl Cluster {
         breakage: Breakage,
     ) -> Arc<Cluster> {
         let nodes = Nodes::new(seed, shape, breakage);
-        let founders = groups.placed().map(|group| {
+        let initial_voters = groups.placed().map(|group| {
             // A group with replicas on all nodes could not be reassigned.
             let count = PLACED_REPLICAS[nodes.random(0..4) as usize].min(shape.nodes - 1);
             (group, (0..count).collect())
         });
-        let placements = Placements::new(founders.collect(), breakage);
+        let placements = Placements::new(initial_voters.collect(), breakage);
         Arc::new(Cluster {
             nodes: Arc::new(nodes),
             groups,
@@ -266,7 +266,7 @@ pub(crate) async fn run_node(
     };
     let raft = RaftNode::start(config, disk).await?;
     raft.set_parking(cluster.groups.parking);
-    let placed = residents::host(&cluster, &raft, node);
+    let placed = placed_replicas::host(&cluster, &raft, node);
     let mut clients = Vec::new();
     for group in 1..*cluster.groups.placed().start() {
         let voters = cluster.first_voters(node, group);
@@ -277,7 +277,7 @@ pub(crate) async fn run_node(
     }
     cluster.node(node).stop.notified().await;
     drop(placed);
-    raft.hand_over().await;
+    raft.transfer_leaderships().await;
     raft.shutdown().await;
     info!(target: "simulation", node, "stopped");
     std::future::pending().await
@@ -399,11 +399,13 @@ async fn change_voters(cluster: Arc<Cluster>, group: Group<Machine>, node: usize
         sleep(cluster.random_ms(100, 4_000)).await;
         let may_change =
             cluster.moving.load(Ordering::Relaxed) && cluster.groups.voters < cluster.shape.nodes;
-        let Some(tenure) = group.tenure().ok().filter(|_| may_change) else {
+        let Some(leader_term) = group.leader_term().ok().filter(|_| may_change) else {
             continue;
         };
         let voters = cluster.choose_voters();
-        let moved = tenure.change_voters(voters.clone(), PROPOSE_TIMEOUT).await;
+        let moved = leader_term
+            .change_voters(voters.clone(), PROPOSE_TIMEOUT)
+            .await;
         let (group, ok) = (group.id().0, moved.is_ok());
         info!(target: "simulation", node, group, ?voters, ok, "moved");
     }

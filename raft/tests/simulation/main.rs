@@ -14,8 +14,8 @@ extern crate drave_simulation as tokio;
 
 mod cluster;
 mod oracle;
+mod placed_replicas;
 mod placements;
-mod residents;
 mod run;
 
 use drave_simulation_harness::{disk, faults, nodes, seeds, trace};

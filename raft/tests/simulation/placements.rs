@@ -1,7 +1,7 @@
 //! Group placements: a stand-in for the cluster metadata. A director occasionally reassigns groups,
 //! and reassigns them back.
 //!
-//! The rules are those of crates/metadata/src/state/moves.rs. Brokers see only an image, which may be
+//! The rules are those of crates/metadata/src/state/reassignments.rs. Brokers see only an image, which may be
 //! stale.
 
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -34,7 +34,7 @@ pub(crate) struct Placement {
     /// The entry that started the reassignment in progress.
     pub(crate) moving: Option<usize>,
     /// The initial voters, which may write the first entry.
-    founders: Vec<ReplicaId>,
+    initial_voters: Vec<ReplicaId>,
 }
 
 impl Placement {
@@ -54,8 +54,8 @@ impl Placement {
 
     /// The first voters, if `replica` opens the group without a log.
     pub(crate) fn first_voters(&self, replica: ReplicaId) -> Vec<ReplicaId> {
-        if self.founders.contains(&replica) {
-            self.founders.clone()
+        if self.initial_voters.contains(&replica) {
+            self.initial_voters.clone()
         } else {
             Vec::new()
         }
@@ -70,11 +70,11 @@ pub(crate) struct Placements {
 
 impl Placements {
     /// Places each group on the first of its nodes.
-    pub(crate) fn new(founders: Vec<(u64, Vec<usize>)>, breakage: Breakage) -> Placements {
+    pub(crate) fn new(initial_voters: Vec<(u64, Vec<usize>)>, breakage: Breakage) -> Placements {
         let placed = |(group, nodes): (u64, Vec<usize>)| {
             let replicas: Vec<_> = nodes.into_iter().map(replica).collect();
             let placement = Placement {
-                founders: replicas.clone(),
+                initial_voters: replicas.clone(),
                 replicas,
                 leaving: Vec::new(),
                 moving: None,
@@ -82,7 +82,7 @@ impl Placements {
             (group, placement)
         };
         Placements {
-            entries: Mutex::new(founders.into_iter().map(placed).collect()),
+            entries: Mutex::new(initial_voters.into_iter().map(placed).collect()),
             breakage,
         }
     }
@@ -137,7 +137,7 @@ impl Placements {
         placement.moving = None;
         placement.leaving.clear();
         // The group has a log, so no replica may write a first entry again.
-        placement.founders.clear();
+        placement.initial_voters.clear();
         info!(target: "simulation", group, since, "has moved");
         self.entries().push((group, placement));
     }

@@ -1,12 +1,12 @@
 //! `drave recover`: offline recovery of a stopped broker's data directory, for failures that need
 //! an operator's decision. Each subcommand has its own module.
 
-mod lost_majority;
 mod new_cluster;
 mod plan;
+mod quarantine;
+mod quorum_loss;
 mod report;
 mod restore;
-mod set_aside;
 
 use std::io::{IsTerminal, Write as _, stdin, stdout};
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ pub(crate) struct RecoverArgs {
     #[command(subcommand)]
     way: Option<Way>,
     #[command(flatten)]
-    lost_majority: lost_majority::LostMajorityArgs,
+    lost_majority: quorum_loss::LostMajorityArgs,
 }
 
 #[derive(Subcommand)]
@@ -36,7 +36,7 @@ enum Way {
     NewCluster(new_cluster::NewClusterArgs),
     /// Quarantine a stopped broker's data, so that the broker is rebuilt from the other replicas
     #[command(alias = "set-aside")]
-    Quarantine(set_aside::SetAsideArgs),
+    Quarantine(quarantine::QuarantineArgs),
 }
 
 /// A stopped broker, configured as for `drave server`.
@@ -68,11 +68,11 @@ impl BrokerArgs {
 
 pub(crate) fn run(args: RecoverArgs) -> anyhow::Result<()> {
     match args.way {
-        None => lost_majority::run(&args.lost_majority),
+        None => quorum_loss::run(&args.lost_majority),
         Some(Way::Report(broker)) => report::run(&broker),
         Some(Way::Restore(args)) => restore::run(&args),
         Some(Way::NewCluster(args)) => new_cluster::run(&args),
-        Some(Way::Quarantine(args)) => set_aside::run(&args),
+        Some(Way::Quarantine(args)) => quarantine::run(&args),
     }
 }
 

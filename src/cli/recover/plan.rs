@@ -17,7 +17,7 @@ use super::report::{ReplicaReport, Report};
 
 /// The operator's options.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Wishes {
+pub(super) struct RestoreOptions {
     /// Brokers whose disks and backups are lost.
     pub(super) without: Vec<u32>,
     /// The broker whose history is kept if copies have diverged.
@@ -63,7 +63,7 @@ pub(super) struct Plan {
 }
 
 /// Chooses the copy to keep for each group.
-pub(super) fn choose(reports: &[Report], wishes: &Wishes) -> anyhow::Result<Plan> {
+pub(super) fn choose(reports: &[Report], wishes: &RestoreOptions) -> anyhow::Result<Plan> {
     check(reports)?;
     let mut copies: BTreeMap<u64, BTreeMap<u32, &ReplicaReport>> = BTreeMap::new();
     for report in reports {
@@ -163,22 +163,28 @@ fn check_voters(groups: &[GroupPlan], reports: &[Report], lost: &[u32]) -> anyho
 /// prove that the logs are equal up to it.
 fn fork_of(copy: &ReplicaReport, other: &ReplicaReport) -> Option<u64> {
     let differs = |index: &u64| {
-        let terms = (copy.lineage.term_at(*index)).zip(other.lineage.term_at(*index));
+        let terms = (copy.term_history.term_at(*index)).zip(other.term_history.term_at(*index));
         terms.is_some_and(|(term, other_term)| {
             let commands = (copy.first_commands.get(&term)).zip(other.first_commands.get(&term));
             term != other_term || commands.is_some_and(|(one, another)| one != another)
         })
     };
-    let terms = copy.lineage.terms().iter().chain(other.lineage.terms());
+    let terms = copy
+        .term_history
+        .terms()
+        .iter()
+        .chain(other.term_history.terms());
     let differing = terms.map(|(_, start)| *start).filter(differs);
-    differing.chain(copy.lineage.fork(&other.lineage)).min()
+    differing
+        .chain(copy.term_history.fork(&other.term_history))
+        .min()
 }
 
 /// Committed entries of `copy` that `other` lacks.
 fn surplus(copy: &ReplicaReport, other: &ReplicaReport) -> u64 {
     // If the logs do not overlap, `other` lacks at least the entries after its end.
     let fork = fork_of(copy, other);
-    (copy.committed_end).saturating_sub(fork.unwrap_or(other.lineage.end()))
+    (copy.committed_end).saturating_sub(fork.unwrap_or(other.term_history.end()))
 }
 
 /// The broker whose copy is kept.
@@ -187,7 +193,12 @@ fn surplus(copy: &ReplicaReport, other: &ReplicaReport) -> u64 {
 /// copy goes first, then the copies with the most committed entries. Raft's election rule chooses
 /// among the remaining candidates.
 fn furthest(copies: &BTreeMap<u32, &ReplicaReport>, prefer: Option<u32>) -> u32 {
-    let reach = |id: &u32| copies[id].lineage.last().map(|(index, term)| (term, index));
+    let reach = |id: &u32| {
+        copies[id]
+            .term_history
+            .last()
+            .map(|(index, term)| (term, index))
+    };
     let mut candidates: Vec<u32> = copies.keys().copied().collect();
     let mut by_priority = candidates.clone();
     // A learner cannot be elected, and no voter would reach the end of its log without a leader.
@@ -236,7 +247,7 @@ fn plan(group: u64, copies: &BTreeMap<u32, &ReplicaReport>, leader: u32) -> Grou
         group,
         name: best.name.clone(),
         leader,
-        last: best.lineage.last().unwrap_or_default(),
+        last: best.term_history.last().unwrap_or_default(),
         last_ms: best.last_ms,
         voters: best.voters.clone(),
         forks: copies.iter().map(|(id, copy)| (*id, fork(copy))).collect(),
@@ -251,7 +262,7 @@ fn records_after(copy: &ReplicaReport, other: &ReplicaReport, fork: u64) -> Opti
         let mut offsets = copy.offsets.iter();
         offsets.find(|(index, _)| *index == at).map(|it| it.1)
     };
-    let end = offset(copy, copy.lineage.end())?;
+    let end = offset(copy, copy.term_history.end())?;
     let from = offset(copy, fork).or_else(|| offset(other, fork))?;
     Some(end - from)
 }
@@ -274,12 +285,12 @@ mod tests {
     /// A copy of a log with these terms, each with its first index, of which the entries before `committed_end` are
     /// known to be committed. Each entry has ten records.
     fn copy(group: u64, terms: &[(u64, u64)], end: u64, committed_end: u64) -> ReplicaReport {
-        let lineage = json!({ "first": 0, "end": end, "terms": terms });
+        let term_history = json!({ "first": 0, "end": end, "terms": terms });
         let starts = terms.iter().map(|(_, index)| *index).chain([end]);
         ReplicaReport {
             group,
             name: format!("group-{group}"),
-            lineage: serde_json::from_value(lineage).expect("a lineage"),
+            term_history: serde_json::from_value(term_history).expect("a term history"),
             committed_end,
             voters: vec![1, 2, 3],
             last_ms: 5,
@@ -305,7 +316,7 @@ mod tests {
     fn decide(copies: [ReplicaReport; 3], prefer: Option<u32>) -> GroupPlan {
         let reports: Vec<_> = (1..).zip(copies).map(|(id, it)| report(id, it)).collect();
         let without = Vec::new();
-        let plan = choose(&reports, &Wishes { without, prefer }).expect("a plan");
+        let plan = choose(&reports, &RestoreOptions { without, prefer }).expect("a plan");
         plan.groups[1].clone()
     }
 
@@ -368,7 +379,7 @@ mod tests {
             other,
         ];
         for mut copies in [same_term, later_term] {
-            let expected = copies[0].lineage.last();
+            let expected = copies[0].term_history.last();
             // Alternating swaps visit all six orders.
             for step in 0..6 {
                 assert_eq!(Some(decide(copies.clone(), None).last), expected, "{step}");
@@ -383,7 +394,7 @@ mod tests {
             .zip([30, 40, 35, 50])
             .map(|(id, end)| report(id, copy(PARTITION, &[(1, 0)], end, end)))
             .collect();
-        let plan = choose(&reports, &Wishes::default()).expect("a plan");
+        let plan = choose(&reports, &RestoreOptions::default()).expect("a plan");
         let group = &plan.groups[1];
         assert_eq!((group.leader, group.last), (2, (39, 1)));
     }
@@ -399,7 +410,7 @@ mod tests {
             report.placed.insert(PARTITION, vec![1, 2, 3]);
         }
         reports[3].replicas[1].voters = vec![1, 2, 4];
-        let plan = choose(&reports, &Wishes::default()).expect("a plan");
+        let plan = choose(&reports, &RestoreOptions::default()).expect("a plan");
         let group = &plan.groups[1];
         assert_eq!((group.leader, group.last), (2, (39, 1)));
         assert_eq!(group.losses[0].brokers, [4]);
@@ -409,8 +420,8 @@ mod tests {
     fn a_log_that_starts_after_the_end_of_the_others_is_kept() {
         let restored = || copy(PARTITION, &[(1, 0), (2, 30)], 33, 33);
         let mut purged = copy(PARTITION, &[(1, 100)], 200, 200);
-        let lineage = json!({ "first": 100, "end": 200, "terms": [(1, 100)] });
-        purged.lineage = serde_json::from_value(lineage).expect("a lineage");
+        let term_history = json!({ "first": 100, "end": 200, "terms": [(1, 100)] });
+        purged.term_history = serde_json::from_value(term_history).expect("a term history");
         assert_eq!(decide([restored(), restored(), purged], None).leader, 3);
     }
 
@@ -450,21 +461,21 @@ mod tests {
         };
         let mut reports = [of_topic(1, 7, 90), of_topic(2, 7, 90), of_topic(3, 8, 20)];
         reports[2].replicas[0] = copy(METADATA_GROUP.0, &[(1, 0), (2, 4)], 9, 9);
-        let plan = choose(&reports, &Wishes::default()).expect("a plan");
+        let plan = choose(&reports, &RestoreOptions::default()).expect("a plan");
         let partition = &plan.groups[1];
         assert_eq!(partition.leader, 3);
         assert_eq!(partition.forks, BTreeMap::from([(1, 0), (2, 0), (3, 20)]));
         assert_eq!(plan.unknown, [format!("group-{PARTITION}")]);
 
         reports[2].replicas.pop();
-        assert!(choose(&reports, &Wishes::default()).is_err());
+        assert!(choose(&reports, &RestoreOptions::default()).is_err());
     }
 
     #[test]
     fn a_restore_must_account_for_every_voter() {
         let whole = || copy(PARTITION, &[(1, 0)], 9, 9);
         let two = [report(1, whole()), report(2, whole())];
-        let wishes = |without: &[u32]| Wishes {
+        let wishes = |without: &[u32]| RestoreOptions {
             without: without.to_vec(),
             prefer: None,
         };
@@ -483,7 +494,7 @@ mod tests {
         for report in &mut reports {
             report.known.pop();
         }
-        let plan = choose(&reports, &Wishes::default()).expect("a plan");
+        let plan = choose(&reports, &RestoreOptions::default()).expect("a plan");
         assert_eq!(plan.unknown, [format!("group-{PARTITION}")]);
         assert_eq!(plan.groups.len(), 1);
     }

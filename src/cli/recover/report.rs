@@ -49,7 +49,8 @@ pub(super) struct ReplicaReport {
     pub(super) group: u64,
     /// Human-readable name of the group.
     pub(super) name: String,
-    pub(super) lineage: TermHistory,
+    #[serde(rename = "lineage")]
+    pub(super) term_history: TermHistory,
     /// Index after the last entry that is known to be committed.
     pub(super) committed_end: u64,
     /// Broker ids of the voters.
@@ -137,12 +138,12 @@ fn replica(
         return Ok(None);
     };
     let log = store.log(group).map_err(|error| error.to_string())?;
-    let first_commands = first_commands(&log, &stored.lineage);
+    let first_commands = first_commands(&log, &stored.term_history);
     let mut offsets = Vec::new();
     if group.0 >= PARTITION_GROUP_MIN {
-        let starts = stored.lineage.terms().iter().rev();
+        let starts = stored.term_history.terms().iter().rev();
         let starts = starts.map(|(_, index)| *index).take(OFFSETS);
-        for index in [stored.lineage.end()].into_iter().chain(starts) {
+        for index in [stored.term_history.end()].into_iter().chain(starts) {
             let offset = offset_before(&log, index).map_err(|error| error.to_string())?;
             offsets.push((index, offset));
         }
@@ -150,7 +151,7 @@ fn replica(
     Ok(Some(ReplicaReport {
         group: group.0,
         name: name.to_owned(),
-        lineage: stored.lineage,
+        term_history: stored.term_history,
         committed_end: stored.committed_end,
         voters: stored.voters.iter().map(|voter| voter.broker).collect(),
         last_ms: stored.last_ms,
@@ -160,11 +161,11 @@ fn replica(
 }
 
 /// Reads [`ReplicaReport::first_commands`]. A term is omitted if its first entries are unreadable.
-fn first_commands(log: &SharedLog, lineage: &TermHistory) -> BTreeMap<u64, (i64, u32)> {
+fn first_commands(log: &SharedLog, term_history: &TermHistory) -> BTreeMap<u64, (i64, u32)> {
     let first_index = log.state().first_index();
-    let retained = lineage.terms().iter().filter(|it| it.1 >= first_index);
+    let retained = term_history.terms().iter().filter(|it| it.1 >= first_index);
     let commands = retained.filter_map(|&(term, start)| {
-        let indexes = (start..lineage.end()).take(FIRST_ENTRIES);
+        let indexes = (start..term_history.end()).take(FIRST_ENTRIES);
         let entries = indexes.map_while(|index| log.read(index, index + 1, 1).ok()?.pop());
         let mut of_term = entries.take_while(|entry| entry.term == term);
         let command = of_term.find(|entry| entry.tag >= COMMAND_TAG_MIN)?;

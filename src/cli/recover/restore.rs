@@ -19,7 +19,7 @@ use drave_raft::restoration::{self, Adapted};
 use drave_storage::{DataDirectory, SharedStore, Write};
 use uuid::Uuid;
 
-use super::plan::{self, GroupPlan, Plan, Wishes};
+use super::plan::{self, GroupPlan, Plan, RestoreOptions};
 use super::report::{self, Report};
 use super::{BrokerArgs, confirm, open};
 
@@ -66,7 +66,7 @@ pub(super) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
         "the data directory of broker {broker} has changed since its report was written: stop all \
          brokers and run `drave recover report` again on each"
     );
-    let wishes = Wishes {
+    let wishes = RestoreOptions {
         without: args.without.clone(),
         prefer: args.prefer,
     };

@@ -141,11 +141,11 @@ impl Collector {
             }
             Task::Evacuate(evacuation) if evacuation.is_outdated(pressure) => None,
             Task::Evacuate(mut evacuation) => {
-                let is_pressed = pressure > Pressure::None;
+                let is_disk_low = pressure > Pressure::None;
                 let has_packs = shared.housekeeper.pack_interval().is_some();
                 let survivors = Some(&mut self.survivors)
-                    .filter(|it| has_packs && !is_pressed && it.has_space(shared));
-                let progress = evacuation.step(shared, survivors, self.is_behind || is_pressed)?;
+                    .filter(|it| has_packs && !is_disk_low && it.has_space(shared));
+                let progress = evacuation.step(shared, survivors, self.is_behind || is_disk_low)?;
                 if progress != Progress::Blocked {
                     return Ok((Some(Task::Evacuate(evacuation)), progress));
                 }

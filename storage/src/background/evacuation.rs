@@ -11,10 +11,10 @@ use crate::engine::shared::Shared;
 use crate::error::{EntryError, StorageError};
 use crate::group_id::GroupId;
 use crate::index::change::PackChange;
-use crate::index::damage::Repair;
 use crate::index::entries::Collected;
 use crate::index::piece::Piece;
 use crate::index::reader::{Reader, check};
+use crate::index::repair::Repair;
 use crate::limits::{MOVED_BYTES, WRITE_BATCH_BYTES_MAX};
 use crate::pack::{Pack, extent};
 use crate::planted_bugs::last_step;
@@ -255,7 +255,7 @@ impl Evacuation {
             self.phase = Phase::Queued(ticket);
             return Ok(Progress::Waiting(ticket));
         }
-        last_step::MOVED.end_here();
+        last_step::MOVED.crash_here();
         // Only the index can confirm that the segment is empty.
         (shared.index.occupancy()).examined(self.segment, self.live_bytes.max(1));
         if self.pressure > Pressure::None {

@@ -1,4 +1,4 @@
-//! The mailbox of the background threads ([`crate::background::upkeep`],
+//! The mailbox of the background threads ([`crate::background::housekeeping`],
 //! [`crate::background::reclaim`], [`crate::background::deleter`]), and
 //! the writer of the watermark.
 //!

@@ -76,7 +76,7 @@ impl PackSegment {
         let is_usable = |writer: &PackWriter| {
             let occupancy = shared.index.occupancy();
             let is_ignored = |group: &GroupId| occupancy.ignores(*group, writer.segment());
-            writer.has_room(chunk.len())
+            writer.has_capacity(chunk.len())
                 && (!groups.iter().any(is_ignored) || PACK_INTO_OLD_SEGMENT.is_planted())
         };
         if !self.writer.as_ref().is_some_and(is_usable) {

@@ -284,7 +284,7 @@ impl Packer {
         let Some(mut at) = self.segment.append(shared, &groups, chunk)? else {
             return Ok(());
         };
-        last_step::PACKED.end_here();
+        last_step::PACKED.crash_here();
         shared.packed_bytes.fetch_add(bytes, Ordering::Relaxed);
         for change in batches.iter_mut().flat_map(|it| &mut it.rewrite.packs) {
             if let PackChange::New { pack, .. } = change {

@@ -10,7 +10,7 @@ use crate::engine::group_log::GroupLog;
 use crate::engine::shared::Shared;
 use crate::group_state::Effects;
 use crate::index::change::{Change, Garbage, PackChange};
-use crate::index::damage::Repair;
+use crate::index::repair::Repair;
 use crate::journal::{Place, Position};
 use crate::limits::RECORD_OVERHEAD_BYTES;
 use crate::log::{GroupState, Write};

@@ -110,7 +110,7 @@ impl Identity {
             ));
         }
         let identity: Identity = serde_json::from_slice(&bytes).map_err(unreadable)?;
-        if identity.is_sound() {
+        if identity.has_valid_checksum() {
             Ok(Some(identity))
         } else {
             Err(damaged("its checksum is wrong".to_owned()))
@@ -216,7 +216,7 @@ impl Identity {
         crc_fast::crc32_iscsi(&fields.concat())
     }
 
-    fn is_sound(&self) -> bool {
+    fn has_valid_checksum(&self) -> bool {
         match self.format_version {
             1 => self.checksum.is_none(),
             2..=NEWEST_VERSION => self.checksum == Some(self.compute_checksum()),
@@ -299,7 +299,7 @@ mod tests {
              \"address\":\"b8:9093\"}}],\"outdated\":true,\"checksum\":3460105939}}"
         );
         assert_eq!(serde_json::to_string(&identity).unwrap(), text);
-        assert!(identity.is_sound());
+        assert!(identity.has_valid_checksum());
         let copied = Identity {
             left_behind: vec!["b9:9093".to_owned()],
             ..identity
@@ -320,7 +320,7 @@ mod tests {
             ),
         ] {
             let read: Identity = serde_json::from_str(&before).unwrap();
-            assert!(read.is_sound(), "{before}");
+            assert!(read.has_valid_checksum(), "{before}");
             assert_eq!(serde_json::to_string(&read).unwrap(), before);
         }
     }
@@ -331,7 +331,7 @@ mod tests {
         assert_eq!(identity.format_version, 4);
         identity.undecided = Some("two ways on".to_owned());
         let undecided = identity.clone().sealed();
-        assert!(undecided.is_sound() && undecided.format_version == 5);
+        assert!(undecided.has_valid_checksum() && undecided.format_version == 5);
         identity.undecided = None;
         assert_eq!(identity.sealed().format_version, 4);
     }

@@ -130,8 +130,8 @@ mod tests {
             assert!(now.may_include(met.current()));
             assert!(now.as_slice().len() <= INCARNATIONS_MAX);
         }
-        let gone_on = now.with_next();
-        assert!(!now.with_next().may_include(gone_on.current()));
+        let diverged_cluster = now.with_next();
+        assert!(!now.with_next().may_include(diverged_cluster.current()));
         assert!(!met.with_next().may_include(now.current()));
     }
 

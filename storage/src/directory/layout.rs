@@ -11,7 +11,7 @@ const LOCK: &str = "lock";
 /// Directory of the store.
 pub(crate) const STORE: &str = "store";
 /// Name prefix of quarantined data within a data directory.
-pub(crate) const ASIDE_PREFIX: &str = "damaged-";
+pub(crate) const QUARANTINE_PREFIX: &str = "damaged-";
 
 /// Locks a data directory until the returned file is dropped.
 pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
@@ -40,5 +40,5 @@ pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
 /// `lost+found`, network storage has `.snapshot`, and neither can be moved.
 pub(crate) fn is_kept(name: &OsStr) -> bool {
     let has_prefix = |prefix: &str| name.as_encoded_bytes().starts_with(prefix.as_bytes());
-    name == LOCK || name == "lost+found" || has_prefix(".") || has_prefix(ASIDE_PREFIX)
+    name == LOCK || name == "lost+found" || has_prefix(".") || has_prefix(QUARANTINE_PREFIX)
 }

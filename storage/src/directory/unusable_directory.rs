@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::directory::identity::{IDENTITY, cluster_of, refused};
-use crate::directory::layout::{ASIDE_PREFIX, STORE, is_kept, lock};
+use crate::directory::layout::{QUARANTINE_PREFIX, STORE, is_kept, lock};
 use crate::error::StorageError;
 use crate::files::sync_directory;
 
@@ -59,7 +59,7 @@ impl UnusableDirectory {
 
     fn move_beside(&self, time: u64) -> io::Result<PathBuf> {
         let mut name = self.path.file_name().unwrap_or_default().to_owned();
-        name.push(format!(".{ASIDE_PREFIX}{time}"));
+        name.push(format!(".{QUARANTINE_PREFIX}{time}"));
         let beside = self.path.with_file_name(name);
         fs::rename(&self.path, &beside)?;
         fs::create_dir(&self.path)?;
@@ -68,7 +68,7 @@ impl UnusableDirectory {
     }
 
     fn move_inside(&self, time: u64) -> io::Result<PathBuf> {
-        let inside = self.path.join(format!("{ASIDE_PREFIX}{time}"));
+        let inside = self.path.join(format!("{QUARANTINE_PREFIX}{time}"));
         fs::create_dir(&inside)?;
         let names = fs::read_dir(&self.path)?.map(|file| Ok(file?.file_name()));
         let mut names = names.collect::<io::Result<Vec<_>>>()?;

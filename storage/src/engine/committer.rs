@@ -186,7 +186,7 @@ impl Committer {
                 let route = self.journal.write(&record, batch.data(), route)?;
                 self.bypass.written(route, bytes, began, began.elapsed());
             }
-            last_step::WRITTEN.end_here();
+            last_step::WRITTEN.crash_here();
             if !planted_bugs::SKIP_RECORD_SYNC.is_planted() {
                 let began = Instant::now();
                 self.journal.sync()?;
@@ -194,7 +194,7 @@ impl Committer {
                 shared.writer.synced(duration);
                 self.last_sync = Some((size.bytes, duration));
             }
-            last_step::SYNCED.end_here();
+            last_step::SYNCED.crash_here();
         }
         Ok((batch, record.into_contents()))
     }

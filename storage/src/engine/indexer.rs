@@ -28,7 +28,7 @@ impl Indexer {
     }
 
     /// The thread's main loop.
-    pub(crate) fn run(mut self, shared: &Shared, on_damage: fn(&StorageError)) {
+    pub(crate) fn run(mut self, shared: &Shared, on_corruption: fn(&StorageError)) {
         let _guard = AbortOnPanic;
         let mut window_start = Instant::now();
         loop {
@@ -42,7 +42,7 @@ impl Indexer {
                 Ok(_) => return,
                 Err(StorageError::Io { doing, source }) => fatal(doing, &source),
                 Err(error) => {
-                    on_damage(&error);
+                    on_corruption(&error);
                     fatal("updating the database", &error)
                 }
             }
@@ -58,7 +58,7 @@ impl Indexer {
         let failed = |doing| move |error| failure(index.db.path(), doing, error);
         (index.apply(record.batch, &record.contents, record.end))
             .map_err(failed("updating the database"))?;
-        last_step::APPLIED.end_here();
+        last_step::APPLIED.crash_here();
         // Only the last item of a record can change files of the database.
         if let Some(change) = record.items.last().and_then(|item| item.change.as_ref()) {
             (change.change_files(&index.db)).map_err(failed("adding or deleting tables"))?;

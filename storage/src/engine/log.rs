@@ -31,7 +31,8 @@ impl EngineLog {
     }
 
     fn state_record(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.engine.report_damage(self.settled_reader().state(key))
+        self.engine
+            .report_corruption(self.settled_reader().state(key))
     }
 }
 
@@ -68,7 +69,7 @@ impl Log for EngineLog {
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         let read = (self.engine.shared).read(&self.group, from, to, bytes_max, ReadEnd::Entry);
-        self.engine.report_damage(read)
+        self.engine.report_corruption(read)
     }
 
     fn read_aligned(
@@ -78,7 +79,7 @@ impl Log for EngineLog {
         bytes_max: usize,
     ) -> Result<Vec<Entry>, StorageError> {
         let read = (self.engine.shared).read(&self.group, from, to, bytes_max, ReadEnd::Pack);
-        self.engine.report_damage(read)
+        self.engine.report_corruption(read)
     }
 
     fn read_block(&self, from: u64, to: u64, bytes_max: usize) -> Result<Block, StorageError> {
@@ -97,7 +98,7 @@ impl Log for EngineLog {
         };
         let reader = Reader::new(&self.engine.shared.index);
         let stored = reader.tagged(self.group.id, from.max(first)..cached_from, tag);
-        let mut tagged = self.engine.report_damage(stored)?;
+        let mut tagged = self.engine.report_corruption(stored)?;
         tagged.append(&mut cached);
         Ok(tagged)
     }
@@ -131,7 +132,7 @@ impl Log for EngineLog {
         key: &[u8],
     ) -> Result<Option<(Bytes, Bytes)>, StorageError> {
         let found = (self.settled_reader()).own_at_or_before(self.group.id, prefix, key);
-        self.engine.report_damage(found)
+        self.engine.report_corruption(found)
     }
 
     fn scan(
@@ -141,17 +142,17 @@ impl Log for EngineLog {
         count_max: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, StorageError> {
         let pairs = (self.settled_reader()).own_scan(self.group.id, from, to, count_max);
-        self.engine.report_damage(pairs)
+        self.engine.report_corruption(pairs)
     }
 
     fn runs(&self) -> Result<Vec<u64>, StorageError> {
         let runs = self.settled_reader().run_numbers(self.group.id);
-        self.engine.report_damage(runs)
+        self.engine.report_corruption(runs)
     }
 
     fn run_position(&self, run: u64, position: u64) -> Result<Option<u64>, StorageError> {
         let found = (self.settled_reader()).run_position(self.group.id, run, position);
-        self.engine.report_damage(found)
+        self.engine.report_corruption(found)
     }
 
     fn read_run(
@@ -161,7 +162,7 @@ impl Log for EngineLog {
         bytes_max: usize,
     ) -> Result<Vec<RunRecord>, StorageError> {
         let records = (self.settled_reader()).run_records(self.group.id, run, position, bytes_max);
-        self.engine.report_damage(records)
+        self.engine.report_corruption(records)
     }
 
     fn file_of(&self, index: u64) -> Option<PathBuf> {
@@ -195,7 +196,7 @@ impl Log for EngineLog {
 
     fn bytes_from(&self, index: u64) -> Result<u64, StorageError> {
         let extent = self.engine.shared.extent_from(&self.group, index);
-        let (start, end) = self.engine.report_damage(extent)?;
+        let (start, end) = self.engine.report_corruption(extent)?;
         Ok(end.saturating_sub(start))
     }
 }

@@ -142,7 +142,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Option<Watermark>> {
 }
 
 /// Whether an error of [`read`] indicates corruption rather than a transient failure.
-pub(crate) fn is_damage(error: &io::Error) -> bool {
+pub(crate) fn is_corruption(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, UnexpectedEof};
     matches!(error.kind(), InvalidData | UnexpectedEof)
 }

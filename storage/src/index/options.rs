@@ -38,7 +38,7 @@ pub struct EngineOptions {
     pub keeps_ballast: bool,
     /// Called when corruption is found outside of payloads, after which no read can be trusted. The
     /// default aborts the process.
-    pub on_damage: fn(&StorageError),
+    pub on_corruption: fn(&StorageError),
 }
 
 impl Default for EngineOptions {
@@ -53,7 +53,7 @@ impl Default for EngineOptions {
             open_files_max: None,
             reserve_bytes: None,
             keeps_ballast: false,
-            on_damage: |error| fatal("reading", error),
+            on_corruption: |error| fatal("reading", error),
         }
     }
 }

@@ -181,8 +181,8 @@ impl Journal {
 
     /// Begins a record of about `bytes`, in a new segment if the current one is too full.
     pub(crate) fn record<'a>(&mut self, bytes: usize) -> io::Result<Record<'a>> {
-        let has_room = self.end.offset as usize + bytes <= self.segment_bytes as usize;
-        if self.current.is_none() || !has_room {
+        let has_capacity = self.end.offset as usize + bytes <= self.segment_bytes as usize;
+        if self.current.is_none() || !has_capacity {
             self.roll()?;
         }
         Ok(Record::at(self.end))

@@ -66,7 +66,7 @@ impl Deleted {
 
 /// The in-memory summary of a segment, without its list of groups.
 #[derive(Clone, Copy, Debug, Default)]
-struct Known {
+struct SegmentSummary {
     /// Estimate of the live bytes. Zero is exact. `None`: not estimated since the startup.
     live: Option<u64>,
     /// Number of deletions at the time of the estimate.
@@ -101,7 +101,7 @@ struct Examined {
     displaced: u64,
 }
 
-impl Known {
+impl SegmentSummary {
     fn is_empty(&self) -> bool {
         self.live == Some(0) || self.examined.is_some_and(|it| it.live == 0)
     }
@@ -164,7 +164,7 @@ pub(crate) struct Unstored {
 /// The payloads in all segments.
 #[derive(Default)]
 pub(crate) struct Occupancy {
-    segments: BTreeMap<u32, Known>,
+    segments: BTreeMap<u32, SegmentSummary>,
     /// The holdings of the newest segment, and of the segments that changed since they were last
     /// stored.
     written: BTreeMap<u32, Holdings>,
@@ -247,9 +247,9 @@ impl Occupancy {
         self.position = position;
         let segment = position.segment;
         // Keeps an existing entry: a segment in which the replay resumes has earlier payloads.
-        self.segments.entry(segment).or_insert(Known {
+        self.segments.entry(segment).or_insert(SegmentSummary {
             live: Some(0),
-            ..Known::default()
+            ..SegmentSummary::default()
         });
         self.written.entry(segment).or_default();
         for (at, content) in contents.iter().enumerate() {
@@ -311,21 +311,21 @@ impl Occupancy {
     }
 
     /// The segments from `from` on that are no longer written.
-    fn complete(&self, from: u32) -> impl Iterator<Item = (&u32, &Known)> {
+    fn complete(&self, from: u32) -> impl Iterator<Item = (&u32, &SegmentSummary)> {
         let end = self.position.segment;
         let segments = self.segments.range(from.min(end)..end);
         segments.filter(|(number, _)| !self.open_packs.contains(number))
     }
 
     /// The segments that no startup reads or refers to, if the replay starts in segment `flushed`.
-    fn flushed(&self, flushed: u32) -> impl Iterator<Item = (&u32, &Known)> {
+    fn flushed(&self, flushed: u32) -> impl Iterator<Item = (&u32, &SegmentSummary)> {
         let segments = self.segments.range(..flushed);
         segments.filter(|(number, _)| !self.unflushed_packs.contains_key(number))
     }
 
     /// The next complete segment with an outdated estimate, in round-robin order.
     pub(crate) fn next_outdated(&mut self) -> Option<u32> {
-        let is_outdated = |(_, known): &(&u32, &Known)| {
+        let is_outdated = |(_, known): &(&u32, &SegmentSummary)| {
             (known.live.is_none() || known.deletions != self.deletions) && !known.is_empty()
         };
         let (&number, _) =

@@ -43,7 +43,7 @@ impl PackWriter {
     }
 
     /// Whether `bytes` fit. An empty segment takes any length.
-    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+    pub(crate) fn has_capacity(&self, bytes: usize) -> bool {
         self.end == RECORDS_START || self.end as usize + bytes <= self.segment_bytes as usize
     }
 

@@ -154,7 +154,7 @@ impl Segments {
             None => self.create()?,
         };
         let segment = Arc::new(Segment::begin(&self.device, file, path, number, previous)?);
-        last_step::BEGUN.end_here();
+        last_step::BEGUN.crash_here();
         let mut in_use = self.in_use.write().unpoisoned();
         in_use.insert(number, segment.clone());
         // A write to the journal and its sync must use the same descriptor.

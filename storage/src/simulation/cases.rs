@@ -170,7 +170,7 @@ fn holes_free_space_although_a_move_is_blocked() {
     while process.step(Job::Collect).unwrap() {
         take_all(8_192);
     }
-    assert_eq!(process.engine.activity().gathered_bytes, 0, "no move fits");
+    assert_eq!(process.engine.activity().gc_moved_bytes, 0, "no move fits");
     world.submit(sparse, Write::Drop).unwrap();
     world.settle().unwrap();
     assert!(world.device.state().free() > 30 * 10_000);

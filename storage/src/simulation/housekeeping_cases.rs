@@ -11,7 +11,7 @@ use super::oracle::GROUPS;
 use super::process::Job;
 use super::world::World;
 use crate::background::collector::Collector;
-use crate::background::upkeep;
+use crate::background::housekeeping;
 use crate::group_id::GroupId;
 use crate::index::keys::{self, Kind};
 use crate::index::reader::Reader;
@@ -144,10 +144,10 @@ fn entries_that_await_the_packer_are_not_copied() {
         world.settle().unwrap();
         seal(&world);
         world.settle().unwrap();
-        assert_eq!(process.engine.activity().gathered_bytes, 0);
+        assert_eq!(process.engine.activity().gc_moved_bytes, 0);
         process.pack().unwrap();
         world.settle().unwrap();
-        assert_eq!(process.engine.activity().gathered_bytes > 0, stays_unpacked);
+        assert_eq!(process.engine.activity().gc_moved_bytes > 0, stays_unpacked);
         assert!(process.shared.index.segments.get(number).is_none());
         world.check_all().unwrap();
     }
@@ -248,14 +248,14 @@ fn a_failing_job_is_reported_until_it_succeeds() {
     let mut collector = Collector::default();
     world.device.state().fails_after = Some(0);
     while world.device.state().fails_after.is_some() {
-        upkeep::round(&process.shared, &mut collector);
+        housekeeping::round(&process.shared, &mut collector);
     }
-    upkeep::round(&process.shared, &mut collector);
+    housekeeping::round(&process.shared, &mut collector);
     let failure = process.engine.housekeeping_failure().unwrap();
     assert!(failure.starts_with("garbage collection: "), "{failure}");
     process.shared.index.occupancy().unpin_all();
     while place(&world, 0) == before || process.engine.housekeeping_failure().is_some() {
-        upkeep::round(&process.shared, &mut collector);
+        housekeeping::round(&process.shared, &mut collector);
     }
     world.check_all().unwrap();
 }

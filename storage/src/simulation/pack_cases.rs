@@ -157,7 +157,7 @@ fn early_passes_write_each_byte_once_and_leave_nothing_to_move() {
         .sum();
     assert_eq!(activity.packed_bytes, GROUPS.len() as u64 * packed);
     assert!(packed > 280 * 600);
-    assert_eq!(activity.gathered_bytes, 0);
+    assert_eq!(activity.gc_moved_bytes, 0);
     // A regular pass packs the rest, although the logs have not grown.
     world.process().pack().unwrap();
     assert!(packs(&world).last().unwrap().last >= 296);

@@ -24,7 +24,7 @@ pub(crate) fn small() -> EngineOptions {
         segment_bytes: Some(256 << 10),
         write_buffer_bytes: 256 << 10,
         block_cache_bytes: 1 << 20,
-        on_damage: |_| {},
+        on_corruption: |_| {},
         ..EngineOptions::default()
     }
 }

@@ -10,7 +10,7 @@ use super::*;
 use crate::cluster::Cluster;
 use crate::cluster::damage::{files, flip_after, noise};
 use crate::cluster::keyed_writer::KeyedWriter;
-use crate::cluster::whole::wait_whole;
+use crate::cluster::whole::wait_fully_replicated;
 use crate::lost_disk::lose_disk;
 use crate::topics::configs::alter;
 use crate::topics::log_dir_bytes;
@@ -66,7 +66,7 @@ fn kills_during_compaction_neither_lose_nor_resurrect_keys() {
         }
         stop.store(true, Ordering::Relaxed);
     });
-    wait_whole(&cluster, 1);
+    wait_fully_replicated(&cluster, 1);
     for writer in &mut writers {
         writer.write("end".to_owned(), Some("end".to_owned()));
         writer.check(&cluster.kafka());
@@ -122,7 +122,7 @@ fn a_diverged_replica_is_reported_and_rebuilt() {
         (kafka.leaders(TOPIC).ok()?.get(&0) == Some(&leader)).then_some(())
     });
     let expected = ["a", "b", "c", "d"].map(|key| pair(key, "1"));
-    wait_left(&kafka, TOPIC, &(0..).zip(expected).collect::<Vec<_>>());
+    wait_remaining(&kafka, TOPIC, &(0..).zip(expected).collect::<Vec<_>>());
 }
 
 /// Waits until each of the brokers serves a compacted log of partition 0 that ends at `offset`.
@@ -171,7 +171,7 @@ fn a_follower_of_a_once_compacted_topic_catches_up_after_records_were_deleted() 
     wait_purged(&cluster, 2);
     cluster.node_mut(3).start();
     cluster.wait_ready();
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
 
     // No write is committed without broker 3 now.
     cluster.node_mut(2).kill();
@@ -203,7 +203,7 @@ fn a_corrupt_compacted_log_is_copied_only_after_every_replica_was_tried() {
     }
     cluster.node_mut(3).start();
     cluster.wait_ready();
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
     let log = fs::read_to_string(cluster.node(3).log()).expect("a log");
     assert_eq!(log.matches("discarding the copy").count(), 2, "{log}");
     assert!(
@@ -247,7 +247,7 @@ fn a_lost_disk_and_a_flipped_bit_are_repaired_from_other_compacted_logs() {
     lose_disk(&mut cluster, led);
     cluster.node_mut(led).start();
     cluster.wait_ready();
-    wait_whole(&cluster, led);
+    wait_fully_replicated(&cluster, led);
     assert!(logged(&cluster, "copied the compacted log of the leader"));
 
     // Restart twice, because the first restart only moves the journal's entries to tables.
@@ -268,7 +268,7 @@ fn a_lost_disk_and_a_flipped_bit_are_repaired_from_other_compacted_logs() {
         (set_aside(&data) == 1).then_some(())
     });
     cluster.wait_ready();
-    wait_whole(&cluster, led);
+    wait_fully_replicated(&cluster, led);
     // The broker regains its preferred leaderships, and another broker is down.
     let other = (1..=3).find(|id| *id != led).expect("another broker");
     cluster.node_mut(other).kill();

@@ -18,9 +18,9 @@ const PRODUCERS: usize = 2;
 const END: &str = "end";
 
 /// A seeded random number generator.
-struct Chance(u64);
+struct Random(u64);
 
-impl Chance {
+impl Random {
     fn below(&mut self, end: usize) -> usize {
         self.0 = (self.0)
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -80,7 +80,7 @@ struct History {
 }
 
 impl History {
-    fn batch(&mut self, chance: &mut Chance) -> (KeyedBatch, Vec<(usize, Pair)>) {
+    fn batch(&mut self, chance: &mut Random) -> (KeyedBatch, Vec<(usize, Pair)>) {
         let numbers = self.written..self.written + 1 + chance.below(5);
         self.written = numbers.end;
         let pair = |number| {
@@ -119,7 +119,7 @@ impl History {
         }
     }
 
-    fn step(&mut self, sides: &mut [Side<'_>; 2], chance: &mut Chance) {
+    fn step(&mut self, sides: &mut [Side<'_>; 2], chance: &mut Random) {
         let producer = chance.below(PRODUCERS);
         match chance.below(10) {
             0..4 => {
@@ -168,7 +168,7 @@ fn compare(seed: u64, ours: &Kafka, theirs: &Kafka) {
     ];
     let configs = configs.concat();
     let mut sides = [ours, theirs].map(|kafka| Side::new(kafka, &topic, &configs));
-    let (mut history, mut chance) = (History::default(), Chance(seed));
+    let (mut history, mut chance) = (History::default(), Random(seed));
     for _ in 0..STEPS {
         history.step(&mut sides, &mut chance);
     }

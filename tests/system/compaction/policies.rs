@@ -27,7 +27,7 @@ fn changing_cleanup_policy_starts_and_stops_compaction_of_existing_records() {
     assert_eq!(write(&kafka, &topic, &[pair("a", "2")]), 3);
     set(&kafka, &topic, "cleanup.policy", "compact");
     // Compaction removes records without a key, as in Kafka.
-    wait_left(&kafka, &topic, &[(1, pair("b", "1")), (3, pair("a", "2"))]);
+    wait_remaining(&kafka, &topic, &[(1, pair("b", "1")), (3, pair("a", "2"))]);
     wait_keyless(&kafka, &topic, code::INVALID_RECORD);
     let end = kafka.end(&topic, 0);
 

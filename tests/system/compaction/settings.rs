@@ -62,7 +62,7 @@ fn compaction_follows_the_topic_configs_and_is_visible_to_operators() {
             write(&kafka, topic, &[pair("a", value)]);
         }
     }
-    wait_left(&kafka, &cleaned, &[(2, pair("a", "3"))]);
+    wait_remaining(&kafka, &cleaned, &[(2, pair("a", "3"))]);
     let described = describe(&cleaned);
     assert_eq!(described["compacted_offset"], 3);
     assert_eq!(described["dirty_ratio"], 0.0);
@@ -127,7 +127,7 @@ fn a_small_topic_with_short_segments_is_compacted_at_once() {
             (4, pair("a", "3")),
             once(5, "3"),
         ];
-        wait_left(&kafka, &topic, &left);
+        wait_remaining(&kafka, &topic, &left);
     }
 }
 
@@ -144,7 +144,7 @@ fn the_cleaner_backoff_can_be_altered_at_runtime() {
         code::INVALID_CONFIG
     );
     assert_eq!(alter_brokers(&kafka, backoff, "50").0, code::NONE);
-    wait_left(&kafka, &topic, &[(1, pair("a", "2"))]);
+    wait_remaining(&kafka, &topic, &[(1, pair("a", "2"))]);
     write(&kafka, &topic, &[pair("a", "3")]);
-    wait_left(&kafka, &topic, &[(2, pair("a", "3"))]);
+    wait_remaining(&kafka, &topic, &[(2, pair("a", "3"))]);
 }

@@ -27,7 +27,7 @@ fn a_share_group_skips_compacted_and_aborted_records() {
         (2, pair("c", "c1")),
         (3, pair("b", "b2")),
     ];
-    wait_left(&kafka, &topic, &left);
+    wait_remaining(&kafka, &topic, &left);
     let mut producer = Producer::start(&kafka, Protocol::Two, &topic, 60_000);
     for (value, committed) in [("aborted", false), ("committed", true)] {
         assert_eq!(producer.produce(&topic, 0, value), code::NONE);

@@ -43,7 +43,7 @@ fn aborted_records_supersede_nothing_and_are_removed() {
             (1, pair("b", "1")),
             (7, pair("c", "2")),
         ];
-        wait_left(&kafka, &topic, &expected);
+        wait_remaining(&kafka, &topic, &expected);
         transact(&[pair("b", "late and aborted")], false);
         transact(&[pair("d", "1")], true);
         let open = producer.produce_pairs(&topic, compression, &[pair("a", "open")]);

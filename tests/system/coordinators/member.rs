@@ -61,7 +61,7 @@ pub(super) struct Member {
 }
 
 /// Response to a heartbeat.
-struct Beaten {
+struct HeartbeatResult {
     epoch: i32,
     /// Size of the member's new assignment; `None` if it is unchanged.
     partitions: Option<usize>,
@@ -124,7 +124,7 @@ impl Member {
     }
 
     /// Sends a heartbeat; with a topic, the member joins and subscribes to it.
-    fn heartbeat(&self, kafka: &Kafka, topic: Option<&str>) -> Beaten {
+    fn heartbeat(&self, kafka: &Kafka, topic: Option<&str>) -> HeartbeatResult {
         let epoch = topic.map_or(self.epoch, |_| 0);
         let topics = topic.map(|topic| vec![topic_name(topic)]);
         let (group, id) = (GroupId(text(&self.group)), text(&self.id));
@@ -138,7 +138,7 @@ impl Member {
                     .with_group_instance_id(instance.clone());
                 let answer = wire.call(4, &request)?;
                 let partitions = None;
-                Ok((answer.error_code, Beaten { epoch, partitions }))
+                Ok((answer.error_code, HeartbeatResult { epoch, partitions }))
             }
             Kind::Consumer | Kind::ConsumerStatic => {
                 let owned = topic.map(|_| Vec::new());
@@ -153,7 +153,7 @@ impl Member {
                 let answer = wire.call(1, &request)?;
                 let assigned = answer.assignment.map(|it| it.topic_partitions);
                 let count = |it: Vec<_>| it.len();
-                let beaten = Beaten {
+                let beaten = HeartbeatResult {
                     epoch: answer.member_epoch,
                     partitions: assigned.map(count),
                 };
@@ -167,7 +167,7 @@ impl Member {
                     .with_subscribed_topic_names(topics.clone());
                 let answer = wire.call(1, &request)?;
                 let assigned = answer.assignment.map(|it| it.topic_partitions.len());
-                let beaten = Beaten {
+                let beaten = HeartbeatResult {
                     epoch: answer.member_epoch,
                     partitions: assigned,
                 };
@@ -176,7 +176,7 @@ impl Member {
             Kind::Streams => {
                 let answer = wire.call(1, &self.streams_heartbeat(epoch, topic))?;
                 let count = |tasks: Vec<TaskIds>| tasks.iter().map(|it| it.partitions.len()).sum();
-                let beaten = Beaten {
+                let beaten = HeartbeatResult {
                     epoch: answer.member_epoch,
                     partitions: answer.active_tasks.map(count),
                 };

@@ -7,7 +7,7 @@ use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::latency::assert_latency;
 use crate::cluster::moves::{held_bytes, partitions};
 use crate::cluster::{Cluster, drave};
-use crate::moves::{FILLED, fill};
+use crate::reassignments::{FILLED, fill};
 use crate::security::run;
 
 /// Enough batches of 500 kB that the rebuild takes noticeable time.

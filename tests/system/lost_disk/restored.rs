@@ -7,10 +7,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{copy, read_patiently};
+use crate::cluster::damage::{copy, read_with_retries};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::ports::free_ports;
-use crate::cluster::whole::{directory_id, wait_whole};
+use crate::cluster::whole::{directory_id, wait_fully_replicated};
 use crate::cluster::{self, Cluster};
 
 pub(super) const TOPIC: &str = "promised";
@@ -18,7 +18,7 @@ const RECORDS: i64 = 1_000;
 pub(super) const EACH: i64 = 50;
 /// A replica persists its commit index once a second, in the background. The other replicas could
 /// truncate entries after that index.
-const COMMITS_NOTED: Duration = Duration::from_secs(4);
+const COMMIT_INDEX_PERSISTED: Duration = Duration::from_secs(4);
 
 fn value(offset: i64) -> String {
     format!("record {offset}")
@@ -38,7 +38,7 @@ pub(super) fn write(kafka: &Kafka, from: i64, end: i64) {
 }
 
 pub(super) fn check(kafka: &Kafka, end: i64) {
-    let (found, _) = read_patiently(kafka, TOPIC, 0, end);
+    let (found, _) = read_with_retries(kafka, TOPIC, 0, end);
     for (record, offset) in found.iter().zip(0..) {
         assert_eq!(record.value, value(offset).as_bytes());
     }
@@ -89,7 +89,7 @@ fn restoring_an_old_copy_of_a_disk_loses_no_acknowledged_record() {
     let (mut cluster, kafka, data, kept) = stopped_and_copied();
     cluster.node_mut(3).start();
     cluster.wait_ready();
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
 
     assert!(cluster.node_mut(2).terminate().success());
     write(&kafka, EACH, RECORDS);
@@ -111,7 +111,7 @@ fn restoring_an_old_copy_of_a_disk_loses_no_acknowledged_record() {
     fs::remove_dir_all(&data).expect("removed");
     cluster.node_mut(3).start();
     cluster.wait_ready();
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
     assert_ne!(directory_id(&data), before);
     cluster.node_mut(1).kill();
     check(&kafka, RECORDS);
@@ -125,7 +125,7 @@ fn a_broker_on_an_old_copy_is_rebuilt_once_the_others_have_all_records() {
     cluster.node_mut(3).start();
     cluster.wait_ready();
     write(&kafka, EACH, RECORDS);
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
     cluster.node_mut(3).kill();
     put_back(&kept, &data);
     cluster.node_mut(3).start();
@@ -133,7 +133,7 @@ fn a_broker_on_an_old_copy_is_rebuilt_once_the_others_have_all_records() {
         (data.join("identity.json").exists() && directory_id(&data) != before).then_some(())
     });
     cluster.wait_ready();
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
     cluster.node_mut(1).kill();
     check(&kafka, RECORDS);
 }
@@ -146,7 +146,7 @@ fn a_broker_keeps_committed_records_that_the_majority_has_lost() {
     cluster.node_mut(3).start();
     eventually("a leader", || kafka.leader(TOPIC, 0).ok());
     write(&kafka, EACH, RECORDS);
-    std::thread::sleep(COMMITS_NOTED);
+    std::thread::sleep(COMMIT_INDEX_PERSISTED);
     cluster.node_mut(1).kill();
     cluster.node_mut(3).kill();
     put_back(&kept, &data);
@@ -216,7 +216,7 @@ fn a_copy_of_a_disk_does_not_run_beside_the_original() {
     copy(&data, &second);
     cluster.node_mut(3).start();
     cluster.wait_ready();
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
 
     assert_names(&run_copy(&cluster, 3, &clone), &clone);
     // A copy made while the broker runs has all its incarnations.
@@ -225,7 +225,7 @@ fn a_copy_of_a_disk_does_not_run_beside_the_original() {
 
     assert!(cluster.node_mut(3).exit_status().is_none());
     write(&kafka, EACH, 2 * EACH);
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
     cluster.node_mut(1).kill();
     check(&kafka, 2 * EACH);
 }

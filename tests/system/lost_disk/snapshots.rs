@@ -11,7 +11,7 @@ use super::Writer;
 use crate::cluster::damage::copy;
 use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::moves::held_bytes;
-use crate::cluster::whole::{directory_id, wait_whole};
+use crate::cluster::whole::{directory_id, wait_fully_replicated};
 use crate::cluster::{self, Cluster, Node, signal};
 
 const TOPIC: &str = "snapshotted";
@@ -19,7 +19,7 @@ const PARTITIONS: i32 = 4;
 /// Records between two snapshots, for each partition.
 const EACH: usize = 30;
 /// A replica persists its commit index once a second, in the background.
-const COMMITS_NOTED: Duration = Duration::from_secs(4);
+const COMMIT_INDEX_PERSISTED: Duration = Duration::from_secs(4);
 /// Large enough for the logs to reach periodic checkpoints.
 const PADDING: usize = 20_000;
 
@@ -126,7 +126,7 @@ fn restore(cluster: &mut Cluster) -> String {
     let told: Vec<_> = told.collect();
     cluster.nodes_mut().iter_mut().for_each(Node::start);
     cluster.wait_ready();
-    wait_whole(cluster, 1);
+    wait_fully_replicated(cluster, 1);
     String::from_utf8(told[0].clone()).expect("text")
 }
 
@@ -144,15 +144,15 @@ fn last_line(log: &Path) -> String {
 
 /// Restores a cluster from snapshots, of which the last has records that the others lack. The first
 /// two brokers run, and have continued without those records.
-fn gone_on() -> (Cluster, Kafka, Records) {
+fn diverged_cluster() -> (Cluster, Kafka, Records) {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     let mut records = Records::new(&kafka);
     let mut snapshots = Vec::new();
     for id in 1..=3 {
         records.write(&kafka);
-        wait_whole(&cluster, id);
-        std::thread::sleep(COMMITS_NOTED);
+        wait_fully_replicated(&cluster, id);
+        std::thread::sleep(COMMIT_INDEX_PERSISTED);
         snapshots.push(snapshot(&cluster, id));
     }
     put_back(&mut cluster, &snapshots);
@@ -170,7 +170,7 @@ fn gone_on() -> (Cluster, Kafka, Records) {
 
 #[test]
 fn a_diverged_broker_keeps_its_data_until_the_operator_decides() {
-    let (mut cluster, kafka, mut records) = gone_on();
+    let (mut cluster, kafka, mut records) = diverged_cluster();
     // The other brokers have the records from before the second snapshot.
     records.forget_after(2 * EACH);
     assert_eq!(records.check(&kafka), [0; PARTITIONS as usize]);
@@ -198,7 +198,7 @@ fn a_diverged_broker_keeps_its_data_until_the_operator_decides() {
     recover(cluster.node(3), "quarantine", &["--yes"]);
     cluster.node_mut(3).start();
     cluster.wait_ready();
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
     assert_ne!(directory_id(&cluster.node(3).data()), before);
     cluster.node_mut(1).kill();
     assert_eq!(records.check(&kafka), [0; PARTITIONS as usize]);
@@ -206,7 +206,7 @@ fn a_diverged_broker_keeps_its_data_until_the_operator_decides() {
 
 #[test]
 fn records_that_only_one_snapshot_has_can_be_restored() {
-    let (mut cluster, kafka, records) = gone_on();
+    let (mut cluster, kafka, records) = diverged_cluster();
     cluster.node_mut(3).start();
     refusal(&mut cluster, 3);
     for id in [1, 2] {
@@ -223,7 +223,7 @@ fn records_that_only_one_snapshot_has_can_be_restored() {
         );
         cluster.node_mut(id).start();
         cluster.wait_ready();
-        wait_whole(&cluster, id);
+        wait_fully_replicated(&cluster, id);
     }
 }
 
@@ -233,18 +233,18 @@ fn a_cluster_is_restored_from_the_most_complete_snapshots() {
     let kafka = cluster.kafka();
     let mut records = Records::new(&kafka);
     records.write(&kafka);
-    wait_whole(&cluster, 1);
+    wait_fully_replicated(&cluster, 1);
     let first = snapshot(&cluster, 1);
     // The other brokers know a later incarnation than this copy does.
     assert!(cluster.node_mut(1).terminate().success());
     cluster.node_mut(1).start();
     cluster.wait_ready();
     records.write(&kafka);
-    wait_whole(&cluster, 2);
+    wait_fully_replicated(&cluster, 2);
     let second = snapshot(&cluster, 2);
     kafka.create("created-between", 2, &[]);
     records.write(&kafka);
-    wait_whole(&cluster, 3);
+    wait_fully_replicated(&cluster, 3);
     records.wait_replicated(&cluster, 3);
     let third = snapshot(&cluster, 3);
     for writer in &mut records.0 {

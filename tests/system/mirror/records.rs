@@ -11,7 +11,7 @@ use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::keyed::{CODECS, KeyedBatch, pair, read, read_from};
 use crate::cluster::moves::{start_move, wait_moved};
 use crate::cluster::transactions::{Producer, Protocol};
-use crate::cluster::whole::wait_whole;
+use crate::cluster::whole::wait_fully_replicated;
 
 fn wait_offsets(kafka: &Kafka, topic: &str, expected: &[i64]) {
     eventually(&format!("{topic} to have the offsets {expected:?}"), || {
@@ -196,13 +196,13 @@ fn gaps_survive_compaction_retention_a_restart_and_a_replaced_disk() {
             .put(3 * FAR, &Batch::of(&[("d", "value")]));
         mirror.wait_copied(topic, 3 * FAR + 1);
     }
-    wait_whole(&destination, 3);
+    wait_fully_replicated(&destination, 3);
     let replaced = destination.node_mut(3);
     replaced.kill();
     std::fs::remove_dir_all(replaced.data()).unwrap();
     replaced.start();
     destination.wait_ready();
-    wait_whole(&destination, 3);
+    wait_fully_replicated(&destination, 3);
     for (topic, _) in &topics {
         start_move(&ours, topic, 1, &[3]);
     }

@@ -8,7 +8,7 @@ use kafka_protocol::messages::FetchRequest;
 
 use super::DAY_MS;
 use super::bucket::Bucket;
-use super::site::{NO_BACKUP, NO_COLLECTOR, Site};
+use super::fixture::{NO_BACKUP, NO_COLLECTOR, Site};
 use super::topic::{EARLIEST, EARLIEST_LOCAL, Log, Topic, log_of};
 use crate::cluster::batch::now_ms;
 use crate::cluster::damage::{cut, flip};

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::bucket::Bucket;
-use super::site::{ACLS, Site, URL_FLAG};
+use super::fixture::{ACLS, Site, URL_FLAG};
 use super::topic::{EARLIEST_LOCAL, LARGE_BYTES, LATEST};
 use super::{DAY_MS, TRANSACTION_TIMEOUT_MS};
 use crate::cluster::Cluster;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use drave_metadata::remote_api::CheckReport;
 
 use super::bucket::Bucket;
+use super::fixture::{NO_BACKUP, NO_COLLECTOR, Site};
 use super::operations::metric;
-use super::site::{NO_BACKUP, NO_COLLECTOR, Site};
 use super::topic::{Log, Topic};
 use crate::cluster::batch::Batch;
 use crate::cluster::damage::copy;

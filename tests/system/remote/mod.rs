@@ -2,6 +2,7 @@
 
 mod bucket;
 mod faults;
+mod fixture;
 pub(crate) mod levels;
 mod maintenance;
 mod operations;
@@ -12,7 +13,6 @@ mod restore_gaps;
 mod restore_topic;
 mod retention;
 mod settings;
-mod site;
 mod tools;
 mod topic;
 

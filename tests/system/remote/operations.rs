@@ -5,7 +5,7 @@ use std::fs;
 use drave_metadata::remote_api::{CheckReport, Mode, Status};
 use serde_json::{Value, json};
 
-use super::site::{NO_BACKUP, Site, URL_FLAG};
+use super::fixture::{NO_BACKUP, Site, URL_FLAG};
 use crate::cluster::kafka::eventually;
 use crate::cluster::{Cluster, drave};
 use crate::mirror::operator::spawn;

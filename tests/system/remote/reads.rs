@@ -1,6 +1,6 @@
 //! Clients see one log, wherever the boundary between the tiers is.
 
-use super::site::{NO_BACKUP, Site};
+use super::fixture::{NO_BACKUP, Site};
 use super::topic::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP, log_of,
 };

@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::FetchRequest;
 
-use super::site::Site;
+use super::fixture::Site;
 use super::topic::{EARLIEST, EARLIEST_LOCAL, log_of};
 use crate::cluster::kafka::{Kafka, code, eventually, text};
 use crate::cluster::moves::{held_bytes, start_move, wait_moved};

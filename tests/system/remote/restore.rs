@@ -11,7 +11,7 @@ use drave_remote::catalog::PartitionBackup;
 
 use super::TRANSACTION_TIMEOUT_MS;
 use super::bucket::Bucket;
-use super::site::{ACLS, Site};
+use super::fixture::{ACLS, Site};
 use super::topic::{EARLIEST, EARLIEST_LOCAL, LARGE_BYTES, LATEST};
 use crate::cluster::batch::{Batch, now_ms};
 use crate::cluster::damage::flip;

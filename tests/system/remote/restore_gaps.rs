@@ -6,8 +6,8 @@ use std::ops::Range;
 use drave_admin::inspect::times;
 use drave_metadata::restore_api::Progress;
 
+use super::fixture::Site;
 use super::restore::{assert_contains, lose};
-use super::site::Site;
 use super::topic::{EARLIEST, LARGE_BYTES};
 use super::{DAY_MS, TRANSACTION_TIMEOUT_MS};
 use crate::cluster::batch::now_ms;

@@ -4,7 +4,7 @@ use drave_admin::inspect::times;
 use drave_metadata::restore_api::Backup;
 
 use super::TRANSACTION_TIMEOUT_MS;
-use super::site::{NO_BACKUP, Site};
+use super::fixture::{NO_BACKUP, Site};
 use super::topic::LATEST;
 use crate::cluster::batch::now_ms;
 use crate::cluster::isolation::read_committed;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::DAY_MS;
-use super::site::{NO_BACKUP, Site};
+use super::fixture::{NO_BACKUP, Site};
 use super::topic::{EARLIEST, EARLIEST_LOCAL, MAX_TIMESTAMP};
 use crate::cluster::batch::now_ms;
 use crate::cluster::kafka::code;

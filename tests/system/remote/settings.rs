@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::DAY_MS;
-use super::site::{NO_BACKUP, Site};
+use super::fixture::{NO_BACKUP, Site};
 use super::topic::{EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST_TIERED};
 use crate::cluster::batch::now_ms;
 use crate::cluster::kafka::code;

@@ -3,8 +3,8 @@
 use std::fs;
 
 use super::DAY_MS;
+use super::fixture::{NO_BACKUP, Site};
 use super::operations::{get, metric};
-use super::site::{NO_BACKUP, Site};
 use super::topic::Topic;
 use crate::cluster::batch::now_ms;
 use crate::cluster::kafka::eventually;

@@ -7,7 +7,7 @@ use kafka_protocol::messages::create_topics_request::{
 };
 use kafka_protocol::records::RecordBatchDecoder;
 
-use super::caller::{Caller, alter, beat, delete, forget, start_offset};
+use super::requests::{Caller, alter, beat, delete, forget, start_offset};
 use super::{ACCEPT, NON_EMPTY_GROUP, REJECT, RELEASE, another, shared, unique, values, write};
 use crate::cluster::groups::{configure, wait_for_feature};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
@@ -75,7 +75,7 @@ fn member(kafka: &Kafka, topic: &str, queue: &str, copies: bool) -> Caller {
 }
 
 /// Processes the next two offsets, and checks that the start offset has passed all earlier records.
-fn goes_on(kafka: &Kafka, member: &mut Caller, next: i64) {
+fn assert_progress(kafka: &Kafka, member: &mut Caller, next: i64) {
     let topic = member.group.clone();
     for next in [next, next + 1] {
         write(kafka, &topic, 0, &values("next", 1));
@@ -134,7 +134,7 @@ fn rejected_and_exhausted_records_are_in_the_dead_letter_queue() {
             headers: expected(&topic, offset, deliveries, message),
         });
         assert_eq!(letters, expected);
-        goes_on(&kafka, &mut member, 3);
+        assert_progress(&kafka, &mut member, 3);
     }
 }
 
@@ -157,7 +157,7 @@ fn records_are_dropped_if_their_dead_letter_queue_is_not_allowed() {
         write(&kafka, &topic, 0, &values("a", 2));
         assert_eq!(member.acquire(5_000), [(0, 1, 1)], "{name}");
         assert_eq!(member.acknowledge(&[(0, 1, &[REJECT])]), code::NONE);
-        goes_on(&kafka, &mut member, 2);
+        assert_progress(&kafka, &mut member, 2);
         match configs {
             Some(_) => assert_eq!(kafka.end(&queue, 0), 0, "{name}"),
             None => assert_ne!(
@@ -278,8 +278,8 @@ fn dead_letters_survive_a_queue_outage_and_a_leader_kill() {
 }
 
 /// Restarts the only broker, with or without free space for records.
-fn restart(cluster: &mut Cluster, has_room: bool) {
-    let reserve: u64 = if has_room { 0 } else { 1 << 50 };
+fn restart(cluster: &mut Cluster, has_capacity: bool) {
+    let reserve: u64 = if has_capacity { 0 } else { 1 << 50 };
     let broker = cluster.node_mut(1);
     assert!(broker.terminate().success());
     broker.set_flag("disk-reserve-bytes", &reserve.to_string());

@@ -34,7 +34,7 @@ fn value(offset: i64) -> String {
 
 /// Writes the directories with the old binary.
 fn keep(program: &Path) {
-    let mut cluster = Cluster::start_program(program, 3);
+    let mut cluster = Cluster::start_binary(program, 3);
     let kafka = cluster.kafka();
     kafka.create(TRIMMED, 1, &[("retention.ms", "-1")]);
     let append = |offset: i64| {

@@ -18,7 +18,7 @@ fn open_transactions_survive_each_step_of_an_upgrade_and_a_rollback() {
             "TEST_EARLIER is not set: see scripts/earlier",
         );
     };
-    let mut cluster = Cluster::start_program(&earlier, 3);
+    let mut cluster = Cluster::start_binary(&earlier, 3);
     let kafka = cluster.kafka();
     for topic in TOPICS {
         kafka.create(topic, 1, &[]);
@@ -43,7 +43,7 @@ fn open_transactions_survive_each_step_of_an_upgrade_and_a_rollback() {
         }
         if let Some((id, program)) = step {
             assert!(cluster.node_mut(id).terminate().success());
-            cluster.node_mut(id).set_program(program);
+            cluster.node_mut(id).set_binary(program);
             cluster.node_mut(id).start();
             cluster.wait_ready();
             wait_in_sync(&cluster.addresses(), &TOPICS);

@@ -6,7 +6,7 @@ use drave_client::{ClientError, Cluster};
 use futures_util::future::join_all;
 use kafka_protocol::protocol::Request;
 
-use super::controller::{ASK_TIMEOUT, outage};
+use super::controller::{REQUEST_TIMEOUT, outage};
 
 /// The merged lists of all brokers that responded.
 pub struct Listed<T> {
@@ -41,13 +41,13 @@ pub async fn list<R: Request, T>(
     let metadata = cluster.metadata_with_retry(Some(&[])).await?;
     let mut missing = Vec::new();
     if *metadata.controller_id < 0
-        && let Some(reason) = outage(cluster, ASK_TIMEOUT).await
+        && let Some(reason) = outage(cluster, REQUEST_TIMEOUT).await
     {
         missing.push(format!("{what} whose brokers are down: {reason}"));
     }
     let ask = |id: i32| async move {
         let connection = cluster.broker(id).await?;
-        connection.call(request, ASK_TIMEOUT).await
+        connection.call(request, REQUEST_TIMEOUT).await
     };
     let brokers: Vec<i32> = metadata.brokers.iter().map(|it| *it.node_id).collect();
     let answers = join_all(brokers.iter().map(|id| ask(*id))).await;

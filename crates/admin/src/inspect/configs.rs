@@ -8,7 +8,7 @@ use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use serde::Serialize;
 
-use super::controller::ASK_TIMEOUT;
+use super::controller::REQUEST_TIMEOUT;
 
 /// The resource that configs belong to.
 #[derive(Clone, Copy)]
@@ -97,7 +97,7 @@ impl fmt::Display for Source {
 
 /// A config with its effective value.
 #[derive(Clone, Debug, Serialize)]
-pub struct InForce {
+pub struct EffectiveConfig {
     /// The config key, such as `retention.ms`.
     pub name: String,
     /// The effective value, as text.
@@ -107,14 +107,14 @@ pub struct InForce {
 }
 
 /// All configs of `owner` that are not at their defaults, by name.
-pub async fn changed(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<InForce>> {
+pub async fn changed(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<EffectiveConfig>> {
     let mut configs = all(cluster, owner).await?;
     configs.retain(|config| config.source != Source::Default);
     Ok(configs)
 }
 
 /// All configs of `owner`, including defaults, by name.
-pub async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<InForce>> {
+pub async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<EffectiveConfig>> {
     let (kind, name) = owner.resource();
     let resource = DescribeConfigsResource::default()
         .with_resource_type(kind)
@@ -127,7 +127,7 @@ pub async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<InFo
             // The Metadata response provides the broker's address.
             cluster.metadata_with_retry(Some(&[])).await?;
             let broker = cluster.broker(i32::try_from(id)?).await?;
-            broker.call(&request, ASK_TIMEOUT).await?
+            broker.call(&request, REQUEST_TIMEOUT).await?
         }
         _ => cluster.call(&request).await?,
     };
@@ -136,7 +136,7 @@ pub async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<InFo
         let message = result.error_message.as_ref().map(|it| it.as_str());
         check(result.error_code, || format!("configs of {owner}"), message)
             .map_err(|error| error.for_topic(owner.topic()))?;
-        all.extend(result.configs.into_iter().map(|config| InForce {
+        all.extend(result.configs.into_iter().map(|config| EffectiveConfig {
             source: Source::of(config.config_source),
             name: config.name.to_string(),
             value: (config.value).map_or_else(String::new, |value| value.to_string()),

@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 /// Time limit for each broker to respond.
-pub const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// First version of DescribeCluster whose response includes fenced brokers.
 const DESCRIBES_DEAD_BROKERS: i16 = 2;
 
@@ -27,7 +27,7 @@ pub(super) async fn try_describe(
         .with_endpoint_type(1)
         .with_include_cluster_authorized_operations(true)
         .with_include_fenced_brokers(true);
-    let answer = connection.call(&request, ASK_TIMEOUT).await?;
+    let answer = connection.call(&request, REQUEST_TIMEOUT).await?;
     let message = answer.error_message.as_deref();
     check(answer.error_code, || "the cluster".to_owned(), message)?;
     Ok(Some(answer))

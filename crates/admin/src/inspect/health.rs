@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::overview::{Overview, State, named};
-use super::words::count;
+use super::plural::count;
 
 /// Health of a cluster. The values are exit codes as monitoring plugins use them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -14,7 +14,7 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::words::count;
+use super::plural::count;
 
 /// Describes one mirror, or all mirrors if `name` is empty. Retries with other brokers.
 pub async fn describe(cluster: &Cluster, name: &str) -> Result<Vec<Description>, ClientError> {

@@ -2,7 +2,7 @@
 
 pub mod acls;
 pub mod all_brokers;
-mod cleaning;
+mod compaction;
 pub mod configs;
 pub mod controller;
 pub mod groups;
@@ -10,9 +10,10 @@ pub mod health;
 pub mod json_fields;
 pub mod json_record;
 pub mod mirrors;
-pub mod moving;
 pub mod next_steps;
 pub mod overview;
+pub mod plural;
+pub mod reassignment_progress;
 pub mod remote;
 pub mod sizes;
 pub mod start_position;
@@ -21,4 +22,3 @@ pub mod topics;
 pub mod transactions;
 pub mod users;
 pub mod visibility;
-pub mod words;

@@ -10,8 +10,8 @@ const DISK_FREE_MIN: f64 = 0.15;
 
 /// Returns the recommended actions, if any.
 pub fn of(overview: &Overview) -> Vec<String> {
-    let brokers = |is_meant: &dyn Fn(&BrokerLine) -> bool| {
-        let meant = overview.brokers.iter().filter(|it| is_meant(it));
+    let brokers = |is_expected_broker: &dyn Fn(&BrokerLine) -> bool| {
+        let meant = overview.brokers.iter().filter(|it| is_expected_broker(it));
         let ids: Vec<u32> = meant.filter_map(|it| it.id.try_into().ok()).collect();
         (!ids.is_empty()).then(|| name_brokers(&ids))
     };

@@ -26,9 +26,9 @@ use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{DescribeClusterResponse, DescribeLogDirsRequest, MetadataResponse};
 use serde::Serialize;
 
-use super::controller::{ASK_TIMEOUT, sentence, state, try_describe};
+use super::controller::{REQUEST_TIMEOUT, sentence, state, try_describe};
+use super::plural::count;
 use super::visibility::Hidden;
-use super::words::count;
 
 /// State of the cluster for `drave cluster`.
 #[derive(Default, Serialize)]
@@ -232,7 +232,7 @@ impl Overview {
 }
 
 /// Responses of one broker.
-struct Answer {
+struct BrokerResponses {
     /// The address that the requests were sent to.
     address: String,
     metadata: MetadataResponse,
@@ -241,19 +241,19 @@ struct Answer {
     described_at_ms: i64,
 }
 
-impl Answer {
-    async fn of(connection: &Connection) -> Result<Answer, ClientError> {
+impl BrokerResponses {
+    async fn of(connection: &Connection) -> Result<BrokerResponses, ClientError> {
         let request = metadata_request()
             .with_topics(None)
             .with_allow_auto_topic_creation(false);
         let began_ms = utc::now_ms();
         let described = try_describe(connection).await?;
         let described_at_ms = began_ms.midpoint(utc::now_ms());
-        let metadata = connection.call(&request, ASK_TIMEOUT).await?;
+        let metadata = connection.call(&request, REQUEST_TIMEOUT).await?;
         if metadata.brokers.is_empty() {
             return Err(ClientError::NotReady(connection.address().to_owned()));
         }
-        Ok(Answer {
+        Ok(BrokerResponses {
             address: connection.address().to_owned(),
             metadata,
             described,
@@ -351,7 +351,7 @@ pub async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
 pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
     let ask = |address: String| async move {
         let connection = cluster.connection(&address).await?;
-        Answer::of(&connection).await
+        BrokerResponses::of(&connection).await
     };
     let bootstrap = cluster.bootstrap().iter().cloned();
     let first = Arc::new(preferred(bootstrap.map(ask).collect()).await?);
@@ -397,7 +397,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         if broker.state == State::NoAnswer {
             broker.no_answer_because = failures.remove(id);
         }
-        broker.refuses_because = answer.map_or_else(Vec::new, Answer::refusals);
+        broker.refuses_because = answer.map_or_else(Vec::new, BrokerResponses::refusals);
         let described = answer.and_then(|it| it.described.as_ref());
         broker.is_disk_full =
             described.is_some_and(|it| refusals::is_disk_full(&it.unknown_tagged_fields));
@@ -405,7 +405,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
             broker.clock_ahead_ms = Some(machine.now_ms - answer.described_at_ms);
             broker.open_files_max = Some(machine.open_files_max);
         }
-        if let Some(placement) = answer.and_then(Answer::placement) {
+        if let Some(placement) = answer.and_then(BrokerResponses::placement) {
             broker.disk_privileged_bytes = placement.privileged_bytes;
             broker.disk_max_load = Some(placement.disk_load_max);
             broker.emptied = placement.is_emptied;
@@ -413,7 +413,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
                 not_enough_capacity = placement.shortages;
             }
         }
-        let progress = answer.and_then(Answer::progress);
+        let progress = answer.and_then(BrokerResponses::progress);
         let progress = progress.filter(|_| best.controller().is_some());
         broker.groups = progress.map(|progress| progress.placed);
         broker.catching_up = progress.map(|progress| progress.catching_up);
@@ -460,7 +460,7 @@ pub async fn load_free_disk_space(cluster: &Cluster, brokers: &mut [BrokerLine])
     let up = (brokers.iter_mut()).filter(|broker| broker.state == State::Up);
     join_all(up.map(|broker| async move {
         let connection = cluster.connection(&broker.address).await.ok()?;
-        let answer = connection.call(request, ASK_TIMEOUT).await.ok()?;
+        let answer = connection.call(request, REQUEST_TIMEOUT).await.ok()?;
         let directories = answer.results.iter();
         let free = directories.map(|directory| directory.usable_bytes).min()?;
         broker.disk_free_bytes = u64::try_from(free).ok();
@@ -480,10 +480,10 @@ pub fn named(names: &[String], total: usize) -> String {
 
 /// Returns the first response with a controller, or any response if there is none.
 async fn preferred(
-    mut answers: FuturesUnordered<impl Future<Output = Result<Answer, ClientError>>>,
-) -> anyhow::Result<Answer> {
+    mut answers: FuturesUnordered<impl Future<Output = Result<BrokerResponses, ClientError>>>,
+) -> anyhow::Result<BrokerResponses> {
     let mut failure = None;
-    let mut preferred: Option<Answer> = None;
+    let mut preferred: Option<BrokerResponses> = None;
     while let Some(answer) = answers.next().await {
         match answer {
             Ok(answer) if answer.controller().is_some() => return Ok(answer),
@@ -514,7 +514,7 @@ fn count_partitions(
     overview: &mut Overview,
     brokers: &mut BTreeMap<i32, BrokerLine>,
     metadata: &MetadataResponse,
-    answers: &HashMap<i32, Arc<Answer>>,
+    answers: &HashMap<i32, Arc<BrokerResponses>>,
 ) {
     // Only the leader of a partition knows whether it reaches a majority and which replicas are
     // in sync.

@@ -7,7 +7,7 @@ use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use serde::de::DeserializeOwned;
 
-use super::words::count;
+use super::plural::count;
 
 /// Describes the tiers of one topic, or of all.
 pub async fn status(

@@ -8,7 +8,7 @@ use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, MetadataResponse};
 
 use super::all_brokers::{self, Listed};
-use super::controller::ASK_TIMEOUT;
+use super::controller::REQUEST_TIMEOUT;
 
 /// The size of a partition on one broker.
 pub struct ReplicaSize {
@@ -71,7 +71,7 @@ pub async fn of_topics(
     let answers = leaders.into_iter().map(async |(leader, topics)| {
         let request = DescribeLogDirsRequest::default().with_topics(Some(topics));
         let connection = cluster.broker(leader).await.ok()?;
-        connection.call(&request, ASK_TIMEOUT).await.ok()
+        connection.call(&request, REQUEST_TIMEOUT).await.ok()
     });
     let answers = join_all(answers).await.into_iter().flatten();
     let directories = answers.flat_map(|answer| answer.results);

@@ -10,8 +10,8 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{BrokerId, MetadataResponse};
 use serde::{Serialize, Serializer};
 
-use super::cleaning::{self, Cleaning};
-use super::configs::{self, InForce, Source};
+use super::compaction::{self, Cleaning};
+use super::configs::{self, EffectiveConfig, Source};
 
 /// One row of `drave topic list`.
 #[derive(Clone, Serialize)]
@@ -95,10 +95,10 @@ pub struct TopicDescription {
     pub internal: bool,
     /// Topic-level config overrides.
     #[serde(serialize_with = "by_name")]
-    pub configs: Vec<InForce>,
+    pub configs: Vec<EffectiveConfig>,
     /// Non-default configs that the topic inherits from the brokers.
     #[serde(serialize_with = "by_name")]
-    pub defaults: Vec<InForce>,
+    pub defaults: Vec<EffectiveConfig>,
     /// The partitions, ordered by index.
     pub partitions: Vec<PartitionLine>,
     /// Negative if the cluster has no controller, in which case the description may be stale.
@@ -106,7 +106,7 @@ pub struct TopicDescription {
     pub controller_id: i32,
 }
 
-fn by_name<S: Serializer>(configs: &[InForce], serializer: S) -> Result<S::Ok, S::Error> {
+fn by_name<S: Serializer>(configs: &[EffectiveConfig], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_map(configs.iter().map(|config| (&config.name, &config.value)))
 }
 
@@ -125,7 +125,7 @@ pub async fn describe(cluster: &Cluster, name: &str) -> anyhow::Result<TopicDesc
         .collect();
     let leaders = (topic.partitions.iter()).map(|partition| *partition.leader_id);
     let leaders = leaders.filter(|leader| *leader >= 0).collect();
-    let cleaning = cleaning::of_topic(cluster, name, &indexes, &leaders).await;
+    let cleaning = compaction::of_topic(cluster, name, &indexes, &leaders).await;
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| **id).collect();
     let lines = topic.partitions.iter().map(|partition| PartitionLine {
         partition: partition.partition_index,
@@ -145,7 +145,7 @@ pub async fn describe(cluster: &Cluster, name: &str) -> anyhow::Result<TopicDesc
         known => known?,
     };
     let (own, defaults) =
-        (known.into_iter()).partition(|config: &InForce| config.source == Source::Topic);
+        (known.into_iter()).partition(|config: &EffectiveConfig| config.source == Source::Topic);
     Ok(TopicDescription {
         topic: name.to_owned(),
         id: kafka_uuid(topic.topic_id),

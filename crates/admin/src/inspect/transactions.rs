@@ -11,8 +11,8 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use super::all_brokers::{self, Listed};
-use super::controller::ASK_TIMEOUT;
-use super::words::count;
+use super::controller::REQUEST_TIMEOUT;
+use super::plural::count;
 
 /// State of a transaction that its producer has not ended yet.
 pub const ONGOING: &str = "Ongoing";
@@ -126,7 +126,7 @@ async fn describe(
 ) -> Result<Vec<TransactionState>, ClientError> {
     let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
     let connection = cluster.broker(broker).await?;
-    let response = connection.call(&request, ASK_TIMEOUT).await?;
+    let response = connection.call(&request, REQUEST_TIMEOUT).await?;
     Ok(response.transaction_states)
 }
 

@@ -9,7 +9,7 @@ use drave_protocol::hidden_topics;
 use kafka_protocol::messages::DescribeClusterResponse;
 
 use super::controller::try_describe;
-use super::words::count;
+use super::plural::count;
 
 /// The part of the cluster that a principal may not describe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

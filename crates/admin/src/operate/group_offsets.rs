@@ -6,9 +6,9 @@ use anyhow::ensure;
 use drave_client::{ByTopic, ClientError, Cluster, commit_offsets};
 use serde::Serialize;
 
-use crate::inspect::groups::{GROUP_ID_NOT_FOUND, ask_offsets, members, share};
+use crate::inspect::groups::{GROUP_ID_NOT_FOUND, fetch_offsets, members, share};
+use crate::inspect::plural::count;
 use crate::inspect::start_position::StartPosition;
-use crate::inspect::words::count;
 
 /// Offsets of partitions, by topic.
 pub type Offsets = ByTopic<BTreeMap<i32, i64>>;
@@ -118,9 +118,9 @@ impl IdleGroup {
 /// All offsets that the group has committed, by topic and partition.
 async fn committed(cluster: &Cluster, name: &str, is_share: bool) -> Result<Offsets, ClientError> {
     let topics = if is_share {
-        share::ask_progress(cluster, name).await?.offsets
+        share::fetch_progress(cluster, name).await?.offsets
     } else {
-        ask_offsets(cluster, name).await?
+        fetch_offsets(cluster, name).await?
     };
     let topics = topics.into_iter().map(|(topic, partitions)| {
         let committed = partitions.into_iter().filter(|(_, offset)| *offset >= 0);

@@ -21,7 +21,7 @@ enum Place {
 
 /// A partially read record.
 #[derive(Clone, Copy, Debug)]
-struct Begun {
+struct PartialRecord {
     at: usize,
     line: u64,
     /// Number of open brackets.
@@ -39,7 +39,7 @@ pub(super) struct JsonInput {
     /// The line number at `at`.
     line: u64,
     place: Place,
-    begun: Option<Begun>,
+    begun: Option<PartialRecord>,
 }
 
 impl Default for JsonInput {
@@ -105,7 +105,7 @@ impl JsonInput {
         self.place = match (byte, self.place) {
             (b' ' | b'\t' | b'\r' | b'\n', place) => place,
             (b'{', Place::Outside | Place::ListStart | Place::AfterComma) => {
-                self.begun = Some(Begun {
+                self.begun = Some(PartialRecord {
                     at: self.at,
                     line: self.line,
                     depth: 1,
@@ -167,7 +167,7 @@ impl JsonInput {
     }
 }
 
-impl Begun {
+impl PartialRecord {
     /// Returns whether `byte` ends the record, because the record is complete or invalid.
     fn ends_with(&mut self, byte: u8) -> bool {
         if self.in_text {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::check::{Checked, check};
 use super::client::{Assignment, Client, POLL_INTERVAL};
 use super::compare::{NoSafeSource, repair_sources};
-use crate::inspect::moving;
+use crate::inspect::reassignment_progress;
 use crate::operate::reassignments;
 
 /// Why a repair is not attempted. Nothing was changed.
@@ -150,7 +150,8 @@ impl Plan {
     }
 
     async fn is_reassigning(&self, client: &Client<'_>) -> anyhow::Result<bool> {
-        let moving = moving::of_topic(client.cluster, &self.assignment.topic).await?;
+        let moving =
+            reassignment_progress::of_topic(client.cluster, &self.assignment.topic).await?;
         Ok((moving.iter()).any(|it| it.partition == self.assignment.partition))
     }
 

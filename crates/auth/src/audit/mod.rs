@@ -2,7 +2,7 @@
 //! [`drave_metadata::audit_topic::AUDIT_TOPIC`], which only brokers can write.
 //!
 //! - [`event`]: the events and their JSON encoding.
-//! - [`repeats`]: aggregates repeated events, so that a flood produces few records.
+//! - [`aggregation`]: aggregates repeated events, so that a flood produces few records.
 //! - [`recorder`]: the queue to which handlers add events. A handler waits for the write only if
 //!   changes must be recorded before they are made.
 //! - `drave_broker::audit_writer`: the task that writes the queued events to the topic.
@@ -11,6 +11,6 @@
 //! The queue is bounded. Events that don't fit or can't be written are counted, and the count is
 //! written to the topic.
 
+mod aggregation;
 pub mod event;
 pub mod recorder;
-mod repeats;

@@ -16,8 +16,8 @@ use drave_storage::Unpoisoned;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
+use super::aggregation::Repeats;
 use super::event::{Event, Repeated, text};
-use super::repeats::Repeats;
 
 /// Timeout for writing a record that must precede a change.
 const WRITE_MAX: Duration = Duration::from_secs(10);
@@ -228,7 +228,7 @@ impl Recorder {
     }
 
     /// Queues the summaries of repeated events that are due.
-    pub fn sum_up(&self, is_end: bool) {
+    pub fn flush_summaries(&self, is_end: bool) {
         let now_ms = (self.now)();
         let mut queue = self.queue.lock().unpoisoned();
         let sums = if is_end {

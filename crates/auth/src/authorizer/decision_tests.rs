@@ -142,7 +142,7 @@ impl Question {
 
     fn is_allowed(&self, authorizer: &Arc<Authorizer>) -> bool {
         let host = self.host.parse().unwrap();
-        let rights = authorizer.rights_of(format!("User:{}", self.user).into(), host);
+        let rights = authorizer.permissions_of(format!("User:{}", self.user).into(), host);
         let Some((of, name)) = &self.resource else {
             return rights.have_any_topic(self.operation);
         };

@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::authority::CertificateAuthority;
+use crate::ca::CertificateAuthority;
 
 const SOON: Duration = Duration::from_secs(20);
 const SERVICE: u8 = 200;
@@ -337,7 +337,10 @@ fn a_uri_names_a_broker_and_optionally_its_cluster() {
     for cluster_id in [None, Some(7)] {
         let written = uri(12, cluster_id.map(|_| cluster.as_str()));
         let broker = 12;
-        assert_eq!(parse_uri(&written), Some(Proved { broker, cluster_id }));
+        assert_eq!(
+            parse_uri(&written),
+            Some(PeerIdentity { broker, cluster_id })
+        );
     }
     for other in [
         "drave:broker/",

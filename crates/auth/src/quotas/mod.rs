@@ -96,7 +96,7 @@ impl ClientQuotas {
     pub fn set(&self, quotas: OrdMap<Entity, Quotas>, roles: Roles) {
         let mut known = self.known.lock().unpoisoned();
         let are_same_quotas = known.quotas.ptr_eq(&quotas) || known.quotas == quotas;
-        if are_same_quotas && (known.roles.are_as(&roles) || known.roles == roles) {
+        if are_same_quotas && (known.roles.is_unchanged_since(&roles) || known.roles == roles) {
             return;
         }
         let (before, after) = (&known.quotas, &quotas);
@@ -210,8 +210,8 @@ impl<U: Usage> Usages<U> {
     ) -> Option<Limited<U>> {
         let found = levels.find(quotas, name)?;
         let mut usages = self.0.lock().unpoisoned();
-        let has_room = usages.len() < USAGES_MAX || usages.contains_key(&found.used_by);
-        let who = if has_room {
+        let has_capacity = usages.len() < USAGES_MAX || usages.contains_key(&found.used_by);
+        let who = if has_capacity {
             found.used_by
         } else {
             found.set_for.clone()

@@ -13,7 +13,7 @@ use super::transport::Transport;
 
 const BYTES_MAX: usize = 1 << 20;
 /// Time limit for a complete response.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A URL with its connection settings.
 pub struct Site {
@@ -53,7 +53,7 @@ impl Site {
 
     /// Fetches a path relative to the URL.
     pub async fn get(&self, below: &str) -> anyhow::Result<Vec<u8>> {
-        let answer = tokio::time::timeout(ANSWER_MAX, self.ask(below)).await;
+        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, self.ask(below)).await;
         answer.context("the request timed out")?
     }
 

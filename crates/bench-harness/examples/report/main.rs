@@ -1,14 +1,14 @@
 //! Writes a report with synthetic results, to preview the page: `cargo run --release -p drave-bench
 //! --example report -- report.html`.
 
-mod made_up;
+mod synthetic;
 #[cfg(test)]
 mod tests;
 
 use std::io::Write;
 
 fn main() -> std::io::Result<()> {
-    let report = made_up::report();
+    let report = synthetic::report();
     let page = drave_bench::report::html(&report);
     match std::env::args_os().nth(1) {
         Some(path) => std::fs::write(path, page),

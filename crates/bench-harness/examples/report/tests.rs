@@ -3,15 +3,15 @@
 use std::collections::HashSet;
 
 use drave_bench::availability::{Bucket, FaultImpact, Gap, PartitionAvailability};
+use drave_bench::checker::{Finding, FindingKind};
 use drave_bench::file::ReadError;
 use drave_bench::history::Fault;
-use drave_bench::judge::{Finding, FindingKind};
 use drave_bench::report::{
     FORMAT_VERSION, Report, ScenarioReport, ScenarioResult, TABLE_HEADER, html, table,
 };
 use roxmltree::{Document, Node, ParsingOptions};
 
-use super::made_up;
+use super::synthetic;
 
 /// Parses the page; fails unless it is well-formed.
 fn parsed(page: &str) -> Document<'_> {
@@ -80,7 +80,7 @@ fn assert_sound(page: &str) {
 
 #[test]
 fn the_page_is_well_formed_and_self_contained() {
-    let page = html(&made_up::report());
+    let page = html(&synthetic::report());
     assert_sound(&page);
     for elsewhere in [
         "http:", "https:", "url(", "@import", "import(", "fetch(", "<link",
@@ -103,7 +103,7 @@ fn the_page_is_well_formed_and_self_contained() {
 
 #[test]
 fn the_page_shows_all_results() {
-    let report = made_up::report();
+    let report = synthetic::report();
     let page = html(&report);
     let page = parsed(&page);
     let all = text(page.root_element());
@@ -152,7 +152,7 @@ fn the_page_shows_all_results() {
 
 #[test]
 fn the_page_counts_transactions_if_there_are_any() {
-    let mut report = made_up::report();
+    let mut report = synthetic::report();
     let said = |report: &Report| text(parsed(&html(report)).root_element());
     assert!(!said(&report).contains("transaction"));
     let counts = &mut report.targets[0].scenarios[0].verdict.counts;
@@ -165,7 +165,7 @@ fn the_page_counts_transactions_if_there_are_any() {
 
 #[test]
 fn the_overview_shows_each_scenario_with_its_result() {
-    let report = made_up::report();
+    let report = synthetic::report();
     let standing = |target, name| scenario(&report, target, name).result();
     assert_eq!(standing(0, "kill -9 of leaders"), ScenarioResult::Held);
     assert_eq!(
@@ -231,7 +231,7 @@ fn all_text_is_escaped() {
             "{what}</title></style></script><script>alert('{what}')</script>&lt;\"'>]]>\u{1b}[2J\0"
         )
     };
-    let mut report = made_up::report();
+    let mut report = synthetic::report();
     report.title = evil("title");
     report.started = evil("started");
     report.command = evil("command");
@@ -292,7 +292,7 @@ fn all_text_is_escaped() {
 
 #[test]
 fn empty_and_extreme_reports_render_valid_pages() {
-    let whole = made_up::report();
+    let whole = synthetic::report();
     let mut report = whole.clone();
     report.targets.truncate(1);
     assert_sound(&html(&report));
@@ -356,7 +356,7 @@ fn empty_and_extreme_reports_render_valid_pages() {
 
 #[test]
 fn a_report_round_trips_through_json_and_other_versions_are_rejected() {
-    let report = made_up::report();
+    let report = synthetic::report();
     let mut json = Vec::new();
     report.to_writer(&mut json).unwrap();
     assert_eq!(Report::from_reader(&mut json.as_slice()).unwrap(), report);

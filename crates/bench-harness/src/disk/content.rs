@@ -4,7 +4,7 @@
 
 use super::allocation::Allocation;
 use super::extents::Extents;
-use super::images::{Images, PAGE_BYTES, Page, SavedPage};
+use super::saved_pages::{Images, PAGE_BYTES, Page, SavedPage};
 use super::space::Space;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;

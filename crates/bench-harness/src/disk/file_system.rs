@@ -6,8 +6,8 @@
 use super::content::{Shared, read_to_end};
 use super::files::FileNode;
 use super::hang::Hang;
-use super::images::{Images, PAGE_BYTES};
 use super::rate::Device;
+use super::saved_pages::{Images, PAGE_BYTES};
 use super::space::Space;
 use super::tree::{Folder, NodeKind, ROOT, Tree, make_hidden, remove_hidden};
 use super::{Loss, Options};

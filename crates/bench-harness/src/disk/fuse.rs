@@ -3,7 +3,7 @@
 //! kernel decides.
 
 use super::file_system::{Change, Creation, Entry, FileSystem};
-use super::images::PAGE_BYTES;
+use super::saved_pages::PAGE_BYTES;
 use drave_primitives::Unpoisoned;
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo,

@@ -24,6 +24,8 @@ mod allocation;
 #[cfg(target_os = "linux")]
 mod content;
 #[cfg(target_os = "linux")]
+mod directory_entries;
+#[cfg(target_os = "linux")]
 mod extents;
 #[cfg(target_os = "linux")]
 mod file_system;
@@ -34,15 +36,13 @@ mod fuse;
 #[cfg(target_os = "linux")]
 mod hang;
 #[cfg(target_os = "linux")]
-mod images;
-#[cfg(target_os = "linux")]
 mod mounted;
-#[cfg(target_os = "linux")]
-mod names;
 #[cfg(target_os = "linux")]
 mod rate;
 #[cfg(target_os = "linux")]
 mod revert;
+#[cfg(target_os = "linux")]
+mod saved_pages;
 #[cfg(target_os = "linux")]
 mod space;
 #[cfg(target_os = "linux")]
@@ -93,7 +93,7 @@ impl Torn {
     fn unit_bytes(self) -> Option<u64> {
         match self {
             Self::No => None,
-            Self::Pages => Some(images::PAGE_BYTES),
+            Self::Pages => Some(saved_pages::PAGE_BYTES),
             Self::Sectors => Some(512),
         }
     }

@@ -4,7 +4,7 @@
 use super::Torn;
 use super::content::{Content, read_to_end};
 use super::extents::Extents;
-use super::images::{Images, PAGE_BYTES, SavedPage};
+use super::saved_pages::{Images, PAGE_BYTES, SavedPage};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rustix::fs::FallocateFlags;

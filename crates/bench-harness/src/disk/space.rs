@@ -1,7 +1,7 @@
 //! Capacity and used space of a disk, in pages.
 
 use super::extents::Extents;
-use super::images::PAGE_BYTES;
+use super::saved_pages::PAGE_BYTES;
 use drave_primitives::Unpoisoned;
 use std::collections::HashMap;
 use std::fs::Metadata;

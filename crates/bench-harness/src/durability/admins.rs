@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::operation::{Answer, Asked, Object, Operation};
+use crate::operation::{Object, Operation, OperationKind, OperationResult};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -10,7 +10,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest};
 use rand::RngExt;
 
-use super::caller::{Caller, missing_result};
+use super::operation_client::{OperationClient, missing_result};
 use drave_client::{ClientError, Cluster, Connection, check, topic_name};
 
 /// Number of topic names that clients contend for.
@@ -26,7 +26,11 @@ fn names(topic: &str) -> Vec<String> {
 }
 
 /// Creates, deletes and looks up random topics until the scenario stops.
-pub(super) async fn administer(mut caller: Caller, topic: String, replicas: i16) -> Vec<Operation> {
+pub(super) async fn administer(
+    mut caller: OperationClient,
+    topic: String,
+    replicas: i16,
+) -> Vec<Operation> {
     let names = names(&topic);
     while caller.next_turn().await {
         let name = &names[caller.rng.random_range(0..names.len())];
@@ -44,7 +48,12 @@ pub(super) async fn administer(mut caller: Caller, topic: String, replicas: i16)
     caller.operations()
 }
 
-async fn create(caller: &mut Caller, connection: &Connection, name: &str, replicas: i16) -> Answer {
+async fn create(
+    caller: &mut OperationClient,
+    connection: &Connection,
+    name: &str,
+    replicas: i16,
+) -> OperationResult {
     let topic = CreatableTopic::default()
         .with_name(topic_name(name))
         .with_num_partitions(1)
@@ -60,16 +69,26 @@ async fn create(caller: &mut Caller, connection: &Connection, name: &str, replic
             .first()
             .ok_or_else(|| missing_result(connection))?;
         match made.error_code {
-            code if code == exists => Ok(Answer::AlreadyExists),
-            code => check(code, || name.to_owned(), None).map(|()| Answer::Done),
+            code if code == exists => Ok(OperationResult::AlreadyExists),
+            code => check(code, || name.to_owned(), None).map(|()| OperationResult::Done),
         }
     };
     caller
-        .ask(connection, &request, &object, Asked::CreateTopic, interpret)
+        .ask(
+            connection,
+            &request,
+            &object,
+            OperationKind::CreateTopic,
+            interpret,
+        )
         .await
 }
 
-async fn delete(caller: &mut Caller, connection: &Connection, name: &str) -> Answer {
+async fn delete(
+    caller: &mut OperationClient,
+    connection: &Connection,
+    name: &str,
+) -> OperationResult {
     let request = deletion(&[name.to_owned()]);
     let object = Object::Topic(name.to_owned());
     let interpret = |answer: kafka_protocol::messages::DeleteTopicsResponse| {
@@ -78,16 +97,27 @@ async fn delete(caller: &mut Caller, connection: &Connection, name: &str) -> Ans
             .first()
             .ok_or_else(|| missing_result(connection))?;
         match gone.error_code {
-            code if is_unknown(code) => Ok(Answer::UnknownTopic),
-            code => check(code, || name.to_owned(), None).map(|()| Answer::Done),
+            code if is_unknown(code) => Ok(OperationResult::UnknownTopic),
+            code => check(code, || name.to_owned(), None).map(|()| OperationResult::Done),
         }
     };
     caller
-        .ask(connection, &request, &object, Asked::DeleteTopic, interpret)
+        .ask(
+            connection,
+            &request,
+            &object,
+            OperationKind::DeleteTopic,
+            interpret,
+        )
         .await
 }
 
-async fn look_up(caller: &mut Caller, connection: &Connection, name: &str, broker: i32) -> Answer {
+async fn look_up(
+    caller: &mut OperationClient,
+    connection: &Connection,
+    name: &str,
+    broker: i32,
+) -> OperationResult {
     let topic = MetadataRequestTopic::default().with_name(Some(topic_name(name)));
     let request = MetadataRequest::default()
         .with_topics(Some(vec![topic]))
@@ -99,13 +129,15 @@ async fn look_up(caller: &mut Caller, connection: &Connection, name: &str, broke
             .first()
             .ok_or_else(|| missing_result(connection))?;
         match found.error_code {
-            code if is_unknown(code) => Ok(Answer::Exists(false)),
+            code if is_unknown(code) => Ok(OperationResult::Exists(false)),
             // The topic exists, but has no leader at the moment.
-            code if code == ResponseError::LeaderNotAvailable.code() => Ok(Answer::Exists(true)),
-            code => check(code, || name.to_owned(), None).map(|()| Answer::Exists(true)),
+            code if code == ResponseError::LeaderNotAvailable.code() => {
+                Ok(OperationResult::Exists(true))
+            }
+            code => check(code, || name.to_owned(), None).map(|()| OperationResult::Exists(true)),
         }
     };
-    let asked = Asked::TopicExists { broker };
+    let asked = OperationKind::TopicExists { broker };
     caller
         .ask(connection, &request, &object, asked, interpret)
         .await

@@ -10,10 +10,10 @@ use anyhow::{Context, ensure};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::caller::Caller;
 use super::clock::Clock;
+use super::operation_client::OperationClient;
 use super::producers::{self, Counters, ProducerHistory, ProducerTask};
-use super::sharers::{self, ShareConsumerTask, ShareGroup};
+use super::share_consumers::{self, ShareConsumerTask, ShareGroup};
 use super::{admins, committers, consumers, transactions, transformers};
 use drave_client::{Cluster, delete_group};
 
@@ -55,7 +55,7 @@ pub struct Load {
     /// Number of members of a consumer group that transform records in transactions.
     pub transformers: u32,
     /// Number of members of a share group that read the topic.
-    pub sharers: u32,
+    pub share_consumers: u32,
     /// Number of consumers; each reads all partitions.
     pub consumers: u32,
     /// Records per second, of all producers together.
@@ -113,7 +113,7 @@ impl Load {
             producers: self.producers + self.transactional_producers,
             transactional_producers: 0,
             transformers: 0,
-            sharers: 0,
+            share_consumers: 0,
             ..self.clone()
         }
     }
@@ -176,7 +176,7 @@ pub(super) struct Clients {
     stop_consumers: watch::Sender<bool>,
     producers: JoinSet<ProducerHistory>,
     consumers: JoinSet<Vec<LiveRead>>,
-    sharers: JoinSet<Shares>,
+    share_consumers: JoinSet<Shares>,
     callers: JoinSet<Vec<Operation>>,
 }
 
@@ -199,7 +199,7 @@ impl Clients {
             stop_consumers: watch::Sender::new(false),
             producers: JoinSet::new(),
             consumers: JoinSet::new(),
-            sharers: JoinSet::new(),
+            share_consumers: JoinSet::new(),
             callers: JoinSet::new(),
         };
         let task = |acks, idempotent| ProducerTask {
@@ -250,11 +250,13 @@ impl Clients {
                 has_stopped: clients.stop_producers.subscribe(),
             };
             let stop = clients.stop_consumers.subscribe();
-            clients.sharers.spawn(sharers::share(task, number, stop));
+            clients
+                .share_consumers
+                .spawn(share_consumers::share(task, number, stop));
         }
         for client in 0..ADMINS + COMMITTERS {
             let stop = clients.stop_producers.subscribe();
-            let caller = Caller::new(client, cluster(), clock, stop);
+            let caller = OperationClient::new(client, cluster(), clock, stop);
             let topic = topic.to_owned();
             if client < ADMINS {
                 let replicas = brokers.min(REPLICAS_MAX) as i16;
@@ -332,14 +334,14 @@ impl Clients {
         if group.members == 0 {
             return Ok(());
         }
-        while let Some(ended) = self.sharers.join_next().await {
+        while let Some(ended) = self.share_consumers.join_next().await {
             history
                 .shares
                 .append(ended.context("a share consumer task failed")?);
         }
         history.shares.sort();
         history.shares.deliveries_max = group.deliveries_max;
-        let group_id = sharers::group(&self.topic);
+        let group_id = share_consumers::group(&self.topic);
         if let Err(error) = delete_group(&self.admin, &group_id, committers::REMOVE_TIMEOUT).await {
             notes.push(format!("group {group_id} could not be deleted: {error}"));
         }

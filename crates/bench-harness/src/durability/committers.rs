@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::operation::{Answer, Asked, Object, Operation};
+use crate::operation::{Object, Operation, OperationKind, OperationResult};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 };
 use rand::RngExt;
 
-use super::caller::{Caller, RESPONSE_TIMEOUT, missing_result};
+use super::operation_client::{OperationClient, RESPONSE_TIMEOUT, missing_result};
 use super::transformers;
 use drave_client::{ClientError, Cluster, Connection, check, delete_group, str_bytes, topic_name};
 
@@ -40,7 +40,7 @@ fn groups(topic: &str) -> Vec<String> {
 }
 
 /// Commits and fetches offsets until the scenario stops.
-pub(super) async fn commit(mut caller: Caller, topic: String) -> Vec<Operation> {
+pub(super) async fn commit(mut caller: OperationClient, topic: String) -> Vec<Operation> {
     let groups = groups(&topic);
     let mut coordinators: Vec<Option<i32>> = vec![None; groups.len()];
     let mut committed = 0;
@@ -65,7 +65,7 @@ pub(super) async fn commit(mut caller: Caller, topic: String) -> Vec<Operation> 
         } else {
             fetch_offset(&mut caller, &connection, &topic, group).await
         };
-        if matches!(answer, Answer::Unknown(_)) {
+        if matches!(answer, OperationResult::Unknown(_)) {
             *known = None;
         }
     }
@@ -73,7 +73,7 @@ pub(super) async fn commit(mut caller: Caller, topic: String) -> Vec<Operation> 
 }
 
 /// Sends FindCoordinator for the group to a random broker.
-async fn find_coordinator(caller: &mut Caller, group: &str) -> Option<i32> {
+async fn find_coordinator(caller: &mut OperationClient, group: &str) -> Option<i32> {
     let (_, connection) = caller.any().await?;
     let request = FindCoordinatorRequest::default()
         .with_key(str_bytes(group))
@@ -90,12 +90,12 @@ fn object(group: &str) -> Object {
 }
 
 async fn commit_offset(
-    caller: &mut Caller,
+    caller: &mut OperationClient,
     connection: &Connection,
     topic: &str,
     group: &str,
     offset: i64,
-) -> Answer {
+) -> OperationResult {
     let partition = OffsetCommitRequestPartition::default()
         .with_partition_index(PARTITION)
         .with_committed_offset(offset)
@@ -114,20 +114,20 @@ async fn commit_offset(
         let stored = partitions
             .next()
             .ok_or_else(|| missing_result(connection))?;
-        check(stored.error_code, || group.to_owned(), None).map(|()| Answer::Done)
+        check(stored.error_code, || group.to_owned(), None).map(|()| OperationResult::Done)
     };
-    let asked = Asked::CommitOffset(offset);
+    let asked = OperationKind::CommitOffset(offset);
     caller
         .ask(connection, &request, &object(group), asked, interpret)
         .await
 }
 
 async fn fetch_offset(
-    caller: &mut Caller,
+    caller: &mut OperationClient,
     connection: &Connection,
     topic: &str,
     group: &str,
-) -> Answer {
+) -> OperationResult {
     let offsets = OffsetFetchRequestTopic::default()
         .with_name(topic_name(topic))
         .with_partition_indexes(vec![PARTITION]);
@@ -142,14 +142,14 @@ async fn fetch_offset(
             .ok_or_else(|| missing_result(connection))?;
         check(found.error_code, || group.to_owned(), None)?;
         let offset = Some(found.committed_offset).filter(|offset| *offset >= 0);
-        Ok(Answer::Offset(offset))
+        Ok(OperationResult::Offset(offset))
     };
     caller
         .ask(
             connection,
             &request,
             &object(group),
-            Asked::FetchOffset,
+            OperationKind::FetchOffset,
             interpret,
         )
         .await

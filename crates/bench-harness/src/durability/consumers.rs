@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::checker::READABLE_US_MAX;
 use crate::history::{self, FinalRead, LiveRead, Seen};
-use crate::judge::READABLE_US_MAX;
 use crate::record;
 use futures_util::future::join_all;
 use tokio::sync::watch;

@@ -18,7 +18,7 @@ use super::clock::Clock;
 use super::producers::Counters;
 use super::progress::Progress;
 use super::runner::{ScenarioOutcome, TIME_WITHOUT_FAULTS, expected_ends};
-use super::sharers::ShareGroup;
+use super::share_consumers::ShareGroup;
 use super::testbed::wait_in_sync;
 use super::topics::create_topic;
 use super::{committers, consumers};
@@ -83,7 +83,8 @@ impl ExistingCluster {
     ) -> anyhow::Result<ScenarioOutcome> {
         let (load, note) = self.load.prepare(topic, &cluster()).await?;
         let mut notes: Vec<String> = note.into_iter().collect();
-        let share_group = ShareGroup::prepare(&cluster(), topic, load.sharers, &mut notes).await?;
+        let share_group =
+            ShareGroup::prepare(&cluster(), topic, load.share_consumers, &mut notes).await?;
         committers::prepare(&cluster(), topic).await?;
         let clock = Clock::start();
         let counters = Arc::new(Counters::new(self.load.partitions));

@@ -1,5 +1,5 @@
 //! The durability benchmark, `drave bench durability`. It puts load on a cluster, injects and
-//! repairs faults, and reads all data back. The checker, [`crate::judge`], then verifies the
+//! repairs faults, and reads all data back. The checker, [`crate::checker`], then verifies the
 //! recorded history.
 //!
 //! Each [`Scenario`] runs on a new cluster of drave or Apache Kafka processes (`brokers`), with
@@ -7,14 +7,13 @@
 //! running cluster into which the user injects faults. [`Ageing`] has its own load and checker.
 //!
 //! The clients record what they write and read: `producers`, `transactions`, `transformers`
-//! (consume-transform-produce), `sharers` (share consumers) and `consumers`. `admins` contend for
+//! (consume-transform-produce), `share_consumers` (share consumers) and `consumers`. `admins` contend for
 //! topics, and `committers` for committed offsets.
 
 mod admins;
 mod ageing;
 mod brokers;
 mod bulk;
-mod caller;
 mod chaos;
 mod clients;
 mod clock;
@@ -22,11 +21,12 @@ mod committers;
 mod consumers;
 mod existing_cluster;
 mod implementation;
+mod operation_client;
 mod producers;
 mod progress;
 mod runner;
 mod scenario;
-mod sharers;
+mod share_consumers;
 mod testbed;
 mod topics;
 mod transactions;

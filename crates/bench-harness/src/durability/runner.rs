@@ -22,10 +22,10 @@ use super::implementation::Implementation;
 use super::producers::Counters;
 use super::progress::Progress;
 use super::scenario::Scenario;
-use super::sharers::ShareGroup;
+use super::share_consumers::ShareGroup;
 use super::testbed::Testbed;
 use super::topics::create_topic;
-use crate::judge::Verdict;
+use crate::checker::Verdict;
 use crate::load::{self, ProduceLoad};
 use drave_client::{Cluster, ProducerConfig};
 
@@ -92,7 +92,7 @@ impl Runner {
             }
             // Kafka's share groups may not have initialized their state when the long fault begins.
             Scenario::HungDisk | Scenario::StalledConnection => Load {
-                sharers: 0,
+                share_consumers: 0,
                 ..self.load.clone()
             },
             _ => self.load.clone(),
@@ -121,7 +121,8 @@ impl Runner {
         if load.rate != self.load.rate {
             notes.push(format!("the load was reduced to {} records/s", load.rate));
         }
-        let share_group = ShareGroup::prepare(&cluster(), TOPIC, load.sharers, &mut notes).await?;
+        let share_group =
+            ShareGroup::prepare(&cluster(), TOPIC, load.share_consumers, &mut notes).await?;
         committers::prepare(&cluster(), TOPIC).await?;
         self.warm_up(&cluster()).await?;
         brokers.sync_disks()?;
@@ -281,7 +282,7 @@ impl Runner {
                 }
                 let finals = read(&from, None).await;
                 testbed.brokers.start_process(id)?;
-                let has_damage = testbed.restart_damaged()?;
+                let has_damage = testbed.restart_corrupted()?;
                 testbed.brokers.wait_ready().await?;
                 testbed.wait_in_sync().await?;
                 if !has_damage {

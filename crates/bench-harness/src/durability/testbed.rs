@@ -199,7 +199,7 @@ impl Testbed<'_> {
     /// Restarts the brokers that exited because they detected a flipped bit late, while too few
     /// other brokers were up to repair it. Returns whether any was restarted. Each bit is detected
     /// only once.
-    pub(super) fn restart_damaged(&mut self) -> anyhow::Result<bool> {
+    pub(super) fn restart_corrupted(&mut self) -> anyhow::Result<bool> {
         let mut has_damage = false;
         for id in self.brokers.ids() {
             let may_be_damaged = self.flipped.iter().any(|bit| bit.broker == id);

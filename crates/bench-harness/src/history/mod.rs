@@ -20,7 +20,7 @@ pub use bounds::{Bound, Timing};
 pub use keys::{Key, decode};
 pub use rollback::Rollback;
 pub use shares::{
-    Acknowledged, Acknowledgement, Delivery, LostFetch, SharedRecord, Shares, Treatment,
+    Acknowledged, Acknowledgement, Delivery, DeliveryAction, LostFetch, SharedRecord, Shares,
 };
 pub use transforms::{Assignment, Derived, Fenced, OffsetCommit, Poll, Transforms, is_transformed};
 

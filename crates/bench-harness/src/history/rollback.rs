@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{History, Outcome};
-use crate::operation::{Answer, Asked};
+use crate::operation::{OperationKind, OperationResult};
 
 /// The interval whose writes a restored cluster may have lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,10 +42,10 @@ impl History {
             let is_lost = lost.concerns(operation.called_us, operation.answered_us);
             let reads = matches!(
                 operation.asked,
-                Asked::TopicExists { .. } | Asked::FetchOffset
+                OperationKind::TopicExists { .. } | OperationKind::FetchOffset
             );
             if is_lost {
-                operation.answer = Answer::Unknown("the cluster was restored".to_owned());
+                operation.answer = OperationResult::Unknown("the cluster was restored".to_owned());
             }
             !(is_lost && reads)
         });

@@ -63,18 +63,18 @@ pub struct SharedRecord {
     /// The delivery count that the broker reported, including this delivery.
     pub delivery_count: u16,
     /// The acknowledgement type.
-    pub treatment: Treatment,
+    pub treatment: DeliveryAction,
 }
 
 /// The acknowledgement type that a member chooses for a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Treatment {
+pub enum DeliveryAction {
     /// The record must not be delivered again.
     Accepted,
     /// The record must be delivered again.
     Released,
-    /// The record must not be delivered again, as with [`Treatment::Accepted`].
+    /// The record must not be delivered again, as with [`DeliveryAction::Accepted`].
     Rejected,
 }
 

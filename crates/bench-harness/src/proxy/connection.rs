@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::sleep;
 
-use super::{Fate, Shared};
+use super::{RequestFault, Shared};
 
 /// A larger frame closes the connection, as on Kafka's brokers by default.
 const FRAME_LENGTH_MAX: usize = 100 << 20;
@@ -55,15 +55,15 @@ async fn requests(
             let [_, _, _, _, key @ .., _, _, _, _, _, _] = *start;
             let [.., a, b, c, d] = *start;
             match shared.fate(i16::from_be_bytes(key)) {
-                Fate::Passes => {}
-                Fate::Delayed(delay) => sleep(delay).await,
-                Fate::AnswerLost => {
+                RequestFault::Passes => {}
+                RequestFault::Delayed(delay) => sleep(delay).await,
+                RequestFault::AnswerLost => {
                     lost.lock()
                         .unpoisoned()
                         .insert(i32::from_be_bytes([a, b, c, d]));
                 }
                 // Fails if the broker has exited, which closes this connection too.
-                Fate::Twice => drop(deliver_copy(shared, &frame).await),
+                RequestFault::Twice => drop(deliver_copy(shared, &frame).await),
             }
         }
         broker.write_all(&frame).await?;

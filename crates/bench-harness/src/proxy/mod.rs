@@ -72,7 +72,7 @@ struct State {
 
 /// The fault, if any, to inject into a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum RequestFault {
     Passes,
     Delayed(Duration),
     AnswerLost,
@@ -139,9 +139,9 @@ async fn listen(listener: TcpListener, shared: Arc<Shared>) {
 
 impl Shared {
     /// Chooses the fault for a request with this API key, and counts it.
-    fn fate(&self, api_key: i16) -> Fate {
+    fn fate(&self, api_key: i16) -> RequestFault {
         if !AFFECTED.contains(&api_key) {
-            return Fate::Passes;
+            return RequestFault::Passes;
         }
         let mut state = self.state.lock().unpoisoned();
         let State {
@@ -152,16 +152,16 @@ impl Shared {
         let drawn: f64 = rng.random();
         if drawn < faults.delayed {
             affected.delayed += 1;
-            return Fate::Delayed(faults.delay.mul_f64(rng.random()));
+            return RequestFault::Delayed(faults.delay.mul_f64(rng.random()));
         }
         if drawn < faults.delayed + faults.lost {
             affected.lost += 1;
-            return Fate::AnswerLost;
+            return RequestFault::AnswerLost;
         }
         if drawn < faults.delayed + faults.lost + faults.twice {
             affected.twice += 1;
-            return Fate::Twice;
+            return RequestFault::Twice;
         }
-        Fate::Passes
+        RequestFault::Passes
     }
 }

@@ -18,9 +18,9 @@ use std::io::{Read, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::availability::Availability;
+use crate::checker::Verdict;
 use crate::file::{self, ReadError};
 use crate::history::Fault;
-use crate::judge::Verdict;
 
 pub use page::html;
 pub use summary::ScenarioResult;
@@ -33,7 +33,7 @@ pub const FORMAT_VERSION: u32 = 3;
 pub const REPORT_BYTES_MAX: u64 = 1 << 30;
 
 /// Names and values of the conditions that influence the results.
-pub type Circumstances = Vec<(String, String)>;
+pub type Environment = Vec<(String, String)>;
 
 /// Results of one run of the durability benchmark.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -49,7 +49,7 @@ pub struct Report {
     /// Command line that repeats the run.
     pub command: String,
     /// Other conditions that influence the results, such as the machine, its kernel and the load.
-    pub circumstances: Circumstances,
+    pub circumstances: Environment,
     /// One entry for each tested cluster.
     pub targets: Vec<TargetReport>,
 }

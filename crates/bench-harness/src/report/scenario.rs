@@ -7,7 +7,7 @@ use super::plot::{self, Scale};
 use super::summary::Row;
 use super::{Report, ScenarioReport, lanes, mark};
 use crate::availability::{Availability, ErrorCount, FaultImpact, Latency};
-use crate::judge::Finding;
+use crate::checker::Finding;
 use crate::units;
 
 /// Maximum number of characters shown of an error or a sample.

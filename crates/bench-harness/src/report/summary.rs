@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{Report, ScenarioReport, TargetReport};
 use crate::availability::{Gap, Spread};
-use crate::judge::FindingKind;
+use crate::checker::FindingKind;
 use crate::units;
 
 /// Result of a scenario.
@@ -305,7 +305,7 @@ fn spread(values: impl Iterator<Item = u64>) -> Option<Spread> {
 mod tests {
     use super::*;
     use crate::availability::{Availability, FaultImpact, PartitionAvailability, PartitionImpact};
-    use crate::judge::{Counts, Finding, Verdict};
+    use crate::checker::{Counts, Finding, Verdict};
 
     /// A scenario with an outage for each partition: its duration, and whether it ended.
     fn scenario(name: &str, acknowledged: u64, outages_ms: &[(u64, bool)]) -> ScenarioReport {

@@ -1,6 +1,6 @@
 //! Slow and failing syncs, full disks, and crashes of the process that mounted the disk.
 
-use crate::rig::{plain, rig, strict};
+use crate::fixture::{plain, rig, strict};
 use drave_bench::disk::{Disk, Loss, Options};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};

@@ -1,6 +1,6 @@
 //! Preallocation and holes: space accounting before and after power cuts.
 
-use crate::rig::{Rig, plain, torn};
+use crate::fixture::{Rig, plain, torn};
 use drave_bench::disk::Torn;
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
 use rustix::io::Errno;

@@ -1,10 +1,10 @@
 //! Tests of the simulated disk, mounted and used like any file system.
 #![cfg(target_os = "linux")]
 
-mod bytes;
+mod content;
+mod directory_entries;
 mod faults;
+mod fixture;
 mod holes;
 mod mapped;
 mod model;
-mod names;
-mod rig;

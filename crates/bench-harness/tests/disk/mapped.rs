@@ -1,7 +1,7 @@
 //! Files written through a shared mapping, by a Python program, because this crate forbids
 //! unsafe code.
 
-use crate::rig::{Rig, plain, skipped};
+use crate::fixture::{Rig, plain, skipped};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

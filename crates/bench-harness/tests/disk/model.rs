@@ -1,6 +1,6 @@
 //! Random operations on a disk, compared with a model of its durable state.
 
-use crate::rig::{Rig, plain, rig};
+use crate::fixture::{Rig, plain, rig};
 use drave_bench::disk::{NamesPolicy, Options, Torn};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Defects to plant in valid histories, one at a time.
 
+use drave_bench::checker::FindingKind;
 use drave_bench::history::{FinalRead, History, LiveRead, Outcome, Seen, Write};
-use drave_bench::judge::FindingKind;
 use drave_bench::record::RecordId;
 
 use super::{choose, edit_all, end, logs, transactions, whole};

@@ -90,7 +90,7 @@ impl Broker {
                 withheld, "too few brokers are available to create a dead-letter topic, retrying"
             );
         }
-        match refusal.filter(|refusal| !may_pass(refusal.code)) {
+        match refusal.filter(|refusal| !is_transient(refusal.code)) {
             Some(refusal) => Fault::Refused(refusal.message),
             None => Fault::Passing,
         }
@@ -141,7 +141,7 @@ impl Broker {
 
 /// Whether a retry may succeed. Another broker may have created the topic, and the replication
 /// factor is also refused while brokers are down or cordoned.
-fn may_pass(code: i16) -> bool {
+fn is_transient(code: i16) -> bool {
     let error = ResponseError::try_from_code(code);
     error.is_none_or(|error| {
         error.is_retriable()
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn topic_creation_is_retried_while_too_few_brokers_are_available() {
-        assert!(may_pass(ResponseError::InvalidReplicationFactor.code()));
-        assert!(!may_pass(ResponseError::InvalidTopicException.code()));
+        assert!(is_transient(ResponseError::InvalidReplicationFactor.code()));
+        assert!(!is_transient(ResponseError::InvalidTopicException.code()));
     }
 }

@@ -8,13 +8,13 @@
 //!
 //! - [`destination`]: finds the partition for a group's dead letters, or the reason why there is
 //!   none.
-//! - [`letters`]: builds the records.
+//! - [`records`]: builds the records.
 //! - [`writer`]: runs these steps for one group and one source partition.
 //!
 //! One task polls for pending records. It owns the writer tasks, which stop when it stops.
 
 mod destination;
-mod letters;
+mod records;
 mod writer;
 
 use std::collections::HashMap;

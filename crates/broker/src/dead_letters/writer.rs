@@ -15,7 +15,7 @@ use kafka_protocol::ResponseError;
 use tracing::{debug, warn};
 
 use super::destination::{Destination, Fault};
-use super::letters::{self, Originals, Source};
+use super::records::{self, Originals, Source};
 use crate::broker::Broker;
 
 /// Writes dead letters until none is pending or a transient error occurs. The next poll retries.
@@ -74,7 +74,7 @@ async fn write_some(
     };
     let now_ms = broker.partitions.now_ms();
     let build =
-        |letters, originals| letters::write(source, letters, originals, to.batch_bytes_max, now_ms);
+        |letters, originals| records::write(source, letters, originals, to.batch_bytes_max, now_ms);
     let (batch, count) = build(letters, originals.as_ref());
     let mut appended = (broker.append_records(to.target, batch).await, count);
     if appended.0 == Err(ResponseError::MessageTooLarge) {

@@ -11,9 +11,9 @@ use drave_partition::fetch_budget::BudgetPermit;
 use drave_protocol::control::{self, ControlRequest};
 use drave_protocol::header::{Request, RequestHeader};
 
-use super::changes::{Changing, Operator, refuse};
+use super::authorization::{Authorize, Verdict};
+use super::changes::{Mutating, Operator, refuse};
 use super::context::Context;
-use super::guards::{Authorize, Verdict};
 use super::records::record_reads::keep_until_sent;
 
 /// A response, with the permit that is released when it is sent.
@@ -110,7 +110,7 @@ impl Call {
     ) -> Pending
     where
         Part: Send + Sync + 'static,
-        Req: Changing + Send + Sync + 'static,
+        Req: Mutating + Send + Sync + 'static,
         Req::Response: ErrorCodes + Send + 'static,
         Fut: Future<Output: IntoHandled<Req::Response>> + Send + 'static,
     {
@@ -165,7 +165,7 @@ impl Call {
 }
 
 fn guard<Req: Authorize>(request: &mut Req, context: &Context) -> Verdict<Req::Response> {
-    if context.rights.are_all() {
+    if context.rights.is_unrestricted() {
         Verdict::Allowed
     } else {
         request.guard(context)

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use drave_auth::authorizer::Permissions;
-use drave_auth::login::is_before_login;
+use drave_auth::sasl::is_before_login;
 use drave_groups::Groups;
 use drave_kafka_server::{
     CloseConnection, CompletedRequest, Connection, Dispatch, Dispatched, Pending,
@@ -59,7 +59,7 @@ impl Dispatch for Handlers {
         let context = broker.context(connection, &request);
         // After a start, the ACLs and the delivery limits of share groups are not known yet, and a
         // disabled protocol may have been enabled.
-        if ((!context.rights.are_all() && broker.authorizer.needs_current_acls())
+        if ((!context.rights.is_unrestricted() && broker.authorizer.needs_current_acls())
             || is_of_share_member(&request)
             || disabled_protocols::include(broker, api(&request.header).key))
             && !broker.metadata.has_caught_up()
@@ -107,7 +107,7 @@ impl Broker {
             Permissions::everything()
         } else {
             let (principal, roles) = connection.login.principal_and_roles();
-            (self.authorizer).rights_with(principal, connection.peer.ip(), roles)
+            (self.authorizer).permissions_with_roles(principal, connection.peer.ip(), roles)
         };
         Context::of(connection, &request.header, rights)
     }
@@ -153,7 +153,7 @@ fn dispatch(
             let (peer, id) = (connection.peer, broker.config.node_id);
             return api_versions::api_versions(request, peer, id, &broker.metadata.image());
         }
-        ApiKey::SaslAuthenticate if connection.login.is_bare() => {
+        ApiKey::SaslAuthenticate if connection.login.uses_raw_tokens() => {
             let session = Session::new(broker, connection);
             return Box::pin(authentication::bare_message(session, context, request.body));
         }

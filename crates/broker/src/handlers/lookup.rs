@@ -55,7 +55,7 @@ pub(super) fn granted<'a>(
     found: Result<&'a Arc<TopicHandle>, ResponseError>,
 ) -> Result<&'a Arc<TopicHandle>, ResponseError> {
     let name = match (&found, topic) {
-        _ if rights.are_all() => return found,
+        _ if rights.is_unrestricted() => return found,
         (Ok(found), _) => &*found.topic.name,
         (Err(_), TopicRef::Name(name)) => name,
         (Err(_), TopicRef::Id(_)) => return found,

@@ -6,6 +6,7 @@
 //! and Fetch have their own codec; see [`records::record_calls`].
 
 pub mod admin;
+mod authorization;
 mod changes;
 pub(crate) mod configs;
 pub(crate) mod context;
@@ -14,7 +15,6 @@ mod disabled_protocols;
 pub mod dispatch;
 mod duplicates;
 pub(crate) mod groups;
-mod guards;
 mod lookup;
 mod outcome;
 pub(crate) mod records;

@@ -21,7 +21,7 @@ use drave_config::AuthorizerMode;
 use drave_metadata::state::acls::Operation;
 
 use super::Client;
-use super::remembered::{Remembered, Said};
+use super::login_cache::{LoginAttempt, LoginCache};
 use crate::broker::Broker;
 use crate::handlers::security::authentication::is_password;
 
@@ -111,7 +111,7 @@ impl Access {
     /// With a `broker`, HTTP clients authenticate as its users, and its ACLs apply.
     pub fn new(tls: Option<Arc<Tls>>, broker: Option<Arc<Broker>>, by_certificate: bool) -> Access {
         let authenticator = broker.map(|broker| -> Authenticator {
-            let remembered = Arc::new(Remembered::default());
+            let remembered = Arc::new(LoginCache::default());
             Arc::new(move |proof, address| {
                 let (broker, remembered) = (broker.clone(), remembered.clone());
                 Box::pin(async move { verify_proof(&broker, &remembered, proof, address).await })
@@ -176,21 +176,21 @@ pub(super) fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
 
 async fn verify_proof(
     broker: &Broker,
-    remembered: &Remembered,
+    remembered: &LoginCache,
     proof: Proof,
     address: IpAddr,
 ) -> Result<Caller, Refused> {
     let principal = match proof {
         Proof::Certificate(principal) => principal,
         Proof::Password(user, password) => {
-            log_in(broker, remembered, &user, &password, address).await?;
+            authenticate(broker, remembered, &user, &password, address).await?;
             format!("User:{user}").into()
         }
     };
     let may_lack_acls =
         !broker.metadata.has_caught_up() && broker.authorizer.mode() == AuthorizerMode::Off;
-    let rights = (broker.authorizer).rights_of(principal.clone(), address);
-    if may_lack_acls && !rights.are_all() {
+    let rights = (broker.authorizer).permissions_of(principal.clone(), address);
+    if may_lack_acls && !rights.is_unrestricted() {
         return Err(Refused::Starting);
     }
     Ok(Caller {
@@ -202,14 +202,14 @@ async fn verify_proof(
 }
 
 /// Verifies a password, unless a recent success is cached.
-async fn log_in(
+async fn authenticate(
     broker: &Broker,
-    remembered: &Remembered,
+    remembered: &LoginCache,
     user: &str,
     password: &str,
     address: IpAddr,
 ) -> Result<(), Refused> {
-    let said = Said {
+    let said = LoginAttempt {
         user,
         password,
         address,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::http::HeaderMap;
 use axum::routing::any;
-use drave_corpus::hunt;
+use drave_corpus::fuzz;
 use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
@@ -81,7 +81,7 @@ fn requests_over_http() {
     for request in &good {
         assert!(answered(request).starts_with(b"HTTP/1.1 200"));
     }
-    hunt("HTTP", &good, CASES, |bytes| {
+    fuzz("HTTP", &good, CASES, |bytes| {
         let answer = answered(bytes);
         assert!(answer.is_empty() || answer.starts_with(b"HTTP/1."));
     });

@@ -5,6 +5,7 @@
 //! each scrape. The number of series is bounded by the served APIs, the partitions with a replica
 //! on this broker, the brokers of the cluster and the committed offsets.
 
+pub(crate) mod aggregation;
 pub mod collectors;
 mod mirrors;
 pub mod process;
@@ -13,7 +14,6 @@ mod samples;
 pub mod scrape;
 pub(crate) mod series;
 pub(crate) mod snapshot;
-pub(crate) mod summed;
 mod text;
 pub(crate) mod text_format;
 mod types;

@@ -7,9 +7,9 @@ use drave_kafka_server::request_metrics::ApiRequestMetrics;
 use drave_protocol::api_versions;
 use drave_protocol::cleaning_status::CleaningStatus;
 
+use super::aggregation::label;
 use super::mirrors::MirrorMetrics;
 use super::snapshot::{GroupLag, PartitionMetrics, Snapshot};
-use super::summed::label;
 use super::types::{Sample, Value};
 
 pub(super) fn api_name(key: i16) -> Cow<'static, str> {

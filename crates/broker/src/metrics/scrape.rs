@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use super::aggregation::Detail;
 use super::snapshot::Snapshot;
-use super::summed::Detail;
 use super::text_format::TextFormat;
 use crate::broker::Broker;
 use crate::lag;

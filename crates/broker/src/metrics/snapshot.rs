@@ -10,7 +10,7 @@ use drave_metadata::broker::progress;
 use drave_metadata::broker::view::PartitionInfo;
 use drave_metadata::remote_api::Sizes;
 use drave_metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
-use drave_partition::compaction::throttle::Cleaned;
+use drave_partition::compaction::throttle::CompactionTotals;
 use drave_partition::traffic::{self, Totals};
 use drave_protocol::cleaning_status::CleaningStatus;
 use drave_storage::{DiskSpace, StoreActivity, Unpoisoned};
@@ -73,7 +73,7 @@ pub(crate) struct Snapshot {
     pub is_disk_stalled: bool,
     pub has_unreadable_table: bool,
     /// Work of the rounds that clean compacted logs.
-    pub cleaned: Cleaned,
+    pub cleaned: CompactionTotals,
     pub cleaner_postponements: u64,
     /// Space on the file system of the data directory.
     pub disk: DiskSpace,

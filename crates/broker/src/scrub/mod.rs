@@ -24,7 +24,7 @@ use tracing::{error, info, warn};
 use crate::broker::Broker;
 use crate::metrics::collectors::ScrubMetrics;
 use crate::restart::{can_be_rebuilt, restart_process};
-use crate::unreadable::are_peers_readable;
+use crate::unreadable_tables::are_peers_readable;
 use progress::{Progress, pause_after};
 
 /// The file with the progress, in the store's directory.
@@ -194,7 +194,7 @@ impl Scrubber {
         self.progress.has_corrupt_table = true;
         // Saved first, so that a broker that is started again does not stop at the same table.
         let is_saved = self.save().await?;
-        // An I/O error has to repeat first: see `crate::unreadable`.
+        // An I/O error has to repeat first: see `crate::unreadable_tables`.
         let is_proven = matches!(damage, StorageError::Damaged { .. });
         if is_saved
             && is_proven

@@ -22,7 +22,7 @@ use super::{Transactions, routing};
 /// The bounds of the exponential backoff between marker writes.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// After this time, [`super::upkeep`] restarts the writes.
+/// After this time, [`super::maintenance`] restarts the writes.
 const WRITE_WAIT: Duration = Duration::from_secs(30);
 
 /// Writes markers until every participant has one. Returns `false` on a timeout, or if this broker

@@ -9,7 +9,7 @@
 //! - [`markers`]: writes a transaction's markers to all participants.
 //! - [`routing`]: keeps markers from going to a deleted topic of the same name.
 //! - [`peers`]: the RPCs between the participating brokers.
-//! - [`upkeep`]: the task that ends transactions after a coordinator failover or a timeout.
+//! - [`maintenance`]: the task that ends transactions after a coordinator failover or a timeout.
 //!
 //! A transaction ends in three steps, and a new leader resumes at the step where its predecessor
 //! stopped:
@@ -24,13 +24,13 @@
 //! the coordinator can't make conflicting decisions.
 
 mod id_locks;
+mod maintenance;
 mod markers;
 mod peers;
 mod requests;
 mod routing;
 #[cfg(test)]
 mod tests;
-mod upkeep;
 
 use std::sync::Arc;
 
@@ -110,7 +110,7 @@ impl Transactions {
             routing: Routing::default(),
         });
         peers::serve(&transactions);
-        let upkeep = tokio::spawn(upkeep::run(transactions.clone()));
+        let upkeep = tokio::spawn(maintenance::run(transactions.clone()));
         (transactions, upkeep)
     }
 
@@ -131,7 +131,8 @@ impl Transactions {
         for TopicPartition { topic, partition } in &partitions {
             participants.insert_partition(topic, *partition);
         }
-        self.ask_coordinator(producer, participants, adds).await
+        self.verify_with_coordinator(producer, participants, adds)
+            .await
     }
 
     /// Adds a group's offsets to the producer's transaction, and opens a transaction if necessary.
@@ -142,7 +143,8 @@ impl Transactions {
         group: &str,
     ) -> Result<Option<u64>, ResponseError> {
         let participants = Participants::of_group(group);
-        self.ask_coordinator(producer, participants, true).await
+        self.verify_with_coordinator(producer, participants, true)
+            .await
     }
 
     /// Verifies with the coordinator that a group's offsets belong to the producer's open
@@ -153,7 +155,8 @@ impl Transactions {
         group: &str,
     ) -> Result<Option<u64>, ResponseError> {
         let participants = Participants::of_group(group);
-        self.ask_coordinator(producer, participants, false).await
+        self.verify_with_coordinator(producer, participants, false)
+            .await
     }
 
     /// The revision to send to participants; `None` while a broker may be unable to read it.

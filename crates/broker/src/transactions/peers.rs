@@ -19,7 +19,7 @@ use super::{TransactionalProducer, Transactions, routing};
 /// How long a verification is retried while the coordinator has no leader, or its leader changes.
 const COORDINATOR_WAIT: Duration = Duration::from_secs(4);
 /// The timeout of one verification RPC. It exceeds the wait for the transactional id's lock.
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const ASK_PAUSE: Duration = Duration::from_millis(20);
 /// The timeout of one attempt to write markers.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,11 +28,11 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
     /// As [`Request::AskWithIds`], from and to brokers that don't support [`VERIFIED_GROUP_IDS`].
-    Ask(Question),
+    Ask(Verification),
     /// As [`Request::WriteNamedMarkers`], below feature level 11.
     WriteMarkers(Markers),
     /// A verification request, with the sender's [`routing::group_ids`] of its partitions.
-    AskWithIds(Question, Vec<Option<u64>>),
+    AskWithIds(Verification, Vec<Option<u64>>),
     /// Markers, with the revision of the prepared transaction.
     WriteNamedMarkers(Markers, u64),
 }
@@ -51,7 +51,7 @@ struct Markers {
 /// A request to verify that participants are in the producer's open transaction, and with `adds` to
 /// add them. Sent between brokers: never reorder the fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Question {
+struct Verification {
     producer: TransactionalProducer,
     participants: Participants,
     adds: bool,
@@ -90,7 +90,7 @@ pub(super) fn serve(transactions: &Arc<Transactions>) {
 
 async fn answer(
     transactions: &Arc<Transactions>,
-    question: Question,
+    question: Verification,
     group_ids: &[Option<u64>],
 ) -> Response {
     let (producer, participants) = (&question.producer, &question.participants);
@@ -134,13 +134,13 @@ async fn handle(transactions: &Arc<Transactions>, request: Request) -> Response 
 impl Transactions {
     /// Sends a verification to the coordinator of a transactional id, which may be remote or about
     /// to change.
-    pub(super) async fn ask_coordinator(
+    pub(super) async fn verify_with_coordinator(
         &self,
         producer: &TransactionalProducer,
         participants: Participants,
         adds: bool,
     ) -> Result<Option<u64>, ResponseError> {
-        let question = Question {
+        let question = Verification {
             producer: producer.clone(),
             participants,
             adds,
@@ -162,7 +162,7 @@ impl Transactions {
         }
     }
 
-    async fn ask(&self, broker: u32, question: Question) -> Result<Option<u64>, ResponseError> {
+    async fn ask(&self, broker: u32, question: Verification) -> Result<Option<u64>, ResponseError> {
         let takes_ids = (self.raft.watch_peers().borrow().iter())
             .any(|peer| peer.broker == broker && peer.levels.max >= VERIFIED_GROUP_IDS.0);
         let request = if takes_ids {
@@ -171,7 +171,7 @@ impl Transactions {
         } else {
             Request::Ask(question)
         };
-        match peer_calls::call(&self.raft, broker, &request, ASK_TIMEOUT).await {
+        match peer_calls::call(&self.raft, broker, &request, REQUEST_TIMEOUT).await {
             Ok(Response::Asked(0)) => Ok(None),
             Ok(Response::Verified(revision)) => Ok(Some(revision)),
             Ok(Response::Asked(code)) => {

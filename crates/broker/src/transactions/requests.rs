@@ -25,7 +25,7 @@ const TURN_WAIT: Duration = Duration::from_secs(2);
 const MARKERS_WAIT: Duration = Duration::from_millis(50);
 
 /// Exclusive access to a transactional id, until it is dropped.
-pub(super) struct Turn {
+pub(super) struct LockedId {
     transactions: Arc<Transactions>,
     coordinator: Arc<Coordinator>,
     lock: IdLock,
@@ -107,12 +107,12 @@ impl Transactions {
     }
 
     /// Waits for exclusive access to the id, and until its previous transaction has ended.
-    async fn turn(self: &Arc<Self>, id: &str) -> Result<Turn, ResponseError> {
+    async fn turn(self: &Arc<Self>, id: &str) -> Result<LockedId, ResponseError> {
         let coordinator = self.coordinator(id)?;
         let wait = async {
             loop {
                 let lock = self.locks.lock(id).await;
-                let turn = Turn::new(self, &coordinator, lock)?;
+                let turn = LockedId::new(self, &coordinator, lock)?;
                 match turn.stored()? {
                     Some(record) if record.is_prepared() => drop(turn.finish(record)),
                     _ => return Ok(turn),
@@ -131,13 +131,13 @@ fn check_epoch(coordinator: &Coordinator, epoch: i32) -> Result<(), ResponseErro
         .ok_or(ResponseError::CoordinatorLoadInProgress)
 }
 
-impl Turn {
+impl LockedId {
     pub(super) fn new(
         transactions: &Arc<Transactions>,
         coordinator: &Arc<Coordinator>,
         lock: IdLock,
-    ) -> Result<Turn, ResponseError> {
-        Ok(Turn {
+    ) -> Result<LockedId, ResponseError> {
+        Ok(LockedId {
             transactions: transactions.clone(),
             coordinator: coordinator.clone(),
             lock,

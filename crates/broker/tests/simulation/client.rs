@@ -18,7 +18,7 @@ use kafka_protocol::protocol::{
 use tokio::time::{sleep, timeout};
 use turmoil::net::TcpStream;
 
-use super::cluster::{CLIENT_PORT, Cluster, Place, read_frame, write_frame};
+use super::cluster::{CLIENT_PORT, Cluster, TopicPartition, read_frame, write_frame};
 
 /// One in this many requests is abandoned immediately.
 const IMPATIENT: u64 = 40;
@@ -29,13 +29,13 @@ const FIND_COORDINATOR_VERSION: i16 = 4;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum To {
     Any,
-    Leader(Place),
+    Leader(TopicPartition),
     GroupCoordinator(String),
     TransactionCoordinator(String),
 }
 
 /// A final response.
-pub(crate) struct Answer<T> {
+pub(crate) struct FinalResponse<T> {
     pub(crate) response: T,
     pub(crate) error: Option<ResponseError>,
     /// Whether the request was retried, so that an earlier attempt may have been handled too.
@@ -73,7 +73,7 @@ impl Client {
         version: i16,
         request: &R,
         code: impl Fn(&R::Response) -> i16,
-    ) -> Answer<R::Response> {
+    ) -> FinalResponse<R::Response> {
         let mut is_repeated = false;
         loop {
             if let Some(node) = self.find(&to).await
@@ -81,7 +81,7 @@ impl Client {
             {
                 let error = ResponseError::try_from_code(code(&response));
                 if !error.is_some_and(is_worth_a_retry) {
-                    return Answer {
+                    return FinalResponse {
                         response,
                         error,
                         is_repeated,
@@ -180,7 +180,7 @@ impl Client {
         Some(node)
     }
 
-    async fn leader(&mut self, asked: usize, (topic, partition): Place) -> Option<i32> {
+    async fn leader(&mut self, asked: usize, (topic, partition): TopicPartition) -> Option<i32> {
         let named = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
         let request = MetadataRequest::default().with_topics(Some(vec![named]));
         let response = self.call(asked, METADATA_VERSION, &request).await?;

@@ -33,22 +33,22 @@ const HEALTH_POLL: Duration = Duration::from_millis(500);
 pub(crate) const SHARE_LOCK_MS: u64 = 1_000;
 
 /// Topic and partition.
-pub(crate) type Place = (&'static str, i32);
+pub(crate) type TopicPartition = (&'static str, i32);
 
 /// A topic that keeps everything, and one that is compacted.
 pub(crate) const LEDGER: &str = "ledger";
 pub(crate) const LEDGER_PARTITIONS: u64 = 2;
 pub(crate) const STATE: &str = "state";
-pub(crate) const PLACES: [Place; 3] = [(LEDGER, 0), (LEDGER, 1), (STATE, 0)];
+pub(crate) const PLACES: [TopicPartition; 3] = [(LEDGER, 0), (LEDGER, 1), (STATE, 0)];
 /// The partition that the ledger's records are copied to.
-pub(crate) const COPIES: Place = ("copies", 0);
+pub(crate) const COPIES: TopicPartition = ("copies", 0);
 /// A topic that loses records to DeleteRecords and compaction, and one that has retention too.
-pub(crate) const TRIMMED: Place = ("trimmed", 0);
-pub(crate) const EXPIRING: Place = ("expiring", 0);
-pub(crate) const AGEING: [Place; 2] = [TRIMMED, EXPIRING];
+pub(crate) const TRIMMED: TopicPartition = ("trimmed", 0);
+pub(crate) const EXPIRING: TopicPartition = ("expiring", 0);
+pub(crate) const AGEING: [TopicPartition; 2] = [TRIMMED, EXPIRING];
 
 /// Every partition.
-pub(crate) fn all_places() -> impl Iterator<Item = Place> {
+pub(crate) fn all_places() -> impl Iterator<Item = TopicPartition> {
     PLACES.into_iter().chain([COPIES]).chain(AGEING)
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct Cluster {
     /// Whether faults have begun.
     pub(crate) has_faults: AtomicBool,
     /// Whether all faults have ended. Clients then inject none either.
-    pub(crate) is_mended: AtomicBool,
+    pub(crate) faults_ended: AtomicBool,
     /// Whether clients begin new work.
     pub(crate) writing: AtomicBool,
     /// Node that is kept down after most clients have finished.
@@ -113,7 +113,7 @@ impl Cluster {
             nodes: Arc::new(Nodes::new(seed, shape, Breakage::None)),
             is_formed: AtomicBool::new(false),
             has_faults: AtomicBool::new(false),
-            is_mended: AtomicBool::new(false),
+            faults_ended: AtomicBool::new(false),
             writing: AtomicBool::new(true),
             outage: Mutex::default(),
             catching_up: Mutex::default(),
@@ -147,7 +147,7 @@ impl Cluster {
 
     /// Decides whether a client injects a fault, with a probability of 1 in `one_of`.
     pub(crate) fn fails(&self, one_of: u64) -> bool {
-        !self.is_mended.load(Ordering::Relaxed) && self.random(0..one_of) == 0
+        !self.faults_ended.load(Ordering::Relaxed) && self.random(0..one_of) == 0
     }
 
     /// The last process of each broker that has started.
@@ -162,7 +162,10 @@ impl Cluster {
     }
 
     /// The replicas of a partition. Fails while one is not open or can't be read.
-    pub(crate) fn replicas(&self, (topic, partition): Place) -> Result<Vec<ReplicaState>, String> {
+    pub(crate) fn replicas(
+        &self,
+        (topic, partition): TopicPartition,
+    ) -> Result<Vec<ReplicaState>, String> {
         let brokers = self.brokers.lock().unwrap();
         let replicas = (0..self.shape.nodes).map(|node| {
             let broker = brokers.get(&node).ok_or(format!("node {node} is down"))?;

@@ -13,11 +13,11 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::time::sleep;
 
 use super::client::{Client, To, topic_name};
-use super::cluster::{COPIES, Cluster, LEDGER, PLACES, Place};
+use super::cluster::{COPIES, Cluster, LEDGER, PLACES, TopicPartition};
 use super::copiers::COPIERS;
 use super::history::{ReadRecord, records_of};
 use super::members::READERS;
-use super::sharers;
+use super::share_consumers;
 use super::transactions::group_of;
 
 const FETCH_VERSION: i16 = 12;
@@ -36,7 +36,7 @@ pub(crate) struct Fetched {
 /// Reads from an offset on, if there are stable records.
 pub(crate) async fn fetch(
     client: &mut Client,
-    place: Place,
+    place: TopicPartition,
     offset: i64,
 ) -> Result<Fetched, ResponseError> {
     let partition = FetchPartition::default()
@@ -77,7 +77,7 @@ pub(crate) async fn fetch(
 }
 
 /// Follows a partition that is not compacted, while clients write.
-pub(crate) async fn run(cluster: Arc<Cluster>, place: Place) {
+pub(crate) async fn run(cluster: Arc<Cluster>, place: TopicPartition) {
     let mut client = Client::new(&cluster);
     let mut offset = 0;
     while cluster.is_writing() {
@@ -133,7 +133,7 @@ pub(crate) async fn read_the_rest(cluster: Arc<Cluster>, transactional_ids: &[&s
             cluster.oracle().left_by_group(group, partition, offset);
         }
     }
-    sharers::accept_the_rest(&cluster).await;
+    share_consumers::accept_the_rest(&cluster).await;
     cluster.oracle().is_all_read = true;
 }
 

@@ -14,7 +14,7 @@ use super::group_history::Commit;
 use super::members::{LEAVING, Member};
 use super::producer::Outgoing;
 use super::trace::now_ms;
-use super::transactor::{Ended, Offsets, Transactor, is_of_fenced};
+use super::transactional_producer::{Ended, Offsets, Transactor, is_fencing_error};
 
 pub(crate) const COPIERS: &str = "copiers";
 /// The range of transaction timeouts.
@@ -33,7 +33,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize, id: &'static str) 
     let mut client = Client::new(&cluster);
     while cluster.is_writing() {
         let ended = match copy(&mut member, &mut client, driver, id).await {
-            Err(error) if is_of_fenced(error) => Ok(()),
+            Err(error) if is_fencing_error(error) => Ok(()),
             ended => ended,
         };
         if !member.rest(ended).await {

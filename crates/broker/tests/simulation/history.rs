@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use drave_client::Batch;
 
-use super::cluster::Place;
+use super::cluster::TopicPartition;
 
 /// A unique id in a record's header. A retry keeps it.
 pub(crate) type RecordId = u64;
@@ -17,7 +17,7 @@ pub(crate) const ID_HEADER: &str = "id";
 /// A record that a client has sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Written {
-    pub(crate) place: Place,
+    pub(crate) place: TopicPartition,
     pub(crate) key: Bytes,
     pub(crate) is_tombstone: bool,
     pub(crate) transaction: Option<TransactionNumber>,
@@ -28,7 +28,7 @@ pub(crate) struct Written {
 
 /// How a transaction has ended, as far as its client knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum TransactionOutcome {
     /// No commit was requested.
     Aborted,
     /// The response was lost or inconclusive.
@@ -41,7 +41,7 @@ pub(crate) enum Fate {
 pub(crate) struct Transaction {
     /// Group whose offset becomes the transaction's number, if it has one.
     pub(crate) group: Option<String>,
-    pub(crate) fate: Fate,
+    pub(crate) fate: TransactionOutcome,
 }
 
 /// A record that a client or a replica has read.
@@ -71,7 +71,7 @@ impl History {
         let number = self.transactions.len() as TransactionNumber;
         let transaction = Transaction {
             group: None,
-            fate: Fate::Aborted,
+            fate: TransactionOutcome::Aborted,
         };
         self.transactions.insert(number, transaction);
         number

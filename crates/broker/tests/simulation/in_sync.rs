@@ -7,7 +7,7 @@ use std::time::Duration;
 use drave_broker::simulated_broker::SimulatedBroker;
 use tokio::time::sleep;
 
-use super::cluster::{AGEING, Cluster, Place};
+use super::cluster::{AGEING, Cluster, TopicPartition};
 
 const POLL: Duration = Duration::from_millis(1);
 
@@ -16,13 +16,13 @@ const POLL: Duration = Duration::from_millis(1);
 pub(crate) struct CatchingUp {
     node: usize,
     /// The last committed index of each partition that was written during the outage.
-    committed: Vec<(Place, Option<u64>)>,
+    committed: Vec<(TopicPartition, Option<u64>)>,
 }
 
 impl CatchingUp {
     pub(crate) fn new(cluster: &Cluster, node: usize) -> CatchingUp {
         let brokers = cluster.brokers();
-        let committed = |(topic, partition): Place| {
+        let committed = |(topic, partition): TopicPartition| {
             let indexes = (brokers.iter()).filter_map(|it| it.applied_and_stored(topic, partition));
             indexes.filter_map(|[applied, _]| applied).max()
         };

@@ -10,7 +10,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use drave_raft::{Proved, Secured, Security};
+use drave_raft::{PeerIdentity, Secured, Security};
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::time::sleep;
@@ -167,7 +167,7 @@ impl Endpoint {
         );
         Secured {
             stream: Box::new(stream),
-            proved: vec![Proved {
+            proved: vec![PeerIdentity {
                 broker: peer as u32 + 1,
                 cluster_id: None,
             }],

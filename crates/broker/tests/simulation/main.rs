@@ -8,36 +8,36 @@
 //! ```
 //!
 //! Seeds from 1,000,001 on run the [`mirror`] scenario, those from 2,000,001 on the [`remote`] one,
-//! those from 3,000,001 on the [`overload`] scenarios, and those from 4,000,001 on [`late_calls`].
+//! those from 3,000,001 on the [`overload`] scenarios, and those from 4,000,001 on [`delayed_rpcs`].
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
 // Tasks that a node spawns belong to its simulated process.
 extern crate drave_simulation as tokio;
 
-mod ageing;
 mod call_faults;
 mod client;
 mod cluster;
 mod consumer;
 mod copiers;
+mod delayed_rpcs;
 mod group_history;
 mod history;
 mod in_sync;
-mod late_calls;
 mod links;
 mod members;
 mod mirror;
-mod mover;
 mod oracle;
 mod overload;
 mod producer;
+mod reassignments;
 mod remote;
 mod replicas;
+mod retention;
 mod run;
-mod sharers;
+mod share_consumers;
+mod transactional_producer;
 mod transactions;
-mod transactor;
 
 use drave_simulation_harness::{disk, faults, nodes, seeds, trace};
 
@@ -60,8 +60,8 @@ fn the_same_seed_twice_gives_the_same_trace() {
 #[test]
 fn one_seed() {
     run_here(|seed, _| {
-        if seed > late_calls::SEED_BASE {
-            return late_calls::run(seed);
+        if seed > delayed_rpcs::SEED_BASE {
+            return delayed_rpcs::run(seed);
         }
         if seed > overload::SEED_BASE {
             return overload::run(seed);

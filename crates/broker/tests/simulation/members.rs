@@ -19,7 +19,7 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::client::{Answer, Client, To, topic_name};
+use super::client::{Client, FinalResponse, To, topic_name};
 use super::cluster::{Cluster, LEDGER, LEDGER_PARTITIONS};
 use super::consumer::committed_offset;
 use super::group_history::GroupHistory;
@@ -40,7 +40,7 @@ pub(crate) const LEAVING: u64 = 10;
 const PROTOCOL: &str = "shares";
 
 /// Whether a member has to join again after this error.
-pub(crate) fn is_of_rebalance(error: ResponseError) -> bool {
+pub(crate) fn requires_rejoin(error: ResponseError) -> bool {
     matches!(
         error,
         ResponseError::RebalanceInProgress
@@ -49,7 +49,7 @@ pub(crate) fn is_of_rebalance(error: ResponseError) -> bool {
     )
 }
 
-fn check<T>(answer: Answer<T>) -> Result<T, ResponseError> {
+fn check<T>(answer: FinalResponse<T>) -> Result<T, ResponseError> {
     match answer.error {
         None => Ok(answer.response),
         Some(error) => Err(error),
@@ -140,12 +140,12 @@ impl Member {
                     1 => self.id = StrBytes::default(),
                     _ => {}
                 }
-                if !cluster.is_mended.load(Ordering::Relaxed) {
+                if !cluster.faults_ended.load(Ordering::Relaxed) {
                     sleep(cluster.random_ms(0, SILENT_MS)).await;
                 }
             }
             Err(ResponseError::UnknownMemberId) => self.id = StrBytes::default(),
-            Err(error) if is_of_rebalance(error) => {}
+            Err(error) if requires_rejoin(error) => {}
             Err(error) => {
                 let what = format!("a member of {group} was refused: {error}");
                 cluster.oracle().violated(what);
@@ -253,7 +253,7 @@ impl Member {
             .with_member_id(std::mem::take(&mut self.id));
         let answer = (self.client).ask(self.coordinator(), 2, &request, |it| it.error_code);
         let answer = answer.await;
-        let error = answer.error.filter(|error| !is_of_rebalance(*error));
+        let error = answer.error.filter(|error| !requires_rejoin(*error));
         self.hold(error.map_or(Ok(()), |error| Err(format!("no member may leave: {error}"))));
     }
 

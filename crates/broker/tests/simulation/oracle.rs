@@ -14,12 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::info;
 
-use super::ageing::AgeingLog;
-use super::cluster::{COPIES, LEDGER, PLACES, Place, STATE};
+use super::cluster::{COPIES, LEDGER, PLACES, STATE, TopicPartition};
 use super::copiers::COPIERS;
 use super::group_history::GroupHistory;
-use super::history::{Fate, History, ReadRecord, RecordId, TransactionNumber, Written};
-use super::sharers::{SHARED, ShareHistory};
+use super::history::{
+    History, ReadRecord, RecordId, TransactionNumber, TransactionOutcome, Written,
+};
+use super::retention::AgeingLog;
+use super::share_consumers::{SHARED, ShareHistory};
 
 #[derive(Default)]
 pub(crate) struct Oracle {
@@ -29,11 +31,11 @@ pub(crate) struct Oracle {
     /// The records that the share group has accepted.
     pub(crate) shared: ShareHistory,
     /// The records written to the topics with deletions.
-    pub(crate) ageing: BTreeMap<Place, AgeingLog>,
+    pub(crate) ageing: BTreeMap<TopicPartition, AgeingLog>,
     /// The records that consumers read during the writes, and their next offsets.
-    consumed: BTreeMap<Place, (Vec<ReadRecord>, i64)>,
+    consumed: BTreeMap<TopicPartition, (Vec<ReadRecord>, i64)>,
     /// The records of the final read.
-    pub(crate) left: BTreeMap<Place, Vec<ReadRecord>>,
+    pub(crate) left: BTreeMap<TopicPartition, Vec<ReadRecord>>,
     /// The final offsets of the groups.
     pub(crate) offsets: BTreeMap<String, i64>,
     /// The offsets of the copying group, by partition.
@@ -84,7 +86,7 @@ impl Oracle {
     /// Records that a consumer has read these records, and continues at `next_offset`.
     pub(crate) fn consumed(
         &mut self,
-        place: Place,
+        place: TopicPartition,
         records: Vec<ReadRecord>,
         next_offset: i64,
         stable_offset: i64,
@@ -113,14 +115,14 @@ impl Oracle {
 
     /// Checks the final state. `logs` has the committed records of the uncompacted logs, according
     /// to their markers.
-    pub(crate) fn final_check(&mut self, logs: &BTreeMap<Place, Vec<ReadRecord>>) {
+    pub(crate) fn final_check(&mut self, logs: &BTreeMap<TopicPartition, Vec<ReadRecord>>) {
         let checked = self.check(logs);
         if let Err(violation) = checked {
             self.violated(violation);
         }
     }
 
-    fn check(&self, logs: &BTreeMap<Place, Vec<ReadRecord>>) -> Result<(), String> {
+    fn check(&self, logs: &BTreeMap<TopicPartition, Vec<ReadRecord>>) -> Result<(), String> {
         for (place, log) in logs {
             self.check_log(*place, log)?;
         }
@@ -147,7 +149,7 @@ impl Oracle {
         Ok(())
     }
 
-    fn written(&self, place: Place, read: &ReadRecord) -> Result<&Written, String> {
+    fn written(&self, place: TopicPartition, read: &ReadRecord) -> Result<&Written, String> {
         let written = &self.history.writes[&read.id];
         let is_same = written.place == place
             && written.key == read.key
@@ -164,7 +166,7 @@ impl Oracle {
 
     /// Checks an uncompacted log: consumers read the right records, and no non-transactional record
     /// is missing.
-    fn check_log(&self, place: Place, log: &[ReadRecord]) -> Result<(), String> {
+    fn check_log(&self, place: TopicPartition, log: &[ReadRecord]) -> Result<(), String> {
         let left = &self.left[&place];
         if left != log {
             let differs = left.iter().zip(log).find(|(left, log)| left != log);
@@ -249,9 +251,9 @@ impl Oracle {
         for (number, (there, all)) in &counts {
             let fate = self.history.transactions[number].fate;
             let is_right = match fate {
-                Fate::Aborted => *there == 0,
-                Fate::Committed => there == all,
-                Fate::Unknown => *there == 0 || there == all,
+                TransactionOutcome::Aborted => *there == 0,
+                TransactionOutcome::Committed => there == all,
+                TransactionOutcome::Unknown => *there == 0 || there == all,
             };
             if !is_right {
                 return Err(format!(
@@ -268,7 +270,11 @@ impl Oracle {
         Ok(committed)
     }
 
-    fn check_compacted(&self, place: Place, committed: &[TransactionNumber]) -> Result<(), String> {
+    fn check_compacted(
+        &self,
+        place: TopicPartition,
+        committed: &[TransactionNumber],
+    ) -> Result<(), String> {
         let is_committed = |written: &Written| {
             let number = written.transaction;
             number.is_none_or(|number| committed.contains(&number))
@@ -334,6 +340,8 @@ impl Oracle {
     /// Transactions whose clients know that they are committed.
     pub(crate) fn committed_count(&self) -> usize {
         let transactions = self.history.transactions.values();
-        transactions.filter(|it| it.fate == Fate::Committed).count()
+        transactions
+            .filter(|it| it.fate == TransactionOutcome::Committed)
+            .count()
     }
 }

@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::time::{sleep, timeout};
 
 use super::client::{Client, To, topic_name};
-use super::cluster::{Cluster, PLACES, Place, STATE};
+use super::cluster::{Cluster, PLACES, STATE, TopicPartition};
 use super::history::{ID_HEADER, RecordId, TransactionNumber, Written};
 use super::trace::now_ms;
 
@@ -33,7 +33,7 @@ const GIVE_UP_MS: u64 = 100;
 
 /// The transaction parameters of a batch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Within {
+pub(crate) struct TransactionContext {
     pub(crate) transactional_id: &'static str,
     /// Version of Produce: the newer ones add partitions to the transaction.
     pub(crate) version: i16,
@@ -51,7 +51,7 @@ pub(crate) struct Outgoing {
 pub(crate) struct Producer {
     pub(crate) id: i64,
     pub(crate) epoch: i16,
-    pub(crate) sequences: BTreeMap<Place, i32>,
+    pub(crate) sequences: BTreeMap<TopicPartition, i32>,
 }
 
 impl Producer {
@@ -87,8 +87,8 @@ impl Producer {
     pub(crate) async fn write(
         &mut self,
         client: &mut Client,
-        place: Place,
-        within: Option<(TransactionNumber, Within)>,
+        place: TopicPartition,
+        within: Option<(TransactionNumber, TransactionContext)>,
     ) -> Result<(), ResponseError> {
         let cluster = client.cluster.clone();
         let new = |_| {
@@ -120,9 +120,9 @@ impl Producer {
     pub(crate) async fn send(
         &mut self,
         client: &mut Client,
-        place: Place,
+        place: TopicPartition,
         records: &[Outgoing],
-        within: Option<Within>,
+        within: Option<TransactionContext>,
     ) -> Result<Option<i64>, ResponseError> {
         let timestamp = now_ms() as i64;
         (self.send_dated(client, place, records, within, timestamp)).await
@@ -132,9 +132,9 @@ impl Producer {
     pub(crate) async fn send_dated(
         &mut self,
         client: &mut Client,
-        place: Place,
+        place: TopicPartition,
         records: &[Outgoing],
-        within: Option<Within>,
+        within: Option<TransactionContext>,
         timestamp: i64,
     ) -> Result<Option<i64>, ResponseError> {
         let mut builder = BatchBuilder::with_capacity(0);

@@ -2,12 +2,12 @@
 
 use drave_broker::simulated_broker::ReplicaState;
 
-use super::cluster::{Cluster, Place, STATE};
+use super::cluster::{Cluster, STATE, TopicPartition};
 use super::history::records_of;
 
 /// Returns a partition's state once its replicas are equal, and have no open transaction or pending
 /// compaction round. Otherwise returns how they differ.
-pub(crate) fn settled(cluster: &Cluster, place: Place) -> Result<ReplicaState, String> {
+pub(crate) fn settled(cluster: &Cluster, place: TopicPartition) -> Result<ReplicaState, String> {
     let mut replicas = cluster.replicas(place)?;
     let first = &replicas[0];
     if first.last_stable_offset == first.high_watermark
@@ -49,7 +49,7 @@ pub(crate) fn check_internal_groups(cluster: &Cluster) -> Result<(), String> {
 /// a read of the whole log has there.
 pub(crate) fn check_every_offset(
     cluster: &Cluster,
-    place: Place,
+    place: TopicPartition,
     state: &ReplicaState,
 ) -> Result<(), String> {
     let decode = |bytes| drave_client::batches(bytes).map_err(|it| format!("{place:?}: {it}"));

@@ -18,15 +18,15 @@ use turmoil::Sim;
 
 use super::client::{Client, To, topic_name};
 use super::cluster::{
-    AGEING, COPIES, Cluster, EXPIRING, LEDGER, LEDGER_PARTITIONS, PLACES, Place, STATE, TRIMMED,
-    all_places, choose_shape, run_node,
+    AGEING, COPIES, Cluster, EXPIRING, LEDGER, LEDGER_PARTITIONS, PLACES, STATE, TRIMMED,
+    TopicPartition, all_places, choose_shape, run_node,
 };
 use super::faults::Faults;
 use super::in_sync::CatchingUp;
 use super::nodes::{Shape, name, step};
 use super::{
-    ageing, call_faults, consumer, copiers, history, members, mover, producer, replicas, sharers,
-    trace, transactions,
+    call_faults, consumer, copiers, history, members, producer, reassignments, replicas, retention,
+    share_consumers, trace, transactions,
 };
 
 const FORMED_MS_MAX: u64 = 30_000;
@@ -139,7 +139,7 @@ pub(crate) fn run(seed: u64) -> Outcome {
 /// Creates the topics, and runs all clients.
 async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
     create_topics(&cluster).await;
-    sharers::configure(&cluster).await;
+    share_consumers::configure(&cluster).await;
     let spawn = |work: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>| {
         cluster.busy.fetch_add(1, Ordering::Relaxed);
         let cluster = cluster.clone();
@@ -169,17 +169,17 @@ async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
     }
     let first_ageing = DRIVERS - AGEING.len();
     for driver in first_member + MEMBERS..first_ageing {
-        spawn(Box::pin(sharers::run(cluster.clone(), driver)));
+        spawn(Box::pin(share_consumers::run(cluster.clone(), driver)));
     }
     for (topic, driver) in (first_ageing..DRIVERS).enumerate() {
-        spawn(Box::pin(ageing::run(cluster.clone(), driver, topic)));
+        spawn(Box::pin(retention::run(cluster.clone(), driver, topic)));
     }
     for place in PLACES.into_iter().filter(|(topic, _)| *topic == LEDGER) {
         spawn(Box::pin(consumer::run(cluster.clone(), place)));
     }
     // Partitions that are not reassigned are more exposed to the other faults.
     if cluster.random(0..2) == 0 {
-        spawn(Box::pin(mover::run(cluster.clone())));
+        spawn(Box::pin(reassignments::run(cluster.clone())));
     }
     cluster.is_formed.store(true, Ordering::Relaxed);
     consumer::read_the_rest(cluster, &TRANSACTIONAL_IDS[1..]).await;
@@ -262,7 +262,7 @@ impl Run<'_> {
         }
         faults.mend(&mut self.sim, u64::MAX);
         self.faults = faults.count();
-        cluster.is_mended.store(true, Ordering::Relaxed);
+        cluster.faults_ended.store(true, Ordering::Relaxed);
         info!(target: "simulation", "all faults have ended");
         let ended = trace::now_ms();
         self.until(PROGRESS_MS_MAX, "a client completes nothing", || {
@@ -296,7 +296,7 @@ impl Run<'_> {
         let node = cluster.random(0..cluster.shape.nodes as u64) as usize;
         faults.crash(&mut self.sim, node, u64::MAX);
         *cluster.outage() = Some(node);
-        let ms_max = FINISH_MS_MAX + ageing::RETENTION_CHECK_MS;
+        let ms_max = FINISH_MS_MAX + retention::RETENTION_CHECK_MS;
         self.until(ms_max, "two brokers complete nothing", || {
             cluster.busy.load(Ordering::Relaxed) == 0
         })?;
@@ -331,8 +331,8 @@ impl Run<'_> {
     /// restart, and checks every offset of every replica. Returns the states of the partitions.
     fn settle(
         &mut self,
-        before: &BTreeMap<Place, ReplicaState>,
-    ) -> Result<BTreeMap<Place, ReplicaState>, String> {
+        before: &BTreeMap<TopicPartition, ReplicaState>,
+    ) -> Result<BTreeMap<TopicPartition, ReplicaState>, String> {
         let cluster = self.cluster.clone();
         let deadline_ms = trace::now_ms() + SETTLED_MS_MAX;
         let mut states = BTreeMap::new();

@@ -10,9 +10,9 @@ use tracing::info;
 
 use super::client::Client;
 use super::cluster::{Cluster, PLACES};
-use super::history::{Fate, TransactionNumber};
+use super::history::{TransactionNumber, TransactionOutcome};
 use super::trace::now_ms;
-use super::transactor::{Offsets, Transactor, is_of_fenced};
+use super::transactional_producer::{Offsets, Transactor, is_fencing_error};
 
 /// The range of transaction timeouts.
 const OPEN_MS: (u64, u64) = (1_500, 8_000);
@@ -43,7 +43,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize, id: &'static str) 
             info!(target: "simulation", driver, id, ?ended, "transaction");
             match ended {
                 Ok(()) => cluster.oracle().progressed(driver, begun_ms),
-                Err(Some(error)) if !is_of_fenced(error) => {
+                Err(Some(error)) if !is_fencing_error(error) => {
                     let what = format!("a transaction of {id} was refused: {error}");
                     cluster.oracle().violated(what);
                     return;
@@ -99,13 +99,13 @@ async fn end(
     let cluster = transactor.client.cluster.clone();
     let set = |fate| cluster.oracle().history.transaction(number).fate = fate;
     if committed {
-        set(Fate::Unknown);
+        set(TransactionOutcome::Unknown);
     }
     let ended = transactor.end(committed).await;
     info!(target: "simulation", number, committed, error = ?ended.error, "end");
     match (committed, ended.error) {
-        (true, None) => set(Fate::Committed),
-        (true, Some(_)) if !ended.is_repeated => set(Fate::Aborted),
+        (true, None) => set(TransactionOutcome::Committed),
+        (true, Some(_)) if !ended.is_repeated => set(TransactionOutcome::Aborted),
         _ => {}
     }
     ended.error.map_or(Ok(()), |error| Err(Some(error)))

@@ -155,7 +155,7 @@ impl DurabilityArgs {
             acks1_producers: self.acks1_producers,
             transactional_producers: self.transactional_producers,
             transformers: self.transformers,
-            sharers: self.share_consumers,
+            share_consumers: self.share_consumers,
             consumers: self.consumers,
             rate: self.rate,
             value_bytes: self.value_bytes as usize,

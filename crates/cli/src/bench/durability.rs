@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use drave_bench::durability::{ExistingCluster, Progress, ScenarioOutcome};
+use drave_bench::history_file::{self, Saved};
 use drave_bench::report::{
     FORMAT_VERSION, Report, ScenarioReport, TABLE_HEADER, TargetReport, html, table as rows,
 };
-use drave_bench::saved::{self, Saved};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use super::arguments::{DurabilityArgs, Target};
-use super::circumstances;
+use super::environment;
 use super::scenario_report::{is_ok, judged, not_started, skipped, summary};
 use crate::output::{Output, print_json, print_line, table};
 
@@ -47,7 +47,7 @@ pub(super) async fn run(args: &DurabilityArgs) -> anyhow::Result<usize> {
             started: now(),
             seed,
             command: repeat(seed),
-            circumstances: circumstances::of(&args.load()),
+            circumstances: environment::of(&args.load()),
             targets: Vec::new(),
         },
     };
@@ -164,7 +164,7 @@ impl Benchmark<'_> {
             .last()
             .context("the report has no target")?;
         let saved = Saved {
-            version: saved::FORMAT_VERSION,
+            version: history_file::FORMAT_VERSION,
             target: current.name.clone(),
             scenario: scenario.to_owned(),
             history: outcome.history.clone(),

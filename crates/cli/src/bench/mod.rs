@@ -2,9 +2,9 @@
 
 mod arguments;
 mod chaos;
-mod circumstances;
+mod check;
 mod durability;
-mod judge;
+mod environment;
 mod load;
 mod scenario_report;
 
@@ -13,7 +13,7 @@ use clap::Subcommand;
 
 use self::arguments::DurabilityArgs;
 use self::chaos::{ChaosArgs, CopyArgs};
-use self::judge::JudgeArgs;
+use self::check::CheckHistoryArgs;
 use self::load::{ConsumeBenchArgs, LatencyBenchArgs, ProduceBenchArgs, ShareBenchArgs};
 use super::cancellation::Signals;
 use super::client;
@@ -40,7 +40,7 @@ pub enum BenchCommand {
     Copy(CopyArgs),
     /// Run the checker again on saved histories
     #[command(alias = "judge")]
-    Check(JudgeArgs),
+    Check(CheckHistoryArgs),
 }
 
 /// Runs a `drave bench` subcommand.
@@ -54,7 +54,7 @@ pub fn run(command: BenchCommand) -> anyhow::Result<()> {
         BenchCommand::Copy(args) => return client(chaos::copy(args)),
         BenchCommand::Chaos(args) => return until_signal(chaos::run(&args)),
         BenchCommand::Durability(args) => until_signal(durability::run(&args))?,
-        BenchCommand::Check(args) => judge::run(&args)?,
+        BenchCommand::Check(args) => check::run(&args)?,
     };
     ensure!(
         bad == 0,

@@ -1,8 +1,8 @@
 //! Converts the outcome of a scenario to its part of the report.
 
 use drave_bench::availability::measure;
+use drave_bench::checker::judge;
 use drave_bench::durability::ScenarioOutcome;
-use drave_bench::judge::judge;
 use drave_bench::report::{ScenarioReport, ScenarioResult};
 
 /// Longer times without an acknowledgement are listed as outages.

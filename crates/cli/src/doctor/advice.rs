@@ -10,27 +10,27 @@ const UNSUPPORTED_MECHANISM: i16 = 33;
 
 /// The address under test, and its origin.
 #[derive(Clone, Copy)]
-pub(super) enum Place<'a> {
+pub(super) enum Address<'a> {
     /// A bootstrap address.
     Bootstrap(&'a str),
     /// The advertised address of a broker.
     Advertised(u32, &'a str),
 }
 
-impl Place<'_> {
+impl Address<'_> {
     fn address(&self) -> &str {
         match self {
-            Place::Bootstrap(address) | Place::Advertised(_, address) => address,
+            Address::Bootstrap(address) | Address::Advertised(_, address) => address,
         }
     }
 
     /// Describes the problem with the address, and how to change the address.
     fn replace(&self, wrong: &str) -> String {
         match self {
-            Place::Bootstrap(address) => {
+            Address::Bootstrap(address) => {
                 format!("{address} {wrong}: specify another broker with --bootstrap")
             }
-            Place::Advertised(id, address) => format!(
+            Address::Advertised(id, address) => format!(
                 "broker {id} advertises {address}, which {wrong}: set advertised.listeners (or \
                  advertise) of broker {id} to an address that clients can reach"
             ),
@@ -39,7 +39,7 @@ impl Place<'_> {
 }
 
 /// Returns advice for a probed port, or `None` if it is a broker with the expected protocol.
-pub(super) fn on_port(place: Place<'_>, port: &Port, speaks_tls: bool) -> Option<String> {
+pub(super) fn on_port(place: Address<'_>, port: &Port, speaks_tls: bool) -> Option<String> {
     let address = place.address();
     Some(match port {
         Port::Kafka if speaks_tls => format!(
@@ -55,11 +55,11 @@ pub(super) fn on_port(place: Place<'_>, port: &Port, speaks_tls: bool) -> Option
             place.replace(&format!("cannot be resolved from this machine ({why})"))
         }
         Port::Refused => match place {
-            Place::Bootstrap(_) => format!(
+            Address::Bootstrap(_) => format!(
                 "nothing is listening at {address}: start a broker there (`drave up`), or specify \
                  another broker with --bootstrap"
             ),
-            Place::Advertised(..) => place.replace("refuses connections from this machine"),
+            Address::Advertised(..) => place.replace("refuses connections from this machine"),
         },
         Port::Unreachable(why) => place.replace(&format!(
             "is unreachable from this machine ({why}; check for a firewall)"
@@ -71,7 +71,7 @@ pub(super) fn on_port(place: Place<'_>, port: &Port, speaks_tls: bool) -> Option
 }
 
 /// Returns advice for a failed connection to a reachable broker, whose certificate has `names`.
-pub(super) fn on_error(place: Place<'_>, error: &ClientError, names: &[String]) -> String {
+pub(super) fn on_error(place: Address<'_>, error: &ClientError, names: &[String]) -> String {
     let address = place.address();
     let text = error.to_string();
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -131,7 +131,7 @@ mod tests {
                 reason: String::new(),
                 tls: Some(fault),
             };
-            on_error(Place::Bootstrap("kafka:9092"), &error, &[])
+            on_error(Address::Bootstrap("kafka:9092"), &error, &[])
         };
         let client = advice(TlsFault::ClientCertificateExpired);
         assert!(client.contains("`drave cert client`"), "{client}");
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_wrong_port_gets_specific_advice() {
-        let at = Place::Bootstrap("kafka:9092");
+        let at = Address::Bootstrap("kafka:9092");
         let said = |port: Port, tls| on_port(at, &port, tls).unwrap_or_default();
         assert_eq!(said(Port::Kafka, false), "");
         assert_eq!(said(Port::Tls(vec![]), true), "");
@@ -163,7 +163,7 @@ mod tests {
             assert!(said.contains(word) && said.contains("kafka:9092"), "{said}");
         }
         let told = on_port(
-            Place::Advertised(2, "localhost:9092"),
+            Address::Advertised(2, "localhost:9092"),
             &Port::Refused,
             false,
         );

@@ -19,7 +19,7 @@ use kafka_protocol::messages::DescribeClusterRequest;
 use serde_json::{Value, json};
 use tar::{Builder, Header};
 
-use super::anonymous::{KnownNames, anonymize};
+use super::anonymize::{KnownNames, anonymize};
 
 /// A broker samples itself for 1 s, and then sends several megabytes.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,6 +1,6 @@
 //! Checks whether other users of each broker's machine can read its data.
 
-use drave_admin::inspect::controller::ASK_TIMEOUT;
+use drave_admin::inspect::controller::REQUEST_TIMEOUT;
 use drave_admin::inspect::overview::{BrokerLine, State};
 use drave_client::Cluster;
 use drave_protocol::extensions::EXPOSED_DIRECTORIES;
@@ -15,7 +15,7 @@ pub(super) async fn check(cluster: &Cluster, brokers: &[BrokerLine]) -> Vec<(Str
         .with_unknown_tagged_field(EXPOSED_DIRECTORIES, Vec::new().into());
     let ask = async |broker: &BrokerLine| {
         let connection = cluster.connection(&broker.address).await.ok()?;
-        let response = connection.call(request, ASK_TIMEOUT).await.ok()?;
+        let response = connection.call(request, REQUEST_TIMEOUT).await.ok()?;
         let settings = response.unknown_tagged_fields.get(&EXPOSED_DIRECTORIES)?;
         Some((broker.id, refusals::decode(settings)))
     };

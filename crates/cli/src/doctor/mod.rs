@@ -5,10 +5,10 @@
 //! addresses the first problem found.
 
 mod advice;
-mod anonymous;
+mod anonymize;
 mod bundle;
 mod exposure;
-mod machines;
+mod hosts;
 mod mirrors;
 mod port;
 mod remote;
@@ -18,21 +18,21 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use drave_admin::inspect::controller::ASK_TIMEOUT;
+use drave_admin::inspect::controller::REQUEST_TIMEOUT;
 use drave_admin::inspect::health::health_of;
 use drave_admin::inspect::next_steps;
 use drave_admin::inspect::overview::{
     BrokerLine, Overview, State, load_free_disk_space, visible_overview,
 };
-use drave_auth::login::ANY_MECHANISM;
+use drave_auth::sasl::ANY_MECHANISM;
 use drave_client::{ClientError, Cluster, Connection, metadata_request, str_bytes};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{DescribeConfigsRequest, SaslHandshakeRequest};
 use serde::Serialize;
 use serde_json::json;
 
-use self::advice::Place;
-use self::anonymous::KnownNames;
+use self::advice::Address;
+use self::anonymize::KnownNames;
 use self::port::Port;
 use super::Connect;
 use super::output::{
@@ -151,7 +151,7 @@ async fn examine(cluster: &Cluster) -> Examination {
     let mut is_reached = false;
     for address in cluster.bootstrap() {
         let mut tried = Examination::default();
-        examine_address(cluster, Place::Bootstrap(address), &mut tried).await;
+        examine_address(cluster, Address::Bootstrap(address), &mut tried).await;
         is_reached |= tried.advice.is_none();
         found.checks.append(&mut tried.checks);
         found.names.hosts.append(&mut tried.names.hosts);
@@ -182,12 +182,12 @@ async fn examine(cluster: &Cluster) -> Examination {
 /// Checks one address. Returns the connection if it succeeds.
 async fn examine_address(
     cluster: &Cluster,
-    place: Place<'_>,
+    place: Address<'_>,
     found: &mut Examination,
 ) -> Option<Connection> {
     let (check, address) = match place {
-        Place::Bootstrap(address) => (format!("connect to {address}"), address),
-        Place::Advertised(id, address) => (format!("broker {id} at {address}"), address),
+        Address::Bootstrap(address) => (format!("connect to {address}"), address),
+        Address::Advertised(id, address) => (format!("broker {id} at {address}"), address),
     };
     let security = cluster.security();
     let port = port::ask(address).await;
@@ -212,7 +212,7 @@ async fn examine_address(
         }
     };
     if security.user().is_none()
-        && let Some(mechanisms) = asks_for_login(&connection).await
+        && let Some(mechanisms) = required_mechanisms(&connection).await
     {
         let advice = format!(
             "the broker at {address} requires authentication: use --profile, or --command-config \
@@ -247,11 +247,11 @@ fn words(port: &Port) -> String {
 }
 
 /// Returns the enabled SASL mechanisms if the broker requires authentication.
-async fn asks_for_login(connection: &Connection) -> Option<String> {
+async fn required_mechanisms(connection: &Connection) -> Option<String> {
     // A broker without SASL rejects the handshake with a different error.
     const UNSUPPORTED_MECHANISM: i16 = 33;
     let request = SaslHandshakeRequest::default().with_mechanism(str_bytes(ANY_MECHANISM));
-    let answer = connection.call(&request, ASK_TIMEOUT).await.ok()?;
+    let answer = connection.call(&request, REQUEST_TIMEOUT).await.ok()?;
     let offered: Vec<String> = answer.mechanisms.iter().map(ToString::to_string).collect();
     let is_wanted = answer.error_code == UNSUPPORTED_MECHANISM && !offered.is_empty();
     is_wanted.then(|| offered.join(" or "))
@@ -277,7 +277,7 @@ async fn examine_advertised(cluster: &Cluster, overview: &Overview, found: &mut 
             continue;
         };
         let (address, before) = (&*broker.address, found.checks.len());
-        let place = Place::Advertised(id, address);
+        let place = Address::Advertised(id, address);
         let Some(connection) = examine_address(cluster, place, found).await else {
             continue;
         };
@@ -285,7 +285,7 @@ async fn examine_advertised(cluster: &Cluster, overview: &Overview, found: &mut 
             Some(cluster) if cluster != overview.cluster_id => {
                 format!("a broker of another cluster, {cluster}")
             }
-            _ => match who_answers(&connection, &ids).await {
+            _ => match connected_broker_id(&connection, &ids).await {
                 Some(other) if other != id => format!("broker {other}"),
                 _ => continue,
             },
@@ -302,19 +302,19 @@ async fn examine_advertised(cluster: &Cluster, overview: &Overview, found: &mut 
 /// Returns the cluster id of a broker.
 async fn cluster_of(connection: &Connection) -> Option<String> {
     let request = metadata_request().with_topics(Some(Vec::new()));
-    let answer = connection.call(&request, ASK_TIMEOUT).await.ok()?;
+    let answer = connection.call(&request, REQUEST_TIMEOUT).await.ok()?;
     answer.cluster_id.map(|id| id.to_string())
 }
 
 /// Identifies the connected broker, which returns broker configs only for its own id.
-async fn who_answers(connection: &Connection, ids: &[u32]) -> Option<u32> {
+async fn connected_broker_id(connection: &Connection, ids: &[u32]) -> Option<u32> {
     for id in ids {
         let resource = DescribeConfigsResource::default()
             .with_resource_type(BROKER)
             .with_resource_name(str_bytes(&id.to_string()))
             .with_configuration_keys(Some(vec![str_bytes("node.id")]));
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let answer = connection.call(&request, ASK_TIMEOUT).await;
+        let answer = connection.call(&request, REQUEST_TIMEOUT).await;
         let answer: Result<_, ClientError> = answer;
         if answer.ok()?.results.first()?.error_code == 0 {
             return Some(*id);
@@ -337,7 +337,7 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<Broke
         return Vec::new();
     };
     load_free_disk_space(cluster, &mut overview.brokers).await;
-    for (check, said, advice) in machines::check(&overview.brokers) {
+    for (check, said, advice) in hosts::check(&overview.brokers) {
         found.note(check, said, advice);
     }
     for broker in &overview.brokers {

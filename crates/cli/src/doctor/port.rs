@@ -77,7 +77,7 @@ async fn names_by_tls(socket: TcpStream) -> Option<Vec<String>> {
         .with_safe_default_protocol_versions()
         .ok()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anybody(provider)))
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)))
         .with_no_client_auth();
     let name = ServerName::try_from("unknown").ok()?;
     let connecting = TlsConnector::from(Arc::new(config)).connect(name, socket);
@@ -112,9 +112,9 @@ fn names_in(certificate: &CertificateDer<'_>) -> Vec<String> {
 
 /// Accepts any certificate: only its names are needed, and no data is sent over the connection.
 #[derive(Debug)]
-struct Anybody(Arc<rustls::crypto::CryptoProvider>);
+struct AcceptAnyCertificate(Arc<rustls::crypto::CryptoProvider>);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

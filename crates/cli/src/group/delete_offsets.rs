@@ -1,7 +1,7 @@
 //! `drave group delete-offsets`: deletes a group's offsets for a topic.
 
 use clap::Args;
-use drave_admin::inspect::groups::{TopicOffsets, ask, ask_offsets, members, share};
+use drave_admin::inspect::groups::{TopicOffsets, ask, fetch_offsets, members, share};
 use drave_client::{ClientError, Cluster, check, str_bytes};
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
@@ -33,9 +33,9 @@ pub(super) async fn run(cluster: &Cluster, args: DeleteOffsetsArgs) -> anyhow::R
     let name = &args.name;
     let is_share = members::describe(cluster, name).await?.protocol == share::PROTOCOL;
     let committed = if is_share {
-        share::ask_progress(cluster, name).await?.offsets
+        share::fetch_progress(cluster, name).await?.offsets
     } else {
-        ask_offsets(cluster, name).await?
+        fetch_offsets(cluster, name).await?
     };
     let mut wanted = committed;
     wanted.retain(|(topic, _)| args.topic.iter().any(|name| *name == topic.as_str()));

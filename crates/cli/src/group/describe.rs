@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use drave_admin::inspect::groups::reading::{self, Line};
+use drave_admin::inspect::groups::group_lag::{self, Line};
 use drave_client::Cluster;
 
 use crate::output::{Output, OutputArgs, count, print_json, print_line, table};
@@ -12,7 +12,7 @@ use crate::output::{Output, OutputArgs, count, print_json, print_line, table};
 const SILENCE: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::Result<()> {
-    let reading = reading::of_group(cluster, name).await?;
+    let reading = group_lag::of_group(cluster, name).await?;
     if output.output == Output::Json {
         return print_json(&reading);
     }

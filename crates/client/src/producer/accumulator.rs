@@ -16,7 +16,7 @@ const DUPLICATES_KNOWN: usize = 5;
 pub(super) struct Accumulator {
     pub(super) leader: i32,
     /// The latest leader epoch from a former leader's hint (KIP-951).
-    named_epoch: i32,
+    hinted_epoch: i32,
     pub(super) open: Option<Open>,
     pub(super) full: VecDeque<Open>,
     /// Batches to send again, by [`Batch::order`].
@@ -58,7 +58,7 @@ impl Accumulator {
     pub(super) fn new(leader: i32) -> Accumulator {
         Accumulator {
             leader,
-            named_epoch: -1,
+            hinted_epoch: -1,
             open: None,
             full: VecDeque::new(),
             retry: BTreeMap::new(),
@@ -76,9 +76,9 @@ impl Accumulator {
     /// Applies the leader hint (KIP-951) from the former leader `asked`. Returns whether the hint
     /// was accepted.
     pub(super) fn follow(&mut self, asked: i32, (leader, epoch): (i32, i32)) -> bool {
-        let is_news = leader >= 0 && leader != asked && epoch >= self.named_epoch;
+        let is_news = leader >= 0 && leader != asked && epoch >= self.hinted_epoch;
         if is_news {
-            (self.leader, self.named_epoch, self.retry_at) = (leader, epoch, None);
+            (self.leader, self.hinted_epoch, self.retry_at) = (leader, epoch, None);
         }
         is_news
     }

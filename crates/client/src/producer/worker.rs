@@ -81,7 +81,10 @@ impl Worker {
         let correlation_id = connection.next_correlation_id();
         let chunks = self.encode(&connection, version, correlation_id, batches);
         match self.config.acks {
-            0 => connection.send_unanswered(chunks).await.map(|()| None),
+            0 => connection
+                .send_without_response(chunks)
+                .await
+                .map(|()| None),
             _ => connection
                 .send_encoded(chunks, version, correlation_id)
                 .await

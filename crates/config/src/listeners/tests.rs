@@ -210,8 +210,12 @@ fn per_listener_settings_can_be_set_by_environment_variables() {
             "x.pem",
         )])
         .config()
-        .of_listeners;
+        .per_listener;
     assert_eq!(own.get("SASL_SSL", KEYSTORE).unwrap(), "x.pem");
-    assert!(OfListeners::has("listener_name_a_ssl_keystore_location"));
-    assert!(!OfListeners::has("listener_name_a_ssl") && !OfListeners::has("listeners"));
+    assert!(PerListenerSettings::has(
+        "listener_name_a_ssl_keystore_location"
+    ));
+    assert!(
+        !PerListenerSettings::has("listener_name_a_ssl") && !PerListenerSettings::has("listeners")
+    );
 }

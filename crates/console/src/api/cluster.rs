@@ -9,7 +9,7 @@ use drave_admin::inspect::health::health_of;
 use drave_admin::inspect::overview::{
     BrokerLine, State as BrokerState, load_free_disk_space, visible_overview,
 };
-use drave_admin::inspect::{moving, next_steps};
+use drave_admin::inspect::{next_steps, reassignment_progress};
 use drave_auth::authorizer::Resource;
 use drave_base::version;
 use drave_broker::http_server::Caller;
@@ -19,8 +19,8 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::{Answer, Fresh};
-use crate::failure::{Failure, Named};
-use crate::sharing::Question;
+use crate::error::{ApiError, PathParams};
+use crate::response_cache::Question;
 use crate::{Console, history};
 
 /// Maximum number of topics whose reassignments are listed.
@@ -37,7 +37,7 @@ pub(super) async fn state(
     Ok(Fresh(answer))
 }
 
-async fn ask_state(console: &Console, caller: &Caller) -> Result<Value, Failure> {
+async fn ask_state(console: &Console, caller: &Caller) -> Result<Value, ApiError> {
     let cluster = console.cluster(caller);
     let mut overview = visible_overview(&cluster).await?;
     load_free_disk_space(&cluster, &mut overview.brokers).await;
@@ -76,11 +76,11 @@ pub(super) async fn history(
     Extension(caller): Extension<Caller>,
 ) -> Answer<Arc<Value>> {
     if !(caller.rights).have(Operation::Describe, Resource::Cluster) {
-        return Err(Failure::lacks_acl("describe on the cluster"));
+        return Err(ApiError::lacks_acl("describe on the cluster"));
     }
     let asked = async {
         let (image, raft) = (console.broker.metadata.image(), &console.broker.raft);
-        let brokers = image.brokers_here().map(|it| it.replica.broker);
+        let brokers = image.advertised_brokers().map(|it| it.replica.broker);
         let asked = brokers.map(async |id| (id, history::of_broker(raft, id).await));
         let samples: BTreeMap<u32, _> = join_all(asked).await.into_iter().collect();
         Ok(json!({ "interval_seconds": history::INTERVAL.as_secs(), "brokers": samples }))
@@ -96,7 +96,7 @@ pub(super) async fn moves(
 ) -> Answer<Arc<Value>> {
     let asked = async {
         let cluster = console.cluster(&caller);
-        let (topics, moving) = moving::of_first(&cluster, MOVING_TOPICS_MAX).await?;
+        let (topics, moving) = reassignment_progress::of_first(&cluster, MOVING_TOPICS_MAX).await?;
         Ok(json!({ "topics": topics, "moving": moving }))
     };
     let shared = console.shared(&caller, Question::Moves, asked);
@@ -106,7 +106,7 @@ pub(super) async fn moves(
 pub(super) async fn broker(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(broker): Named<u32>,
+    PathParams(broker): PathParams<u32>,
 ) -> Answer<Value> {
     console.check_broker(broker)?;
     let all = configs::all(&console.cluster(&caller), Owner::Broker(broker)).await?;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use axum::extract::{Extension, State};
+use drave_admin::inspect::groups::group_lag::{self, GroupLag};
 use drave_admin::inspect::groups::of_topic::{TopicGroup, select};
-use drave_admin::inspect::groups::reading::{self, Reading};
 use drave_admin::inspect::groups::{self, GroupLine};
 use drave_auth::authorizer::{Permissions, Resource};
 use drave_broker::broker::Broker;
@@ -16,9 +16,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{Answer, Fresh};
-use crate::failure::{Asked, Failure, Named};
+use crate::error::{ApiError, PathParams, QueryParams};
 use crate::paging::Page;
-use crate::sharing::Question;
+use crate::response_cache::Question;
 use crate::{Console, history, lag_history};
 
 /// Maximum number of groups that the overview plots.
@@ -36,7 +36,7 @@ struct LaggingGroup<'a> {
 pub(super) async fn list(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Asked(page): Asked<Page>,
+    QueryParams(page): QueryParams<Page>,
 ) -> Answer<Value> {
     let asked = async {
         let listed = groups::list(&console.cluster(&caller)).await?;
@@ -60,8 +60,8 @@ pub(super) async fn list(
 pub(super) async fn of_topic(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(topic): Named<String>,
-    Asked(page): Asked<Page>,
+    PathParams(topic): PathParams<String>,
+    QueryParams(page): QueryParams<Page>,
 ) -> Answer<Value> {
     let asked = async {
         let cluster = console.cluster(&caller);
@@ -111,11 +111,11 @@ async fn with_lag(broker: &Broker, topic: &str, groups: &[TopicGroup]) -> Vec<Va
 pub(super) async fn describe(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(group): Named<String>,
-    Asked(page): Asked<Page>,
+    PathParams(group): PathParams<String>,
+    QueryParams(page): QueryParams<Page>,
 ) -> Answer<Value> {
     let asked = async {
-        let mut read = reading::without_ages(&console.cluster(&caller), &group).await?;
+        let mut read = group_lag::without_ages(&console.cluster(&caller), &group).await?;
         add_ages(&console.broker, &mut read).await;
         let lines = || read.offsets.iter();
         let mut answer = json!(read);
@@ -134,7 +134,7 @@ fn add_lag(sum: i64, lag: i64) -> i64 {
 
 /// Adds the time lag. The leaders return only timestamps, whereas a Kafka client would have to
 /// fetch a batch from each partition.
-async fn add_ages(broker: &Broker, read: &mut Reading) {
+async fn add_ages(broker: &Broker, read: &mut GroupLag) {
     let image = broker.metadata.image();
     let behind = read.offsets.iter_mut().filter(|line| line.lag > Some(0));
     let placed = behind.filter_map(|line| {
@@ -161,10 +161,10 @@ fn may_see(rights: &Permissions, group: &str) -> bool {
 pub(super) async fn lag(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(group): Named<String>,
+    PathParams(group): PathParams<String>,
 ) -> Answer<Value> {
     if !may_see(&console.rights(&caller), &group) {
-        return Err(Failure::lacks_acl("describe on the group"));
+        return Err(ApiError::lacks_acl("describe on the group"));
     }
     Ok(Fresh(lag_chart(&console.broker, &[group.into()]).await))
 }

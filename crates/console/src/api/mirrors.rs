@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 
 use super::{Answer, Fresh};
 use crate::Console;
-use crate::failure::Asked;
+use crate::error::QueryParams;
 use crate::paging::Page;
-use crate::sharing::Question;
+use crate::response_cache::Question;
 
 /// Returns all mirrors, and one page of their topics.
 pub(super) async fn list(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Asked(page): Asked<Page>,
+    QueryParams(page): QueryParams<Page>,
 ) -> Answer<Value> {
     let asked = async {
         let all = mirrors::describe(&console.cluster(&caller), "").await?;

@@ -20,7 +20,7 @@ use drave_client::Cluster;
 use serde::Serialize;
 
 use super::Console;
-use super::failure::Failure;
+use super::error::ApiError;
 
 pub(crate) fn routes() -> Router<Console> {
     const RECORD: &str = "/api/v1/topics/{topic}/records/{partition}/{offset}";
@@ -47,8 +47,8 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/api/{*path}", get(nothing))
 }
 
-async fn nothing() -> Failure {
-    Failure::not_found("unknown API path")
+async fn nothing() -> ApiError {
+    ApiError::not_found("unknown API path")
 }
 
 /// A JSON response that must not be cached.
@@ -61,14 +61,14 @@ impl<T: Serialize> IntoResponse for Fresh<T> {
     }
 }
 
-pub(crate) type Answer<T> = Result<Fresh<T>, Failure>;
+pub(crate) type Answer<T> = Result<Fresh<T>, ApiError>;
 
 impl Console {
     /// Fails unless the broker belongs to the cluster, whether it is up or not.
-    pub(crate) fn check_broker(&self, broker: u32) -> Result<(), Failure> {
+    pub(crate) fn check_broker(&self, broker: u32) -> Result<(), ApiError> {
         let metadata = &self.broker.metadata;
         if metadata.is_current() && !metadata.image().brokers.contains_key(&broker) {
-            return Err(Failure::not_found(format!(
+            return Err(ApiError::not_found(format!(
                 "broker {broker} does not exist"
             )));
         }

@@ -12,15 +12,15 @@ use serde_json::{Value, json};
 
 use super::{Answer, Fresh};
 use crate::Console;
-use crate::failure::Asked;
+use crate::error::QueryParams;
 use crate::paging::Page;
-use crate::sharing::Question;
+use crate::response_cache::Question;
 
 /// Returns the status, with one page of topics.
 pub(super) async fn status(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Asked(page): Asked<Page>,
+    QueryParams(page): QueryParams<Page>,
 ) -> Answer<Value> {
     let asked = async {
         let status = remote::status(&console.cluster(&caller), None, false).await?;

@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 
 use super::{Answer, Fresh};
 use crate::Console;
-use crate::failure::Asked;
+use crate::error::QueryParams;
 use crate::paging::Page;
-use crate::sharing::Question;
+use crate::response_cache::Question;
 
 pub(super) async fn list_acls(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Asked(page): Asked<Page>,
+    QueryParams(page): QueryParams<Page>,
 ) -> Answer<Value> {
     let asked = async {
         let authorizer = match console.broker.authorizer.mode() {
@@ -49,7 +49,7 @@ fn acl_row(acl: &Acl) -> Value {
 pub(super) async fn list_users(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Asked(page): Asked<Page>,
+    QueryParams(page): QueryParams<Page>,
 ) -> Answer<Value> {
     let asked = async {
         let all = users::list(&console.cluster(&caller)).await?;

@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 
 use super::{Answer, Fresh, remote};
 use crate::Console;
-use crate::failure::{Asked, Failure, Named};
+use crate::error::{ApiError, PathParams, QueryParams};
 use crate::paging::Page;
-use crate::records::{self, Wanted};
-use crate::sharing::Question;
-use crate::shown::Shown;
+use crate::record_view::RecordView;
+use crate::records::{self, SearchParams};
+use crate::response_cache::Question;
 
 #[derive(Serialize)]
 struct SizedTopic<'a> {
@@ -29,7 +29,7 @@ struct SizedTopic<'a> {
 pub(super) async fn list(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Asked(page): Asked<Page>,
+    QueryParams(page): QueryParams<Page>,
 ) -> Answer<Value> {
     let asked = async {
         let cluster = console.cluster(&caller);
@@ -52,8 +52,8 @@ pub(super) async fn list(
 pub(super) async fn describe(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(topic): Named<String>,
-    Asked(page): Asked<Page>,
+    PathParams(topic): PathParams<String>,
+    QueryParams(page): QueryParams<Page>,
 ) -> Answer<Value> {
     let asked = async {
         let cluster = console.cluster(&caller);
@@ -100,7 +100,7 @@ fn sum(partitions: &[PartitionLine], value: fn(&PartitionLine) -> Option<i64>) -
 pub(super) async fn configs(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(topic): Named<String>,
+    PathParams(topic): PathParams<String>,
 ) -> Answer<Value> {
     let all = configs::all(&console.cluster(&caller), Owner::Topic(&topic)).await?;
     let (defaults, set): (Vec<_>, Vec<_>) =
@@ -113,9 +113,9 @@ pub(super) async fn configs(
 pub(super) async fn find_records(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named(topic): Named<String>,
-    Asked(wanted): Asked<Wanted>,
-) -> Answer<records::Found> {
+    PathParams(topic): PathParams<String>,
+    QueryParams(wanted): QueryParams<SearchParams>,
+) -> Answer<records::SearchResult> {
     let _permit = console.searches.acquire().await;
     let cluster = console.cluster(&caller);
     records::find(&cluster, &console.schemas, &topic, &wanted)
@@ -126,13 +126,13 @@ pub(super) async fn find_records(
 pub(super) async fn one_record(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Named((topic, partition, offset)): Named<(String, i32, i64)>,
-) -> Answer<Shown> {
+    PathParams((topic, partition, offset)): PathParams<(String, i32, i64)>,
+) -> Answer<RecordView> {
     let _permit = console.searches.acquire().await;
     let cluster = console.cluster(&caller);
     let found = records::one(&cluster, &console.schemas, &topic, partition, offset).await?;
     let none = || {
-        Failure::not_found(format!(
+        ApiError::not_found(format!(
             "{topic}-{partition} has no record at offset {offset}"
         ))
     };

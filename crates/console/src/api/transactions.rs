@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 
 use super::{Answer, Fresh};
 use crate::Console;
-use crate::failure::Asked;
+use crate::error::QueryParams;
 use crate::paging::Page;
-use crate::sharing::Question;
+use crate::response_cache::Question;
 
 pub(super) async fn list(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-    Asked(page): Asked<Page>,
+    QueryParams(page): QueryParams<Page>,
 ) -> Answer<Value> {
     let asked = async {
         let open = transactions::open(&console.cluster(&caller)).await?;

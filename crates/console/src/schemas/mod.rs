@@ -52,7 +52,7 @@ impl Schema {
 
 /// The schema of a key or value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct WrittenBy {
+pub(crate) struct WriterSchema {
     /// `None` if the header with the id is malformed.
     #[serde(flatten)]
     id: Option<SchemaId>,
@@ -64,7 +64,7 @@ pub(crate) struct WrittenBy {
 /// A key or value as JSON, if it can be decoded.
 pub(crate) struct Read {
     pub(crate) json: Option<Bytes>,
-    pub(crate) by: WrittenBy,
+    pub(crate) by: WriterSchema,
 }
 
 impl Read {
@@ -79,7 +79,7 @@ impl Read {
         let problem = json.as_ref().err().map(shorten);
         Read {
             json: json.ok().map(Bytes::from),
-            by: WrittenBy { id, problem },
+            by: WriterSchema { id, problem },
         }
     }
 }

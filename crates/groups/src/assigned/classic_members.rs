@@ -116,7 +116,7 @@ impl AssignedGroup {
             return Err(ResponseError::InconsistentGroupProtocol);
         }
         // Until the conversion is stored, the log may have another assignment for this generation.
-        if self.is_unsure || member.epoch < self.state.epoch && member.revoking.is_empty() {
+        if self.needs_full_write || member.epoch < self.state.epoch && member.revoking.is_empty() {
             return Err(ResponseError::RebalanceInProgress);
         }
         let assignment = write_assignment(classic.embedded_version, &member.assigned, &self.image);

@@ -30,7 +30,7 @@ impl AssignedGroup {
             && (member.subscription.pattern.is_empty() || self.rights.contains_key(id));
         let is_settled =
             self.is_saved() && !self.needs_target && !self.topics_changed && self.queue.is_empty();
-        if !is_known || !is_settled || !reconcile::has_followed(member, self.state.epoch) {
+        if !is_known || !is_settled || !reconcile::is_reconciled(member, self.state.epoch) {
             return None;
         }
         self.extend_session(id, now);
@@ -82,13 +82,13 @@ impl AssignedGroup {
 
     /// Stores a new group without members, and then responds.
     pub(crate) fn store_empty(&mut self, token: Token) {
-        self.is_unsure = true;
+        self.needs_full_write = true;
         self.responses.push((token, Ok(Accepted::default())));
         self.save();
     }
 
     pub(super) fn is_saved(&self) -> bool {
-        !self.is_storing && !self.is_unsure && self.unsaved.is_empty()
+        !self.is_storing && !self.needs_full_write && self.unsaved.is_empty()
     }
 
     /// Proposes the unsaved changes. Responses wait until they are stored.
@@ -99,7 +99,7 @@ impl AssignedGroup {
         }
         let mut unsaved = std::mem::take(&mut self.unsaved);
         let resubscribed = std::mem::take(&mut self.resubscribed);
-        let is_whole = self.is_unsure || self.was_empty;
+        let is_whole = self.needs_full_write || self.was_empty;
         self.was_empty = self.state.members.is_empty();
         let mut same_topics = &unsaved - &resubscribed;
         if is_whole {
@@ -168,12 +168,12 @@ impl LiveGroup for AssignedGroup {
         self.is_storing = false;
         match outcome {
             Ok(()) => {
-                self.is_unsure = false;
+                self.needs_full_write = false;
                 self.send(responses);
             }
             Err(error) => {
                 // The members retry, and their heartbeats are handled against the current state.
-                self.is_unsure = true;
+                self.needs_full_write = true;
                 self.retry_at = Some(now + RETRY_MS);
                 let refused = responses.into_iter();
                 self.send(

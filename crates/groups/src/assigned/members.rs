@@ -182,7 +182,7 @@ impl AssignedGroup {
             self.remove(&heartbeat.member_id);
         }
         if let Some(told) = heartbeat.streams() {
-            self.note_end(&heartbeat.member_id, told);
+            self.record_shutdown_request(&heartbeat.member_id, told);
         }
         Ok(())
     }
@@ -274,12 +274,12 @@ impl AssignedGroup {
                 .then(|| after.assigned.clone()),
             streams: None,
         };
-        let goes_on = after.revoking == before.revoking;
+        let assert_progress = after.revoking == before.revoking;
         self.put(id, Some(after));
         if let Some(session) = self.sessions.get_mut(id) {
             session.lacks_tasks = may_lack && accepted.assignment.is_none();
         }
-        if !goes_on || heartbeat.classic.is_some() {
+        if !assert_progress || heartbeat.classic.is_some() {
             self.watch_revocation(id, now);
         }
         accepted.streams = self.streams_answer(heartbeat);

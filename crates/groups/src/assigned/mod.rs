@@ -150,7 +150,7 @@ pub(crate) struct AssignedGroup {
     /// must not depend on the stored state.
     was_empty: bool,
     /// The stored state is unknown, so all members must be stored again.
-    is_unsure: bool,
+    needs_full_write: bool,
     /// A proposal is in flight. The group does not change until it completes.
     is_storing: bool,
     /// When to retry a failed proposal.
@@ -191,7 +191,7 @@ impl AssignedGroup {
             queue: Vec::new(),
             responses: Vec::new(),
             unsaved: BTreeSet::new(),
-            is_unsure: false,
+            needs_full_write: false,
             is_storing: false,
             retry_at: None,
             effects: Vec::new(),
@@ -217,7 +217,7 @@ impl AssignedGroup {
         now: Millis,
     ) -> AssignedGroup {
         AssignedGroup {
-            is_unsure: !converted.members.is_empty(),
+            needs_full_write: !converted.members.is_empty(),
             ..AssignedGroup::restore(id, settings, converted, image, now)
         }
     }
@@ -292,8 +292,8 @@ impl AssignedGroup {
         if !self.topics_changed {
             let changes = image.topics_since(&self.image);
             let resized: Vec<&str> = changes.filter_map(resized).collect();
-            let are_others = !image.acls.are_as(&self.image.acls);
-            let sees_others = are_others && self.rights.values().any(|it| !it.are_all());
+            let are_others = !image.acls.is_unchanged_since(&self.image.acls);
+            let sees_others = are_others && self.rights.values().any(|it| !it.is_unrestricted());
             self.needs_target |= sees_others;
             self.topics_changed = self.is_subscribed(&resized);
         }
@@ -361,7 +361,7 @@ impl AssignedGroup {
             false if self.state.kind.is_share() => "Stable",
             false if self.lacks_topics() => "NotReady",
             false if self.group_epoch != epoch => "Assigning",
-            false if members.all(|member| reconcile::has_followed(member, epoch)) => "Stable",
+            false if members.all(|member| reconcile::is_reconciled(member, epoch)) => "Stable",
             false => "Reconciling",
         }
     }

@@ -64,6 +64,6 @@ pub(super) fn step(
 }
 
 /// Whether the member's assignment has converged to its target.
-pub(super) fn has_followed(member: &Member, group_epoch: i32) -> bool {
+pub(super) fn is_reconciled(member: &Member, group_epoch: i32) -> bool {
     member.epoch == group_epoch && member.revoking.is_empty() && member.assigned == member.target
 }

@@ -8,7 +8,7 @@ use super::partitions::Partitions;
 use super::stored::{ClassicMember, Subscription};
 use super::topic_lists::TopicList;
 use crate::group_type::GroupType;
-use crate::streams::requests::{StreamsAnswer, StreamsHeartbeat};
+use crate::streams::requests::{StreamsHeartbeat, StreamsResponse};
 
 /// A member's ConsumerGroupHeartbeat request. A `None` field is unchanged since its last request.
 #[derive(Clone, Debug, Default)]
@@ -128,7 +128,7 @@ pub struct Accepted {
     /// `None` if the member already has its current assignment.
     pub assignment: Option<Partitions>,
     /// Set only for members of streams groups.
-    pub streams: Option<StreamsAnswer>,
+    pub streams: Option<StreamsResponse>,
 }
 
 /// Response with an error.

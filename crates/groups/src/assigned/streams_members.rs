@@ -16,7 +16,7 @@ use crate::live_group::Millis;
 use crate::streams::assignor::{Offsets, Work, Worker, assign};
 use crate::streams::endpoints;
 use crate::streams::plan::{Plan, check, plan};
-use crate::streams::requests::{StreamsAnswer, StreamsHeartbeat};
+use crate::streams::requests::{StreamsHeartbeat, StreamsResponse};
 use crate::streams::status::{Status, StatusCode};
 use crate::streams::tasks;
 
@@ -28,7 +28,7 @@ pub(super) struct StreamsState {
     /// No target is computed before this time, so that a new group waits for more members.
     pub(super) assigns_at: Option<Millis>,
     /// The member that has requested a shutdown of the application.
-    ended_by: Option<String>,
+    shutdown_requested_by: Option<String>,
     /// Reported task offsets, by member id.
     offsets: BTreeMap<String, Offsets>,
 }
@@ -98,13 +98,13 @@ impl AssignedGroup {
             }
         }
         if self.state.members.is_empty() {
-            self.streams.ended_by = None;
+            self.streams.shutdown_requested_by = None;
             let bounds = &self.settings.bounds;
             let delay = bounds.value(&self.image, &self.id, STREAMS_INITIAL_DELAY_MS);
             let delay = Millis::from(delay);
             self.streams.assigns_at = (delay > 0).then_some(now + delay);
         }
-        self.note_end(id, told);
+        self.record_shutdown_request(id, told);
         if let (Some(offsets), Some(topology)) = (&told.offsets, self.state.kind.topology()) {
             let counts = self.streams.plan.tasks.as_deref().unwrap_or_default();
             let known = offsets.iter().filter_map(|(subtopology, task, offset)| {
@@ -118,9 +118,9 @@ impl AssignedGroup {
     }
 
     /// Records a member's request to shut down the application. A leaving member may send it too.
-    pub(super) fn note_end(&mut self, id: &str, told: &StreamsHeartbeat) {
-        if told.ends_application {
-            self.streams.ended_by = Some(id.to_owned());
+    pub(super) fn record_shutdown_request(&mut self, id: &str, told: &StreamsHeartbeat) {
+        if told.requests_shutdown {
+            self.streams.shutdown_requested_by = Some(id.to_owned());
         }
     }
 
@@ -164,7 +164,7 @@ impl AssignedGroup {
     }
 
     /// The streams-specific response fields other than the member's tasks.
-    pub(super) fn streams_answer(&self, heartbeat: &Heartbeat) -> Option<StreamsAnswer> {
+    pub(super) fn streams_answer(&self, heartbeat: &Heartbeat) -> Option<StreamsResponse> {
         let told = heartbeat.streams()?;
         let topology = self.state.kind.topology()?;
         let member = self.state.members.get(&heartbeat.member_id)?;
@@ -185,7 +185,7 @@ impl AssignedGroup {
         } else {
             Vec::new()
         };
-        Some(StreamsAnswer {
+        Some(StreamsResponse {
             topology: topology.clone(),
             statuses: self.statuses(told, member),
             missing,
@@ -218,7 +218,7 @@ impl AssignedGroup {
         if let Some(fault) = fault.filter(|_| self.knows_topics()) {
             add(fault.code, fault.detail.clone());
         }
-        if let Some(member) = &self.streams.ended_by {
+        if let Some(member) = &self.streams.shutdown_requested_by {
             let detail = format!("Member {member} has requested a shutdown of the application.");
             add(StatusCode::ShutdownApplication, detail);
         }

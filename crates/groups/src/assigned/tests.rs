@@ -220,7 +220,7 @@ fn a_pattern_matches_only_topics_that_the_member_may_describe() {
     let authorizer = Arc::new(Authorizer::new(&config, known));
     let mut one = Client {
         pattern: Some("topic-.*".to_owned()),
-        rights: authorizer.rights_of("User:alice".into(), [10, 0, 0, 1].into()),
+        rights: authorizer.permissions_of("User:alice".into(), [10, 0, 0, 1].into()),
         ..Client::new("one")
     };
     one.beat(&mut world);

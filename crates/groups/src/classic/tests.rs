@@ -18,7 +18,7 @@ const LIMITS: Limits = Limits {
 const SESSION: Millis = 10_000;
 
 /// A group, its clock, and all responses so far.
-struct Story {
+struct TestScenario {
     group: ClassicGroup,
     now: Millis,
     last_token: Token,
@@ -63,13 +63,13 @@ fn member(id: &str) -> Identity {
     }
 }
 
-impl Story {
-    fn new() -> Story {
-        Story::from(LIMITS, GroupRecord::default())
+impl TestScenario {
+    fn new() -> TestScenario {
+        TestScenario::from(LIMITS, GroupRecord::default())
     }
 
-    fn from(limits: Limits, stored: GroupRecord) -> Story {
-        Story {
+    fn from(limits: Limits, stored: GroupRecord) -> TestScenario {
+        TestScenario {
             group: ClassicGroup::restore("g", limits, &stored, 0),
             now: 0,
             last_token: 0,
@@ -166,8 +166,8 @@ impl Story {
     }
 
     /// A stable group of two members in generation 2, with `fresh-a` as leader.
-    fn of_two() -> Story {
-        let mut story = Story::new();
+    fn of_two() -> TestScenario {
+        let mut story = TestScenario::new();
         let join = |name: &str| Join {
             fresh_id: format!("fresh-{name}"),
             ..request("")
@@ -186,7 +186,7 @@ impl Story {
         story
     }
 
-    /// Sends SyncGroup for both members of [`Story::of_two`].
+    /// Sends SyncGroup for both members of [`TestScenario::of_two`].
     fn settle(&mut self, generation: i32) {
         let b = self.sync("fresh-b", generation, &[]);
         assert!(!self.answers.contains_key(&b), "waits for the leader");
@@ -205,7 +205,7 @@ impl Story {
 
 #[test]
 fn the_remaining_member_rebalances_when_the_other_leaves() {
-    let mut story = Story::of_two();
+    let mut story = TestScenario::of_two();
     story.leave("fresh-b");
     assert_eq!(
         story.heartbeat("fresh-a", 2),
@@ -219,7 +219,7 @@ fn the_remaining_member_rebalances_when_the_other_leaves() {
 
 #[test]
 fn only_the_leader_receives_the_member_list() {
-    let story = Story::of_two();
+    let story = TestScenario::of_two();
     let joins: Vec<Joined> = story
         .answers
         .values()
@@ -241,7 +241,7 @@ fn only_the_leader_receives_the_member_list() {
 
 #[test]
 fn a_new_member_gets_member_id_required_if_its_client_supports_it() {
-    let mut story = Story::new();
+    let mut story = TestScenario::new();
     let token = story.join(Join {
         knows_member_id_required: true,
         ..request("")
@@ -257,7 +257,7 @@ fn a_new_member_gets_member_id_required_if_its_client_supports_it() {
 
 #[test]
 fn a_rebalance_completes_when_the_last_member_has_rejoined() {
-    let mut story = Story::of_two();
+    let mut story = TestScenario::of_two();
     let leader = story.join(request("fresh-a"));
     story.wait(100);
     assert!(!story.answers.contains_key(&leader));
@@ -268,7 +268,7 @@ fn a_rebalance_completes_when_the_last_member_has_rejoined() {
 
 #[test]
 fn a_rebalance_completes_without_members_that_miss_its_timeout() {
-    let mut story = Story::of_two();
+    let mut story = TestScenario::of_two();
     let token = story.join(request("fresh-a"));
     // The other member keeps sending heartbeats, but does not rejoin.
     for _ in 0..4 {
@@ -284,7 +284,7 @@ fn a_rebalance_completes_without_members_that_miss_its_timeout() {
 
 #[test]
 fn a_member_that_leaves_completes_the_join_that_waited_for_it() {
-    let mut story = Story::of_two();
+    let mut story = TestScenario::of_two();
     let token = story.join(request("fresh-a"));
     assert!(!story.answers.contains_key(&token));
     story.leave("fresh-b");
@@ -293,7 +293,7 @@ fn a_member_that_leaves_completes_the_join_that_waited_for_it() {
 
 #[test]
 fn a_session_timeout_removes_the_member_and_the_empty_group_is_stored() {
-    let mut story = Story::of_two();
+    let mut story = TestScenario::of_two();
     story.wait(SESSION - 1);
     assert_eq!(story.heartbeat("fresh-a", 2), Ok(()));
     story.wait(1);
@@ -323,7 +323,7 @@ fn a_session_timeout_removes_the_member_and_the_empty_group_is_stored() {
 
 #[test]
 fn members_that_join_but_never_sync_are_removed() {
-    let mut story = Story::of_two();
+    let mut story = TestScenario::of_two();
     story.join(request("fresh-a"));
     story.join(request("fresh-b"));
     for _ in 0..4 {
@@ -335,7 +335,7 @@ fn members_that_join_but_never_sync_are_removed() {
 
 #[test]
 fn a_static_member_that_restarts_keeps_its_assignment_without_a_rebalance() {
-    let mut story = Story::new();
+    let mut story = TestScenario::new();
     story.join(static_request("i", "first"));
     story.sync("first", 1, &[("first", "all")]);
     story.store_all();
@@ -358,7 +358,7 @@ fn a_static_member_that_restarts_keeps_its_assignment_without_a_rebalance() {
 
 #[test]
 fn a_rejoining_static_leader_with_an_old_client_is_not_reported_as_leader() {
-    let mut story = Story::new();
+    let mut story = TestScenario::new();
     story.join(static_request("i", "first"));
     story.sync("first", 1, &[("first", "all")]);
     story.store_all();
@@ -374,7 +374,7 @@ fn a_rejoining_static_leader_with_an_old_client_is_not_reported_as_leader() {
 
 #[test]
 fn the_replaced_static_member_is_fenced() {
-    let mut story = Story::new();
+    let mut story = TestScenario::new();
     story.join(static_request("i", "first"));
     story.sync("first", 1, &[("first", "all")]);
     story.store_all();
@@ -408,8 +408,8 @@ fn the_replaced_static_member_is_fenced() {
 
 #[test]
 fn members_keep_their_generation_after_a_coordinator_failover() {
-    let before = Story::of_two();
-    let mut after = Story::from(LIMITS, before.stored.clone());
+    let before = TestScenario::of_two();
+    let mut after = TestScenario::from(LIMITS, before.stored.clone());
     assert_eq!(after.heartbeat("fresh-a", 2), Ok(()));
     assert_eq!(after.heartbeat("fresh-b", 2), Ok(()));
     let identity = member("fresh-b");
@@ -429,10 +429,10 @@ fn members_keep_their_generation_after_a_coordinator_failover() {
 
 #[test]
 fn a_rebalance_lost_in_a_failover_is_repeated() {
-    let mut before = Story::of_two();
+    let mut before = TestScenario::of_two();
     before.join(request("fresh-a"));
     before.join(request("fresh-b"));
-    let mut after = Story::from(LIMITS, before.stored.clone());
+    let mut after = TestScenario::from(LIMITS, before.stored.clone());
     let sync = after.sync("fresh-b", 3, &[]);
     assert_eq!(after.synced(sync), Err(ResponseError::IllegalGeneration));
     after.join(request("fresh-b"));
@@ -443,7 +443,7 @@ fn a_rebalance_lost_in_a_failover_is_repeated() {
 
 #[test]
 fn commits_need_the_current_generation_and_fail_while_assignments_are_pending() {
-    let mut story = Story::of_two();
+    let mut story = TestScenario::of_two();
     let (a, nobody) = (member("fresh-a"), Identity::default());
     assert_eq!(story.group.check_commit(Committer::new(&a, 2), &[]), Ok(()));
     assert_eq!(
@@ -471,7 +471,7 @@ fn commits_need_the_current_generation_and_fail_while_assignments_are_pending() 
         story.group.check_commit(Committer::new(&a, 3), &[]),
         Err(ResponseError::RebalanceInProgress)
     );
-    let empty = Story::new();
+    let empty = TestScenario::new();
     assert_eq!(
         empty.group.check_commit(Committer::new(&nobody, -1), &[]),
         Ok(())
@@ -480,7 +480,7 @@ fn commits_need_the_current_generation_and_fail_while_assignments_are_pending() 
 
 #[test]
 fn an_assignment_that_cannot_be_stored_restarts_the_rebalance() {
-    let mut story = Story::of_two();
+    let mut story = TestScenario::of_two();
     story.join(request("fresh-a"));
     story.join(request("fresh-b"));
     let b = story.sync("fresh-b", 3, &[]);
@@ -499,7 +499,7 @@ fn an_assignment_that_cannot_be_stored_restarts_the_rebalance() {
 
 #[test]
 fn members_without_a_common_protocol_are_refused() {
-    let mut story = Story::of_two();
+    let mut story = TestScenario::of_two();
     let other = Join {
         protocols: vec![("sticky".into(), Bytes::new())],
         ..request("")
@@ -533,7 +533,7 @@ fn the_protocol_is_the_one_that_most_members_prefer() {
         initial_rebalance_delay_ms: 100,
         ..LIMITS
     };
-    let mut story = Story::from(limits, GroupRecord::default());
+    let mut story = TestScenario::from(limits, GroupRecord::default());
     let wishes: [&[&str]; 3] = [
         &["range", "sticky"],
         &["sticky", "range"],
@@ -560,7 +560,7 @@ fn the_protocol_is_the_one_that_most_members_prefer() {
 
 #[test]
 fn a_group_never_exceeds_its_size_limits() {
-    let mut story = Story::new();
+    let mut story = TestScenario::new();
     for position in 0..LIMITS.members_max {
         story.join(Join {
             fresh_id: format!("m{position}"),
@@ -575,7 +575,7 @@ fn a_group_never_exceeds_its_size_limits() {
         story.refused(token).error,
         ResponseError::GroupMaxSizeReached
     );
-    let mut story = Story::new();
+    let mut story = TestScenario::new();
     let huge = vec![("range".into(), Bytes::from(vec![0; 1000]))];
     let token = story.join(Join {
         protocols: huge,
@@ -615,7 +615,7 @@ fn acts() -> impl Strategy<Value = Vec<Act>> {
 }
 
 /// Checks the invariants that hold after every step.
-fn check_invariants(story: &Story, generation_before: i32) {
+fn check_invariants(story: &TestScenario, generation_before: i32) {
     let group = &story.group;
     assert!(
         group.generation >= generation_before,
@@ -706,7 +706,7 @@ proptest! {
     #[test]
     fn no_sequence_of_requests_violates_the_group_invariants(acts in acts(), delay in prop_oneof![Just(0), Just(3_000)]) {
         let limits = Limits { initial_rebalance_delay_ms: delay, ..LIMITS };
-        let mut story = Story::from(limits, GroupRecord::default());
+        let mut story = TestScenario::from(limits, GroupRecord::default());
         let mut fresh = 0;
         for act in acts {
             let generation = story.group.generation;

@@ -5,7 +5,7 @@
 //! [`super::machine`]. A new leader restores the live groups from that state, so members keep their
 //! generation.
 //!
-//! A coordinator has three tasks. [`lead`] tracks the leadership, owns the single timer for all
+//! A coordinator has three tasks. [`leadership`] tracks the leadership, owns the single timer for all
 //! deadlines, and never waits for anything else. [`writes`] submits the commands of groups in
 //! order. [`offset_cleanup`] deletes the offsets of deleted topics.
 //!
@@ -17,7 +17,7 @@ mod assigned;
 mod classic;
 pub mod commit_pause;
 mod join_pause;
-mod lead;
+mod leadership;
 mod locked;
 mod offset_cleanup;
 mod offsets;

@@ -143,7 +143,7 @@ impl Coordinator {
             topics,
         };
         let bytes_max = self.limits.coordinator_bytes_max;
-        if !self.state().has_room(&commit, bytes_max) {
+        if !self.state().has_capacity(&commit, bytes_max) {
             return Err(self.refuse_full(locked.id, ResponseError::InvalidCommitOffsetSize));
         }
         let is_plain = options == CommitOptions::default()

@@ -45,7 +45,7 @@ impl Coordinator {
     fn has_room_for(&self, id: &str, record: &TransactionRecord, bytes_max: usize) -> bool {
         let state = self.state();
         id.len() + record.participants.bytes() <= TRANSACTION_BYTES_MAX
-            && (state.transactions).has_room(id, record, bytes_max)
+            && (state.transactions).has_capacity(id, record, bytes_max)
     }
 
     /// The groups in which a producer has pending offsets. Reads all groups, for an operator's marker.

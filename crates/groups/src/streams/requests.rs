@@ -26,7 +26,7 @@ pub struct StreamsHeartbeat {
     /// The positions of the member's local task state, as (subtopology, partition, offset).
     pub offsets: Option<Vec<(String, i32, i64)>>,
     /// The member requests a shutdown of the whole application.
-    pub ends_application: bool,
+    pub requests_shutdown: bool,
     /// Epoch of the endpoint-to-partitions map that the member last received.
     pub endpoints_epoch: i32,
     /// The client supports every status code.
@@ -41,7 +41,7 @@ impl StreamsHeartbeat {
             && self.endpoint.is_none()
             && self.tags.is_none()
             && self.offsets.is_none()
-            && !self.ends_application
+            && !self.requests_shutdown
     }
 
     /// The member's process metadata after this heartbeat.
@@ -64,7 +64,7 @@ impl StreamsHeartbeat {
 
 /// The streams fields of a heartbeat response.
 #[derive(Clone, Debug, PartialEq)]
-pub struct StreamsAnswer {
+pub struct StreamsResponse {
     /// The group's topology, which provides the subtopology ids of the tasks.
     pub topology: Arc<Topology>,
     /// Conditions to report to the member.

@@ -163,12 +163,12 @@ pub fn end(
         stored.state,
         TransactionState::CompleteCommit | TransactionState::CompleteAbort
     );
-    let ended_by = if bumps_epoch {
+    let shutdown_requested_by = if bumps_epoch {
         stored.previous
     } else {
         Some(stored.producer)
     };
-    if has_ended && ended_by == Some(producer) {
+    if has_ended && shutdown_requested_by == Some(producer) {
         return if stored.is_committed() == committed {
             Ok(Step::Known)
         } else if bumps_epoch && committed {

@@ -58,7 +58,7 @@ impl StoredTransactions {
 
     /// Selects the ids to delete so that the rest fit in `bytes_max`, least recently used first.
     /// Only idle ids that satisfy `may_go` qualify.
-    pub fn superfluous(
+    pub fn eviction_candidates(
         &self,
         bytes_max: usize,
         may_go: impl Fn(&TransactionRecord) -> bool,
@@ -88,7 +88,12 @@ impl StoredTransactions {
     /// Whether a record fits in `bytes_max`. A record always fits if it is no larger than the one
     /// that it replaces. Known ids may use twice the budget, so that a full coordinator refuses
     /// only new ids.
-    pub(crate) fn has_room(&self, id: &str, record: &TransactionRecord, bytes_max: usize) -> bool {
+    pub(crate) fn has_capacity(
+        &self,
+        id: &str,
+        record: &TransactionRecord,
+        bytes_max: usize,
+    ) -> bool {
         match self.records.get(id) {
             Some(known) if record.participants.bytes() <= known.participants.bytes() => true,
             Some(_) => self.bytes < bytes_max.saturating_mul(2),
@@ -188,7 +193,8 @@ mod tests {
             assert!(stored.store(id.to_owned(), record));
         }
         let bytes = stored.bytes();
-        let idle = |bytes_max| stored.superfluous(bytes_max, |record| record.updated_at < 20);
+        let idle =
+            |bytes_max| stored.eviction_candidates(bytes_max, |record| record.updated_at < 20);
         assert!(idle(bytes).is_empty());
         assert_eq!(idle(bytes - 1), ["older"]);
         assert_eq!(idle(0), ["older", "old"]);

@@ -12,7 +12,7 @@ const LAST_EPOCH: i16 = i16::MAX - 1;
 
 /// A transactional id's stored record, and a simulated coordinator.
 #[derive(Default)]
-struct Story {
+struct TestScenario {
     stored: Option<TransactionRecord>,
     now: i64,
     last_producer_id: i64,
@@ -26,7 +26,7 @@ fn partition(topic: &str, index: i32) -> Participants {
     participants
 }
 
-impl Story {
+impl TestScenario {
     /// Runs a step, and returns the record to respond from.
     fn step(
         &mut self,
@@ -119,7 +119,7 @@ impl Story {
 
 #[test]
 fn a_transaction_of_version_1_keeps_its_epoch() {
-    let mut story = Story::default();
+    let mut story = TestScenario::default();
     let producer = story.init(None).unwrap();
     assert_eq!(producer, Producer { id: 1, epoch: 0 });
     assert_eq!(
@@ -150,7 +150,7 @@ fn a_transaction_of_version_1_keeps_its_epoch() {
 
 #[test]
 fn transaction_version_2_bumps_the_epoch_after_each_transaction() {
-    let mut story = Story::default();
+    let mut story = TestScenario::default();
     let first = story.init(None).unwrap();
     story.add(first, &partition("orders", 0)).unwrap();
     let second = story.end(2, first, true).unwrap();
@@ -184,7 +184,7 @@ fn transaction_version_2_bumps_the_epoch_after_each_transaction() {
 
 #[test]
 fn a_new_producer_aborts_the_open_transaction_of_its_predecessor() {
-    let mut story = Story::default();
+    let mut story = TestScenario::default();
     let zombie = story.init(None).unwrap();
     story.add(zombie, &partition("orders", 0)).unwrap();
     let producer = story.init(None).unwrap();
@@ -204,7 +204,7 @@ fn a_new_producer_aborts_the_open_transaction_of_its_predecessor() {
 
 #[test]
 fn a_recovering_producer_may_retry_its_epoch_bump() {
-    let mut story = Story::default();
+    let mut story = TestScenario::default();
     let first = story.init(None).unwrap();
     let second = story.init(Some(first)).unwrap();
     assert_eq!(story.init(Some(first)), Ok(second));
@@ -230,7 +230,7 @@ fn a_recovering_producer_may_retry_its_epoch_bump() {
 #[test]
 fn a_producer_gets_a_new_id_when_its_epochs_are_exhausted() {
     let at_last_epoch = || {
-        let mut story = Story::default();
+        let mut story = TestScenario::default();
         let mut producer = story.init(None).unwrap();
         producer.epoch = LAST_EPOCH;
         story.stored.as_mut().unwrap().producer = producer;
@@ -261,7 +261,7 @@ fn a_producer_gets_a_new_id_when_its_epochs_are_exhausted() {
 
 #[test]
 fn a_transaction_is_aborted_after_its_timeout_and_an_unused_id_is_deleted() {
-    let mut story = Story::default();
+    let mut story = TestScenario::default();
     let producer = story.init(None).unwrap();
     assert!(!story.wait(10 * i64::from(TIMEOUT_MS)), "none is open");
     story.add(producer, &partition("orders", 0)).unwrap();
@@ -290,9 +290,9 @@ fn a_transaction_is_aborted_after_its_timeout_and_an_unused_id_is_deleted() {
 
 #[test]
 fn only_partitions_of_the_open_transaction_pass_verification() {
-    let mut story = Story::default();
+    let mut story = TestScenario::default();
     let producer = story.init(None).unwrap();
-    let check = |story: &Story, producer, index| {
+    let check = |story: &TestScenario, producer, index| {
         verify(story.stored.as_ref(), producer, &partition("orders", index))
     };
     let not_in = Err(ResponseError::TransactionAbortable);
@@ -311,7 +311,7 @@ fn only_partitions_of_the_open_transaction_pass_verification() {
 
 #[test]
 fn a_prepared_transaction_blocks_all_requests_and_never_expires() {
-    let mut story = Story::default();
+    let mut story = TestScenario::default();
     let producer = story.init(None).unwrap();
     story.add(producer, &partition("orders", 0)).unwrap();
     let request = EndTransaction {
@@ -329,7 +329,7 @@ fn a_prepared_transaction_blocks_all_requests_and_never_expires() {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Deed {
+enum TestAction {
     Start,
     GoOn,
     Add,
@@ -337,15 +337,15 @@ enum Deed {
     Wait(i64),
 }
 
-fn deeds() -> impl Strategy<Value = (Deed, usize)> {
+fn deeds() -> impl Strategy<Value = (TestAction, usize)> {
     let end = (1..=2_u8, any::<bool>());
-    let end = end.prop_map(|(version, committed)| Deed::End { version, committed });
-    let wait = (0..2 * i64::from(TIMEOUT_MS)).prop_map(Deed::Wait);
+    let end = end.prop_map(|(version, committed)| TestAction::End { version, committed });
+    let wait = (0..2 * i64::from(TIMEOUT_MS)).prop_map(TestAction::Wait);
     let deed = prop_oneof![
-        Just(Deed::Start),
-        Just(Deed::GoOn),
-        Just(Deed::Add),
-        Just(Deed::Add),
+        Just(TestAction::Start),
+        Just(TestAction::GoOn),
+        Just(TestAction::Add),
+        Just(TestAction::Add),
         end,
         wait
     ];
@@ -358,20 +358,20 @@ proptest! {
     fn only_the_newest_producer_writes_and_no_epoch_is_issued_twice(
         deeds in prop::collection::vec(deeds(), 1..60),
     ) {
-        let mut story = Story::default();
+        let mut story = TestScenario::default();
         let mut producers = vec![story.init(None).unwrap()];
         for (deed, age) in deeds {
             let producer = producers[producers.len() - 1 - age.min(producers.len() - 1)];
             let newest = story.stored.as_ref().unwrap().producer;
             let next = match deed {
-                Deed::Start => story.init(None),
-                Deed::GoOn => story.init(Some(producer)),
-                Deed::Add => {
+                TestAction::Start => story.init(None),
+                TestAction::GoOn => story.init(Some(producer)),
+                TestAction::Add => {
                     let added = story.add(producer, &partition("orders", age as i32));
                     prop_assert_eq!(added.is_ok(), producer == newest);
                     continue;
                 }
-                Deed::End { version, committed } => {
+                TestAction::End { version, committed } => {
                     let markers = story.markers.len();
                     let ended = story.end(version, producer, committed);
                     if story.markers.len() > markers {
@@ -380,7 +380,7 @@ proptest! {
                     }
                     ended
                 }
-                Deed::Wait(ms) => {
+                TestAction::Wait(ms) => {
                     story.wait(ms);
                     continue;
                 }
@@ -388,7 +388,7 @@ proptest! {
             let Ok(next) = next else { continue };
             prop_assert_eq!(next, story.stored.as_ref().unwrap().producer);
             let is_new = !producers.contains(&next);
-            if matches!(deed, Deed::Start) {
+            if matches!(deed, TestAction::Start) {
                 prop_assert!(is_new, "{:?} was given to another one", next);
             }
             if is_new {
@@ -413,7 +413,7 @@ fn revisions_grow_across_a_recovery_that_restores_an_older_record() {
 
 #[test]
 fn an_epoch_bump_that_aborts_a_transaction_leaves_the_id_empty() {
-    let mut story = Story::default();
+    let mut story = TestScenario::default();
     let producer = story.init(None).unwrap();
     story.add(producer, &partition("orders", 0)).unwrap();
     let bumped = story.init(Some(producer)).unwrap();

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use drave_auth::authority::CertificateAuthority;
+use drave_auth::ca::CertificateAuthority;
 use drave_auth::tls::Tls;
 use drave_config::principal_rules::PrincipalRules;
 use drave_config::tls_settings::{ClientCertificates, TlsSettings};

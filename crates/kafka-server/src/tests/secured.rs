@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use drave_auth::tls::Tls;
-use drave_base::limits::VISITORS_PER_ADDRESS_MAX;
+use drave_base::limits::UNAUTHENTICATED_PER_ADDRESS_MAX;
 use drave_config::tls_settings::TlsSettings;
 
 use super::*;
@@ -44,7 +44,7 @@ async fn unauthenticated_connections_are_limited_per_address() {
     let (server, _) = start_with(options, access).await;
     let connect = || async { TcpStream::connect(server.address()).await.unwrap() };
     let mut visitors = Vec::new();
-    for _ in 0..VISITORS_PER_ADDRESS_MAX {
+    for _ in 0..UNAUTHENTICATED_PER_ADDRESS_MAX {
         visitors.push(connect().await);
     }
     assert!(is_closed(&mut connect().await).await);

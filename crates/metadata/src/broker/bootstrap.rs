@@ -35,7 +35,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// voters.
 #[derive(Debug, Serialize, Deserialize)]
 struct InitialVoterRequest {
-    founders: Vec<u32>,
+    initial_voters: Vec<u32>,
 }
 
 /// Sent between brokers: never reorder the variants.
@@ -56,7 +56,7 @@ impl PeerRequest for InitialVoterRequest {
 
     /// Encodes only the ids, big-endian.
     fn encode(&self) -> Bytes {
-        self.founders
+        self.initial_voters
             .iter()
             .flat_map(|id| id.to_be_bytes())
             .collect()
@@ -66,14 +66,14 @@ impl PeerRequest for InitialVoterRequest {
         let (ids, []) = bytes.as_chunks() else {
             return Err(FormatError::Malformed("truncated broker id".to_owned()));
         };
-        let founders = ids.iter().map(|id| u32::from_be_bytes(*id)).collect();
-        Ok(InitialVoterRequest { founders })
+        let initial_voters = ids.iter().map(|id| u32::from_be_bytes(*id)).collect();
+        Ok(InitialVoterRequest { initial_voters })
     }
 }
 
 /// Returns the initial voters of the metadata group: all brokers if there are up to 2, 3 of up to 4
 /// brokers, and 5 of more.
-pub(crate) fn founder_ids(peers: impl IntoIterator<Item = u32>) -> Vec<u32> {
+pub(crate) fn initial_voter_ids(peers: impl IntoIterator<Item = u32>) -> Vec<u32> {
     let ids: BTreeSet<u32> = peers.into_iter().collect();
     let count = match ids.len() {
         0..=2 => ids.len(),
@@ -94,7 +94,7 @@ pub(crate) async fn open(
     let stored = log.state();
     let empty = stored.last.is_none() && stored.vote.is_none() && stored.checkpoints.is_empty();
     serve(metadata, empty);
-    let voters = founders(metadata);
+    let voters = initial_voters(metadata);
     let me = metadata.raft.replica();
     let forms = empty && voters.first() == Some(&me.broker);
     let mut sender = Some(published);
@@ -107,7 +107,7 @@ pub(crate) async fn open(
     let metadata = metadata.clone();
     Ok(async move {
         if let Some(published) = sender {
-            let first_voters = wait_for_founders(&metadata, &voters).await;
+            let first_voters = wait_for_initial_voters(&metadata, &voters).await;
             if let Err(error) = open_with(&metadata, first_voters, published).await {
                 error!(%error, "cannot open the metadata group");
             }
@@ -116,8 +116,8 @@ pub(crate) async fn open(
 }
 
 /// The initial voters according to this broker's configuration.
-pub(crate) fn founders(metadata: &Metadata) -> Vec<u32> {
-    founder_ids(metadata.settings.peers.iter().map(|(id, _)| *id))
+pub(crate) fn initial_voters(metadata: &Metadata) -> Vec<u32> {
+    initial_voter_ids(metadata.settings.peers.iter().map(|(id, _)| *id))
 }
 
 async fn open_with(
@@ -157,7 +157,7 @@ fn serve(metadata: &Arc<Metadata>, empty_at_start: bool) {
         let is_untouched = status.last_index.is_none() && status.leadership.is_none();
         if !(empty_at_start && is_untouched) {
             InitialVoterStatus::NotEmpty
-        } else if founders(&metadata) == asked.founders {
+        } else if initial_voters(&metadata) == asked.initial_voters {
             InitialVoterStatus::Empty
         } else {
             InitialVoterStatus::OtherInitialVoters
@@ -168,10 +168,10 @@ fn serve(metadata: &Arc<Metadata>, empty_at_start: bool) {
 
 /// Returns the initial voters once all are connected, have no state and are configured alike.
 /// Returns an empty list as soon as any broker has state, because the cluster then exists.
-async fn wait_for_founders(metadata: &Metadata, founders: &[u32]) -> Vec<ReplicaId> {
+async fn wait_for_initial_voters(metadata: &Metadata, initial_voters: &[u32]) -> Vec<ReplicaId> {
     let me = metadata.raft.replica();
     let asked = InitialVoterRequest {
-        founders: founders.to_vec(),
+        initial_voters: initial_voters.to_vec(),
     };
     let mut warned = Vec::new();
     loop {
@@ -188,18 +188,18 @@ async fn wait_for_founders(metadata: &Metadata, founders: &[u32]) -> Vec<Replica
                     );
                     return Vec::new();
                 }
-                Ok(InitialVoterStatus::Empty) if founders.contains(&broker) => {
+                Ok(InitialVoterStatus::Empty) if initial_voters.contains(&broker) => {
                     replicas.extend(peer.replica)
                 }
-                Ok(InitialVoterStatus::OtherInitialVoters) if founders.contains(&broker) => {
+                Ok(InitialVoterStatus::OtherInitialVoters) if initial_voters.contains(&broker) => {
                     disagreeing.push(broker)
                 }
                 _ => {}
             }
         }
-        if replicas.len() == founders.len() {
+        if replicas.len() == initial_voters.len() {
             info!(
-                ?founders,
+                ?initial_voters,
                 "all initial voters are connected; bootstrapping the cluster"
             );
             return replicas;
@@ -207,7 +207,7 @@ async fn wait_for_founders(metadata: &Metadata, founders: &[u32]) -> Vec<Replica
         if !disagreeing.is_empty() && disagreeing != warned {
             warn!(
                 brokers = ?disagreeing,
-                ?founders,
+                ?initial_voters,
                 "these brokers have different initial voters in their peers setting; the cluster \
                  cannot bootstrap until all agree"
             );
@@ -241,14 +241,14 @@ pub(crate) async fn announce_cluster(
 
 #[cfg(test)]
 mod tests {
-    use super::founder_ids;
+    use super::initial_voter_ids;
 
     #[test]
     fn four_brokers_have_three_initial_voters_and_more_have_five() {
-        assert_eq!(founder_ids([1]), [1]);
-        assert_eq!(founder_ids([2, 1]), [1, 2]);
-        assert_eq!(founder_ids([3, 1, 2]), [1, 2, 3]);
-        assert_eq!(founder_ids([4, 3, 1, 2]), [1, 2, 3]);
-        assert_eq!(founder_ids(1..=7), [1, 2, 3, 4, 5]);
+        assert_eq!(initial_voter_ids([1]), [1]);
+        assert_eq!(initial_voter_ids([2, 1]), [1, 2]);
+        assert_eq!(initial_voter_ids([3, 1, 2]), [1, 2, 3]);
+        assert_eq!(initial_voter_ids([4, 3, 1, 2]), [1, 2, 3]);
+        assert_eq!(initial_voter_ids(1..=7), [1, 2, 3, 4, 5]);
     }
 }

@@ -18,9 +18,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Requests the list of registered brokers.
 #[derive(Serialize, Deserialize)]
-struct AskBrokers;
+struct ListBrokersRequest;
 
-impl PeerRequest for AskBrokers {
+impl PeerRequest for ListBrokersRequest {
     /// Ids and peer addresses of the registered brokers.
     type Response = Vec<(u32, HostPort)>;
     const SERVICE: Service = Service::Brokers;
@@ -29,8 +29,8 @@ impl PeerRequest for AskBrokers {
         Vec::new()
     }
 
-    fn decode(_: &Bytes) -> Result<AskBrokers, FormatError> {
-        Ok(AskBrokers)
+    fn decode(_: &Bytes) -> Result<ListBrokersRequest, FormatError> {
+        Ok(ListBrokersRequest)
     }
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
     peer_calls::serve(
         &metadata.raft,
         metadata,
-        |metadata, _, AskBrokers| async move {
+        |metadata, _, ListBrokersRequest| async move {
             let image = metadata.image();
             let brokers = image.brokers.iter();
             let brokers = brokers.map(|(id, broker)| (*id, broker.peer_address.clone()));
@@ -55,7 +55,12 @@ pub(crate) async fn discover(metadata: &Metadata) {
     let me = metadata.raft.replica().broker;
     let peers = metadata.raft.peers().into_iter();
     for peer in peers.filter(|peer| peer.alive && peer.broker != me) {
-        let asked = peer_calls::call(&metadata.raft, peer.broker, &AskBrokers, CALL_TIMEOUT);
+        let asked = peer_calls::call(
+            &metadata.raft,
+            peer.broker,
+            &ListBrokersRequest,
+            CALL_TIMEOUT,
+        );
         if let Ok(brokers) = asked.await {
             metadata.raft.set_registered(brokers);
         }

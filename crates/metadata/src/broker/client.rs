@@ -12,9 +12,9 @@ use crate::broker::propagation::propagate;
 use crate::controller::request::{ATTEMPT_TIMEOUT, Request, Response};
 use crate::controller::service::handle;
 use crate::peer_calls;
-use crate::state::answered::unknown_outcome;
 use crate::state::command::{Command, Reply, RequestId};
 use crate::state::image::METADATA_GROUP;
+use crate::state::reply_cache::unknown_outcome;
 use crate::{Metadata, SubmitError};
 
 /// Pause between attempts.
@@ -88,7 +88,7 @@ async fn call_with_retry(
 
 fn new_id(metadata: &Metadata, request: &Request) -> Option<RequestId> {
     let image = metadata.image();
-    (image.has_guarded_commands() && request.needs_id()).then(|| RequestId {
+    (image.has_conditional_commands() && request.needs_id()).then(|| RequestId {
         id: Uuid::new_v4(),
         sent_after: image.applied_index,
     })

@@ -21,7 +21,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep_until};
 
 use crate::Metadata;
-use crate::broker::in_sync::{Findings, Teller};
+use crate::broker::in_sync::{Findings, IsrPublisher};
 use crate::broker::stalls::{self, Follower, StallDetector};
 use crate::state::image::{Image, METADATA_GROUP};
 
@@ -106,7 +106,7 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
     let mut groups_won = metadata.raft.groups_won();
     let mut followers = Followers::default();
     let mut stalls = StallDetector::new(lag_max);
-    let mut teller = Teller::default();
+    let mut teller = IsrPublisher::default();
     let mut next = Instant::now();
     let mut checked_all: Option<(Instant, Arc<Image>)> = None;
     loop {

@@ -22,7 +22,7 @@ use crate::peer_calls::{self, PeerRequest, Service};
 /// Timeout of a report. A broker that misses it gets the report again at the next check.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Brokers that support only this feature level or lower send no reports.
-const SILENT_LEVEL_MAX: u16 = 6;
+const LAST_LEVEL_WITHOUT_REPORTS: u16 = 6;
 
 /// A broker's ISR findings for the groups that it leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ impl Findings {
 
 /// A broker's report of its findings. Sent between brokers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Told {
+struct IsrReport {
     /// Sequence number within the sending process, so that a late, older report is ignored.
     number: u64,
     findings: Findings,
@@ -55,7 +55,7 @@ pub(crate) struct InSync {
     /// The out-of-sync replicas of `here`, excluding those that are only behind a recent election.
     lagging: ArcSwap<BTreeSet<(u64, ReplicaId)>>,
     /// The last report of each broker, with the sender's incarnation.
-    told: ArcSwap<BTreeMap<u32, (u64, Arc<Told>)>>,
+    told: ArcSwap<BTreeMap<u32, (u64, Arc<IsrReport>)>>,
 }
 
 impl InSync {
@@ -75,7 +75,7 @@ impl InSync {
     }
 
     /// Whether no broker has found any replica out of sync.
-    pub(crate) fn is_nobody_behind(&self) -> bool {
+    pub(crate) fn has_no_lagging_replica(&self) -> bool {
         let told = self.told.load();
         let mut findings = told.values().map(|(_, told)| &told.findings);
         self.here.load().out_of_sync.is_empty() && findings.all(|it| it.out_of_sync.is_empty())
@@ -95,7 +95,7 @@ impl InSync {
         group: GroupId,
         replica: ReplicaId,
     ) -> bool {
-        if leader.levels.max <= SILENT_LEVEL_MAX {
+        if leader.levels.max <= LAST_LEVEL_WITHOUT_REPORTS {
             return true;
         }
         let told = self.told.load();
@@ -105,7 +105,7 @@ impl InSync {
             || told.is_some_and(|(_, told)| told.findings.has_in_sync(group, replica))
     }
 
-    fn hear(&self, broker: u32, incarnation: u64, told: Told) {
+    fn hear(&self, broker: u32, incarnation: u64, told: IsrReport) {
         let told = Arc::new(told);
         self.told.rcu(|before| {
             let mut all = BTreeMap::clone(before);
@@ -120,7 +120,7 @@ impl InSync {
     }
 }
 
-impl PeerRequest for Told {
+impl PeerRequest for IsrReport {
     type Response = ();
     const SERVICE: Service = Service::InSync;
 
@@ -144,13 +144,13 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
 
 /// Publishes this broker's findings locally and to the other brokers.
 #[derive(Default)]
-pub(crate) struct Teller {
+pub(crate) struct IsrPublisher {
     number: u64,
     /// The last report that each process has acknowledged.
     heard: BTreeMap<(u32, u64), u64>,
 }
 
-impl Teller {
+impl IsrPublisher {
     /// Sends the findings to the live brokers that lack them. `peers` are those that the check saw:
     /// a process that has started since must not get the findings about its predecessor.
     pub(crate) async fn publish(
@@ -176,15 +176,16 @@ impl Teller {
         if uninformed.is_empty() {
             return;
         }
-        let message = Arc::new(Told {
+        let message = Arc::new(IsrReport {
             number: self.number,
             findings: Findings::clone(&metadata.in_sync.here.load()),
         });
         let mut calls = JoinSet::new();
         for process in uninformed {
             let (raft, message) = (metadata.raft.clone(), message.clone());
-            let is_old = (peers.iter())
-                .any(|peer| peer.broker == process.0 && peer.levels.max <= SILENT_LEVEL_MAX);
+            let is_old = (peers.iter()).any(|peer| {
+                peer.broker == process.0 && peer.levels.max <= LAST_LEVEL_WITHOUT_REPORTS
+            });
             calls.spawn(async move {
                 // A broker that is starting lacks the service too, but needs the findings.
                 let is_told =
@@ -220,8 +221,8 @@ mod tests {
         }
     }
 
-    fn told(number: u64, out_of_sync: &[ReplicaId]) -> Told {
-        Told {
+    fn told(number: u64, out_of_sync: &[ReplicaId]) -> IsrReport {
+        IsrReport {
             number,
             findings: Findings {
                 nodes: [1, 2, 3].map(|broker| replica(broker, 1)).into(),

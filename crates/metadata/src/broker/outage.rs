@@ -10,7 +10,7 @@ use tokio::time::{Instant, interval};
 use tracing::{info, warn};
 
 use crate::Metadata;
-use crate::broker::bootstrap::founders;
+use crate::broker::bootstrap::initial_voters;
 
 const TICK: Duration = Duration::from_millis(250);
 /// An outage is logged after this time. An election takes less.
@@ -31,7 +31,7 @@ pub fn name_brokers(ids: &[u32]) -> String {
 enum Missing {
     /// The cluster is not bootstrapped yet, which requires every initial voter.
     Founders {
-        founders: Vec<u32>,
+        initial_voters: Vec<u32>,
         absent: Vec<u32>,
     },
     /// The controller has not added this broker to the metadata group yet.
@@ -47,9 +47,12 @@ enum Missing {
 impl Missing {
     fn sentence(&self) -> String {
         match self {
-            Missing::Founders { founders, absent } => format!(
+            Missing::Founders {
+                initial_voters,
+                absent,
+            } => format!(
                 "bootstrapping the cluster requires {}, but {} can't be reached",
-                name_brokers(founders),
+                name_brokers(initial_voters),
                 name_brokers(absent)
             ),
             Missing::Membership => "the cluster has not added this broker yet".to_owned(),
@@ -98,10 +101,13 @@ impl Metadata {
         let absent_of = |ids: &[u32]| ids.iter().copied().filter(is_absent).collect::<Vec<u32>>();
         let voters = self.voters();
         if voters.is_empty() {
-            let founders = founders(self);
-            let absent = absent_of(&founders);
+            let initial_voters = initial_voters(self);
+            let absent = absent_of(&initial_voters);
             return Some(match self.raft.cluster_id() {
-                None if !absent.is_empty() => Missing::Founders { founders, absent },
+                None if !absent.is_empty() => Missing::Founders {
+                    initial_voters,
+                    absent,
+                },
                 _ => Missing::Membership,
             });
         }
@@ -177,12 +183,12 @@ mod tests {
             voters.sentence(),
             "brokers 2, 3 can't be reached, and a majority of brokers 1, 2, 3 is needed"
         );
-        let founders = Missing::Founders {
-            founders: all,
+        let initial_voters = Missing::Founders {
+            initial_voters: all,
             absent: vec![3],
         };
         assert_eq!(
-            founders.sentence(),
+            initial_voters.sentence(),
             "bootstrapping the cluster requires brokers 1, 2, 3, but broker 3 can't be reached"
         );
     }

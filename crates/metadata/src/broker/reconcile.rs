@@ -3,12 +3,12 @@
 //!
 //! A placement changes in two ways:
 //!
-//! - Replicas are reassigned to other brokers ([`crate::state::moves`]).
+//! - Replicas are reassigned to other brokers ([`crate::state::reassignments`]).
 //! - A broker returns with an empty disk. It is then a new replica, which replaces the old one
 //!   ([`crate::state::image::Placement`]).
 //!
 //! The group's leader adds the new replicas as learners, promotes them to voters when they have
-//! caught up, and removes the old replicas ([`crate::broker::turn`]).
+//! caught up, and removes the old replicas ([`crate::broker::membership_run`]).
 //!
 //! The task checks only groups whose placement has ever changed. It checks one group when the
 //! placement changes or this broker becomes the leader, and all of them when a broker connects or
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use drave_base::limits::{MOVED_GROUPS_MAX, RECONCILED_GROUPS_MAX};
+use drave_base::limits::{REASSIGNED_GROUPS_MAX, RECONCILED_GROUPS_MAX};
 use drave_raft::{GroupId, PeerStatus, ReplicaId};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::task::JoinSet;
@@ -28,9 +28,9 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{error, info};
 
 use crate::Metadata;
+use crate::broker::membership_run::{MembershipRun, RETRY, RunOutcome};
 use crate::broker::replacement::{Step, is_lost, log_end, next_step};
 use crate::broker::throttle;
-use crate::broker::turn::{RETRY, Turn, TurnEnd};
 use crate::state::image::{Image, Place, Placement};
 
 /// Changes come in bursts, so groups are checked this long after the first one.
@@ -88,7 +88,7 @@ struct Reconciler {
     busy: HashMap<GroupId, Arc<AtomicBool>>,
     /// The busy groups that are only being reassigned.
     moving: BTreeSet<GroupId>,
-    turns: JoinSet<(GroupId, TurnEnd)>,
+    turns: JoinSet<(GroupId, RunOutcome)>,
     /// The start of the changes has been logged, but their completion has not.
     start_logged: bool,
     /// Number of groups completed since the start was logged.
@@ -129,7 +129,7 @@ impl Reconciler {
                 old.extend(Some(group).zip(self.changed_placements.remove(&group)));
             }
             let changed = change.now();
-            for placed in changed.filter(|(_, placement)| placement.founders.is_some()) {
+            for placed in changed.filter(|(_, placement)| placement.initial_voters.is_some()) {
                 let group = GroupId(placed.1.group);
                 let placed = (placed.0, placed.1.clone());
                 if let Some(turn) = self.busy.get(&group)
@@ -261,7 +261,7 @@ impl Reconciler {
     /// Takes the next group out of the queues.
     fn next_group(&mut self) -> Option<GroupId> {
         let next = take_next(&mut self.queue, &mut self.last);
-        if next.is_none() && self.moving.len() < MOVED_GROUPS_MAX {
+        if next.is_none() && self.moving.len() < REASSIGNED_GROUPS_MAX {
             let next = take_next(&mut self.moves, &mut self.last_moved);
             self.moving.extend(next);
             return next;
@@ -287,7 +287,7 @@ impl Reconciler {
                 before.is_none(),
                 "a group has two concurrent membership changes"
             );
-            let turn = Turn {
+            let turn = MembershipRun {
                 metadata: Arc::clone(&self.metadata),
                 group,
                 place: placed.0,
@@ -298,16 +298,16 @@ impl Reconciler {
         }
     }
 
-    fn end_turn(&mut self, ended: Result<(GroupId, TurnEnd), tokio::task::JoinError>) {
+    fn end_turn(&mut self, ended: Result<(GroupId, RunOutcome), tokio::task::JoinError>) {
         match ended {
             Ok((group, end)) => {
                 self.busy.remove(&group);
                 self.moving.remove(&group);
-                if end == TurnEnd::Retry {
+                if end == RunOutcome::Retry {
                     self.due.insert(group);
                     self.check_in(RETRY);
                 }
-                self.completed += usize::from(end == TurnEnd::Complete);
+                self.completed += usize::from(end == RunOutcome::Complete);
             }
             Err(error) => {
                 error!(%error, "a task that changes a group's members failed");

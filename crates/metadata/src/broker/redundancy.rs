@@ -37,7 +37,7 @@ const POLL: Duration = Duration::from_millis(20);
 const CONSENT_WAIT_MAX: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(250);
 /// Consent expires after this time, because other brokers may have failed since.
-const CONSENT_LASTS: Duration = Duration::from_secs(10);
+const CONSENT_TTL: Duration = Duration::from_secs(10);
 
 /// Sent between brokers: never reorder the variants.
 #[derive(Debug, Serialize, Deserialize)]
@@ -235,7 +235,7 @@ pub async fn request_discard(
                 .call(peer, Request::SERVICE as u8, request.encode())
                 .await;
             match response.map(|response| Request::decode_response(&response)) {
-                Ok(Ok(Response::Granted)) => return Ok(called_at + CONSENT_LASTS),
+                Ok(Ok(Response::Granted)) => return Ok(called_at + CONSENT_TTL),
                 Ok(Ok(Response::Refused(why))) => (refused, reason) = (true, why),
                 Ok(Ok(Response::Groups(_)) | Err(_)) => {
                     reason = format!("broker {} runs a different version", peer.0);

@@ -54,7 +54,7 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
             })
             .collect();
         if processes != known_processes {
-            metadata.raft.note_registrations(processes.clone()).await;
+            metadata.raft.store_registrations(processes.clone()).await;
             known_processes = processes;
         }
         if now.cluster_id.is_nil() {

@@ -158,7 +158,7 @@ pub(crate) fn log_end(status: &GroupStatus) -> u64 {
 pub(crate) fn is_lost(placement: &Placement, status: &GroupStatus, brokers: &Brokers) -> bool {
     let voters = match status.voters.as_slice() {
         // An empty replica does not know the voters.
-        [] => placement.founders(),
+        [] => placement.initial_voters(),
         voters => voters,
     };
     let gone = |voter: &&ReplicaId| {
@@ -362,8 +362,8 @@ pub(crate) mod tests {
                 .map(|replica| (replica.broker, Arc::new(registration(replica))))
                 .collect()
         };
-        let lost = |founders: &[ReplicaId], voters: &[ReplicaId], brokers: &[ReplicaId]| {
-            let mut placement = Placement::new(1, founders.to_vec());
+        let lost = |initial_voters: &[ReplicaId], voters: &[ReplicaId], brokers: &[ReplicaId]| {
+            let mut placement = Placement::new(1, initial_voters.to_vec());
             placement.update(&image(brokers));
             is_lost(&placement, &status(voters, &[]), &image(brokers))
         };

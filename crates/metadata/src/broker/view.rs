@@ -44,7 +44,7 @@ impl<'a> ClusterView<'a> {
             .filter(|peer| !peer.present)
             .map(|peer| peer.broker)
             .collect();
-        let alive = (image.brokers_here())
+        let alive = (image.advertised_brokers())
             .map(|broker| broker.replica)
             .filter(|node| !dead.contains(&node.broker) || *node == raft.replica())
             .map(|node| (node.broker, node))
@@ -60,7 +60,7 @@ impl<'a> ClusterView<'a> {
 
     /// Brokers that clients may connect to.
     pub fn brokers(&self) -> impl Iterator<Item = &BrokerRegistration> {
-        self.image.brokers_here().map(Arc::as_ref)
+        self.image.advertised_brokers().map(Arc::as_ref)
     }
 
     /// Whether a broker is up, according to the controller or, while there is none, to this broker's own
@@ -99,7 +99,7 @@ impl<'a> ClusterView<'a> {
             Some((broker, _)) if broker == self.raft.replica().broker => {
                 self.out_of_sync(placement)
             }
-            Some((broker, _)) => self.told_out_of_sync(placement, broker),
+            Some((broker, _)) => self.reported_out_of_sync(placement, broker),
             None => Vec::new(),
         };
         let shown = match placement.origin() {
@@ -122,7 +122,7 @@ impl<'a> ClusterView<'a> {
     /// Counts the replicas on this broker that are not known to be in sync, including those of
     /// coordinators and of the metadata group. Replicas that a reassignment is adding don't count:
     /// no majority depends on them.
-    pub fn behind_here(&self) -> usize {
+    pub fn local_out_of_sync_count(&self) -> usize {
         let here = self.raft.replica().broker;
         let is_behind = |placement: &&Placement| {
             let voters = placement.origin().unwrap_or(&placement.replicas);
@@ -154,7 +154,7 @@ impl<'a> ClusterView<'a> {
 
     fn is_majority_up(&self, voters: &[ReplicaId]) -> bool {
         let is_up = |voter: &&ReplicaId| {
-            let broker = self.image.broker_here(voter.broker);
+            let broker = self.image.advertised_broker(voter.broker);
             broker.is_some_and(|broker| !broker.fenced && voter.is_on(broker.replica))
         };
         voters.iter().filter(is_up).count() * 2 > voters.len()
@@ -186,7 +186,7 @@ impl<'a> ClusterView<'a> {
 
     /// The out-of-sync replicas of a partition that another broker leads, as that broker has
     /// reported.
-    fn told_out_of_sync(&self, placement: &Placement, leader: u32) -> Vec<ReplicaId> {
+    fn reported_out_of_sync(&self, placement: &Placement, leader: u32) -> Vec<ReplicaId> {
         let mut out_of_sync = not_voting(placement, leader);
         if let Some(leader) = self.peers.iter().find(|peer| peer.broker == leader) {
             let group = GroupId(placement.group);

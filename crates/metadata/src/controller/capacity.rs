@@ -18,7 +18,7 @@ use crate::peer_calls::{self, PeerRequest, Service};
 use crate::placement::Disk;
 
 /// Brokers that support only this feature level or lower lack [`DescribeDisk`].
-const SILENT_LEVEL_MAX: u16 = 7;
+const LAST_LEVEL_WITHOUT_REPORTS: u16 = 7;
 /// Short enough to leave time for the rest of a controller request.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
@@ -70,7 +70,7 @@ pub async fn describe_disks(
 ) -> BTreeMap<u32, Option<DiskReport>> {
     let request = &DescribeDisk { with_replicas };
     let mut peers = raft.peers();
-    peers.retain(|peer| peer.alive && peer.levels.max > SILENT_LEVEL_MAX);
+    peers.retain(|peer| peer.alive && peer.levels.max > LAST_LEVEL_WITHOUT_REPORTS);
     let calls = peers.into_iter().map(|peer| async move {
         let response = peer_calls::call(raft, peer.broker, request, TIMEOUT).await;
         (peer.broker, response)

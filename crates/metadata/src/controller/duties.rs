@@ -72,7 +72,7 @@ async fn submit(metadata: &Metadata, command: Command) -> bool {
         Command::UnfenceBroker { broker, .. } => {
             info!(broker, "unfencing a broker that has returned")
         }
-        Command::RemoveEndedTokens { .. } => info!("removing expired delegation tokens"),
+        Command::RemoveExpiredTokens { .. } => info!("removing expired delegation tokens"),
         Command::RaiseFeatureLevel(level) => {
             info!(level = level.0, "setting the feature level");
         }
@@ -109,7 +109,7 @@ fn decide(
     let mut commands = fencing(image, peers, leading_for >= FENCING_GRACE);
     let now_ms = metadata.raft.clock().now_ms();
     if image.tokens.iter().any(|token| token.is_over(now_ms)) {
-        commands.push(Command::RemoveEndedTokens { now_ms });
+        commands.push(Command::RemoveExpiredTokens { now_ms });
     }
     if image.secret.is_none() && image.feature_level >= SECRET {
         let random = [Uuid::new_v4(), Uuid::new_v4()].map(Uuid::into_bytes);

@@ -3,10 +3,10 @@
 //! One task on every broker, active while that broker is the controller. The task tracks each
 //! broker's uptime, and [`plan`] decides what to add. Coordinator groups are changed by ordinary
 //! reassignments. The voters change only if an operator has not chosen their number
-//! ([`VOTERS_FOLLOW`]).
+//! ([`QUORUM_AUTO_JOIN`]).
 
 mod plan;
-mod weak_points;
+mod single_points_of_failure;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::state::command::Reply;
 use crate::state::feature_level::ARRIVALS;
 use crate::state::image::{BrokerRegistration, Image, METADATA_GROUP};
 use crate::state::machine::MetadataMachine;
-use crate::state::topic_configs::VOTERS_FOLLOW;
+use crate::state::topic_configs::QUORUM_AUTO_JOIN;
 use crate::{Metadata, Settings};
 
 const TICK: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ impl Image {
     /// Whether the controller chooses the voters of the metadata.
     pub(crate) fn voters_follow(&self) -> bool {
         let all = self.broker_configs.get("");
-        let value = all.and_then(|all| all.get(VOTERS_FOLLOW));
+        let value = all.and_then(|all| all.get(QUORUM_AUTO_JOIN));
         value.is_none_or(|value| !value.eq_ignore_ascii_case("false"))
     }
 }
@@ -128,7 +128,7 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
     let Ok(_changing) = metadata.changing_members.try_lock() else {
         return;
     };
-    let Ok(tenure) = group.tenure() else {
+    let Ok(leader_term) = group.leader_term() else {
         return;
     };
     let status = group.status();
@@ -141,9 +141,10 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
     };
     if !wanted.contains(&metadata.raft.replica().broker) {
         // The next controller continues the change.
-        let handed_over = metadata
-            .raft
-            .hand_over_group(METADATA_GROUP, None, CHANGE_TIMEOUT);
+        let handed_over =
+            metadata
+                .raft
+                .transfer_group_leadership(METADATA_GROUP, None, CHANGE_TIMEOUT);
         handed_over.await;
         return;
     }
@@ -160,10 +161,10 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
     info!(voters = ?wanted, "changing the metadata voters to match the cluster");
     let leaving = |voter: &&ReplicaId| !wanted.contains(&voter.broker);
     let all = status.voters.iter().copied().chain(new).collect();
-    let mut changed = tenure.change_voters(all, CHANGE_TIMEOUT).await;
+    let mut changed = leader_term.change_voters(all, CHANGE_TIMEOUT).await;
     for voter in status.voters.iter().filter(leaving) {
         if changed.is_ok() {
-            changed = tenure.demote_voter(*voter, CHANGE_TIMEOUT).await;
+            changed = leader_term.demote_voter(*voter, CHANGE_TIMEOUT).await;
         }
     }
     metadata
@@ -177,9 +178,9 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
 
 /// Each broker's uptime, as the controller has observed it.
 #[derive(Default)]
-struct Seen(BTreeMap<u32, Sight>);
+struct Seen(BTreeMap<u32, Uptime>);
 
-struct Sight {
+struct Uptime {
     incarnation: u64,
     /// `None` while the broker is down.
     up_since: Option<Instant>,
@@ -217,7 +218,7 @@ impl Seen {
         let (broker, incarnation) = (known.replica.broker, known.incarnation);
         let mut processes = peers.iter().filter(|peer| peer.broker == broker);
         let is_up = !known.fenced && processes.any(|it| it.alive && it.incarnation == incarnation);
-        let sight = self.0.entry(broker).or_insert(Sight {
+        let sight = self.0.entry(broker).or_insert(Uptime {
             incarnation,
             up_since: None,
             steady_at: now,

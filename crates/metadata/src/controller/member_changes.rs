@@ -15,7 +15,7 @@ use crate::Metadata;
 use crate::broker::replacement::has_caught_up;
 use crate::controller::propose::{catch_up, propose};
 use crate::controller::request::{MemberChange, Response};
-use crate::controller::voters_choice;
+use crate::controller::voter_selection;
 use crate::state::command::{Command, Refusal, Reply};
 use crate::state::image::METADATA_GROUP;
 use crate::state::machine::MetadataMachine;
@@ -78,7 +78,7 @@ pub(crate) async fn change(
         MemberChange::ForgetBroker { broker } => members.forget(broker).await,
     };
     if changed.is_ok() {
-        voters_choice::note_choice(metadata, group, voters(&group.status()).len(), chooses).await;
+        voter_selection::note_choice(metadata, group, voters(&group.status()).len(), chooses).await;
     }
     let reply = match changed {
         Ok(()) => Reply::Done,
@@ -129,8 +129,10 @@ impl Members<'_> {
                 format!("broker {broker} is already a voter"),
             );
         }
-        let tenure = self.group.tenure()?;
-        tenure.add_learners(vec![replica], self.time_left()).await?;
+        let leader_term = self.group.leader_term()?;
+        leader_term
+            .add_learners(vec![replica], self.time_left())
+            .await?;
         while !has_caught_up(&replica, &self.group.status()) {
             if self.time_left().is_zero() {
                 return refuse(
@@ -144,7 +146,7 @@ impl Members<'_> {
         }
         voters.retain(|voter| voter.broker != broker);
         voters.push(replica);
-        Ok(tenure.change_voters(voters, self.time_left()).await?)
+        Ok(leader_term.change_voters(voters, self.time_left()).await?)
     }
 
     async fn remove_voter(&self, broker: u32, directory: Option<u128>) -> Result<(), Fault> {
@@ -176,18 +178,19 @@ impl Members<'_> {
         }
         if voter == self.metadata.raft.replica() {
             // The next leader removes this broker.
-            let handed_over =
-                self.metadata
-                    .raft
-                    .hand_over_group(METADATA_GROUP, None, self.time_left());
+            let handed_over = self.metadata.raft.transfer_group_leadership(
+                METADATA_GROUP,
+                None,
+                self.time_left(),
+            );
             handed_over.await;
             return Err(Fault::NotLeader);
         }
-        let tenure = self.group.tenure()?;
+        let leader_term = self.group.leader_term()?;
         if self.live_replica(broker) == Some(voter) {
-            tenure.demote_voter(voter, self.time_left()).await?
+            leader_term.demote_voter(voter, self.time_left()).await?
         } else {
-            tenure.change_voters(voters, self.time_left()).await?
+            leader_term.change_voters(voters, self.time_left()).await?
         }
         Ok(())
     }
@@ -220,7 +223,7 @@ impl Members<'_> {
                 format!("broker {broker} is up: stop it first"),
             );
         }
-        if let Some(fault) = image.replicas_fault(broker) {
+        if let Some(fault) = image.remaining_replicas_error(broker) {
             return refuse(ResponseError::PolicyViolation, fault);
         }
         if votes {
@@ -229,7 +232,7 @@ impl Members<'_> {
         let learners = replicas_of(&self.group.status().learners);
         if !learners.is_empty() {
             self.group
-                .tenure()?
+                .leader_term()?
                 .remove_learners(learners, self.time_left())
                 .await?;
         }

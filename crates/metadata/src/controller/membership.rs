@@ -28,19 +28,19 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        let Some(Ok(tenure)) = metadata.leading().map(|group| group.tenure()) else {
+        let Some(Ok(leader_term)) = metadata.leading().map(|group| group.leader_term()) else {
             continue;
         };
         let Ok(_changing) = metadata.changing_members.try_lock() else {
             continue;
         };
         let peers = metadata.raft.peers();
-        let Some(status) = tenure.status() else {
+        let Some(status) = leader_term.status() else {
             continue;
         };
         if let Some(voters) = new_voters(&peers, &status) {
             info!(?voters, "replacing a voter of the metadata group");
-            let changed = tenure.change_voters(voters, CHANGE_TIMEOUT).await;
+            let changed = leader_term.change_voters(voters, CHANGE_TIMEOUT).await;
             metadata.raft.retries().report(TASK, None, &changed);
             if let Err(error) = changed {
                 warn!(%error, "cannot change the metadata voters; retrying");
@@ -50,7 +50,7 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
         let learners = new_learners(&peers, &status);
         if !learners.is_empty() {
             info!(?learners, "adding learners to the metadata group");
-            let changed = tenure.add_learners(learners, CHANGE_TIMEOUT).await;
+            let changed = leader_term.add_learners(learners, CHANGE_TIMEOUT).await;
             metadata.raft.retries().report(TASK, None, &changed);
             if let Err(error) = changed {
                 warn!(%error, "cannot add learners to the metadata group; retrying");
@@ -62,7 +62,7 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
                 ?replaced,
                 "removing learners on replaced disks from the metadata group"
             );
-            let changed = tenure.remove_learners(replaced, CHANGE_TIMEOUT).await;
+            let changed = leader_term.remove_learners(replaced, CHANGE_TIMEOUT).await;
             metadata.raft.retries().report(TASK, None, &changed);
             if let Err(error) = changed {
                 warn!(%error, "cannot remove learners from the metadata group; retrying");

@@ -14,4 +14,4 @@ pub(crate) mod propose;
 pub mod request;
 pub(crate) mod service;
 pub(crate) mod upgrade;
-pub(crate) mod voters_choice;
+pub(crate) mod voter_selection;

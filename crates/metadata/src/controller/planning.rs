@@ -107,7 +107,7 @@ pub(crate) fn plan_topic(
         let placements = existing
             .partitions
             .iter()
-            .map(|p| p.founders().to_vec())
+            .map(|p| p.initial_voters().to_vec())
             .collect();
         return Ok(TopicToCreate {
             name,
@@ -327,7 +327,7 @@ pub(crate) fn check_tenant(
 ) -> Result<(), Refusal> {
     let existing = |prefix: &str| {
         let planned = planned.iter().filter(|(name, _)| name.starts_with(prefix));
-        image.partitions_below(prefix) + planned.map(|(_, count)| count).sum::<usize>()
+        image.partitions_with_prefix(prefix) + planned.map(|(_, count)| count).sum::<usize>()
     };
     match image.roles.full_tenant(topic, added, existing) {
         None => Ok(()),

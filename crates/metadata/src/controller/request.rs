@@ -84,7 +84,7 @@ impl Request {
                     | Command::IfConfigs { .. }
                     | Command::Mirror { .. }
                     | Command::CreateToken(_)
-                    | Command::EndToken { .. }
+                    | Command::SetTokenExpiry { .. }
             ),
             Request::CreateTopics { validate_only, .. }
             | Request::CreatePartitions { validate_only, .. }

@@ -135,7 +135,7 @@ struct Entry {
 impl Entry {
     /// Whether the entry applies to an operation from a host. Allowing Read, Write, Delete or Alter
     /// implies Describe, and AlterConfigs implies DescribeConfigs.
-    fn is_about(&self, host: IpAddr, asked: Operation) -> bool {
+    fn applies_to(&self, host: IpAddr, asked: Operation) -> bool {
         use Operation::*;
         let implied = match asked {
             _ if self.permission == Permission::Deny => false,
@@ -243,7 +243,7 @@ pub enum Answer<'a> {
     /// Allowed by this ACL, and denied by none.
     Allowed(Found<'a>),
     /// No ACL of the resource matches the principal, the host and the operation.
-    Unmentioned,
+    NoMatchingAcl,
     /// No ACL matches the resource.
     WithoutAcls,
 }
@@ -263,7 +263,7 @@ impl Acls {
     }
 
     /// Whether the ACLs are unchanged since `earlier`.
-    pub fn are_as(&self, earlier: &Acls) -> bool {
+    pub fn is_unchanged_since(&self, earlier: &Acls) -> bool {
         self.by_type.ptr_eq(&earlier.by_type)
     }
 
@@ -368,7 +368,7 @@ impl Acls {
                     continue;
                 };
                 for entry in said {
-                    if !entry.is_about(subject.host, operation) {
+                    if !entry.applies_to(subject.host, operation) {
                         continue;
                     }
                     let found = Found {
@@ -387,7 +387,7 @@ impl Acls {
         }
         match allowed {
             Some(found) => Answer::Allowed(found),
-            None if has_any => Answer::Unmentioned,
+            None if has_any => Answer::NoMatchingAcl,
             None => Answer::WithoutAcls,
         }
     }
@@ -405,7 +405,9 @@ impl Acls {
                 .names(roles)
                 .filter_map(|it| entries.get(it))
                 .flatten();
-            said.any(|it| it.permission == Permission::Deny && it.is_about(subject.host, operation))
+            said.any(|it| {
+                it.permission == Permission::Deny && it.applies_to(subject.host, operation)
+            })
         };
         let patterns = [PatternType::Literal, PatternType::Prefixed].into_iter();
         let names = patterns.filter_map(|pattern| self.by_type.get(&(of, pattern)));
@@ -416,7 +418,7 @@ impl Acls {
                 .names(roles)
                 .filter_map(|it| entries.get(it))
                 .flatten();
-            said.any(|it| it.is_about(subject.host, operation))
+            said.any(|it| it.applies_to(subject.host, operation))
         });
         is_allowed && !names.flat_map(|it| it.entries.values()).any(is_denied)
     }

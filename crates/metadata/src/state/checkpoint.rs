@@ -13,13 +13,13 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::state::acls::{Acl, Acls};
-use crate::state::answered::Answered;
 use crate::state::clients::Clients;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::image::{
     BrokerRegistration, COORDINATOR_GROUP_MIN, Endpoint, GroupNumber, Image, Move,
     PARTITION_GROUP_MIN, Placement, Topic,
 };
+use crate::state::reply_cache::ReplyCache;
 use crate::state::tokens::{Secret, Token};
 
 /// The version that introduced each field of a checkpoint. A checkpoint contains all fields up to
@@ -72,7 +72,7 @@ pub(crate) struct State {
     pub(crate) next_producer_id: i64,
     /// Stored beside the state, from level 11 on.
     #[serde(skip)]
-    pub(crate) answered: Answered,
+    pub(crate) answered: ReplyCache,
 }
 
 impl Default for State {
@@ -81,7 +81,7 @@ impl Default for State {
             image: Arc::default(),
             next_group: PARTITION_GROUP_MIN,
             next_producer_id: 0,
-            answered: Answered::default(),
+            answered: ReplyCache::default(),
         }
     }
 }
@@ -325,11 +325,11 @@ mod tests {
 
     /// Broker 1 was on directory 7 when the partitions were placed, and is on 9 now.
     fn state() -> State {
-        let founders = vec![replica(1, 7), replica(2, 8)];
+        let initial_voters = vec![replica(1, 7), replica(2, 8)];
         let placement = |group| Placement {
             group,
             replicas: vec![replica(1, 9), replica(2, 8)],
-            founders: Some(founders.clone()),
+            initial_voters: Some(initial_voters.clone()),
             moving: None,
         };
         let id = Uuid::from_u128(5);
@@ -371,11 +371,11 @@ mod tests {
     fn old_state() -> format1::State {
         let new = state();
         let image = &new.image;
-        let founders = vec![replica(1, 7), replica(2, 8)];
+        let initial_voters = vec![replica(1, 7), replica(2, 8)];
         let topic = |(name, topic): (&String, &Arc<Topic>)| {
             let partition = format1::PlacementRecord {
                 group: 1024,
-                replicas: founders.clone(),
+                replicas: initial_voters.clone(),
             };
             let record = format1::TopicRecord {
                 id: topic.id,
@@ -391,7 +391,7 @@ mod tests {
                 brokers: image.brokers.clone().into_iter().collect(),
                 topics: image.topics.iter().map(topic).collect(),
                 topic_names: image.topic_names.clone().into_iter().collect(),
-                coordinators: vec![founders.clone()],
+                coordinators: vec![initial_voters.clone()],
                 broker_configs: image.broker_configs.clone().into_iter().collect(),
                 applied_index: image.applied_index,
             },

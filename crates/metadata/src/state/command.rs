@@ -128,14 +128,14 @@ pub enum Command {
     /// Creates a delegation token. From feature level 7 on.
     CreateToken(Token),
     /// Renews or expires a delegation token. From feature level 7 on.
-    EndToken {
+    SetTokenExpiry {
         /// Token id.
         id: String,
         /// The new expiry time in ms since the Unix epoch; `None` removes the token immediately.
         expires_at_ms: Option<i64>,
     },
     /// Removes expired delegation tokens. From feature level 7 on.
-    RemoveEndedTokens {
+    RemoveExpiredTokens {
         /// The proposer's time in ms since the Unix epoch, so that all replicas remove the same
         /// tokens.
         now_ms: i64,
@@ -534,13 +534,13 @@ mod tests {
                 "0111 0174 0a557365723a616c696365 0a557365723a6361726f6c 01 08557365723a626f62 02 14 28 02 0708",
             ),
             (
-                Command::EndToken {
+                Command::SetTokenExpiry {
                     id: "t".into(),
                     expires_at_ms: Some(3),
                 },
                 "0112 0174 01 06",
             ),
-            (Command::RemoveEndedTokens { now_ms: 3 }, "0113 06"),
+            (Command::RemoveExpiredTokens { now_ms: 3 }, "0113 06"),
             (Command::SetSecret(Secret(vec![7, 8])), "0114 02 0708"),
         ]
     }

@@ -45,7 +45,7 @@ pub(crate) const MOVES: FeatureLevel = FeatureLevel(5);
 pub const ARRIVALS: FeatureLevel = FeatureLevel(7);
 /// From this level on, a partition's log records which records its leaders hold above the high
 /// watermark.
-pub const NOTED_WITHHELD: FeatureLevel = FeatureLevel(7);
+pub const HELD_RECORD_ENTRIES: FeatureLevel = FeatureLevel(7);
 /// A broker that supports this level is sent the group ids of the partitions in a transaction.
 pub const VERIFIED_GROUP_IDS: FeatureLevel = FeatureLevel(8);
 /// The level that enables ACLs.

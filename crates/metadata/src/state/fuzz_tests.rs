@@ -78,7 +78,7 @@ fn commands() -> Vec<Command> {
             id: Uuid::from_u128(6),
         },
         Command::CreateToken(token("t")),
-        Command::EndToken {
+        Command::SetTokenExpiry {
             id: "t".into(),
             expires_at_ms: Some(12),
         },

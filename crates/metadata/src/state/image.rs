@@ -103,13 +103,13 @@ impl Image {
     }
 
     /// Returns a broker, unless its address belongs to another cluster and must not be advertised.
-    pub fn broker_here(&self, broker: u32) -> Option<&Arc<BrokerRegistration>> {
+    pub fn advertised_broker(&self, broker: u32) -> Option<&Arc<BrokerRegistration>> {
         let known = self.brokers.get(&broker);
         known.filter(|_| !self.elsewhere.contains(&broker))
     }
 
     /// The brokers that are not fenced, at addresses of this cluster.
-    pub fn brokers_here(&self) -> impl Iterator<Item = &Arc<BrokerRegistration>> {
+    pub fn advertised_brokers(&self) -> impl Iterator<Item = &Arc<BrokerRegistration>> {
         let known = self.brokers.iter();
         known
             .filter(|(id, broker)| !broker.fenced && !self.elsewhere.contains(id))
@@ -123,7 +123,7 @@ impl Image {
     }
 
     /// The total partition count of the topics with this name prefix.
-    pub(crate) fn partitions_below(&self, prefix: &str) -> usize {
+    pub(crate) fn partitions_with_prefix(&self, prefix: &str) -> usize {
         let topics = self.topics.range(prefix.to_owned()..);
         let topics = topics.take_while(|(name, _)| name.starts_with(prefix));
         topics.map(|(_, topic)| topic.partitions.len()).sum()
@@ -163,7 +163,7 @@ impl Image {
     }
 
     /// Returns a message that lists the broker's remaining replicas; `None` if it has none.
-    pub fn replicas_fault(&self, broker: u32) -> Option<String> {
+    pub fn remaining_replicas_error(&self, broker: u32) -> Option<String> {
         let partitions = self.topics.values().flat_map(|topic| {
             let placements = topic.partitions.iter().enumerate();
             let held = placements.filter(move |(_, placement)| placement.is_on(broker));
@@ -296,7 +296,7 @@ pub struct Placement {
     pub replicas: Vec<ReplicaId>,
     /// The initial replicas, if they have changed since. Only they may write the group's first
     /// entry, which is identical on each.
-    pub founders: Option<Vec<ReplicaId>>,
+    pub initial_voters: Option<Vec<ReplicaId>>,
     /// The reassignment in progress. Stored beside the image.
     #[serde(skip)]
     pub moving: Option<Move>,
@@ -308,14 +308,14 @@ impl Placement {
         Self {
             group,
             replicas,
-            founders: None,
+            initial_voters: None,
             moving: None,
         }
     }
 
     /// The replicas at the group's creation.
-    pub fn founders(&self) -> &[ReplicaId] {
-        self.founders.as_ref().unwrap_or(&self.replicas)
+    pub fn initial_voters(&self) -> &[ReplicaId] {
+        self.initial_voters.as_ref().unwrap_or(&self.replicas)
     }
 
     /// The replica on this node, which may be leaving.
@@ -326,8 +326,8 @@ impl Placement {
     /// The initial voters with which `replica` opens an empty group; empty unless it is one of
     /// them.
     pub fn first_voters(&self, replica: ReplicaId) -> Vec<ReplicaId> {
-        match self.founders() {
-            founders if founders.contains(&replica) => founders.to_vec(),
+        match self.initial_voters() {
+            initial_voters if initial_voters.contains(&replica) => initial_voters.to_vec(),
             _ => Vec::new(),
         }
     }
@@ -360,7 +360,7 @@ impl Placement {
             return;
         }
         let before = std::mem::replace(&mut self.replicas, replicas);
-        self.founders.get_or_insert(before);
+        self.initial_voters.get_or_insert(before);
     }
 }
 

@@ -18,7 +18,6 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::audit_topic::AUDIT_TOPIC;
-use crate::state::answered::Answered;
 use crate::state::checkpoint::{self, State};
 use crate::state::clients;
 use crate::state::command::{Command, ConfigResource, Refusal, Reply, TopicCreated, TopicToCreate};
@@ -28,13 +27,14 @@ use crate::state::image::{BrokerRegistration, COORDINATOR_GROUP_MIN, Image, Plac
 use crate::state::internal_topic;
 use crate::state::names;
 use crate::state::remote::{RemoteChange, RemoteRefusal, Step};
+use crate::state::reply_cache::ReplyCache;
 
 pub(crate) struct MetadataMachine {
     state: State,
     /// Topic names by [`names::collision_key`], derived from the image.
     collisions: BTreeMap<String, String>,
     deleted: RecentDeletions,
-    answered: watch::Sender<Answered>,
+    answered: watch::Sender<ReplyCache>,
     published: watch::Sender<Arc<Image>>,
     /// Returns whether an address belongs to the cluster that this one was copied from.
     is_left_behind: Box<dyn Fn(&HostPort) -> bool + Send + Sync>,
@@ -68,7 +68,7 @@ impl MetadataMachine {
     pub(crate) fn sharing(
         self,
         deleted: RecentDeletions,
-        answered: watch::Sender<Answered>,
+        answered: watch::Sender<ReplyCache>,
     ) -> Self {
         Self {
             deleted,
@@ -136,7 +136,7 @@ impl MetadataMachine {
                 self.image().tokens.insert(token);
                 Ok(())
             }
-            Command::EndToken { id, expires_at_ms } => {
+            Command::SetTokenExpiry { id, expires_at_ms } => {
                 if self.image().tokens.set_end(&id, expires_at_ms) {
                     Ok(())
                 } else {
@@ -144,7 +144,7 @@ impl MetadataMachine {
                     refuse(ResponseError::DelegationTokenNotFound, message)
                 }
             }
-            Command::RemoveEndedTokens { now_ms } => {
+            Command::RemoveExpiredTokens { now_ms } => {
                 self.image().tokens.retain(|token| !token.is_over(now_ms));
                 Ok(())
             }
@@ -289,7 +289,7 @@ impl MetadataMachine {
                 format!("broker {broker} is alive"),
             );
         }
-        if let Some(fault) = image.replicas_fault(broker) {
+        if let Some(fault) = image.remaining_replicas_error(broker) {
             return refuse(ResponseError::PolicyViolation, fault);
         }
         image.brokers.remove(&broker);
@@ -430,7 +430,7 @@ impl MetadataMachine {
             .partitions
             .iter()
             .skip(first as usize)
-            .map(Placement::founders);
+            .map(Placement::initial_voters);
         if !placements.is_empty()
             && existing.partitions.len() == first as usize + placements.len()
             && known.eq(placements.iter().map(Vec::as_slice))

@@ -2,17 +2,16 @@
 //! and the types in both.
 
 pub mod acls;
-pub(crate) mod answered;
 pub mod changes;
 pub(crate) mod checkpoint;
 pub mod clients;
 pub mod command;
+mod conditional;
 pub(crate) mod deletions;
 pub mod feature_level;
 #[cfg(test)]
 mod fuzz_tests;
 pub mod group_configs;
-mod guarded;
 pub mod image;
 pub(crate) mod intent;
 pub mod internal_topic;
@@ -23,9 +22,10 @@ pub mod mirror_copies;
 #[cfg(test)]
 mod mirror_tests;
 pub mod mirrors;
-pub(crate) mod moves;
 pub mod names;
+pub(crate) mod reassignments;
 pub mod remote;
+pub(crate) mod reply_cache;
 pub mod restore_gaps;
 pub mod roles;
 pub(crate) mod shared_map;

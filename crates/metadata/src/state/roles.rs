@@ -91,7 +91,7 @@ impl Roles {
     }
 
     /// Whether the roles are unchanged since `earlier`.
-    pub fn are_as(&self, earlier: &Roles) -> bool {
+    pub fn is_unchanged_since(&self, earlier: &Roles) -> bool {
         self.configs.ptr_eq(&earlier.configs)
     }
 

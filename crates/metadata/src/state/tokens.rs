@@ -53,13 +53,13 @@ impl Token {
     }
 
     /// Whether the principal can renew or expire the token.
-    pub fn is_renewed_by(&self, principal: &str) -> bool {
+    pub fn may_renew(&self, principal: &str) -> bool {
         self.owner == principal || self.renewers.iter().any(|it| it == principal)
     }
 
     /// Whether the principal can describe the token regardless of ACLs.
-    pub fn is_known_to(&self, principal: &str) -> bool {
-        self.requester == principal || self.is_renewed_by(principal)
+    pub fn may_describe(&self, principal: &str) -> bool {
+        self.requester == principal || self.may_renew(principal)
     }
 }
 
@@ -162,7 +162,7 @@ pub(crate) mod tests {
         let tokens: Tokens = [token("a")].into_iter().collect();
         let token = tokens.by_secret(&[7, 8]).unwrap();
         assert!(tokens.by_secret(&[7]).is_none() && tokens.by_secret(&[]).is_none());
-        let may = |user| (token.is_renewed_by(user), token.is_known_to(user));
+        let may = |user| (token.may_renew(user), token.may_describe(user));
         assert_eq!(may("User:alice"), (true, true));
         assert_eq!(may("User:bob"), (true, true));
         assert_eq!(may("User:carol"), (false, true));

@@ -17,8 +17,8 @@ pub mod tiering;
 use std::collections::BTreeMap;
 
 pub use drave_config::dynamic::{
-    BROKER_CONFIGS, CORDONED, DEAD_LETTERS_ENABLE, FILL, Kind, Support, TOPIC_CONFIGS, TopicConfig,
-    VOTERS_FOLLOW, by_broker_name,
+    BROKER_CONFIGS, CORDONED, DEAD_LETTERS_ENABLE, FILL, Kind, QUORUM_AUTO_JOIN, Support,
+    TOPIC_CONFIGS, TopicConfig, by_broker_name,
 };
 use drave_config::dynamic::{sets_tiering_switch, split};
 use drave_config::{Config, SETTINGS, Setting};
@@ -67,7 +67,7 @@ pub fn check_internal(
         return Ok(());
     };
     let is_about_replicas = row.kind == Kind::Replicas;
-    let does_nothing = matches!(row.support, Support::NoMeaning(_));
+    let does_nothing = matches!(row.support, Support::NoEffect(_));
     let is_so_now = now.get(name).map_or(row.default, String::as_str) == value;
     if is_about_replicas || does_nothing || is_so_now {
         Ok(())
@@ -239,7 +239,7 @@ fn setting(row: &TopicConfig) -> Option<&'static Setting> {
 }
 
 /// This broker's configuration with the dynamic configs applied.
-pub fn config_in_force(image: &Image, config: &Config) -> Config {
+pub fn effective_config(image: &Image, config: &Config) -> Config {
     let mut in_force = config.clone();
     for row in &*BROKER_CONFIGS {
         let mut values = broker_values(row, image, config).into_iter();

@@ -31,7 +31,7 @@ use crate::configs::Configs;
 use crate::progress::SyncReport;
 use crate::source::Layout;
 use crate::stored_offsets::Key;
-use crate::{Link, Place, TICK, problems};
+use crate::{Link, TICK, TopicPartition, problems};
 
 /// The minimum pause between two passes. A long pass is followed by a pause of the same length.
 const PASS_INTERVAL: Duration = Duration::from_secs(3);
@@ -52,7 +52,7 @@ struct Control<'a> {
     /// By local topic id, config changes from a source without topic ids, and when they were read.
     unconfirmed: BTreeMap<Uuid, (Configs, Instant)>,
     /// The last stable offsets that transactions hold back, and since when.
-    open_since: BTreeMap<Place, (i64, Instant)>,
+    open_since: BTreeMap<TopicPartition, (i64, Instant)>,
     armed: promotion::Quiet,
 }
 

@@ -12,7 +12,7 @@ use super::readiness::{self, Bounds, Facts};
 use super::report::{Report, SourceBounds};
 use crate::preview::{self, Preview};
 use crate::source::{self, Bound, Layout, Remote};
-use crate::{Place, problems};
+use crate::{TopicPartition, problems};
 
 impl Control<'_> {
     /// Runs a pass and publishes its outcome. A topic in `closing` can be promoted if the report
@@ -71,7 +71,8 @@ impl Control<'_> {
     }
 
     async fn judge(&mut self, layout: &Layout, topics: &[TopicStatus], report: &mut Report) {
-        let positions = |place: &Place| report.positions.get(place).map_or(&[][..], Vec::as_slice);
+        let positions =
+            |place: &TopicPartition| report.positions.get(place).map_or(&[][..], Vec::as_slice);
         let (mut needed, mut open) = (Vec::new(), BTreeMap::new());
         for (place, bounds) in &report.bounds {
             let Ok(bounds) = bounds else { continue };
@@ -137,7 +138,7 @@ impl Control<'_> {
     async fn complete_preview(
         &self,
         layout: &Layout,
-        place: &Place,
+        place: &TopicPartition,
         mut preview: Preview,
         bounds: &SourceBounds,
     ) -> Option<(Preview, i64)> {
@@ -156,7 +157,12 @@ impl Control<'_> {
         Some((preview, start))
     }
 
-    fn remote(&self, layout: &Layout, (topic, index): &Place, end: i64) -> Result<Remote, Problem> {
+    fn remote(
+        &self,
+        layout: &Layout,
+        (topic, index): &TopicPartition,
+        end: i64,
+    ) -> Result<Remote, Problem> {
         let image = self.link.broker.metadata.image();
         let source_id = image.mirrors.topics.get(topic).map(|it| it.source_id);
         layout.find(topic, source_id.unwrap_or_default(), *index, end)

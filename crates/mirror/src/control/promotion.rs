@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::Control;
 use super::readiness::{self, Bounds};
 use super::report::{Report, SourceBounds};
-use crate::Place;
+use crate::TopicPartition;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The most offsets by which markers of open transactions can explain the growth of a partition.
@@ -28,7 +28,7 @@ const WARNINGS_MAX: usize = 20;
 #[derive(Default)]
 pub(super) struct Quiet {
     /// The first and the latest observation.
-    partitions: BTreeMap<Place, (Bounds, Bounds)>,
+    partitions: BTreeMap<TopicPartition, (Bounds, Bounds)>,
     /// The time of each topic's last change.
     changed: BTreeMap<String, Instant>,
 }

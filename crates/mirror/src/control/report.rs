@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use drave_metadata::mirror_api::{Finding, FindingKind, Problem};
 
 use super::readiness::{self, Bounds};
-use crate::Place;
+use crate::TopicPartition;
 
-pub(super) type SourceBounds = BTreeMap<Place, Result<Bounds, Problem>>;
+pub(super) type SourceBounds = BTreeMap<TopicPartition, Result<Bounds, Problem>>;
 
 #[derive(Default)]
 pub(super) struct Report {
@@ -15,7 +15,7 @@ pub(super) struct Report {
     pub findings: Vec<Finding>,
     pub bounds: SourceBounds,
     /// The offset at which each group resumes.
-    pub positions: BTreeMap<Place, Vec<(String, i64)>>,
+    pub positions: BTreeMap<TopicPartition, Vec<(String, i64)>>,
 }
 
 impl Report {

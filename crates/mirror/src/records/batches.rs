@@ -7,8 +7,8 @@ use drave_protocol::batch_layout::{
     BATCH_LENGTH, HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, PATCHED_BYTES,
 };
 use drave_protocol::batches::{Batch, Batches};
+use drave_protocol::decompress;
 use drave_protocol::marker::Marker;
-use drave_protocol::unpack;
 
 use crate::problems;
 
@@ -63,12 +63,14 @@ fn first(records: &[u8], offset: i64) -> Result<Option<Batch<'_>>, Problem> {
         2 => {}
         _ => return Err(fault("is corrupt: unknown message format")),
     }
-    let batch = Batches::of(records).next().filter(Batch::is_sound);
+    let batch = Batches::of(records)
+        .next()
+        .filter(Batch::has_valid_checksum);
     let batch = batch.ok_or_else(|| fault("is corrupt: wrong length or checksum"))?;
     let is_marker = batch.is_control() && batch.is_transactional() && batch.record_count() > 0;
     if !(0..=OFFSET_MAX).contains(&batch.base_offset())
         || !(0..=batch.offset_count()).contains(&batch.record_count().into())
-        || batch.record_count() as u64 > unpack::bytes_max(size) / RECORD_BYTES_MIN
+        || batch.record_count() as u64 > decompress::bytes_max(size) / RECORD_BYTES_MIN
         || (batch.is_control() && batch.record_count() > 1)
         || (is_marker && Marker::decode(&batch).is_none())
     {

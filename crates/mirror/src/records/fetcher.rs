@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Shared;
 use super::cursor::{Assigned, Cursor, Step};
-use super::pace::{Backoff, Budget};
+use super::throttle::{Backoff, Budget};
 use crate::source::{self, Bound, Fetched};
 use crate::{TICK, problems};
 

@@ -7,7 +7,7 @@ mod batches;
 mod cursor;
 mod fetcher;
 mod markers;
-pub(crate) mod pace;
+pub(crate) mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use self::cursor::Assigned;
-use self::pace::{Backoff, RateLimit};
+use self::throttle::{Backoff, RateLimit};
 use crate::source::Layout;
 use crate::{Link, TICK};
 

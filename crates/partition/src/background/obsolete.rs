@@ -30,7 +30,7 @@ const REQUESTS_MAX: usize = 16;
 
 /// Whether a compaction step that failed with `error` calls for [`release_deleted`].
 pub(crate) fn releases_deleted(error: &ReadError) -> bool {
-    matches!(error, ReadError::NoRoom { .. } | ReadError::Missing { .. })
+    matches!(error, ReadError::NoSpace { .. } | ReadError::Missing { .. })
 }
 
 /// Called when compaction lacks disk space or its input. A confirmed round no longer needs the
@@ -67,7 +67,7 @@ async fn request(partitions: &Partitions, replica: Arc<Partition>) -> Option<Gro
 
 /// Called when the copy of the leader's prefix, which ends at `prefix_end`, lacks `bytes` of disk
 /// space. The leader's snapshot is going to replace the log here.
-pub(crate) async fn make_room_for_copy(
+pub(crate) async fn free_space_for_copy(
     partitions: &Partitions,
     replica: &Partition,
     prefix_end: i64,

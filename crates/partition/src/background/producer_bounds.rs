@@ -71,13 +71,13 @@ struct Bounds {
     /// The bound with which all partitions fit.
     fair: u32,
     /// At least half of the total is free.
-    has_room: bool,
+    has_capacity: bool,
 }
 
 impl Bounds {
     fn new(configured: u32, all: u32, mut counts: Vec<usize>) -> Bounds {
         counts.sort_unstable();
-        let has_room = counts.iter().sum::<usize>() <= all as usize / 2;
+        let has_capacity = counts.iter().sum::<usize>() <= all as usize / 2;
         let (mut free, mut fair) = (all as usize, configured);
         for (place, count) in counts.iter().enumerate() {
             // Partitions with few producers leave more to the others.
@@ -91,7 +91,7 @@ impl Bounds {
         Bounds {
             configured,
             fair,
-            has_room,
+            has_capacity,
         }
     }
 
@@ -100,7 +100,7 @@ impl Bounds {
         if producers > self.fair as usize {
             return Some(self.fair);
         }
-        (bound > self.configured || bound < self.configured && self.has_room)
+        (bound > self.configured || bound < self.configured && self.has_capacity)
             .then_some(self.configured)
     }
 }

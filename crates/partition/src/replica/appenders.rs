@@ -9,7 +9,7 @@ pub(crate) struct Appenders {
     /// acks=0 or don't wait for responses.
     pub(crate) queued_bytes_max: usize,
     /// Whether every broker supports [`crate::state::command::Command::Withhold`].
-    pub may_note_withheld: AtomicBool,
+    pub supports_holds: AtomicBool,
     /// Partitions with a running task.
     pub(crate) busy_partitions: AtomicUsize,
     /// Bytes in the queues of all partitions. The space ledger counts them as written.
@@ -20,7 +20,7 @@ impl Appenders {
     pub(crate) fn new(queued_bytes_max: usize, queued_bytes: Arc<AtomicUsize>) -> Appenders {
         Appenders {
             queued_bytes_max,
-            may_note_withheld: AtomicBool::new(false),
+            supports_holds: AtomicBool::new(false),
             busy_partitions: AtomicUsize::new(0),
             queued_bytes,
         }

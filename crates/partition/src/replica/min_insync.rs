@@ -35,9 +35,9 @@ use crate::state::view::PartitionView;
 
 /// How long a record waits before the hold is written to the log. Most missing replicas are only
 /// late.
-const NOTED_AFTER: Duration = Duration::from_secs(1);
+const HOLD_AFTER: Duration = Duration::from_secs(1);
 /// Delay before retrying a hold command that was not committed.
-const NOTE_RETRY: Duration = Duration::from_millis(100);
+const HOLD_RETRY: Duration = Duration::from_millis(100);
 
 /// A response that waits for replicas to sync its entry.
 struct Waiting<T> {
@@ -63,7 +63,7 @@ pub(crate) struct MinInsync<T> {
     /// Newest term in which clients are served.
     served_term: AtomicU64,
     /// Newest term in which the high watermark is lowered before clients are served.
-    taken_back_in: AtomicU64,
+    hold_restored_in: AtomicU64,
     /// The required number of replicas; 0 if a majority is enough.
     needed: AtomicUsize,
     altered: Notify,
@@ -84,7 +84,7 @@ impl<T: Send + 'static> MinInsync<T> {
             view,
             appenders,
             served_term: AtomicU64::new(0),
-            taken_back_in: AtomicU64::new(0),
+            hold_restored_in: AtomicU64::new(0),
             needed: AtomicUsize::new(0),
             altered: Notify::new(),
             waiting: Mutex::default(),
@@ -114,13 +114,13 @@ impl<T: Send + 'static> MinInsync<T> {
         }
         let lacked = match self.needed() {
             0 => None,
-            needed => self.group.never_common_from(term, needed),
+            needed => self.group.first_underreplicated_index(term, needed),
         };
         if lacked.is_none() && self.view.read().withheld.is_none() {
             self.served_term.fetch_max(term, Ordering::AcqRel);
             return true;
         }
-        if self.taken_back_in.fetch_max(term, Ordering::AcqRel) < term {
+        if self.hold_restored_in.fetch_max(term, Ordering::AcqRel) < term {
             tokio::spawn(Arc::clone(self).take_back(term, lacked));
         }
         false
@@ -238,21 +238,21 @@ impl<T: Send + 'static> MinInsync<T> {
                         _ => (index, Instant::now()),
                     });
                     oldest = waits;
-                    let is_late = oldest.is_some_and(|(_, since)| since.elapsed() >= NOTED_AFTER);
-                    let may_note = self.appenders.may_note_withheld.load(Ordering::Relaxed);
+                    let is_late = oldest.is_some_and(|(_, since)| since.elapsed() >= HOLD_AFTER);
+                    let may_note = self.appenders.supports_holds.load(Ordering::Relaxed);
                     (is_late && may_note).then(|| Some(self.view.high_watermark()))
                 }
             };
             if let Some(from) = next_note {
                 if !self.note(from).await {
-                    sleep(NOTE_RETRY).await;
+                    sleep(HOLD_RETRY).await;
                 }
                 continue;
             }
-            let is_late_at = oldest.map(|(_, since)| since + NOTED_AFTER);
+            let is_late_at = oldest.map(|(_, since)| since + HOLD_AFTER);
             let is_late_at = is_late_at.filter(|at| noted.is_none() && *at > Instant::now());
             tokio::select! {
-                goes_on = synced.changed() => if !goes_on { break false },
+                assert_progress = synced.changed() => if !assert_progress { break false },
                 () = self.altered.notified() => {}
                 () = sleep_until(is_late_at.unwrap_or_else(Instant::now)), if is_late_at.is_some() => {}
             }

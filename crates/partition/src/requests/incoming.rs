@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drave_base::limits::{QUICK_CHECK_PACKED_BYTES_MAX, QUICK_CHECK_UNPACKED_BYTES_MAX};
+use drave_base::limits::{QUICK_CHECK_COMPRESSED_BYTES_MAX, QUICK_CHECK_DECOMPRESSED_BYTES_MAX};
 use drave_metadata::state::mirrors::Phase;
 use drave_metadata::state::topic_configs::TimestampType;
+use drave_protocol::decompress;
 use drave_protocol::inspect::{self, TimeRange};
 use drave_protocol::keys;
 use drave_protocol::recompress::Recompression;
 use drave_protocol::record_batch::{self, BatchError, BatchHeader};
-use drave_protocol::unpack;
 use kafka_protocol::ResponseError;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -139,7 +139,7 @@ impl Incoming {
     ) -> Result<Incoming, Refused> {
         let (replica, _) = slot.leader()?;
         check_writable(topic, &replica)?;
-        let lacking = partitions.lacking_replicas(&topic.settings, slot, acks == Acks::All);
+        let lacking = partitions.replica_shortage(&topic.settings, slot, acks == Acks::All);
         if let Some(lacking) = lacking {
             replica.group.prioritize();
             let error = ResponseError::NotEnoughReplicas;
@@ -164,10 +164,11 @@ impl Incoming {
     /// Validates the batch unless that takes long.
     pub fn quick_check(self, inspects: bool) -> Result<QuickCheck, Refused> {
         let inspects = inspects || self.topic.settings.compaction.is_some();
-        if inspects && self.records.len() > QUICK_CHECK_PACKED_BYTES_MAX && self.is_compressed() {
+        if inspects && self.records.len() > QUICK_CHECK_COMPRESSED_BYTES_MAX && self.is_compressed()
+        {
             return Ok(QuickCheck::Undecided(self));
         }
-        match self.check(inspects, QUICK_CHECK_UNPACKED_BYTES_MAX) {
+        match self.check(inspects, QUICK_CHECK_DECOMPRESSED_BYTES_MAX) {
             Err(refused) if refused.undecided => Ok(QuickCheck::Undecided(self)),
             checked => checked.map(QuickCheck::Checked),
         }
@@ -177,9 +178,9 @@ impl Incoming {
         BatchHeader::parse(&self.records).is_some_and(|header| header.compression() != 0)
     }
 
-    /// Validates the batch and sets its timestamps. Decompresses up to `unpacked_bytes_max`, or
-    /// [`unpack::bytes_max`] if that is less.
-    pub fn check(&self, inspects: bool, unpacked_bytes_max: u64) -> Result<Checked, Refused> {
+    /// Validates the batch and sets its timestamps. Decompresses up to `decompressed_bytes_max`, or
+    /// [`decompress::bytes_max`] if that is less.
+    pub fn check(&self, inspects: bool, decompressed_bytes_max: u64) -> Result<Checked, Refused> {
         let (records, settings) = (&self.records, &self.topic.settings);
         let header =
             record_batch::validate(records, self.produce_version, settings.max_message_bytes)?;
@@ -200,11 +201,11 @@ impl Incoming {
         let compression = (settings.compression).filter(|it| it.number() != header.compression());
         let needs_records = inspects || header.compression() == 0 || compression.is_some();
         let (timestamp_max, recompression) = if needs_records {
-            let bytes_max = unpack::bytes_max(records.len());
-            let checked_bytes_max = bytes_max.min(unpacked_bytes_max);
+            let bytes_max = decompress::bytes_max(records.len());
+            let checked_bytes_max = bytes_max.min(decompressed_bytes_max);
             let checked = inspect::check_records(records, &header, times, checked_bytes_max);
             let inspected = checked.map_err(|error| match error {
-                BatchError::UnpacksToTooMuch { .. } => Refused {
+                BatchError::DecompressionLimit { .. } => Refused {
                     undecided: checked_bytes_max < bytes_max,
                     ..Refused::from(error)
                 },
@@ -215,7 +216,7 @@ impl Incoming {
             })?;
             let (record, record_max) = (
                 inspected.record_bytes_max,
-                settings.max_unpacked_record_bytes,
+                settings.max_decompressed_record_bytes,
             );
             if header.compression() != 0 && record > record_max {
                 let (bytes, bytes_max) = (record, record_max);
@@ -223,7 +224,7 @@ impl Incoming {
             }
             let recompression = compression.map(|to| Recompression {
                 to,
-                unpacked_bytes: inspected.unpacked_bytes,
+                decompressed_bytes: inspected.decompressed_bytes,
                 batch_bytes_max: settings.max_message_bytes,
             });
             (inspected.timestamp_max, recompression)
@@ -269,7 +270,7 @@ impl Incoming {
 impl Checked {
     /// Bytes that are recompressed when the batch is queued.
     pub fn recompressed_bytes(&self) -> u64 {
-        self.recompression.map_or(0, |it| it.unpacked_bytes)
+        self.recompression.map_or(0, |it| it.decompressed_bytes)
     }
 
     /// Whether the coordinator must verify that the batch may begin a transaction.

@@ -47,7 +47,7 @@ use crate::state::view::PartitionView;
 /// A partition has too few in-sync replicas to accept records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{in_sync} of {replicas} replicas are up and in sync, {needed} are needed")]
-pub(crate) struct Lacking {
+pub(crate) struct ReplicaShortage {
     in_sync: usize,
     needed: usize,
     replicas: usize,
@@ -135,16 +135,16 @@ impl Partitions {
         slot: &PartitionSlot,
         acks_all: bool,
     ) -> bool {
-        self.lacking_replicas(settings, slot, acks_all).is_none()
+        self.replica_shortage(settings, slot, acks_all).is_none()
     }
 
     /// Describes the shortage of replicas, if there is one.
-    pub(crate) fn lacking_replicas(
+    pub(crate) fn replica_shortage(
         &self,
         settings: &TopicSettings,
         slot: &PartitionSlot,
         acks_all: bool,
-    ) -> Option<Lacking> {
+    ) -> Option<ReplicaShortage> {
         let moving = if slot.is_moving {
             slot.replica().map(|moving| moving.group.voters())
         } else {
@@ -164,7 +164,7 @@ impl Partitions {
         } else {
             voters.iter().filter(|replica| !lags(replica)).count()
         };
-        (in_sync < needed).then_some(Lacking {
+        (in_sync < needed).then_some(ReplicaShortage {
             in_sync,
             needed,
             replicas: voters.len(),

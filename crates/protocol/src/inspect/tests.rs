@@ -43,14 +43,14 @@ fn check(
     batch: &[u8],
     header: &BatchHeader,
     times: TimeRange,
-    unpacked_bytes_max: u64,
+    decompressed_bytes_max: u64,
 ) -> Result<i64, BatchError> {
-    check_records(batch, header, times, unpacked_bytes_max).map(|records| records.timestamp_max)
+    check_records(batch, header, times, decompressed_bytes_max).map(|records| records.timestamp_max)
 }
 
 fn inspected(batch: &[u8], times: TimeRange) -> Result<i64, BatchError> {
     let header = validate(batch, 9, usize::MAX).unwrap();
-    check(batch, &header, times, unpack::bytes_max(batch.len()))
+    check(batch, &header, times, decompress::bytes_max(batch.len()))
 }
 
 #[test]
@@ -81,15 +81,15 @@ fn a_decompression_bomb_is_refused_at_the_limit() {
     for compression in [Compression::Gzip, Compression::Zstd] {
         let bomb = batch(compression, &[0], &zeros);
         assert!(bomb.len() < 64 << 10, "{compression:?}: {}", bomb.len());
-        let bytes_max = unpack::bytes_max(bomb.len());
+        let bytes_max = decompress::bytes_max(bomb.len());
         assert_eq!(
             inspected(&bomb, TimeRange::ANY),
-            Err(BatchError::UnpacksToTooMuch { bytes_max })
+            Err(BatchError::DecompressionLimit { bytes_max })
         );
         let header = validate(&bomb, 9, usize::MAX).unwrap();
         assert_eq!(
             check(&bomb, &header, TimeRange::ANY, 1 << 20),
-            Err(BatchError::UnpacksToTooMuch { bytes_max: 1 << 20 })
+            Err(BatchError::DecompressionLimit { bytes_max: 1 << 20 })
         );
     }
     // Compresses very well, like the zeros of a load generator.

@@ -77,7 +77,7 @@ fn recompressed(batch: &[u8], to: Compression, bytes_max: usize) -> Result<Bytes
     let inspected = inspect::check_records(batch, &header, TimeRange::ANY, u64::MAX)?;
     let recompression = Recompression {
         to,
-        unpacked_bytes: inspected.unpacked_bytes,
+        decompressed_bytes: inspected.decompressed_bytes,
         batch_bytes_max: bytes_max,
     };
     recompression.of(batch)

@@ -204,11 +204,11 @@ pub(crate) async fn gather(
     }
     let calls = by_leader
         .into_iter()
-        .map(|(broker, groups)| gather_from(remote, broker, groups, flush));
+        .map(|(broker, groups)| collect_from(remote, broker, groups, flush));
     join_all(calls).await.into_iter().flatten().collect()
 }
 
-async fn gather_from(
+async fn collect_from(
     remote: &Remote,
     broker: u32,
     groups: Vec<u64>,

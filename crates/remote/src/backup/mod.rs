@@ -50,7 +50,7 @@ use crate::status::LOST_AT_MS;
 use crate::{Remote, TICK};
 
 /// The previous catalog is abandoned after it was missing or corrupt in this many rounds.
-const DAMAGED_READS_MAX: u32 = 8;
+const CORRUPT_READS_MAX: u32 = 8;
 /// Consecutive incomplete catalogs after which the next round no longer begins early.
 const EARLY_ROUNDS_MAX: u32 = 4;
 /// The longest wait for uploads, and the longest pause after an incomplete round.
@@ -452,12 +452,12 @@ impl Previous {
             self.base = None;
             self.catalog = match read_catalog(store, id).await {
                 Ok(catalog) => Some(Arc::new(catalog)),
-                Err(error) if error.is_damage() && self.damaged_reads >= DAMAGED_READS_MAX => {
+                Err(error) if error.is_corruption() && self.damaged_reads >= CORRUPT_READS_MAX => {
                     warn!(%error, "the previous catalog is lost: deleted topics may no longer be restorable");
                     catalog_before(store, id).await?.map(Arc::new)
                 }
                 Err(error) => {
-                    self.damaged_reads += u32::from(error.is_damage());
+                    self.damaged_reads += u32::from(error.is_corruption());
                     return Err(error);
                 }
             };

@@ -284,7 +284,7 @@ mod tests {
             delta.clone(),
             other.encode(None).0,
         ] {
-            assert!(Catalog::decode(right.id, &delta, &base).is_err_and(|it| it.is_damage()));
+            assert!(Catalog::decode(right.id, &delta, &base).is_err_and(|it| it.is_corruption()));
         }
     }
 }

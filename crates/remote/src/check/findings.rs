@@ -24,7 +24,7 @@ pub(super) async fn describe(
         return Ok(Vec::new());
     }
     let (image, own) = (remote.metadata.image(), remote.bucket.url()?);
-    let (_, tiers) = remote.gather_status(None).await;
+    let (_, tiers) = remote.collect_status(None).await;
     let (mut findings, mut marked) = (Vec::new(), BTreeSet::new());
     for (visit, fault, offsets) in merge(unreadable) {
         let (object, (topic_id, partition)) = (visit.node.extent.object, visit.scope.id);

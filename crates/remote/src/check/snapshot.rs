@@ -38,7 +38,7 @@ impl Fault {
         match error {
             RemoteError::Unreadable { cause, .. } => Fault::of(*cause),
             RemoteError::Store(StoreError::NotFound(_)) => Ok(Fault::Missing),
-            error if error.is_damage() => Ok(Fault::Corrupt),
+            error if error.is_corruption() => Ok(Fault::Corrupt),
             error => Err(error),
         }
     }

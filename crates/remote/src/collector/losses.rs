@@ -65,7 +65,7 @@ impl Losses {
             let cause = match visit.damage {
                 Some(error) => error,
                 None => match remote.recheck_size(visit.node.extent).await {
-                    Err(error) if error.is_damage() => RemoteError::Unreadable {
+                    Err(error) if error.is_corruption() => RemoteError::Unreadable {
                         offsets: offsets.clone(),
                         cause: Box::new(error),
                     },

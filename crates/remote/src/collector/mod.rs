@@ -116,9 +116,9 @@ pub(crate) async fn run(remote: &Remote, publisher: &Publisher) {
             sleep(TICK).await;
         }
         is_requested.store(false, Ordering::Relaxed);
-        let is_sound = collector.sweep().await;
-        early_pause =
-            (!is_sound).then(|| early_pause.map_or(EARLY_PAUSE, |it| it.saturating_mul(2)));
+        let has_valid_checksum = collector.sweep().await;
+        early_pause = (!has_valid_checksum)
+            .then(|| early_pause.map_or(EARLY_PAUSE, |it| it.saturating_mul(2)));
     }
 }
 

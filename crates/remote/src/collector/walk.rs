@@ -87,7 +87,7 @@ impl<'a> Walk<'a> {
         let reads = join_all(reads).await;
         for (mut page, read) in pages.into_iter().zip(reads) {
             match read {
-                Err(error) if error.is_damage() => page.damage = Some(error),
+                Err(error) if error.is_corruption() => page.damage = Some(error),
                 read => read?
                     .into_iter()
                     .for_each(|it| self.add(page.partition, it, page.starts)),

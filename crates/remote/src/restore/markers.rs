@@ -12,7 +12,8 @@ use drave_protocol::record_batch::with_base_offset;
 /// Turns the commit markers from `offset` on into abort markers.
 pub(super) fn abort_from(offset: i64, batches: Bytes) -> Bytes {
     let aborted = |batch: &Batch<'_>| {
-        let is_late = batch.base_offset() >= offset && batch.is_control() && batch.is_sound();
+        let is_late =
+            batch.base_offset() >= offset && batch.is_control() && batch.has_valid_checksum();
         let mut marker = is_late.then(|| Marker::decode(batch))??;
         marker.committed = false;
         Some(with_base_offset(

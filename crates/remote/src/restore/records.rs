@@ -326,7 +326,7 @@ fn select(blocks: &[Bytes], start: i64, mut next: i64) -> Result<Vec<Batch<'_>>,
             continue;
         }
         let has_valid_count = (0..=batch.offset_count()).contains(&batch.record_count().into());
-        if base < next || end > end_max || !has_valid_count || !batch.is_sound() {
+        if base < next || end > end_max || !has_valid_count || !batch.has_valid_checksum() {
             return Err(refused(format!(
                 "the backup has an invalid batch at offset {next}"
             )));

@@ -115,7 +115,7 @@ impl<'a> Walk<'a> {
 /// Turns a missing or corrupt object into a gap. An unavailable store remains an error.
 pub(super) fn or_gap<T>(node: &Node, read: Result<T, RemoteError>) -> Result<Part<T>, RemoteError> {
     match read {
-        Err(error) if error.is_damage() => Ok(Err(Gap {
+        Err(error) if error.is_corruption() => Ok(Err(Gap {
             offsets: node.offsets.clone(),
             cause: Cause::Object(Key::Data(node.extent.object).to_string()),
         })),

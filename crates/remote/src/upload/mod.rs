@@ -56,7 +56,7 @@ struct Schedule {
     remote: Arc<Remote>,
     flushed_at: Instant,
     /// When the tiered partitions on nearly full disks were last uploaded.
-    relieved_at: Instant,
+    pressure_upload_at: Instant,
     /// Partitions that are uploaded regardless of their amount of new data.
     due: BTreeSet<GroupId>,
     /// Each partition's count of appended bytes at its last pass.
@@ -73,7 +73,7 @@ async fn upload(remote: &Arc<Remote>, pipeline: &Mutex<Pipeline>) {
     let mut schedule = Schedule {
         remote: remote.clone(),
         flushed_at: Instant::now(),
-        relieved_at: Instant::now(),
+        pressure_upload_at: Instant::now(),
         due: BTreeSet::new(),
         counted: BTreeMap::new(),
     };
@@ -108,9 +108,10 @@ impl Schedule {
         let remote = self.remote.clone();
         let settings = remote.bucket.settings();
         let pressed = remote.partitions.brokers_under_pressure();
-        let is_relief = !pressed.is_empty() && self.relieved_at.elapsed() >= PRESSURE_INTERVAL;
+        let is_relief =
+            !pressed.is_empty() && self.pressure_upload_at.elapsed() >= PRESSURE_INTERVAL;
         if is_relief {
-            self.relieved_at = Instant::now();
+            self.pressure_upload_at = Instant::now();
         }
         let waited = self.flushed_at.elapsed();
         let is_flush =
@@ -137,13 +138,13 @@ impl Schedule {
         for (topic, replica) in &led {
             let group = replica.group();
             let placement = &topic.topic.partitions[replica.index as usize];
-            let is_pressed = topic.settings.remote.tiering().is_some()
+            let is_disk_low = topic.settings.remote.tiering().is_some()
                 && pressed.iter().any(|it| placement.is_on(*it));
-            let is_due = is_flush || (is_relief && is_pressed) || self.due.contains(&group);
+            let is_due = is_flush || (is_relief && is_disk_low) || self.due.contains(&group);
             if is_due || busy.contains(&group) {
                 let scope = match settings.remote_backup_enable {
                     true if is_due => Scope::All,
-                    false if !is_pressed => Scope::Lagged,
+                    false if !is_disk_low => Scope::Lagged,
                     _ => Scope::Stable,
                 };
                 self.counted

@@ -83,7 +83,7 @@ impl Search<'_> {
                 let children = match node.level {
                     0 => Vec::new(),
                     _ => match self.pages.children(node).await {
-                        Err(error) if error.is_damage() => {
+                        Err(error) if error.is_corruption() => {
                             moves.damage = Some(error);
                             continue;
                         }

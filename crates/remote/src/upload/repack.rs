@@ -177,7 +177,7 @@ impl<'a> Sweep<'a> {
             let reads = Vec::from_iter(some.iter().map(|it| self.remote.bucket.content(it.1)));
             for ((replica, block), content) in some.iter().zip(join_all(reads).await) {
                 match content {
-                    Err(error) if error.is_damage() => self.report(replica, &error),
+                    Err(error) if error.is_corruption() => self.report(replica, &error),
                     content => {
                         let copy = object.copy_block(block, &content?);
                         copies

@@ -1,7 +1,7 @@
 //! Fuzz tests: no store, key, CRL or certificate causes a panic, and no edit makes a certificate
 //! valid.
 
-use drave_corpus::hunt;
+use drave_corpus::fuzz;
 use rustls::pki_types::UnixTime;
 
 use super::*;
@@ -25,7 +25,7 @@ fn hunt_in_stores(format: &str, names: &[&str]) {
         password,
         ..Keystore::file("")
     };
-    hunt(format, &files(names), CASES, |bytes| {
+    fuzz(format, &files(names), CASES, |bytes| {
         drop(decode(bytes, keystore.password.as_ref()));
         drop(decode(bytes, None).and_then(|it| keystore.identity(&it)));
     });
@@ -60,7 +60,7 @@ fn mutated_encrypted_keys_cause_no_panic() {
         keys.iter()
             .all(|it| pbe::decrypt_key(it, "keypass").is_ok())
     );
-    hunt("encrypted keys", &keys, CASES, |key| {
+    fuzz("encrypted keys", &keys, CASES, |key| {
         drop(pbe::decrypt_key(key, "keypass"))
     });
 }
@@ -69,7 +69,7 @@ fn mutated_encrypted_keys_cause_no_panic() {
 fn mutated_crls_cause_no_panic() {
     let (entries, _) = Truststore::file(fixture("ca.pem")).read().unwrap();
     let (root, crl) = crate::tests::revocation::example();
-    hunt("CRLs", &[crl], CASES, |der| {
+    fuzz("CRLs", &[crl], CASES, |der| {
         let mut crls = Crls::default();
         drop(crls.add(&[der.to_vec()], &entries));
         drop(crls.check(&root, Some(&root), i64::MAX));
@@ -84,7 +84,7 @@ fn no_mutation_makes_a_certificate_valid() {
         own.chain()[0].to_vec(),
         crate::tests::revocation::example().0.der.to_vec(),
     ];
-    hunt("chains", &good, CASES, |der| {
+    fuzz("chains", &good, CASES, |der| {
         let chain = [der.into()];
         let verified = trust.verify(
             &chain[0],

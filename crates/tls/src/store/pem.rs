@@ -6,7 +6,7 @@ use base64::prelude::BASE64_STANDARD;
 use rustls::pki_types::PrivateKeyDer;
 
 use super::{Contents, Problem, StoredKey};
-use crate::refusal::printable;
+use crate::rejection::printable;
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";

@@ -167,7 +167,7 @@ impl RaftLogReader<Types> for LogStorage {
         let head = self.head();
         let next_unpurged = head.purged.map_or(0, |(purged, _)| purged + 1);
         let mut ids: Vec<EntryId> = head
-            .lineage
+            .term_history
             .terms()
             .windows(2)
             .filter(|pair| pair[1].1 > next_unpurged)

@@ -18,7 +18,7 @@ const PAUSE_DOUBLINGS_MAX: u32 = 3;
 /// How long a newly opened replica waits for its leader's announcement.
 pub(super) const OPEN_GRACE: Duration = Duration::from_millis(300);
 /// How long the other initial voters leave a group's first election to the preferred leader.
-const FOUNDING_GRACE: Duration = Duration::from_secs(2);
+const FIRST_ELECTION_GRACE: Duration = Duration::from_secs(2);
 /// Time between two checks while too few voters can be reached.
 const NO_QUORUM_RETRY: Duration = Duration::from_secs(2);
 
@@ -34,7 +34,7 @@ impl Record {
         let rank_delay = RANK_DELAY * self.rank(view);
         Action::CheckAt(match is_new {
             true if self.placement.first() == Some(&self.replica) => now,
-            true => now + FOUNDING_GRACE + rank_delay,
+            true => now + FIRST_ELECTION_GRACE + rank_delay,
             // No other replica could announce a leader. Voters added since would deny the pre-vote.
             false if is_only_voter => now,
             false => now + OPEN_GRACE + rank_delay,

@@ -39,11 +39,11 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
         Err(error) if rules_out_protocol(&error) => {}
         described => return described,
     }
-    match share::ask_group(cluster, name).await {
+    match share::describe_group(cluster, name).await {
         Err(error) if rules_out_protocol(&error) => {}
         described => return described,
     }
-    match streams::ask_group(cluster, name).await {
+    match streams::describe_group(cluster, name).await {
         Err(error) if rules_out_protocol(&error) => {}
         described => return described,
     }

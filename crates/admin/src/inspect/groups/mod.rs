@@ -1,9 +1,9 @@
 //! Queries groups of all types: the list of groups, their members and their offsets.
 
 mod description;
+pub mod group_lag;
 pub mod members;
 pub mod of_topic;
-pub mod reading;
 pub mod share;
 pub mod streams;
 
@@ -56,7 +56,10 @@ pub async fn ask<R: Request>(
 pub type TopicOffsets = (TopicName, Vec<(i32, i64)>);
 
 /// All offsets that the group has committed.
-pub async fn ask_offsets(cluster: &Cluster, name: &str) -> Result<Vec<TopicOffsets>, ClientError> {
+pub async fn fetch_offsets(
+    cluster: &Cluster,
+    name: &str,
+) -> Result<Vec<TopicOffsets>, ClientError> {
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(str_bytes(name)))
         .with_topics(None);

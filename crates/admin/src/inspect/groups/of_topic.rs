@@ -11,8 +11,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{GROUP_ID_NOT_FOUND, GroupLine, share};
 use crate::inspect::all_brokers::Listed;
-use crate::inspect::controller::ASK_TIMEOUT;
-use crate::inspect::words::count;
+use crate::inspect::controller::REQUEST_TIMEOUT;
+use crate::inspect::plural::count;
 
 /// First version of OffsetFetch that takes several groups.
 const BATCHED_VERSION: i16 = 8;
@@ -31,13 +31,13 @@ pub struct TopicGroup {
 }
 
 /// Selects the groups that have offsets in the topic. Groups that cannot be queried within
-/// [`ASK_TIMEOUT`] are reported as missing.
+/// [`REQUEST_TIMEOUT`] are reported as missing.
 pub async fn select(
     cluster: &Cluster,
     groups: Listed<GroupLine>,
     topic: &str,
 ) -> Listed<TopicGroup> {
-    let deadline = Instant::now() + ASK_TIMEOUT;
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
     let mut by_coordinator: BTreeMap<i32, Vec<String>> = BTreeMap::new();
     let mut share_groups = Vec::new();
     for line in &groups.lines {
@@ -58,7 +58,7 @@ pub async fn select(
         }
     }
     for name in share_groups {
-        let Ok(progress) = timeout_at(deadline, share::ask_progress(cluster, &name)).await else {
+        let Ok(progress) = timeout_at(deadline, share::fetch_progress(cluster, &name)).await else {
             break;
         };
         if let Ok(progress) = progress {
@@ -100,7 +100,7 @@ async fn committed(
     }
     let connection = cluster.broker(coordinator).await?;
     let pending = connection.send_version(&request, BATCHED_VERSION).await?;
-    let mut groups = pending.answer(ASK_TIMEOUT).await?.groups;
+    let mut groups = pending.answer(REQUEST_TIMEOUT).await?.groups;
     groups.retain(|it| matches!(it.error_code, 0 | GROUP_ID_NOT_FOUND));
     let offsets = groups.iter().map(|group| {
         let own = group.topics.iter().filter(|it| it.name.as_str() == topic);

@@ -24,7 +24,10 @@ pub const PROTOCOL: &str = "share";
 
 /// Describes a share group. Fails with [`GROUP_ID_NOT_FOUND`](super::GROUP_ID_NOT_FOUND) for any
 /// other group.
-pub(crate) async fn ask_group(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
+pub(crate) async fn describe_group(
+    cluster: &Cluster,
+    name: &str,
+) -> Result<Description, ClientError> {
     let ids = vec![GroupId(str_bytes(name))];
     let request = ShareGroupDescribeRequest::default().with_group_ids(ids);
     let check = |answer: &ShareGroupDescribeResponse| {
@@ -65,7 +68,7 @@ pub struct Progress {
 }
 
 /// Requests a share group's start offsets and lag from its coordinator.
-pub async fn ask_progress(cluster: &Cluster, name: &str) -> Result<Progress, ClientError> {
+pub async fn fetch_progress(cluster: &Cluster, name: &str) -> Result<Progress, ClientError> {
     let group = DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(GroupId(str_bytes(name)))
         .with_topics(None);

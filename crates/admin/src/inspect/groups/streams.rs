@@ -50,7 +50,10 @@ pub async fn internal_topics(cluster: &Cluster, name: &str) -> Result<Vec<String
 
 /// Describes a streams group. Fails with [`GROUP_ID_NOT_FOUND`](super::GROUP_ID_NOT_FOUND) for any
 /// other group.
-pub(crate) async fn ask_group(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
+pub(crate) async fn describe_group(
+    cluster: &Cluster,
+    name: &str,
+) -> Result<Description, ClientError> {
     let mut group = describe(cluster, name).await?;
     let subtopologies = subtopologies(&mut group);
     let members = group.members.into_iter().map(|member| {

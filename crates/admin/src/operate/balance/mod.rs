@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep};
 pub use self::survey::Initiator;
 use self::survey::{PartitionName, Survey};
 use super::reassignments::{self, Placements, elect_available};
-use crate::inspect::moving;
-use crate::inspect::words::count;
+use crate::inspect::plural::count;
+use crate::inspect::reassignment_progress;
 
 /// Partitions that are reassigned at a time, which limits the impact on clients.
 const AT_ONCE: usize = 2;
@@ -159,7 +159,7 @@ fn describe_stranded(stranded: &[Stranded], partitions: &[Partition]) -> Option<
 
 /// Runs the changes a few at a time, the largest last, and then waits for the preferred leaders.
 /// If `may_continue` returns false or a disk fills up, the running reassignments are cancelled.
-pub async fn carry_out(
+pub async fn execute(
     cluster: &Cluster,
     planned: &[Change],
     mut may_continue: impl FnMut(&[&Change]) -> bool,
@@ -182,7 +182,7 @@ pub async fn carry_out(
         reassign(cluster, &targets).await?;
         let mut rest_fits = true;
         loop {
-            let moving = moving::by_partition(cluster).await?;
+            let moving = reassignment_progress::by_partition(cluster).await?;
             running.retain(|it| moving.contains_key(&it.name()));
             let names: Vec<PartitionName> = running.iter().map(|it| it.name()).collect();
             if !names.is_empty() && !may_continue(&running) {

@@ -9,9 +9,9 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use kafka_protocol::messages::{DescribeLogDirsRequest, MetadataResponse};
 
-use crate::inspect::controller::ASK_TIMEOUT;
-use crate::inspect::moving::{self, Moving};
+use crate::inspect::controller::REQUEST_TIMEOUT;
 use crate::inspect::overview::{BrokerLine, Overview, State, is_coordinators, overview};
+use crate::inspect::reassignment_progress::{self, ReassignmentProgress};
 
 /// A topic and the index of one of its partitions.
 pub(super) type PartitionName = (String, i32);
@@ -45,9 +45,9 @@ impl Survey {
     pub(super) async fn take(cluster: &Cluster, initiator: Initiator) -> anyhow::Result<Survey> {
         let overview = overview(cluster).await?;
         // Metadata lists old and new replicas of a reassignment, which may start or end meanwhile.
-        let mut moving = moving::by_partition(cluster).await?;
+        let mut moving = reassignment_progress::by_partition(cluster).await?;
         let metadata = cluster.metadata_with_retry(None).await?;
-        moving.extend(moving::by_partition(cluster).await?);
+        moving.extend(reassignment_progress::by_partition(cluster).await?);
         // Disk usage is read last, so that it includes every completed reassignment.
         let directories = log_directories(cluster, &overview).await;
         let brokers = overview.brokers.iter().filter_map(|line| {
@@ -79,7 +79,7 @@ impl Survey {
     fn count(
         &mut self,
         metadata: &MetadataResponse,
-        moving: &BTreeMap<PartitionName, Moving>,
+        moving: &BTreeMap<PartitionName, ReassignmentProgress>,
         sizes: &BTreeMap<PartitionName, BTreeMap<u32, u64>>,
     ) {
         for topic in metadata.topics.iter().filter(|it| !is_coordinators(it)) {
@@ -110,7 +110,7 @@ impl Survey {
     fn count_in_flight(
         &mut self,
         name: PartitionName,
-        moving: &Moving,
+        moving: &ReassignmentProgress,
         bytes: u64,
         sizes: &BTreeMap<u32, u64>,
     ) {
@@ -150,7 +150,7 @@ async fn log_directories(
     for broker in overview.brokers.iter().filter(|it| it.state == State::Up) {
         calls.push(async move {
             let connection = cluster.connection(&broker.address).await.ok()?;
-            let response = connection.call(request, ASK_TIMEOUT).await.ok()?;
+            let response = connection.call(request, REQUEST_TIMEOUT).await.ok()?;
             Some((broker.id, response.results.into_iter().next()?))
         });
     }

@@ -16,7 +16,7 @@ use drave_client::Record;
 
 use super::content::{Content, content};
 use super::topics::{Cleanup, DELETE_RETENTION_MS, Policy};
-use crate::judge::{FindingKind, Findings};
+use crate::checker::{FindingKind, Findings};
 
 /// Tolerated difference between the brokers' clock and the writer's.
 const CLOCK_SLACK_US: u64 = 1_000_000;

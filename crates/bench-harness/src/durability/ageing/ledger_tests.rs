@@ -5,7 +5,7 @@ use drave_client::Record;
 
 use super::ledger::{Ledger, Outcome, Pass, Read, Shape};
 use super::topics::{Cleanup, DELETE_RETENTION_MS, Policy};
-use crate::judge::{Counts, FindingKind, Findings};
+use crate::checker::{Counts, FindingKind, Findings};
 
 const SECOND: u64 = 1_000_000;
 const SHAPE: Shape = Shape {

@@ -4,7 +4,7 @@
 //! Each workload in `topics` has a `writer` and a `reader`. Each partition has a `ledger`, which is
 //! both the model and the checker. At the end, all brokers are restarted. Each broker in turn
 //! becomes the leader of all partitions and is read completely, and every partition is written once
-//! more. The general checker, `judge`, is not used, because it needs a history of every record and
+//! more. The general checker, `checker`, is not used, because it needs a history of every record and
 //! does not model retention or DeleteRecords.
 
 mod admin;
@@ -39,8 +39,8 @@ use super::producers::Counters;
 use super::progress::Progress;
 use super::scenario::Scenario;
 use super::testbed::{Testbed, wait_topics_in_sync};
+use crate::checker::{FindingKind, Verdict};
 use crate::history::History;
-use crate::judge::{FindingKind, Verdict};
 
 /// A request that has not succeeded after this time is a permanent stall. Every fault is shorter.
 const STALL_LIMIT: Duration = Duration::from_secs(120);

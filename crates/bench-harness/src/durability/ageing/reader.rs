@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 use super::ledger::{Pass, Read};
 use super::state::{State, Topic};
 use super::{STALL_LIMIT, admin};
-use crate::judge::FindingKind;
+use crate::checker::FindingKind;
 
 /// ListOffsets timestamp for the local log start offset.
 const EARLIEST_LOCAL: i64 = -4;

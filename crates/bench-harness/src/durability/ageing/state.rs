@@ -7,10 +7,10 @@ use drave_primitives::Unpoisoned;
 
 use super::ledger::Ledger;
 use super::topics::Workload;
+use crate::checker::{Counts, FindingKind, Findings};
 use crate::durability::clock::Clock;
 use crate::durability::producers::Counters;
 use crate::history::Write;
-use crate::judge::{Counts, FindingKind, Findings};
 
 /// A topic with the ledgers of its partitions.
 #[derive(Debug)]

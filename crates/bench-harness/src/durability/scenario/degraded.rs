@@ -9,7 +9,7 @@ use drave_client::Cluster;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use super::disks::run_again;
+use super::disks::restart_exited_brokers;
 use super::processes::restart;
 use super::stopwatch::Stopwatch;
 use crate::disk::Rate;
@@ -117,7 +117,7 @@ pub(super) async fn hung_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     testbed.brokers.disk(leader)?.set_hung(false);
     // A broker may exit because of its disk, which completes only when its requests return.
     sleep(Duration::from_secs(1)).await;
-    run_again(testbed, &[leader])?;
+    restart_exited_brokers(testbed, &[leader])?;
     restart(testbed, &[]).await
 }
 

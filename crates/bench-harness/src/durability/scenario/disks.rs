@@ -158,7 +158,7 @@ pub(super) async fn failing_sync(testbed: &mut Testbed<'_>) -> anyhow::Result<()
     testbed.brokers.disk(leader)?.fail_syncs(true);
     sleep(Duration::from_secs(5)).await;
     testbed.brokers.disk(leader)?.fail_syncs(false);
-    run_again(testbed, &[leader])?;
+    restart_exited_brokers(testbed, &[leader])?;
     testbed.brokers.wait_ready().await?;
     testbed.end_fault().await
 }
@@ -173,13 +173,13 @@ pub(super) async fn full_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     for id in &all {
         testbed.brokers.disk(*id)?.set_capacity(None);
     }
-    run_again(testbed, &all)?;
+    restart_exited_brokers(testbed, &all)?;
     testbed.brokers.wait_ready().await?;
     testbed.end_fault().await
 }
 
 /// Restarts the brokers that exited because of disk errors.
-pub(super) fn run_again(testbed: &mut Testbed<'_>, ids: &[u32]) -> anyhow::Result<()> {
+pub(super) fn restart_exited_brokers(testbed: &mut Testbed<'_>, ids: &[u32]) -> anyhow::Result<()> {
     for id in ids {
         if let Some(why) = testbed.brokers.exit_reason(*id) {
             testbed.notes.push(format!("broker {id} exited, {why}"));

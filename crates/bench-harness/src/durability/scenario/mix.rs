@@ -5,7 +5,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep_until};
 
-use super::disks::{SLOWER, run_again};
+use super::disks::{SLOWER, restart_exited_brokers};
 use super::plan::{self, Fault, Planned};
 use super::requests;
 use crate::durability::brokers::BROKERS;
@@ -46,7 +46,7 @@ pub(super) async fn mix(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
         }
     }
     let all: Vec<u32> = (1..=BROKERS).collect();
-    run_again(testbed, &all)?;
+    restart_exited_brokers(testbed, &all)?;
     testbed.brokers.wait_ready().await?;
     testbed.end_fault().await?;
     requests::note(testbed);

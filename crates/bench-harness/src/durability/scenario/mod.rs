@@ -5,13 +5,13 @@ mod clocks;
 mod degraded;
 mod disks;
 mod links;
-mod lone;
 mod mix;
-mod moves;
 mod plan;
 mod processes;
+mod reassignments;
 mod rebuild;
 mod requests;
+mod single_replica;
 mod snapshots;
 mod stopwatch;
 
@@ -169,7 +169,7 @@ impl Scenario {
             disk_bytes: None,
             without_holes: None,
             more_brokers: match self {
-                Scenario::Move | Scenario::MoveAndKill => moves::MORE_BROKERS,
+                Scenario::Move | Scenario::MoveAndKill => reassignments::MORE_BROKERS,
                 _ => 0,
             },
         }
@@ -231,12 +231,14 @@ impl Scenario {
                 Scenario::ClockJump => clocks::clock_jump(testbed).await?,
                 Scenario::ClientRequests => requests::hurt(testbed).await?,
                 Scenario::Move => {
-                    lone::there_and_slowly_back(testbed, lone::Ending::Stopped).await?;
-                    moves::there_and_back(testbed).await?;
+                    single_replica::reassign_with_restart(testbed, single_replica::Ending::Stopped)
+                        .await?;
+                    reassignments::there_and_back(testbed).await?;
                 }
                 Scenario::MoveAndKill => {
-                    lone::there_and_slowly_back(testbed, lone::Ending::Killed).await?;
-                    moves::with_kills(testbed).await?;
+                    single_replica::reassign_with_restart(testbed, single_replica::Ending::Killed)
+                        .await?;
+                    reassignments::with_kills(testbed).await?;
                 }
                 Scenario::Snapshots => snapshots::restore_all(testbed).await?,
                 Scenario::Mix => mix::mix(testbed).await?,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::moves::{is_moving, reassign, wait_moved};
+use super::reassignments::{is_moving, reassign, wait_moved};
 use super::stopwatch::Stopwatch;
 use crate::durability::bulk;
 use crate::durability::testbed::Testbed;

@@ -5,7 +5,7 @@
 //! over, and then resume as zombies. Each such member is replaced immediately by a new member with
 //! the same transactional id.
 
-mod fate;
+mod actions;
 mod source;
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use self::fate::{Chance, Fate};
+use self::actions::{Chance, Fate};
 use self::source::Source;
 pub(super) use self::source::committed;
 use super::producers::{
@@ -53,7 +53,7 @@ enum End {
     /// The member crashed, and the coordinator has to detect that.
     Crashed,
     /// The member pauses before it continues with these records.
-    StandsStill(Vec<Poll>, Duration),
+    Pauses(Vec<Poll>, Duration),
 }
 
 /// Runs one member after the other until the scenario stops.
@@ -81,10 +81,10 @@ pub(super) async fn transform(
             match member.run(&mut chance, &mut stop).await {
                 End::Leaves => member.leave(&mut produced).await,
                 End::Crashed => member.end(&mut produced, "crashed"),
-                End::StandsStill(polls, pause) => {
+                End::Pauses(polls, pause) => {
                     still.spawn(async move {
                         let mut produced = ProducerHistory::default();
-                        let ended = member.transact(polls, Fate::StandsStill(pause)).await;
+                        let ended = member.transact(polls, Fate::Pauses(pause)).await;
                         let error = ended.err().unwrap_or_else(|| "stopped".to_owned());
                         member.end(&mut produced, &error);
                         produced
@@ -213,8 +213,8 @@ impl Transformer {
                 continue;
             }
             let fate = chance.next();
-            if let Fate::StandsStill(pause) = fate {
-                return Some(End::StandsStill(self.own(polls), pause));
+            if let Fate::Pauses(pause) = fate {
+                return Some(End::Pauses(self.own(polls), pause));
             }
             let polls = self.own(polls);
             match self.transact(polls, fate).await {
@@ -272,7 +272,7 @@ impl Transformer {
         // Half of the members that crash do so here, the others when their offsets are pending.
         match fate {
             Fate::Crashes if number.is_multiple_of(2) => return Err("crashed".to_owned()),
-            Fate::StandsStill(pause) => sleep(pause).await,
+            Fate::Pauses(pause) => sleep(pause).await,
             _ => {}
         }
         self.derive(number, second, &partitions).await?;

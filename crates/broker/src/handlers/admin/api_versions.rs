@@ -84,7 +84,7 @@ fn answer(mut request: Request, client: SocketAddr, broker: u32, image: &Image) 
             return encode::<ApiVersionsRequest>(&request.header, &response);
         }
     }
-    if !is_meant(&body, client, broker, image) {
+    if !is_expected_broker(&body, client, broker, image) {
         response.error_code = REBOOTSTRAP_REQUIRED;
         return encode::<ApiVersionsRequest>(&request.header, &response);
     }
@@ -115,7 +115,12 @@ fn answer(mut request: Request, client: SocketAddr, broker: u32, image: &Image) 
 
 /// Whether this is the broker that the client expects. If not, the client has a stale address and
 /// must rebootstrap.
-fn is_meant(body: &ApiVersionsRequest, client: SocketAddr, broker: u32, image: &Image) -> bool {
+fn is_expected_broker(
+    body: &ApiVersionsRequest,
+    client: SocketAddr,
+    broker: u32,
+    image: &Image,
+) -> bool {
     let Some((cluster_id, node_id)) = meant_broker(body) else {
         return true;
     };

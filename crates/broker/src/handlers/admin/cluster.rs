@@ -63,7 +63,13 @@ pub(crate) async fn describe_cluster(
     let view = broker.metadata.view();
     let brokers = (view.image.brokers.values())
         .filter(|broker| include_fenced || !broker.fenced)
-        .filter(|broker| include_fenced || view.image.broker_here(broker.replica.broker).is_some())
+        .filter(|broker| {
+            include_fenced
+                || view
+                    .image
+                    .advertised_broker(broker.replica.broker)
+                    .is_some()
+        })
         .filter_map(|broker| {
             let (host, port) = broker.endpoint(&context.listener)?;
             let described = DescribeClusterBroker::default()

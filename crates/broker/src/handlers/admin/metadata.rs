@@ -32,10 +32,10 @@ use uuid::Uuid;
 
 use super::topics::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
 use crate::broker::Broker;
+use crate::handlers::authorization::may_create;
 use crate::handlers::changes::Operator;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
-use crate::handlers::guards::may_create;
 use crate::handlers::lookup::{missing_topic, not_hosted};
 use crate::handlers::throttling::check_mutation;
 
@@ -70,7 +70,7 @@ fn leader_fields(
 
 /// Whether a broker has an endpoint for the client's listener.
 fn is_told(view: &ClusterView<'_>, context: &Context, broker: u32) -> bool {
-    let known = view.image.broker_here(broker);
+    let known = view.image.advertised_broker(broker);
     known.is_some_and(|known| known.endpoint(&context.listener).is_some())
 }
 
@@ -159,7 +159,7 @@ pub(crate) async fn metadata(
                 _ => None,
             })
             .collect();
-        if !missing.is_empty() && !context.rights.are_all() {
+        if !missing.is_empty() && !context.rights.is_unrestricted() {
             // The Create permission may have been revoked, and this broker's image may be stale.
             // Without a controller, the creation fails anyway.
             broker.metadata.catch_up(AUTO_CREATE_TIMEOUT).await.ok();
@@ -247,7 +247,7 @@ async fn create(
     let topics = names
         .iter()
         .map(|name| (&**name, config.num_partitions as usize));
-    let created = operator.create_used(context, "Metadata", topics.collect(), create);
+    let created = operator.auto_create_used_topics(context, "Metadata", topics.collect(), create);
     if created.await.is_err() {
         // The audit log is unavailable. Clients retry this error.
         let again = ResponseError::LeaderNotAvailable.code();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_metadata::SUBMIT_TIMEOUT;
-use drave_metadata::broker::replica_ends;
+use drave_metadata::broker::log_end_offsets;
 use drave_metadata::controller::request::MemberChange;
 use drave_metadata::state::command::{Refusal, Reply};
 use drave_metadata::state::names::{METADATA_TOPIC, kafka_uuid};
@@ -118,7 +118,7 @@ pub(crate) async fn describe_quorum(
     context: Context,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
-    let ends = replica_ends::ask(&broker.metadata).await;
+    let ends = log_end_offsets::ask(&broker.metadata).await;
     let quorum = broker.metadata.quorum();
     let end = |last: Option<u64>| last.map_or(0, |index| index as i64 + 1);
     let state = |replica: &ReplicaId| {

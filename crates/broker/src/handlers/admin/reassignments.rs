@@ -36,7 +36,7 @@ pub const BALANCER_CLIENT_ID: &str = "drave-balancer";
 const FACTOR_IS_GUARDED: i16 = 1;
 
 /// The requested partitions of a topic, with the errors found before the controller is called.
-type Asked = (TopicName, Vec<(i32, Option<Refusal>)>);
+type RequestedTopic = (TopicName, Vec<(i32, Option<Refusal>)>);
 
 /// Responds when the reassignments have started. Each partition is accepted or rejected separately.
 pub(crate) async fn alter(
@@ -54,7 +54,7 @@ pub(crate) async fn alter(
     let image = broker.metadata.image();
     let mut moves = Vec::new();
     // In request order. The partitions without an error are in `moves`.
-    let mut asked: Vec<Asked> = Vec::new();
+    let mut asked: Vec<RequestedTopic> = Vec::new();
     for topic in topics {
         let known = image.topic(&topic.name);
         let partitions = distinct_by(topic.partitions, |partition| partition.partition_index);

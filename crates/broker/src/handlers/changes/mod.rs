@@ -1,20 +1,20 @@
 //! Mutating requests: authorizes them again against the latest metadata, and records each change in
 //! the audit log.
 //!
-//! - [`described`]: the changes of each request, with one `impl` per request type.
-//! - [`refused`]: the error responses for when changes are temporarily impossible.
+//! - [`descriptions`]: the changes of each request, with one `impl` per request type.
+//! - [`error_responses`]: the error responses for when changes are temporarily impossible.
 //!
-//! Some requests create topics as a side effect; see [`Operator::create_used`].
+//! Some requests create topics as a side effect; see [`Operator::auto_create_used_topics`].
 
-mod described;
-mod refused;
+mod descriptions;
+mod error_responses;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use drave_auth::accounts::ADMIN;
 use drave_auth::audit::event::{Author, Change, Event, text};
-use drave_auth::login::Basis;
+use drave_auth::sasl::Basis;
 use drave_config::AuthorizerMode;
 use drave_kafka_server::error_counts;
 use drave_kafka_server::{CloseConnection, Connection};
@@ -26,8 +26,8 @@ use drave_protocol::header::RequestHeader;
 use kafka_protocol::ResponseError;
 use serde_json::{Value, json};
 
+use super::authorization::{Authorize, Refusable};
 use super::context::Context;
-use super::guards::{Authorize, Refusable};
 use super::outcome::nullable_text;
 use crate::broker::Broker;
 
@@ -35,7 +35,7 @@ use crate::broker::Broker;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A mutating request.
-pub(crate) trait Changing: Authorize + Refusable {
+pub(crate) trait Mutating: Authorize + Refusable {
     /// Whether the controller applies the changes, and not a partition leader or a coordinator.
     const IS_BY_CONTROLLER: bool;
 
@@ -80,7 +80,7 @@ impl Operator {
         let Operator { broker, connection } = self;
         let basis = connection.login.basis();
         let basis = basis.filter(|it| !matches!(it, Basis::Password(user) if **user == *ADMIN));
-        if context.rights.are_all() && basis.is_none() {
+        if context.rights.is_unrestricted() && basis.is_none() {
             return Ok(None);
         }
         if let Err(error) = broker.metadata.catch_up(CATCH_UP_TIMEOUT).await {
@@ -97,7 +97,7 @@ impl Operator {
 
     /// Returns the request's changes with their author. In strict audit mode, they are written to
     /// the audit log first.
-    pub(super) async fn announce<Req: Changing>(
+    pub(super) async fn announce<Req: Mutating>(
         &self,
         context: &Context,
         header: &RequestHeader,
@@ -148,7 +148,7 @@ impl Operator {
 
     /// Auto-creates topics and audits only the successes, because clients retry failures
     /// indefinitely. `create` returns an error code for each topic, or 0.
-    pub(super) async fn create_used(
+    pub(super) async fn auto_create_used_topics(
         &self,
         context: &Context,
         api: &str,

@@ -75,7 +75,7 @@ pub(crate) async fn alter_configs(
             number: SET,
             value: config.value.as_deref(),
         });
-        Asked {
+        RequestedResource {
             kind: resource.resource_type,
             name: &resource.resource_name,
             operations: configs.collect(),
@@ -105,7 +105,7 @@ pub(crate) async fn incremental_alter_configs(
             number: config.config_operation,
             value: config.value.as_deref(),
         });
-        Asked {
+        RequestedResource {
             kind: resource.resource_type,
             name: &resource.resource_name,
             operations: configs.collect(),
@@ -124,7 +124,7 @@ pub(crate) async fn incremental_alter_configs(
 }
 
 /// A resource in a request, and the operations on its configs.
-struct Asked<'a> {
+struct RequestedResource<'a> {
     /// [`TOPIC`], [`BROKER`], [`BROKER_LOGGER`], [`GROUP`], [`ROLE`], [`MIRROR`] or [`REMOTE`].
     kind: i8,
     name: &'a StrBytes,
@@ -132,7 +132,7 @@ struct Asked<'a> {
     tags: &'a Tags,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> RequestedResource<'a> {
     fn key(&self) -> (i8, &'a str) {
         (self.kind, self.name.as_str())
     }
@@ -157,11 +157,11 @@ impl<'a> Asked<'a> {
 /// Alters the resources in order, and returns each with its error code and message.
 async fn alter_each<'a>(
     broker: &Broker,
-    resources: Vec<Asked<'a>>,
+    resources: Vec<RequestedResource<'a>>,
     replace_all: bool,
     validate_only: bool,
-) -> Vec<(Asked<'a>, i16, Option<StrBytes>)> {
-    let duplicates = duplicates(resources.iter().map(Asked::key));
+) -> Vec<(RequestedResource<'a>, i16, Option<StrBytes>)> {
+    let duplicates = duplicates(resources.iter().map(RequestedResource::key));
     let mut outcomes = Vec::with_capacity(resources.len());
     for asked in resources {
         let outcome = if duplicates.contains(&asked.key()) {
@@ -195,7 +195,7 @@ struct Operation<'a> {
 
 async fn alter(
     broker: &Broker,
-    asked: &Asked<'_>,
+    asked: &RequestedResource<'_>,
     replace_all: bool,
     validate_only: bool,
 ) -> Result<(), Refusal> {
@@ -385,12 +385,12 @@ fn alter_levels(operations: &[Operation<'_>], validate_only: bool) -> Result<(),
 
 /// Returns the id of a group that may have configs.
 fn check_group(image: &Image, name: &str) -> Result<String, Refusal> {
-    let has_room = image.group_configs.len() < CONFIGURED_GROUPS_MAX;
+    let has_capacity = image.group_configs.len() < CONFIGURED_GROUPS_MAX;
     if name.is_empty() {
         Err(invalid_request("Group name must not be empty"))
     } else if image.feature_level < CONSUMER_PROTOCOL {
         Err(invalid_config("Group configs need feature level 4."))
-    } else if !has_room && !image.group_configs.contains_key(name) {
+    } else if !has_capacity && !image.group_configs.contains_key(name) {
         let message =
             format!("The limit of {CONFIGURED_GROUPS_MAX} groups with configs is reached.");
         Err(Refusal::new(ResponseError::PolicyViolation, message))
@@ -528,7 +528,7 @@ mod tests {
                 number,
                 value: None,
             };
-            let asked = Asked {
+            let asked = RequestedResource {
                 kind: TOPIC,
                 name: &StrBytes::from_static_str(topic),
                 operations: numbers.iter().map(operation).collect(),

@@ -442,7 +442,7 @@ fn synonym(name: &'static str, value: String, source: Source) -> DescribeConfigs
 fn doc(row: &TopicConfig) -> String {
     match row.support {
         Support::Acts => row.doc.to_owned(),
-        Support::NoMeaning(reason) => format!("{} Has no effect in drave: {reason}.", row.doc),
+        Support::NoEffect(reason) => format!("{} Has no effect in drave: {reason}.", row.doc),
         Support::OnlyDefault(reason) => {
             format!("{} Always '{}' in drave: {reason}.", row.doc, row.default)
         }

@@ -35,7 +35,7 @@ use crate::handlers::duplicates::distinct_by;
 type Partitions = Vec<(TopicRef, Vec<i32>)>;
 /// The request for one group.
 #[derive(Clone)]
-struct Wanted {
+struct GroupRequest {
     /// `None` for all partitions that have a committed offset.
     partitions: Option<Partitions>,
     /// Whether topics are named by their ids.
@@ -66,7 +66,7 @@ pub(crate) async fn offset_fetch(
                 });
                 topics.collect()
             });
-            let wanted = Wanted {
+            let wanted = GroupRequest {
                 partitions: topics,
                 by_id,
                 stable: request.require_stable,
@@ -88,7 +88,7 @@ pub(crate) async fn offset_fetch(
         let topics = topics.map(|topic| (TopicRef::Name(topic.name.0), topic.partition_indexes));
         topics.collect()
     });
-    let wanted = Wanted {
+    let wanted = GroupRequest {
         partitions: topics.clone(),
         by_id: false,
         stable: request.require_stable,
@@ -168,7 +168,7 @@ fn in_response(lookup: Lookup) -> (CommittedOffset, i16) {
     }
 }
 
-async fn fetch(groups: &Groups, group: &str, wanted: Wanted) -> Result<Found, ResponseError> {
+async fn fetch(groups: &Groups, group: &str, wanted: GroupRequest) -> Result<Found, ResponseError> {
     let coordinator = groups.coordinator(group)?;
     loop {
         let image = groups.image();
@@ -203,7 +203,7 @@ async fn fetch(groups: &Groups, group: &str, wanted: Wanted) -> Result<Found, Re
 fn find(
     image: &Image,
     state: Option<&GroupState>,
-    wanted: &Wanted,
+    wanted: &GroupRequest,
     missing: ResponseError,
 ) -> Found {
     let lookup = |topic: &Uuid, partition: i32| -> Lookup {
@@ -355,21 +355,21 @@ mod tests {
         TopicRef::Name(StrBytes::from_static_str("orders"))
     }
 
-    fn all(stable: bool) -> Wanted {
-        Wanted {
+    fn all(stable: bool) -> GroupRequest {
+        GroupRequest {
             partitions: None,
             by_id: false,
             stable,
         }
     }
 
-    fn find(image: &Image, state: Option<&GroupState>, wanted: &Wanted) -> Found {
+    fn find(image: &Image, state: Option<&GroupState>, wanted: &GroupRequest) -> Found {
         super::find(image, state, wanted, ResponseError::UnknownTopicId)
     }
 
     /// What is found of partitions 0 and 1 of `orders`: offsets, -1 without one.
     fn look_up(image: &Image, state: &GroupState, stable: bool) -> Vec<(i64, i16)> {
-        let wanted = Wanted {
+        let wanted = GroupRequest {
             partitions: Some(vec![(orders(), vec![0, 1])]),
             ..all(stable)
         };
@@ -388,7 +388,7 @@ mod tests {
         let found = look_up(&image("orders", 2), &state, false);
         assert_eq!(found, [(-1, 0), (-1, 0)]);
         assert!(find(&image("orders", 2), Some(&state), &all(false)).is_empty());
-        let by_id = Wanted {
+        let by_id = GroupRequest {
             partitions: Some(vec![(TopicRef::Id(Uuid::from_u128(1)), vec![0])]),
             by_id: true,
             stable: false,
@@ -400,7 +400,7 @@ mod tests {
     #[test]
     fn unknown_topic_ids_are_listed_last() {
         let [unknown, known] = [1, 2].map(|id| TopicRef::Id(Uuid::from_u128(id)));
-        let wanted = Wanted {
+        let wanted = GroupRequest {
             partitions: Some(vec![(unknown, vec![0]), (known.clone(), vec![0])]),
             by_id: true,
             stable: false,

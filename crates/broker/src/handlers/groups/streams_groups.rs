@@ -168,7 +168,7 @@ fn read_heartbeat(
         }),
         owned: owned.or(joins.then(Vec::new)),
         offsets,
-        ends_application: request.shutdown_application,
+        requests_shutdown: request.shutdown_application,
         endpoints_epoch: request.endpoint_information_epoch,
         knows_all_codes: context.version >= ALL_CODES,
     };

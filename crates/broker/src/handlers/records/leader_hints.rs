@@ -45,7 +45,7 @@ impl<'a> LeaderHints<'a> {
         }
         let image = self.image.get_or_insert_with(|| self.partitions.image());
         let registered = image
-            .broker_here(broker)
+            .advertised_broker(broker)
             .filter(|registered| !registered.fenced)?;
         let (host, port) = registered.endpoint(self.listener)?;
         let node_id = broker as i32;

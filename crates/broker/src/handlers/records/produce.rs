@@ -10,7 +10,7 @@
 //! With acks=1 or acks=all, the response is sent once a majority has synced the batch. If
 //! `min.insync.replicas` is greater than a majority, acks=all waits for that many replicas.
 
-mod answer;
+mod response;
 
 use std::future::ready;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use drave_protocol::wire::TopicRef;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout_at};
 
-use self::answer::{answer, check_unanswered};
+use self::response::{answer, check_unanswered};
 use super::record_calls::{Appending, Producing};
 use crate::handlers::context::Context;
 use crate::handlers::lookup;

@@ -8,8 +8,8 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use bytes::Bytes;
 use drave_auth::accounts::{self, ADMIN};
-use drave_auth::login::{ANY_MECHANISM, Mechanism, Proof, Step};
 use drave_auth::oauth::INVALID_TOKEN;
+use drave_auth::sasl::{ANY_MECHANISM, Mechanism, Proof, Step};
 use drave_auth::scram::{self, First, Refused};
 use drave_base::log_message_rate;
 use drave_kafka_server::{CloseConnection, Connection, Outcome, Response};
@@ -70,7 +70,7 @@ pub(crate) async fn sasl_handshake(
         None => ResponseError::UnsupportedSaslMechanism,
         Some(mechanism) if login.choose(*mechanism) => {
             if context.version == 0 {
-                login.speak_bare();
+                login.use_raw_tokens();
             }
             return response;
         }
@@ -222,7 +222,7 @@ type Stepped = Result<(Step, String), Refused>;
 
 /// Waits until a starting broker has loaded the users. The admin does not wait: its password is in
 /// a local file, so that an operator can inspect a cluster without a controller.
-async fn know_users(broker: &Broker, user: &str) -> Result<(), CloseConnection> {
+async fn wait_for_users(broker: &Broker, user: &str) -> Result<(), CloseConnection> {
     if user == ADMIN {
         return Ok(());
     }
@@ -234,7 +234,7 @@ async fn name(
     mechanism: scram::Mechanism,
     first: First<'_>,
 ) -> Result<Stepped, CloseConnection> {
-    know_users(broker, &first.user).await?;
+    wait_for_users(broker, &first.user).await?;
     let image = broker.metadata.image();
     let credential = if first.by_token {
         let id = first.user.clone();
@@ -295,7 +295,7 @@ async fn plain(broker: &Broker, message: &[u8]) -> Result<Stepped, CloseConnecti
 /// Verifies a password, which takes equally long for an unknown user. Returns `None` if the broker
 /// has not loaded its users yet, or is stopping.
 pub(crate) async fn is_password(broker: &Broker, user: &str, password: Vec<u8>) -> Option<bool> {
-    know_users(broker, user).await.ok()?;
+    wait_for_users(broker, user).await.ok()?;
     let image = broker.metadata.image();
     // Compute both mechanisms, so that the timing does not reveal whether the user exists.
     let credentials = [scram::Mechanism::Sha512, scram::Mechanism::Sha256].map(|mechanism| {

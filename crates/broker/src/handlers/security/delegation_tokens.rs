@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use aws_lc_rs::rand;
 use drave_auth::authorizer::Resource;
-use drave_auth::login::Basis;
+use drave_auth::sasl::Basis;
 use drave_base::limits::{TOKEN_BYTES_MAX, TOKENS_MAX, TOKENS_PER_USER_MAX};
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::clients;
@@ -50,7 +50,7 @@ impl Session {
     async fn requester(&self) -> Outcome<Arc<str>> {
         let login = &self.connection.login;
         let is_by_token = matches!(login.basis(), Some(Basis::Token(_)));
-        let proven = login.proven_principal().filter(|_| !is_by_token);
+        let proven = login.authenticated_principal().filter(|_| !is_by_token);
         let proven = proven.ok_or(ResponseError::DelegationTokenRequestNotAllowed)?;
         let known = self.broker.metadata.wait_for_feature(TOKENS).await;
         known.map_err(|_| ResponseError::NotController)?;
@@ -126,7 +126,7 @@ async fn create(
     let may_create = || {
         let (rights, user) = (&context.rights, Resource::User(&owner));
         rights.may(Operation::CreateTokens, user)
-            && rights.have_by_acl(Operation::CreateTokens, user)
+            && rights.allows_by_acl(Operation::CreateTokens, user)
     };
     if *owner != *requester && !may_create() {
         return Err(ResponseError::DelegationTokenAuthorizationFailed);
@@ -142,7 +142,7 @@ async fn create(
         return Err(ResponseError::InvalidPrincipalType);
     }
     let bytes = owner.len() + renewers.iter().map(String::len).sum::<usize>();
-    if bytes > TOKEN_BYTES_MAX || !has_room(&image, &requester) {
+    if bytes > TOKEN_BYTES_MAX || !has_capacity(&image, &requester) {
         return Err(ResponseError::PolicyViolation);
     }
     let mut secret = vec![0; SECRET_BYTES];
@@ -182,7 +182,7 @@ fn ms(setting: u64) -> i64 {
 }
 
 /// The expiry timestamp that Kafka returns with an error.
-fn end_beside(error: ResponseError) -> i64 {
+fn expiry_for_error(error: ResponseError) -> i64 {
     match error {
         ResponseError::DelegationTokenRequestNotAllowed => NO_TIME,
         _ => 0,
@@ -194,7 +194,7 @@ fn renewed(broker: &Broker, now_ms: i64) -> i64 {
     now_ms.saturating_add(ms(broker.config.delegation_token_expiry_time_ms))
 }
 
-fn has_room(image: &Image, requester: &str) -> bool {
+fn has_capacity(image: &Image, requester: &str) -> bool {
     let tokens = image.tokens.iter();
     let own = tokens.filter(|token| token.requester == requester).count();
     image.tokens.len() < TOKENS_MAX && own < TOKENS_PER_USER_MAX
@@ -215,12 +215,12 @@ async fn set_end(
     if token.is_over(now_ms) {
         return Err(ResponseError::DelegationTokenExpired);
     }
-    if !token.is_renewed_by(&requester) {
+    if !token.may_renew(&requester) {
         return Err(ResponseError::DelegationTokenOwnerMismatch);
     }
     let expires_at_ms = end(now_ms).map(|end| end.min(token.expires_at_ms_max));
     let id = token.id.clone();
-    submit(broker, Command::EndToken { id, expires_at_ms }).await?;
+    submit(broker, Command::SetTokenExpiry { id, expires_at_ms }).await?;
     Ok(expires_at_ms)
 }
 
@@ -241,7 +241,7 @@ pub(crate) async fn renew_token(
         Ok(end) => response.with_expiry_timestamp_ms(end.unwrap_or(NO_TIME)),
         Err(error) => response
             .with_error_code(error.code())
-            .with_expiry_timestamp_ms(end_beside(error)),
+            .with_expiry_timestamp_ms(expiry_for_error(error)),
     }
 }
 
@@ -258,7 +258,7 @@ pub(crate) async fn expire_token(
         Ok(end) => response.with_expiry_timestamp_ms(end.unwrap_or(after_ms)),
         Err(error) => response
             .with_error_code(error.code())
-            .with_expiry_timestamp_ms(end_beside(error)),
+            .with_expiry_timestamp_ms(expiry_for_error(error)),
     }
 }
 
@@ -281,13 +281,13 @@ pub(crate) async fn describe_tokens(
     // As in Kafka, the filter also matches a token's renewers and its requester.
     let is_asked = |token: &&Token| {
         let mut owners = owners.iter().flatten();
-        request_all || owners.any(|owner| token.is_known_to(owner))
+        request_all || owners.any(|owner| token.may_describe(owner))
     };
     let is_shown = |token: &&Token| {
         let rights = &context.rights;
-        token.is_known_to(&requester)
-            || rights.have_by_acl(Operation::Describe, Resource::DelegationToken(&token.id))
-            || rights.have_by_acl(Operation::DescribeTokens, Resource::User(&token.owner))
+        token.may_describe(&requester)
+            || rights.allows_by_acl(Operation::Describe, Resource::DelegationToken(&token.id))
+            || rights.allows_by_acl(Operation::DescribeTokens, Resource::User(&token.owner))
     };
     let image = session.broker.metadata.image();
     let tokens = image.tokens.iter().filter(is_asked).filter(is_shown);

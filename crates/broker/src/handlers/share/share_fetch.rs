@@ -93,7 +93,8 @@ async fn answer(
     let sessions = &partitions.share_sessions;
     let known = sessions.fetch(&key, epoch, context.connection, &change)?;
     // The session has partitions of earlier requests, and permissions may have changed since.
-    let may_read = |(topic, _): &TopicPartition| context.rights.may_to_id(Operation::Read, topic);
+    let may_read =
+        |(topic, _): &TopicPartition| context.rights.authorize_topic_id(Operation::Read, topic);
     let (wanted, denied): (Vec<_>, Vec<_>) = known.into_iter().partition(may_read);
     let acknowledged = acknowledge(partitions, &key, &settings, acknowledgements).await;
     let member = Member {

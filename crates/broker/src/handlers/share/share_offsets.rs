@@ -334,7 +334,7 @@ pub(crate) async fn delete_groups(
     for group in names {
         let forgotten = async {
             pauses.push(keep_empty(&broker, &group)?);
-            forget_everywhere(&broker, &group).await
+            delete_state(&broker, &group).await
         };
         let (error, why) = match forgotten.await {
             Ok(errors) if errors.contains(&ResponseError::NonEmptyGroup) => {
@@ -381,10 +381,7 @@ async fn wait_for_leaders(broker: &Broker) {
 }
 
 /// Deletes a share group's state in all partitions. Returns the errors of the partitions.
-async fn forget_everywhere(
-    broker: &Broker,
-    group: &str,
-) -> Result<Vec<ResponseError>, ResponseError> {
+async fn delete_state(broker: &Broker, group: &str) -> Result<Vec<ResponseError>, ResponseError> {
     wait_for_leaders(broker).await;
     let known = broker.partitions.shared_offsets(group).await;
     if !known.are_complete {

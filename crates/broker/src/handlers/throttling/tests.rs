@@ -3,8 +3,8 @@
 use std::future::ready;
 
 use bytes::Bytes;
-use drave_auth::login::Rule;
 use drave_auth::quotas::quota;
+use drave_auth::sasl::Rule;
 use drave_config::Config;
 use drave_kafka_server::listener::{Access, Server};
 use drave_kafka_server::{Options, bind};

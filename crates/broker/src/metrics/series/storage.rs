@@ -102,7 +102,7 @@ pub(super) const SERIES: &[Series] = &[
         kind: MetricType::Counter,
         labels: &[],
         help: "Bytes that garbage collection has rewritten to reclaim sparsely used journal files.",
-        samples: |now| one(Value::Counter(now.store.gathered_bytes)),
+        samples: |now| one(Value::Counter(now.store.gc_moved_bytes)),
     },
     Series {
         name: "storage_packed_bytes",

@@ -13,7 +13,7 @@ use kafka_protocol::messages::fetch_response::AbortedTransaction;
 
 use super::model::{PLACES, Scenario, places};
 use super::source_log::SourceLog;
-use crate::cluster::{EXPIRING, Place, STATE};
+use crate::cluster::{EXPIRING, STATE, TopicPartition};
 use crate::history::{ReadRecord, records_of};
 
 /// Checks that the topics of a promotion change their phase together, and become writable only
@@ -82,7 +82,7 @@ pub(super) fn check_phases(scenario: &Scenario) -> Result<bool> {
 pub(super) fn check_replica(
     scenario: &Scenario,
     broker: &SimulatedBroker,
-    place: Place,
+    place: TopicPartition,
 ) -> Result<Option<Vec<ReadRecord>>> {
     let Ok(state) = broker.replica(place.0, place.1) else {
         return Ok(None);
@@ -142,7 +142,12 @@ pub(super) fn check_replica(
 }
 
 /// Checks the offsets and bytes of the batches below `end`. Returns the offset after all batches.
-fn check_batches(log: &SourceLog, place: Place, state: &ReplicaState, end: i64) -> Result<i64> {
+fn check_batches(
+    log: &SourceLog,
+    place: TopicPartition,
+    state: &ReplicaState,
+    end: i64,
+) -> Result<i64> {
     let mut next = state.log_start_offset;
     for (raw, batch) in
         Batches::of(&state.batches).zip(drave_client::batches(state.batches.clone())?)
@@ -179,7 +184,7 @@ fn check_batches(log: &SourceLog, place: Place, state: &ReplicaState, end: i64) 
 /// Checks a `read_committed` read of `offsets`, from a copy of the source up to `end`.
 pub(super) fn check_committed(
     log: &SourceLog,
-    place: Place,
+    place: TopicPartition,
     read: &[ReadRecord],
     offsets: Range<i64>,
     end: i64,
@@ -220,7 +225,11 @@ pub(super) fn check_committed(
 }
 
 /// Checks all replicas of a promoted partition, which are equal to `state`.
-pub(super) fn check_settled(scenario: &Scenario, place: Place, state: &ReplicaState) -> Result<()> {
+pub(super) fn check_settled(
+    scenario: &Scenario,
+    place: TopicPartition,
+    state: &ReplicaState,
+) -> Result<()> {
     for broker in scenario.cluster.brokers() {
         ensure!(
             broker.mirror_phase(place.0) == Some(Phase::Promoted),

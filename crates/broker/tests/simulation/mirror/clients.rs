@@ -26,7 +26,7 @@ use super::checker::check_committed;
 use super::model::{GROUP, PLACES, Scenario, TOPICS, places};
 use super::source::BOOTSTRAP;
 use crate::client::{Client, To, topic_name};
-use crate::cluster::{EXPIRING, Place, TRIMMED};
+use crate::cluster::{EXPIRING, TRIMMED, TopicPartition};
 use crate::consumer;
 use crate::producer::{Outgoing, Producer};
 
@@ -134,11 +134,11 @@ pub(super) async fn resync(scenario: Arc<Scenario>) -> Result<()> {
     Ok(())
 }
 
-fn topic_of(mirror: Description, place: Place) -> Option<TopicStatus> {
+fn topic_of(mirror: Description, place: TopicPartition) -> Option<TopicStatus> {
     mirror.topics.into_iter().find(|it| it.name == place.0)
 }
 
-async fn wait_until_copied(client: &mut Client, place: Place, end: i64) -> Result<()> {
+async fn wait_until_copied(client: &mut Client, place: TopicPartition, end: i64) -> Result<()> {
     wait_for(client, |it| {
         (topic_of(it, place)?.partitions[place.1 as usize]
             .as_ref()?
@@ -277,7 +277,7 @@ async fn move_clients(scenario: &Scenario, topics: &[&str], producer: &Producer)
     try_join(try_join_all(producers), consumers).await.map(drop)
 }
 
-async fn produce(scenario: &Scenario, place: Place, mut producer: Producer) -> Result<()> {
+async fn produce(scenario: &Scenario, place: TopicPartition, mut producer: Producer) -> Result<()> {
     let client = &mut Client::new(&scenario.cluster);
     for id in 0..NEW_RECORDS {
         let records = [Outgoing {
@@ -306,7 +306,7 @@ async fn produce(scenario: &Scenario, place: Place, mut producer: Producer) -> R
 }
 
 /// Reads the imported records from the group's offset on.
-async fn resume(scenario: &Scenario, place: Place) -> Result<()> {
+async fn resume(scenario: &Scenario, place: TopicPartition) -> Result<()> {
     let client = &mut Client::new(&scenario.cluster);
     let from = committed_offset(client, place).await?;
     let end = scenario.model().import_ends[&place];
@@ -340,7 +340,7 @@ async fn resume(scenario: &Scenario, place: Place) -> Result<()> {
 }
 
 /// A Java consumer hangs if its committed leader epoch is above the partition's.
-async fn committed_offset(client: &mut Client, place: Place) -> Result<i64> {
+async fn committed_offset(client: &mut Client, place: TopicPartition) -> Result<i64> {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(topic_name(place.0))
         .with_partition_indexes(vec![place.1]);

@@ -119,7 +119,7 @@ impl Migration<'_> {
         let mut crashes = cluster.random(0..3);
         loop {
             cluster
-                .is_mended
+                .faults_ended
                 .store(now_ms() >= until_ms, Ordering::Relaxed);
             faults.step(&mut self.run.sim, now_ms());
             let is_promoting = self.step()?;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use rand::seq::SliceRandom;
 
 use super::source_log::SourceLog;
-use crate::cluster::{Cluster, EXPIRING, LEDGER, Place, STATE, TRIMMED};
+use crate::cluster::{Cluster, EXPIRING, LEDGER, STATE, TRIMMED, TopicPartition};
 use crate::history::RecordId;
 
 pub(super) const GROUP: &str = "readers";
@@ -18,10 +18,11 @@ pub(super) const TOPICS: [(&str, (&str, &str)); 4] = [
     (TRIMMED.0, ("retention.ms", "-1")),
     (EXPIRING.0, ("retention.bytes", "3000")),
 ];
-pub(super) const PLACES: [Place; 5] = [(LEDGER, 0), (LEDGER, 1), (STATE, 0), TRIMMED, EXPIRING];
+pub(super) const PLACES: [TopicPartition; 5] =
+    [(LEDGER, 0), (LEDGER, 1), (STATE, 0), TRIMMED, EXPIRING];
 
 /// The partitions of some topics.
-pub(super) fn places(topics: &[&str]) -> Vec<Place> {
+pub(super) fn places(topics: &[&str]) -> Vec<TopicPartition> {
     PLACES
         .into_iter()
         .filter(|it| topics.contains(&it.0))
@@ -40,21 +41,21 @@ pub(super) struct Scenario {
 
 #[derive(Default)]
 pub(super) struct Model {
-    pub logs: BTreeMap<Place, SourceLog>,
+    pub logs: BTreeMap<TopicPartition, SourceLog>,
     pub producer_ids: Vec<i64>,
     /// The source refuses connections and requests until this time.
     pub down_until_ms: u64,
     /// Whether the source's clients have left the topics of the planned promotion.
     pub is_drained: bool,
     /// The highest high watermark of any replica. DeleteRecords in the source does not pass it.
-    pub copied: BTreeMap<Place, i64>,
+    pub copied: BTreeMap<TopicPartition, i64>,
     /// The highest log start offset of any replica.
-    pub log_starts: BTreeMap<Place, i64>,
+    pub log_starts: BTreeMap<TopicPartition, i64>,
     /// The Raft group of the newest copy, and the highest leader epoch.
-    pub epochs: BTreeMap<Place, (u64, i32)>,
-    pub import_ends: BTreeMap<Place, i64>,
+    pub epochs: BTreeMap<TopicPartition, (u64, i32)>,
+    pub import_ends: BTreeMap<TopicPartition, i64>,
     /// The records that new producers have written, with their acknowledged offsets.
-    pub produced: BTreeMap<Place, Vec<(i64, RecordId)>>,
+    pub produced: BTreeMap<TopicPartition, Vec<(i64, RecordId)>>,
 }
 
 impl Scenario {

@@ -23,12 +23,12 @@ use tracing::{debug, info};
 
 use super::load::{BULK, Load, Profile, Topic};
 use crate::client::{Client, To, topic_name};
-use crate::cluster::{Cluster, Place};
+use crate::cluster::{Cluster, TopicPartition};
 use crate::disk::Traffic;
 use crate::faults::Faults;
 use crate::links::Links;
-use crate::mover;
 use crate::nodes::{Shape, name};
+use crate::reassignments;
 use crate::run::Run;
 use crate::trace::now_ms;
 
@@ -65,7 +65,7 @@ pub(super) struct Lab {
     /// Starts tasks on the clients' host.
     clients: mpsc::Sender<BoxFuture<'static, ()>>,
     /// The leader epoch and node of each partition's leaders, the current one last.
-    leaders: BTreeMap<Place, Vec<(i32, usize)>>,
+    leaders: BTreeMap<TopicPartition, Vec<(i32, usize)>>,
     /// The longest disk or peer queue of any node since [`Lab::reset_observations`].
     queued_bytes_peak: usize,
     /// The node whose disk hangs, or is still writing the resulting backlog.
@@ -266,8 +266,8 @@ impl Lab {
 
     pub(super) fn reassign(&mut self, topic: Topic, nodes: &[usize]) -> Result<()> {
         topic.places().try_for_each(|place| {
-            let request = mover::request(place, Some(broker_ids(nodes)));
-            self.admin(0, request, mover::error_code)
+            let request = reassignments::request(place, Some(broker_ids(nodes)));
+            self.admin(0, request, reassignments::error_code)
         })
     }
 
@@ -368,7 +368,7 @@ impl Lab {
 
     // Observations.
 
-    pub(super) fn leader(&self, place: Place) -> Option<usize> {
+    pub(super) fn leader(&self, place: TopicPartition) -> Option<usize> {
         self.leaders[&place].last().map(|(_, node)| *node)
     }
 
@@ -379,7 +379,7 @@ impl Lab {
     /// Bytes of a topic's entries in a node's store.
     pub(super) fn log_bytes(&self, node: usize, topic: Topic) -> u64 {
         let disk = self.cluster.node(node).disk.lock().unwrap();
-        let group = |place: Place| self.cluster.broker(node)?.group(place.0, place.1);
+        let group = |place: TopicPartition| self.cluster.broker(node)?.group(place.0, place.1);
         let groups = topic.places().filter_map(group);
         groups
             .map(|group| disk.log(group).unwrap().size_on_disk())

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use crate::client::{Client, To, topic_name};
-use crate::cluster::Place;
+use crate::cluster::TopicPartition;
 use crate::trace::now_ms;
 
 const PRODUCE_VERSION: i16 = 11;
@@ -27,7 +27,7 @@ pub(super) struct Topic {
 }
 
 impl Topic {
-    pub(super) fn places(self) -> impl Iterator<Item = Place> {
+    pub(super) fn places(self) -> impl Iterator<Item = TopicPartition> {
         (0..self.partitions).map(move |partition| (self.name, partition))
     }
 }
@@ -59,14 +59,14 @@ pub(super) const BULK: Profile = Profile {
 #[derive(Default)]
 pub(super) struct Responses {
     /// The time of each partition's last acknowledgement.
-    pub(super) acknowledged_ms: BTreeMap<Place, u64>,
+    pub(super) acknowledged_ms: BTreeMap<TopicPartition, u64>,
     /// The latency of each acknowledged record, including retries.
     pub(super) latencies_ms: Vec<u64>,
     pub(super) not_leader_count: usize,
     /// Connections that have not finished.
     pub(super) active: usize,
     pub(super) is_stopped: bool,
-    offsets: BTreeSet<(Place, i64)>,
+    offsets: BTreeSet<(TopicPartition, i64)>,
 }
 
 /// The producers of a topic; clones share them.
@@ -103,7 +103,7 @@ impl Load {
     }
 
     /// Runs one connection until the load is stopped.
-    pub(super) async fn run(self, mut client: Client, place: Place) {
+    pub(super) async fn run(self, mut client: Client, place: TopicPartition) {
         let request = request(place, self.profile.record_bytes);
         self.responses().active += 1;
         while !self.responses().is_stopped {
@@ -122,7 +122,7 @@ impl Load {
     async fn send(
         &self,
         client: &mut Client,
-        place: Place,
+        place: TopicPartition,
         request: &ProduceRequest,
     ) -> Option<()> {
         client.request_timeout = Some(METADATA_TIMEOUT);
@@ -162,7 +162,7 @@ impl Load {
     }
 }
 
-fn request((topic, partition): Place, record_bytes: usize) -> ProduceRequest {
+fn request((topic, partition): TopicPartition, record_bytes: usize) -> ProduceRequest {
     let mut builder = BatchBuilder::with_capacity(0);
     builder.push_with_headers(now_ms() as i64, None, Some(&vec![b'v'; record_bytes]), &[]);
     let batch = builder.finish(Compression::None, -1, -1, -1).unwrap();

@@ -12,7 +12,7 @@ use drave_remote::format::{Key, VERSION};
 
 use super::model::{BUSY, BY_SIZE, BY_TIME, COMPACTED, Model, PLACES, RETENTION_BYTES, Scenario};
 use super::store::{Bucket, State};
-use crate::cluster::Place;
+use crate::cluster::TopicPartition;
 use crate::history::records_of;
 use crate::trace::now_ms;
 
@@ -78,7 +78,7 @@ pub(super) fn newest_catalog(scenario: &Scenario) -> Option<Catalog> {
     Some(catalog.expect("the newest catalog has its base"))
 }
 
-pub(super) fn entry_of(catalog: &Catalog, place: Place) -> Option<&PartitionBackup> {
+pub(super) fn entry_of(catalog: &Catalog, place: TopicPartition) -> Option<&PartitionBackup> {
     let topic = catalog
         .topics
         .values()
@@ -89,7 +89,7 @@ pub(super) fn entry_of(catalog: &Catalog, place: Place) -> Option<&PartitionBack
 /// Checks the replicas that have applied entries which no replica had applied before.
 pub(super) fn check_replicas(scenario: &Scenario) -> Result<()> {
     let (mut model, store) = (scenario.model(), scenario.store());
-    let places: Vec<Place> = model.logs.keys().copied().collect();
+    let places: Vec<TopicPartition> = model.logs.keys().copied().collect();
     for broker in scenario.cluster.brokers() {
         for &place in &places {
             let log = model.log(place);
@@ -192,7 +192,12 @@ pub(super) fn check_references(scenario: &Scenario) -> Result<BTreeSet<ObjectId>
     Ok(objects)
 }
 
-fn check_entry(model: &Model, store: &State, place: Place, entry: &PartitionBackup) -> Result<()> {
+fn check_entry(
+    model: &Model,
+    store: &State,
+    place: TopicPartition,
+    entry: &PartitionBackup,
+) -> Result<()> {
     let (log, manifest, at_ms) = (
         &model.logs[&place],
         &entry.manifest,

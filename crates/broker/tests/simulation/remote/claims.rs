@@ -11,7 +11,7 @@ use super::checker::{entry_of, read_catalog, walk};
 use super::clients::GROUP;
 use super::model::{COMPACTED, LEDGER, Model, PLACES, Scenario};
 use super::store::State;
-use crate::cluster::Place;
+use crate::cluster::TopicPartition;
 use crate::history::{ReadRecord, visible};
 
 /// A transaction that has committed an offset, which is greater than those of earlier ones.
@@ -26,7 +26,7 @@ pub(super) struct Commit {
 #[derive(Default)]
 pub(super) struct Restored {
     /// The log start offset and the committed records.
-    pub(super) logs: BTreeMap<Place, (i64, Vec<ReadRecord>)>,
+    pub(super) logs: BTreeMap<TopicPartition, (i64, Vec<ReadRecord>)>,
     pub(super) offsets: BTreeMap<String, i64>,
 }
 

@@ -17,12 +17,12 @@ use tokio::time::sleep;
 use super::claims::Commit;
 use super::model::{BUSY, BY_SIZE, COMPACTED, LEDGER, PLACES, PURGED, QUIET, Scenario, Sent};
 use crate::client::{Client, To, topic_name};
-use crate::cluster::Place;
+use crate::cluster::TopicPartition;
 use crate::consumer::fetch;
 use crate::history::ReadRecord;
-use crate::producer::{Outgoing, Producer, Within};
+use crate::producer::{Outgoing, Producer, TransactionContext};
 use crate::trace::now_ms;
-use crate::transactor::{Offsets, Transactor, is_of_fenced};
+use crate::transactional_producer::{Offsets, Transactor, is_fencing_error};
 
 pub(super) const GROUP: &str = "readers";
 /// Each transactional id commits offsets for the group of the same name.
@@ -63,8 +63,8 @@ async fn write(
     scenario: &Scenario,
     client: &mut Client,
     producer: &mut Producer,
-    place: Place,
-    transaction: Option<(u64, Within)>,
+    place: TopicPartition,
+    transaction: Option<(u64, TransactionContext)>,
 ) -> Result<(), ResponseError> {
     let (cluster, timestamp) = (&scenario.cluster, now_ms());
     let value_bytes_max = match place {
@@ -119,7 +119,7 @@ async fn write(
 }
 
 /// Writes enough batches for a page.
-pub(super) async fn fill(scenario: Arc<Scenario>, place: Place) -> Result<()> {
+pub(super) async fn fill(scenario: Arc<Scenario>, place: TopicPartition) -> Result<()> {
     let client = &mut Client::new(&scenario.cluster);
     let mut producer = Producer::init(client, None).await?;
     for _ in 0..16 {
@@ -128,7 +128,7 @@ pub(super) async fn fill(scenario: Arc<Scenario>, place: Place) -> Result<()> {
     Ok(())
 }
 
-async fn produce(scenario: Arc<Scenario>, place: Place) -> Result<()> {
+async fn produce(scenario: Arc<Scenario>, place: TopicPartition) -> Result<()> {
     let (cluster, client) = (&scenario.cluster, &mut Client::new(&scenario.cluster));
     let mut producer = Producer::init(client, None).await?;
     let pause_ms_max = match place {
@@ -165,7 +165,7 @@ async fn transact(scenario: Arc<Scenario>, id: &'static str, open_ms_max: u64) -
                 .await
                 {
                     // A delayed InitProducerId has aborted the transaction.
-                    Err(error) if is_of_fenced(error) => continue 'producers,
+                    Err(error) if is_fencing_error(error) => continue 'producers,
                     written => written.with_context(|| format!("a transaction on {place:?}"))?,
                 }
                 sleep(cluster.random_ms(0, open_ms_max / 3)).await;
@@ -179,7 +179,7 @@ async fn transact(scenario: Arc<Scenario>, id: &'static str, open_ms_max: u64) -
                 offsets: vec![(0, offset)],
             };
             match transactor.commit_offsets(offsets).await {
-                Err(error) if is_of_fenced(error) => continue 'producers,
+                Err(error) if is_fencing_error(error) => continue 'producers,
                 committed => committed.context("TxnOffsetCommit")?,
             }
             let commits = cluster.random(0..3) > 0;
@@ -263,7 +263,11 @@ async fn commit_offsets(scenario: Arc<Scenario>) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn list_offset(client: &mut Client, place: Place, timestamp: i64) -> Result<i64> {
+pub(super) async fn list_offset(
+    client: &mut Client,
+    place: TopicPartition,
+    timestamp: i64,
+) -> Result<i64> {
     let partition = ListOffsetsPartition::default()
         .with_partition_index(place.1)
         .with_current_leader_epoch(-1)
@@ -284,7 +288,10 @@ pub(super) async fn list_offset(client: &mut Client, place: Place, timestamp: i6
 }
 
 /// Returns the log start offset and the committed records. Waits for open transactions.
-pub(super) async fn read_log(client: &mut Client, place: Place) -> Result<(i64, Vec<ReadRecord>)> {
+pub(super) async fn read_log(
+    client: &mut Client,
+    place: TopicPartition,
+) -> Result<(i64, Vec<ReadRecord>)> {
     let end = list_offset(client, place, LATEST).await?;
     'log: loop {
         let start = list_offset(client, place, EARLIEST).await?;
@@ -306,7 +313,7 @@ pub(super) async fn read_log(client: &mut Client, place: Place) -> Result<(i64, 
 /// Reads all partitions after the last write, and searches one by timestamp.
 pub(super) async fn read_everything(scenario: Arc<Scenario>) -> Result<()> {
     let scenario = &scenario;
-    let places: Vec<Place> = scenario.model().logs.keys().copied().collect();
+    let places: Vec<TopicPartition> = scenario.model().logs.keys().copied().collect();
     try_join_all(places.into_iter().map(|place| async move {
         let (start, records) = read_log(&mut Client::new(&scenario.cluster), place).await?;
         scenario

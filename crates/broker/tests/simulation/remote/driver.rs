@@ -124,7 +124,7 @@ impl<'a> Driver<'a> {
             self.faults.step(&mut self.run.sim, now_ms());
             self.run
                 .cluster
-                .is_mended
+                .faults_ended
                 .store(now_ms() >= self.faults_end_ms, Ordering::Relaxed);
             self.step_store();
             for _ in 0..STEP_MS {

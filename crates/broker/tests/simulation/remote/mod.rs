@@ -25,7 +25,7 @@ use self::model::{COLLECTOR_MS, COMPACTED, PLACES, Scenario, TEMPORARY, TOGGLED}
 use self::store::Method::{Delete, List, Put, Verify};
 use self::store::Moment::{AfterResponse, BeforeEffect, BeforeResponse};
 use self::store::{FAULTS, Health, Hold, Step};
-use crate::cluster::Place;
+use crate::cluster::TopicPartition;
 use crate::run::Run;
 use crate::trace::{self, now_ms};
 
@@ -137,7 +137,7 @@ fn lose_objects(driver: &mut Driver<'_>) -> Result<()> {
     )
 }
 
-fn lose_objects_of(driver: &mut Driver<'_>, place: Place, evicts: bool) -> Result<()> {
+fn lose_objects_of(driver: &mut Driver<'_>, place: TopicPartition, evicts: bool) -> Result<()> {
     let scenario = driver.scenario.clone();
     driver.stage("writes", clients::fill(scenario.clone(), place))?;
     driver.run_for(2_000)?;

@@ -13,23 +13,23 @@ use drave_remote::Connector;
 
 use super::claims::Commit;
 use super::store::{Connection, ORIGINAL, State};
-use crate::cluster::{Cluster, Place};
+use crate::cluster::{Cluster, TopicPartition};
 use crate::history::{ReadRecord, RecordId};
 use crate::trace::now_ms;
 
-pub(super) const BUSY: Place = ("tiered", 0);
-pub(super) const QUIET: Place = ("tiered", 1);
-pub(super) const LEDGER: Place = (crate::cluster::LEDGER, 0);
-pub(super) const COMPACTED: Place = ("compacted", 0);
-pub(super) const BY_TIME: Place = ("by-time", 0);
-pub(super) const BY_SIZE: Place = ("by-size", 0);
-pub(super) const PURGED: Place = ("purged", 0);
-pub(super) const TOGGLED: Place = ("toggled", 0);
-pub(super) const PLACES: [Place; 8] = [
+pub(super) const BUSY: TopicPartition = ("tiered", 0);
+pub(super) const QUIET: TopicPartition = ("tiered", 1);
+pub(super) const LEDGER: TopicPartition = (crate::cluster::LEDGER, 0);
+pub(super) const COMPACTED: TopicPartition = ("compacted", 0);
+pub(super) const BY_TIME: TopicPartition = ("by-time", 0);
+pub(super) const BY_SIZE: TopicPartition = ("by-size", 0);
+pub(super) const PURGED: TopicPartition = ("purged", 0);
+pub(super) const TOGGLED: TopicPartition = ("toggled", 0);
+pub(super) const PLACES: [TopicPartition; 8] = [
     BUSY, QUIET, LEDGER, COMPACTED, BY_TIME, BY_SIZE, PURGED, TOGGLED,
 ];
 /// A partition that is deleted and restored.
-pub(super) const TEMPORARY: Place = ("temporary", 0);
+pub(super) const TEMPORARY: TopicPartition = ("temporary", 0);
 
 pub(super) const LOCAL_BYTES: u64 = 2_000;
 pub(super) const RETENTION_BYTES: u64 = 16_000;
@@ -54,7 +54,7 @@ pub(super) struct Model {
     /// Whether objects were deleted from outside, and may not be replaced yet.
     pub(super) has_lost_objects: bool,
     /// The partitions that exist.
-    pub(super) logs: BTreeMap<Place, Log>,
+    pub(super) logs: BTreeMap<TopicPartition, Log>,
     pub(super) next_id: RecordId,
     /// The transactions whose commit was requested.
     pub(super) committed: BTreeSet<u64>,
@@ -167,7 +167,7 @@ impl Log {
 }
 
 impl Model {
-    pub(super) fn log(&mut self, place: Place) -> &mut Log {
+    pub(super) fn log(&mut self, place: TopicPartition) -> &mut Log {
         self.logs.get_mut(&place).unwrap()
     }
 
@@ -177,7 +177,7 @@ impl Model {
     }
 
     /// Checks that the configs or a request allow a log start offset.
-    pub(super) fn check_start(&self, place: Place, start: i64) -> Result<()> {
+    pub(super) fn check_start(&self, place: TopicPartition, start: i64) -> Result<()> {
         let log = &self.logs[&place];
         let Some((offset, id)) = log.offsets.range(..start).next_back() else {
             return Ok(());
@@ -193,7 +193,7 @@ impl Model {
     }
 
     /// Checks that each record was committed at its offset, and is read once and in order.
-    pub(super) fn check_valid(&self, place: Place, records: &[ReadRecord]) -> Result<()> {
+    pub(super) fn check_valid(&self, place: TopicPartition, records: &[ReadRecord]) -> Result<()> {
         let (log, mut seen) = (&self.logs[&place], BTreeSet::new());
         ensure!(
             records.is_sorted_by(|a, b| a.offset < b.offset),
@@ -223,7 +223,7 @@ impl Model {
     /// log, and a later record can stand for an earlier one with its key.
     pub(super) fn check_complete(
         &self,
-        place: Place,
+        place: TopicPartition,
         records: &[ReadRecord],
         range: Range<i64>,
         stable_end: i64,
@@ -276,7 +276,7 @@ impl Model {
     /// Checks that a copy of a log has no gaps, and has everything from before `complete_at_ms`.
     pub(super) fn check_backup(
         &self,
-        place: Place,
+        place: TopicPartition,
         records: &[ReadRecord],
         start: i64,
         complete_at_ms: u64,

@@ -28,7 +28,7 @@ use super::model::{
     RETENTION_MS, Scenario, TEMPORARY, TOGGLED,
 };
 use crate::client::{Client, To, topic_name};
-use crate::mover;
+use crate::reassignments;
 
 pub(super) const POLL: Duration = Duration::from_millis(200);
 const TIMEOUT_MS: i32 = 3_000;
@@ -216,11 +216,12 @@ pub(super) async fn move_replicas(scenario: &Scenario) -> Result<()> {
         scenario.model().has_backup_gap = true;
         alter(client, ALL_BROKERS, "remote.backup.enable=false").await?;
     }
-    while !cluster.is_mended.load(Ordering::Relaxed) {
+    while !cluster.faults_ended.load(Ordering::Relaxed) {
         let to = scenario.choose::<&[i32]>(&[&[1], &[2, 3], &[3, 1], &[2, 1, 3], &[3, 2, 1]]);
         let place = scenario.choose(&PLACES[..4]);
         info!(target: "simulation", ?place, ?to, "moves");
-        let request = mover::request(place, Some(to.iter().copied().map(BrokerId).collect()));
+        let request =
+            reassignments::request(place, Some(to.iter().copied().map(BrokerId).collect()));
         client.try_once(&To::Any, 0, &request).await;
         sleep(cluster.random_ms(200, 2_000)).await;
     }
@@ -238,13 +239,13 @@ pub(super) async fn reset(scenario: Arc<Scenario>) -> Result<()> {
     .await?;
     let places: Vec<_> = scenario.model().logs.keys().copied().collect();
     for (first, place) in (0..).zip(places) {
-        let request = mover::request(
+        let request = reassignments::request(
             place,
             Some((first..first + 3).map(|it| BrokerId(it % 3 + 1)).collect()),
         );
         // A broker that is still fenced gets no replicas.
         while client
-            .ask(To::Any, 0, &request, mover::error_code)
+            .ask(To::Any, 0, &request, reassignments::error_code)
             .await
             .error
             .is_some()

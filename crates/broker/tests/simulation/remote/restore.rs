@@ -27,11 +27,11 @@ use super::store::Method::{Get, List, Put};
 use super::store::Moment::{AfterResponse, BeforeEffect, BeforeResponse};
 use super::store::{ORIGINAL, SEPARATE, Step};
 use crate::client::{Client, To};
-use crate::cluster::Place;
+use crate::cluster::TopicPartition;
 use crate::consumer::committed_offset;
 use crate::trace::now_ms;
 
-const COPY: Place = ("copy", 0);
+const COPY: TopicPartition = ("copy", 0);
 const FAULTS_MS: u64 = 6_000;
 const READ_STEPS: [Step; 4] = [
     (List, CATALOG_FOLDER, BeforeResponse),
@@ -249,8 +249,8 @@ async fn check_restored(
     original: Model,
     latest: Option<Catalog>,
     progress: Progress,
-) -> Result<BTreeMap<Place, Log>> {
-    let complete_at_ms = |place: Place| {
+) -> Result<BTreeMap<TopicPartition, Log>> {
+    let complete_at_ms = |place: TopicPartition| {
         let reported = progress
             .partitions
             .iter()

@@ -10,7 +10,7 @@ use super::clients::{Client, Event, REBALANCE_TIMEOUT_MS, Run, SESSION_TIMEOUT_M
 use crate::assigned::partitions::Partitions;
 use crate::assigned::{AWAY, MemberKind};
 use crate::command::{PartitionCommit, TopicCommit};
-use crate::streams::requests::StreamsAnswer;
+use crate::streams::requests::StreamsResponse;
 use crate::streams::status::StatusCode;
 use crate::streams::tasks::{Role, id, is_active, subtopology};
 
@@ -27,12 +27,12 @@ fn tasks(client: &Client, role: Role) -> Vec<i32> {
     found.copied().collect()
 }
 
-fn answer(world: &mut World, client: &Client) -> StreamsAnswer {
+fn answer(world: &mut World, client: &Client) -> StreamsResponse {
     let accepted = world.send(client.heartbeat()).expect("a member");
     accepted.streams.expect("a member of a streams group")
 }
 
-fn codes(answer: &StreamsAnswer) -> Vec<StatusCode> {
+fn codes(answer: &StreamsResponse) -> Vec<StatusCode> {
     answer.statuses.iter().map(|status| status.code).collect()
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::controller::placement::brokers_of;
 use crate::controller::planning::RequestedMove;
-use crate::controller::voters_choice::voters_wanted;
+use crate::controller::voter_selection::voters_wanted;
 use crate::placement::{Broker, Disk, Load, Planner};
 use crate::state::image::{Place, Placement};
 

@@ -96,7 +96,7 @@ fn hosts_are_compared_as_ip_addresses() {
             host: client,
             ..subject("alice")
         };
-        acls.decide(&subject, &[], Operation::Read, asked) != Answer::Unmentioned
+        acls.decide(&subject, &[], Operation::Read, asked) != Answer::NoMatchingAcl
     };
     assert!(allows("10.0.0.1", [10, 0, 0, 1].into()));
     assert!(!allows("10.0.0.1", [10, 0, 0, 2].into()));
@@ -253,7 +253,7 @@ fn slow(all: &BTreeSet<Acl>, subject: &Subject, operation: Operation, name: &str
             operation: acl.operation,
             permission: acl.permission,
         };
-        is_theirs && entry.is_about(subject.host, operation)
+        is_theirs && entry.applies_to(subject.host, operation)
     });
     let permissions: Vec<Permission> = said.map(|acl| acl.permission).collect();
     let is_allowed = !permissions.is_empty() && !permissions.contains(&Permission::Deny);

@@ -397,7 +397,7 @@ fn a_broker_on_a_new_disk_takes_the_place_of_its_old_replicas() {
         for (now, then) in image.placements().zip(before.placements()) {
             let here = now.replicas.iter().find(|replica| replica.broker == 2);
             assert_eq!(here, Some(&placed[1]));
-            assert_eq!(now.founders(), then.replicas, "never changed");
+            assert_eq!(now.initial_voters(), then.replicas, "never changed");
             assert_eq!(
                 now.first_voters(placed[1]),
                 [],
@@ -410,7 +410,7 @@ fn a_broker_on_a_new_disk_takes_the_place_of_its_old_replicas() {
     bench.apply(on(2, 2, 8));
     for (now, then) in bench.image().placements().zip(before.placements()) {
         assert_eq!(now.replicas, then.replicas, "the old disk is back");
-        assert_eq!(now.founders(), then.replicas);
+        assert_eq!(now.initial_voters(), then.replicas);
     }
 }
 
@@ -425,9 +425,9 @@ fn a_placement_planned_before_a_disk_loss_uses_the_new_disk() {
     let image = bench.image();
     let partition = &image.topics["a"].partitions[0];
     assert_eq!(partition.replicas[1].directory, 20);
-    assert_eq!(partition.founders(), replicas(&[1, 2, 3]));
+    assert_eq!(partition.initial_voters(), replicas(&[1, 2, 3]));
     assert_eq!(image.coordinators[0].replicas[0].directory, 20);
-    assert_eq!(image.coordinators[0].founders(), replicas(&[2, 3]));
+    assert_eq!(image.coordinators[0].initial_voters(), replicas(&[2, 3]));
     let add = || Command::CreatePartitions {
         topic: Uuid::from_u128(1),
         first: 1,
@@ -610,7 +610,7 @@ fn a_token_is_removed_when_it_expires_or_its_owner_is_deleted() {
     for id in ["a", "b", "c"] {
         bench.apply(Command::CreateToken(token(id)));
     }
-    let end = |id: &str, expires_at_ms| Command::EndToken {
+    let end = |id: &str, expires_at_ms| Command::SetTokenExpiry {
         id: id.into(),
         expires_at_ms,
     };
@@ -618,7 +618,7 @@ fn a_token_is_removed_when_it_expires_or_its_owner_is_deleted() {
     assert_eq!(bench.apply(end("b", None)), Reply::Done);
     let unknown = ResponseError::DelegationTokenNotFound.code();
     assert_eq!(refused(bench.apply(end("b", None))), unknown);
-    bench.apply(Command::RemoveEndedTokens { now_ms: 11 });
+    bench.apply(Command::RemoveExpiredTokens { now_ms: 11 });
     let image = bench.image();
     assert!(
         image.tokens.get("a").is_some() && image.tokens.len() == 1,

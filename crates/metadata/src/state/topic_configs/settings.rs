@@ -1,7 +1,7 @@
 //! Effective configs of a topic.
 
 use drave_config::Config;
-use drave_protocol::pack::Compression;
+use drave_protocol::compress::Compression;
 
 use super::{COMPACT, split, topic_config, topic_values};
 use crate::state::image::{Image, Topic};
@@ -99,7 +99,7 @@ pub struct TopicSettings {
     /// `max.message.bytes`
     pub max_message_bytes: usize,
     /// `max.decompressed.message.bytes`
-    pub max_unpacked_record_bytes: u64,
+    pub max_decompressed_record_bytes: u64,
     /// `compression.type` with its level; `None` for `producer`.
     pub compression: Option<Compression>,
     /// `message.timestamp.type`
@@ -188,7 +188,7 @@ impl TopicSettings {
         Self {
             remote,
             max_message_bytes: number("max.message.bytes") as usize,
-            max_unpacked_record_bytes: number("max.decompressed.message.bytes") as u64,
+            max_decompressed_record_bytes: number("max.decompressed.message.bytes") as u64,
             compression,
             timestamp_type: if append_time {
                 TimestampType::LogAppendTime

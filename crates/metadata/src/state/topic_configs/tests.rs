@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drave_protocol::pack::Compression;
+use drave_protocol::compress::Compression;
 use uuid::Uuid;
 
 use super::*;
@@ -48,7 +48,7 @@ fn dynamic_configs_have_the_same_defaults_as_their_settings() {
             assert_eq!(setting.value(&config), row.default, "{}", setting.key);
         }
     }
-    assert_eq!(config_in_force(&Image::default(), &config), config);
+    assert_eq!(effective_config(&Image::default(), &config), config);
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn config_precedence_is_topic_then_broker_then_cluster_then_file() {
         TopicSettings {
             remote: RemoteStorage::Disabled,
             max_message_bytes: 1_048_588,
-            max_unpacked_record_bytes: 2_147_483_639,
+            max_decompressed_record_bytes: 2_147_483_639,
             compression: None,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,

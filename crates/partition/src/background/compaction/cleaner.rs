@@ -16,7 +16,7 @@ use siphasher::sip128::Hasher128;
 
 use super::digest::Digest;
 use super::key_map::KeyMap;
-use crate::state::compaction::round::{Round, Uncleaned};
+use crate::state::compaction::round::{InputBatch, Round};
 
 /// Cleans the batches of a log, from its start to the end of a round.
 pub(crate) struct Cleaner<'a> {
@@ -51,7 +51,7 @@ impl<'a> Cleaner<'a> {
     }
 
     /// Compacts the next batch. Returns the batch to retain, if any.
-    pub(crate) fn clean(&mut self, uncleaned: &Uncleaned<'_>) -> Option<Vec<u8>> {
+    pub(crate) fn clean(&mut self, uncleaned: &InputBatch<'_>) -> Option<Vec<u8>> {
         let (base_offset, end_offset) = (uncleaned.base_offset, uncleaned.end_offset());
         assert!(
             base_offset >= self.next_offset && end_offset <= self.round.end_offset(),
@@ -94,7 +94,7 @@ impl<'a> Cleaner<'a> {
         self.digest.value()
     }
 
-    fn clean_marker(&mut self, marker: &Uncleaned<'_>, digest: &mut Digest) -> io::Result<Left> {
+    fn clean_marker(&mut self, marker: &InputBatch<'_>, digest: &mut Digest) -> io::Result<Left> {
         let batch = marker.batch;
         let has_records = self.in_transaction.remove(&batch.producer_id());
         let horizon = marker.delete_horizon();
@@ -114,10 +114,10 @@ impl<'a> Cleaner<'a> {
 
     fn clean_records(
         &mut self,
-        uncleaned: &Uncleaned<'_>,
+        uncleaned: &InputBatch<'_>,
         digest: &mut Digest,
     ) -> io::Result<Left> {
-        let Uncleaned {
+        let InputBatch {
             batch, base_offset, ..
         } = *uncleaned;
         if batch.is_transactional() {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use drave_base::limits::PREFIX_WRITE_BYTES;
-use drave_base::planted_bugs::{MIX_ROUNDS, end_after, last_step};
+use drave_base::planted_bugs::{MIX_ROUNDS, crash_after, last_step};
 use drave_raft::{GroupId, ReplicaId, SideData, SideDataStep};
 use drave_storage::RunRecord;
 use tokio::time::Instant;
@@ -14,7 +14,7 @@ use tracing::{debug, error, info, warn};
 use super::copy_check::{is_only_trimmed, matches_digest};
 use super::peers;
 use super::postpone::postpone;
-use crate::background::obsolete::make_room_for_copy;
+use crate::background::obsolete::free_space_for_copy;
 use crate::replica::Partition;
 use crate::replica::compaction::space::{Allowance, on_disk};
 use crate::requests::Partitions;
@@ -176,7 +176,7 @@ impl PrefixCopy<'_> {
     async fn transfer(&self) -> Result<bool, ReadError> {
         let (partitions, replica) = (self.partitions, self.replica);
         let (broker, round) = (self.broker, self.theirs.round);
-        let _turn = partitions.cleaning.copy_turn().await;
+        let _turn = partitions.cleaning.copy_permit().await;
         let resumed = self.blocking(PartitionLog::interrupted_copy).await?;
         let mut position = resumed.unwrap_or(0);
         let mut allowance = self.reserve(position as i64).await?;
@@ -272,7 +272,7 @@ pub(super) async fn replace(
         // Registered before the replacement, so that no purge removes entries that its readers
         // need.
         replica.compaction.add_former(replica.log.prefix());
-        end_after(last_step::CONFIRMED);
+        crash_after(last_step::CONFIRMED);
         let log = Arc::clone(&replica.log);
         let mixes = MIX_ROUNDS.is_planted() && partitions.broker() == 1;
         let replaced = partitions.run_blocking(move || {
@@ -282,7 +282,7 @@ pub(super) async fn replace(
             log.replace_prefix(next)
         });
         replaced.await?;
-        end_after(last_step::REPLACED);
+        crash_after(last_step::REPLACED);
         replica.compaction.set_next(None);
     }
     Ok(())
@@ -328,10 +328,10 @@ impl SideData for PrefixCopies {
             let copied = copy_from_others(&partitions, &replica, Some(leader.broker), theirs.round);
             match copied.await {
                 Ok(is_copied) => return is_copied,
-                Err(ReadError::NoRoom { bytes }) => {
+                Err(ReadError::NoSpace { bytes }) => {
                     postpone(&partitions, &replica, bytes);
                     let end = theirs.end.base_offset.0;
-                    make_room_for_copy(&partitions, &replica, end, bytes).await;
+                    free_space_for_copy(&partitions, &replica, end, bytes).await;
                 }
                 Err(error) => warn!(%group, %error, "can't copy the leader's compacted log"),
             }

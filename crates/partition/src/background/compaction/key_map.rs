@@ -8,7 +8,7 @@ use drave_base::limits::CLEANED_BATCH_KEYS_MAX;
 use drave_protocol::filter;
 use siphasher::sip128::{Hash128, Hasher128, SipHasher24};
 
-use crate::state::compaction::round::Uncleaned;
+use crate::state::compaction::round::InputBatch;
 
 /// Maximum load factor. Above it, lookups of missing keys become slow.
 const LOAD_MAX: (usize, usize) = (3, 4);
@@ -52,8 +52,8 @@ impl KeyMap {
 
     /// Adds the keys of the next batch in offset order. A batch with unreadable records adds no
     /// keys.
-    pub(crate) fn add(&mut self, uncleaned: &Uncleaned<'_>) {
-        let Uncleaned {
+    pub(crate) fn add(&mut self, uncleaned: &InputBatch<'_>) {
+        let InputBatch {
             batch, base_offset, ..
         } = uncleaned;
         if batch.is_control() || uncleaned.is_aborted() {
@@ -82,13 +82,13 @@ impl KeyMap {
                 .iter()
                 .for_each(|(hash, offset)| slots.put(*hash, *offset));
         }
-        let read_again = filter::visit(batch.bytes, hasher, |record, hash| {
+        let reload_all = filter::visit(batch.bytes, hasher, |record, hash| {
             if record.has_key {
                 slots.put(hash.finish128(), base_offset + record.offset_delta);
             }
         });
         assert!(
-            read_again.is_ok(),
+            reload_all.is_ok(),
             "a batch that was decoded once must decode again"
         );
     }

@@ -3,7 +3,7 @@
 
 use drave_metadata::state::topic_configs::Compaction;
 
-use crate::replica::compaction::dirty_stats::Dirt;
+use crate::replica::compaction::dirty_stats::DirtyStats;
 use crate::replica::compaction::space::{Allowance, Space, on_disk};
 use crate::state::compaction::round::Order;
 use crate::state::log::position::Position;
@@ -27,7 +27,7 @@ pub(super) struct Circumstances {
 pub(super) fn next_order<R: RaftLog>(
     log: &PartitionLog<R>,
     circumstances: &Circumstances,
-) -> Result<(Dirt, Option<Order>), ReadError> {
+) -> Result<(DirtyStats, Option<Order>), ReadError> {
     let Circumstances {
         configs,
         now_ms,
@@ -42,9 +42,9 @@ pub(super) fn next_order<R: RaftLog>(
         let before = now_ms.saturating_sub(configs.lag_ms_min);
         limit = limit.min(log.end_of_cleanable(before)?);
     }
-    let mut dirt = Dirt {
+    let mut dirt = DirtyStats {
         compacted_bytes: log.prefix_bytes(),
-        ..Dirt::default()
+        ..DirtyStats::default()
     };
     let Some(mut end) = end_of_round(log, start, limit, records_max)? else {
         return Ok((dirt, None));
@@ -79,7 +79,7 @@ pub(super) fn check_space(
 ) -> Result<(), ReadError> {
     let bytes = on_disk(left_bytes);
     if bytes > input_bytes && !space.can_spare(bytes) {
-        return Err(ReadError::NoRoom { bytes });
+        return Err(ReadError::NoSpace { bytes });
     }
     Allowance::reserve(space, left_bytes).map(drop)
 }

@@ -19,7 +19,7 @@ use crate::state::log::ReadError;
 use crate::state::log::prefix::Prefix;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A broker that supports this level implements [`Question::StartOffset`].
+/// A broker that supports this level implements [`Query::StartOffset`].
 const REPORTS_START_OFFSET: FeatureLevel = FeatureLevel(8);
 
 /// A request about one partition.
@@ -29,12 +29,12 @@ struct Request {
     index: i32,
     /// The Raft group id, which differs if the topic was recreated.
     group: u64,
-    question: Question,
+    question: Query,
 }
 
 /// Sent between brokers: never reorder the variants.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-enum Question {
+enum Query {
     /// Requests the digest of a round's output.
     Digest { round: u64 },
     /// Requests the description of the prefix that the replica serves.
@@ -89,7 +89,7 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
     };
     let prefix = replica.log.prefix();
     match request.question {
-        Question::Digest { round } => {
+        Query::Digest { round } => {
             let next = replica.compaction.next();
             let known = [Some(prefix), next].into_iter().flatten();
             let found = known.into_iter().find(|known| known.round == round);
@@ -99,7 +99,7 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
                 digest: found.digest,
             })
         }
-        Question::Prefix => match has_to_adopt(partitions, &replica).await {
+        Query::Prefix => match has_to_adopt(partitions, &replica).await {
             Ok(false) => Response::Prefix(replica.log.prefix().encode()),
             // The current prefix does not reach the Raft log, and is about to be replaced.
             Ok(true) => Response::Nothing,
@@ -108,11 +108,11 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
                 Response::Nothing
             }
         },
-        Question::StartOffset => {
+        Query::StartOffset => {
             let start = replica.view.local_start_offset();
             Response::StartOffset(start.max(replica.log.prefix_start()))
         }
-        Question::ObsoleteEnd => {
+        Query::ObsoleteEnd => {
             // Read first: a round that is ordered after the next check starts at this offset or later.
             let start = replica.view.local_start_offset();
             match replica.view.read().rounds.unconfirmed() {
@@ -122,7 +122,7 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
                 None => Response::StartOffset(start),
             }
         }
-        Question::Batches { round, position } => {
+        Query::Batches { round, position } => {
             // Lending blocks purges, so it begins only when batches are copied.
             if round == prefix.round {
                 replica.compaction.lend(prefix, Instant::now());
@@ -167,7 +167,7 @@ async fn ask(
     partitions: &Partitions,
     replica: &Partition,
     broker: u32,
-    question: Question,
+    question: Query,
 ) -> Option<Response> {
     let request = Request {
         topic: replica.topic.clone(),
@@ -205,7 +205,7 @@ pub(super) async fn digest(
     other: ReplicaId,
     round: u64,
 ) -> Option<(ReplicaId, u64)> {
-    let question = Question::Digest { round };
+    let question = Query::Digest { round };
     match ask(partitions, replica, other.broker, question).await? {
         Response::Digest { directory, digest } if directory == other.directory => {
             Some((other, digest))
@@ -220,7 +220,7 @@ pub(super) async fn prefix(
     replica: &Partition,
     broker: u32,
 ) -> Option<Prefix> {
-    match ask(partitions, replica, broker, Question::Prefix).await? {
+    match ask(partitions, replica, broker, Query::Prefix).await? {
         Response::Prefix(bytes) => Prefix::decode(&bytes)
             .inspect_err(
                 |error| warn!(broker, %error, "can't decode a compacted log's description"),
@@ -237,7 +237,7 @@ pub(super) async fn start_offset(
     replica: &Partition,
     broker: u32,
 ) -> Option<Option<i64>> {
-    let response = ask(partitions, replica, broker, Question::StartOffset).await?;
+    let response = ask(partitions, replica, broker, Query::StartOffset).await?;
     start_offset_of(&response, level_max(partitions, broker))
 }
 
@@ -256,7 +256,7 @@ pub(crate) async fn obsolete_end(
     replica: &Partition,
     broker: u32,
 ) -> Option<i64> {
-    match ask(partitions, replica, broker, Question::ObsoleteEnd).await? {
+    match ask(partitions, replica, broker, Query::ObsoleteEnd).await? {
         Response::StartOffset(offset) => Some(offset),
         _ => None,
     }
@@ -270,7 +270,7 @@ pub(super) async fn batches(
     round: u64,
     position: u64,
 ) -> Option<Vec<RunRecord>> {
-    let question = Question::Batches { round, position };
+    let question = Query::Batches { round, position };
     match ask(partitions, replica, broker, question).await? {
         Response::Batches(batches) => {
             let batches = batches.into_iter();

@@ -54,13 +54,13 @@ pub(super) enum Fit {
 
 /// The space that a follower has for a round. Its report is a second old, and includes a part of the
 /// reserve that a round may not use.
-fn room_on(disk: &Disk) -> u64 {
+fn free_space_on(disk: &Disk) -> u64 {
     let free = disk.total.saturating_sub(disk.used);
     free - (free / 2).min(disk.total / MARGIN_FRACTION)
 }
 
 /// The space that enough live followers for a majority have for a round.
-fn followers_room(partitions: &Partitions, replica: &Partition) -> u64 {
+fn followers_free_space(partitions: &Partitions, replica: &Partition) -> u64 {
     let (voters, disks) = (
         replica.group.voters(),
         partitions.metadata.capacity.disks.load(),
@@ -72,7 +72,7 @@ fn followers_room(partitions: &Partitions, replica: &Partition) -> u64 {
         .map(|voter| match partitions.count_alive(&[*voter]) {
             0 => 0,
             // An earlier version sends no report.
-            _ => disks.get(&voter.broker).map_or(u64::MAX, room_on),
+            _ => disks.get(&voter.broker).map_or(u64::MAX, free_space_on),
         })
         .collect();
     rooms.sort_unstable();
@@ -80,7 +80,7 @@ fn followers_room(partitions: &Partitions, replica: &Partition) -> u64 {
     needed.min().unwrap_or(u64::MAX)
 }
 
-/// Checks a round that is due against the disks. Fails with [`ReadError::NoRoom`] if the
+/// Checks a round that is due against the disks. Fails with [`ReadError::NoSpace`] if the
 /// round has to wait. A dry run takes as much memory as a round, so it needs `may_dry_run`.
 pub(super) async fn check_fit(
     partitions: &Partitions,
@@ -88,7 +88,7 @@ pub(super) async fn check_fit(
     order: Order,
     may_dry_run: bool,
 ) -> Result<Fit, ReadError> {
-    let room = followers_room(partitions, replica);
+    let room = followers_free_space(partitions, replica);
     let (replica, pace) = (Arc::clone(replica), Arc::clone(&partitions.cleaning));
     let may_be_partial = partitions.image().feature_level >= PARTIAL_ROUNDS;
     let checked = partitions.run_blocking(move || {
@@ -113,7 +113,7 @@ pub(super) async fn check_fit(
         let check = |estimate: &Estimate| {
             let left_bytes = estimate.prefix.retained_bytes(start_offset);
             let fit = match on_disk(left_bytes) {
-                bytes if bytes > room => Err(ReadError::NoRoom { bytes }),
+                bytes if bytes > room => Err(ReadError::NoSpace { bytes }),
                 _ => check_space(space, input_bytes, left_bytes),
             };
             match fit {
@@ -162,7 +162,7 @@ mod tests {
             load_max: 0.9,
             is_full: false,
         };
-        let room = |used| room_on(&disk(used));
+        let room = |used| free_space_on(&disk(used));
         assert!(room(500) >= on_disk(250));
         assert_eq!([500, 980, 1_000, 1_001].map(room), [480, 10, 0, 0]);
     }

@@ -6,13 +6,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use drave_base::limits::{CLEANER_ABORTED_OFFSETS, CLEANER_READ_BYTES};
-use drave_base::planted_bugs::{end_after, last_step};
+use drave_base::planted_bugs::{crash_after, last_step};
 
 use super::cleaner::Cleaner;
 use super::key_map::KeyMap;
 use crate::replica::compaction::space::{Allowance, on_disk};
-use crate::replica::compaction::throttle::{Cleaned, Meter, Pace};
-use crate::state::compaction::round::{Order, Round, Source, Uncleaned};
+use crate::replica::compaction::throttle::{CompactionTotals, Meter, Pace};
+use crate::state::compaction::round::{InputBatch, Order, Round, Source};
 use crate::state::log::batch::LogBatch;
 use crate::state::log::position::{Offset, Position};
 use crate::state::log::prefix::Prefix;
@@ -101,7 +101,7 @@ impl<R: RaftLog> Job<'_, R> {
     /// Runs the round. Returns the next prefix, which is not served yet. `start_offset` is the
     /// round's [`trim_offset`]. Blocks.
     ///
-    /// Fails with [`ReadError::NoRoom`] before the first write if the prefix does not fit on the
+    /// Fails with [`ReadError::NoSpace`] before the first write if the prefix does not fit on the
     /// disk. `estimate` is the result of a dry run. It is set here if the size of the input is too
     /// coarse a bound, so that a later attempt can fail without reading the log.
     pub(super) fn run(
@@ -124,7 +124,7 @@ impl<R: RaftLog> Job<'_, R> {
         };
         let mut meter = Meter::new(self.pace);
         let keys = self.read_keys(&mut meter)?;
-        end_after(last_step::READ);
+        crash_after(last_step::READ);
         let allowance = match allowance {
             Some(allowance) => allowance,
             None => {
@@ -192,7 +192,7 @@ impl<R: RaftLog> Job<'_, R> {
             meter.idle(|| writer.push(left, &mut spend))
         })?;
         let next = writer.finish(&mut spend)?.finish(order.now_ms, digest);
-        self.pace.finished(Cleaned {
+        self.pace.finished(CompactionTotals {
             read_bytes,
             left_bytes: next.bytes,
             rounds: 1,
@@ -209,7 +209,7 @@ impl<R: RaftLog> Job<'_, R> {
     ) -> Result<(u64, u64), ReadError> {
         let mut cleaner = Cleaner::new(self.round, keys);
         let mut read_bytes = 0;
-        let mut clean = |batch: Uncleaned<'_>| {
+        let mut clean = |batch: InputBatch<'_>| {
             read_bytes += batch.batch.bytes.len() as u64;
             meter.add(batch.batch.bytes.len())?;
             match cleaner.clean(&batch) {
@@ -230,8 +230,8 @@ impl<R: RaftLog> Job<'_, R> {
 
 /// Runs `scan`, which calls `visitor` with each batch. Returns the first error.
 fn visit(
-    mut visitor: impl FnMut(Uncleaned<'_>) -> Result<(), ReadError>,
-    scan: impl FnOnce(&mut dyn FnMut(Uncleaned<'_>) -> ControlFlow<()>) -> Result<(), ReadError>,
+    mut visitor: impl FnMut(InputBatch<'_>) -> Result<(), ReadError>,
+    scan: impl FnOnce(&mut dyn FnMut(InputBatch<'_>) -> ControlFlow<()>) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
     let mut visited = Ok(());
     scan(&mut |batch| {
@@ -244,8 +244,8 @@ fn visit(
     visited
 }
 
-fn uncleaned<'a>(logged: &LogBatch<'a>, source: Source) -> Uncleaned<'a> {
-    Uncleaned {
+fn uncleaned<'a>(logged: &LogBatch<'a>, source: Source) -> InputBatch<'a> {
+    InputBatch {
         base_offset: logged.base_offset.0,
         leader_epoch: logged.leader_epoch,
         batch: logged.batch,
@@ -264,11 +264,11 @@ impl<R: RaftLog> Dirty<'_, R> {
     /// Calls `visitor` with each batch. Fails if one is missing.
     fn visit(
         &self,
-        visitor: impl FnMut(Uncleaned<'_>) -> Result<(), ReadError>,
+        visitor: impl FnMut(InputBatch<'_>) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
         let Dirty { log, start, end } = self;
         let mut next = start.base_offset;
-        let mut aborted = AbortedNear::default();
+        let mut aborted = AbortedWindow::default();
         let mut visitor = visitor;
         visit(
             |batch| {
@@ -308,13 +308,13 @@ impl<R: RaftLog> Dirty<'_, R> {
 
 /// Aborted transactions with records in a range of offsets.
 #[derive(Default)]
-struct AbortedNear {
+struct AbortedWindow {
     end_offset: i64,
     /// Offsets of the markers by producer and first offset.
     markers: BTreeMap<(i64, i64), i64>,
 }
 
-impl AbortedNear {
+impl AbortedWindow {
     /// Loads the next range if `offset` is beyond the current one. Blocks.
     fn read<R: RaftLog>(
         &mut self,

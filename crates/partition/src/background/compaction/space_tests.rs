@@ -24,7 +24,7 @@ fn a_round_that_does_not_fit_writes_nothing_and_runs_when_there_is_space() {
     let mut replica = distinct_keys(600);
     let round = ordered(&mut replica);
     let (space, mut estimate) = (TestSpace::full(10_000), None);
-    let Err(ReadError::NoRoom { bytes }) = run_round(&replica, &round, &space, &mut estimate)
+    let Err(ReadError::NoSpace { bytes }) = run_round(&replica, &round, &space, &mut estimate)
     else {
         panic!("the round is not postponed");
     };
@@ -33,7 +33,7 @@ fn a_round_that_does_not_fit_writes_nothing_and_runs_when_there_is_space() {
 
     space.grow(bytes - 10_000 - 1);
     let refused = run_round(&replica, &round, &space, &mut estimate);
-    assert!(matches!(refused, Err(ReadError::NoRoom { .. })));
+    assert!(matches!(refused, Err(ReadError::NoSpace { .. })));
     space.grow(1);
     let next = run_round(&replica, &round, &space, &mut estimate).expect("enough space");
     assert_eq!(Some(&next), estimate.as_deref());

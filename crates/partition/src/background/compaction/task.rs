@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_base::limits::CLEANERS_MAX;
-use drave_base::planted_bugs::{end_after, last_step};
+use drave_base::planted_bugs::{crash_after, last_step};
 use drave_metadata::broker::confirmation::{Confirmed, Premise};
 use drave_metadata::state::feature_level::COMPACTION;
-use drave_metadata::state::topic_configs::{Compaction, config_in_force};
+use drave_metadata::state::topic_configs::{Compaction, effective_config};
 use drave_protocol::cleaning_status::CleaningStatus;
 use drave_raft::{ReplicaId, Selection};
 use drave_storage::StorageError;
@@ -79,7 +79,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     // Each step that orders or runs a round holds a clone.
     let space_users = Arc::new(());
     loop {
-        let config = config_in_force(&partitions.image(), &partitions.config);
+        let config = effective_config(&partitions.image(), &partitions.config);
         let backoff = Duration::from_millis(config.log_cleaner_backoff_ms);
         let threads = config.log_cleaner_threads as usize;
         sleep(backoff.clamp(INTERVAL_MIN, INTERVAL)).await;
@@ -175,7 +175,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
 async fn follow_rate(partitions: Arc<Partitions>) {
     let mut images = partitions.metadata.watch();
     loop {
-        let rate = config_in_force(&images.borrow_and_update(), &partitions.config)
+        let rate = effective_config(&images.borrow_and_update(), &partitions.config)
             .log_cleaner_io_max_bytes_per_second;
         partitions.cleaning.set_bytes_per_second(rate);
         if images.changed().await.is_err() {
@@ -230,7 +230,7 @@ impl Partition {
 fn delete_former(replica: &Partition) {
     for former in replica.compaction.take_unread(Instant::now()) {
         replica.log.delete_prefix(&former);
-        end_after(last_step::DELETED);
+        crash_after(last_step::DELETED);
     }
 }
 
@@ -240,7 +240,7 @@ fn pause(partitions: &Partitions, replica: &Partition, error: &ReadError) {
     if releases_deleted(error) {
         release_deleted(replica);
     }
-    let delay = if let ReadError::NoRoom { bytes } = error {
+    let delay = if let ReadError::NoSpace { bytes } = error {
         postpone(partitions, replica, *bytes);
         RETRY_POSTPONED
     } else {
@@ -280,7 +280,7 @@ async fn order(
 ) -> Result<(), ReadError> {
     let wants_dry_run = &replica.compaction.wants_dry_run;
     wants_dry_run.store(false, Ordering::Relaxed);
-    let config = config_in_force(&partitions.image(), &partitions.config);
+    let config = effective_config(&partitions.image(), &partitions.config);
     // Concurrent rounds share the deduplication buffer.
     let threads = (config.log_cleaner_threads as usize).min(CLEANERS_MAX);
     let buffer_bytes = config.log_cleaner_dedupe_buffer_size as usize / threads;
@@ -306,7 +306,7 @@ async fn order(
             return Ok(());
         };
         match replica.order_round(due, PROPOSE_TIMEOUT).await {
-            Ok(()) => end_after(last_step::ORDERED),
+            Ok(()) => crash_after(last_step::ORDERED),
             Err(error) => {
                 debug!(group = %replica.group(), %error, "can't start compaction, retrying");
             }
@@ -354,7 +354,7 @@ async fn run_next(
             error @ (ReadError::Storage(StorageError::Corrupt { .. })
             | ReadError::Missing { .. }
             | ReadError::OutOfRange { .. }
-            | ReadError::NoRoom { .. }),
+            | ReadError::NoSpace { .. }),
         ) => {
             // The other replicas may form a majority, and only the leader can confirm the round.
             let is_open = replica.view.read().rounds.unconfirmed() == Some(round);
@@ -395,7 +395,7 @@ fn run_stored(replica: &Partition, pace: &Pace, round: u64) -> Result<Option<Pre
     }
     let next = ran?;
     log.store_next_prefix(&next)?;
-    end_after(last_step::COMPLETE);
+    crash_after(last_step::COMPLETE);
     Ok(Some(next))
 }
 
@@ -433,7 +433,7 @@ async fn confirm(partitions: &Arc<Partitions>, replica: &Arc<Partition>, round: 
     if digest_of_majority(&digests, &new_voters) != Some(digest) {
         return;
     }
-    end_after(last_step::AGREED);
+    crash_after(last_step::AGREED);
     let command = Command::ConfirmRound { round, digest };
     if let Err(error) = replica.group.propose(command, PROPOSE_TIMEOUT).await {
         debug!(group = %replica.group(), %error, "can't confirm a compaction round, retrying");

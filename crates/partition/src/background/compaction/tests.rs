@@ -13,7 +13,7 @@ use proptest::prelude::*;
 
 use super::cleaner::Cleaner;
 use super::key_map::KeyMap;
-use crate::state::compaction::round::{Order, Round, Source, Uncleaned};
+use crate::state::compaction::round::{InputBatch, Order, Round, Source};
 use crate::state::log::position::{Offset, Position};
 
 const NOW: i64 = 1_700_000_000_000;
@@ -240,7 +240,7 @@ impl Log {
     fn run(&self, round: &Round, secret: &[u8; 16]) -> (Vec<Vec<u8>>, u64) {
         let compacted = self.compacted.iter().map(|bytes| {
             let batch = Batches::of(bytes).next().expect("a batch");
-            Uncleaned {
+            InputBatch {
                 base_offset: batch.base_offset(),
                 leader_epoch: 7,
                 batch,
@@ -251,7 +251,7 @@ impl Log {
             batch.base_offset >= self.compacted_end && batch.base_offset < round.end_offset()
         });
         let from_log: Vec<_> = from_log
-            .map(|logged| Uncleaned {
+            .map(|logged| InputBatch {
                 base_offset: logged.base_offset,
                 leader_epoch: 7,
                 batch: logged.batch(),

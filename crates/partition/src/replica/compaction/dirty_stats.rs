@@ -1,4 +1,4 @@
-//! [`Dirt`]: measures the dirty (uncompacted) part of a log, and decides whether a compaction round
+//! [`DirtyStats`]: measures the dirty (uncompacted) part of a log, and decides whether a compaction round
 //! is due.
 //!
 //! Kafka never compacts the active segment, so new records wait until the segment rolls by size or
@@ -10,13 +10,13 @@ use drave_metadata::state::topic_configs::Compaction;
 
 /// A log with few dirty bytes is compacted once its oldest dirty record has this age, even if
 /// `segment.ms` is greater.
-const DIRTY_MS_ENOUGH: i64 = 10 * 60 * 1000;
+const DIRTY_AGE_MS_MAX: i64 = 10 * 60 * 1000;
 /// On a nearly full disk, a log with this many dirty bytes does not wait for more.
 const DIRTY_BYTES_EARLY: u64 = 1 << 20;
 
 /// Measurements of a log before a round.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Dirt {
+pub(crate) struct DirtyStats {
     pub compacted_bytes: u64,
     /// Bytes that are eligible for compaction and have never been compacted.
     pub uncompacted_bytes: u64,
@@ -24,7 +24,7 @@ pub(crate) struct Dirt {
     pub age_ms: i64,
 }
 
-impl Dirt {
+impl DirtyStats {
     /// The dirty ratio of the log, in millionths.
     pub(crate) fn millionths(&self) -> u32 {
         let all = u128::from(self.compacted_bytes) + u128::from(self.uncompacted_bytes);
@@ -33,7 +33,7 @@ impl Dirt {
 
     pub(crate) fn is_due(&self, configs: &Compaction) -> bool {
         let is_enough = self.uncompacted_bytes >= configs.segment_bytes.min(DIRTY_BYTES_ENOUGH)
-            || self.age_ms >= configs.segment_ms.min(DIRTY_MS_ENOUGH);
+            || self.age_ms >= configs.segment_ms.min(DIRTY_AGE_MS_MAX);
         self.age_ms > configs.lag_ms_max
             || (is_enough && u64::from(self.millionths()) > configs.dirty_millionths_min)
     }
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn a_round_is_due_at_the_dirty_ratio_or_the_maximum_compaction_lag() {
         let is_due = |compacted_mib: u64, uncompacted_mib: u64, age_ms, configs| {
-            let dirt = Dirt {
+            let dirt = DirtyStats {
                 compacted_bytes: compacted_mib << 20,
                 uncompacted_bytes: uncompacted_mib << 20,
                 age_ms,
@@ -74,8 +74,8 @@ mod tests {
             !is_due(16, 16, 0, CONFIGS),
             "half of it is not more than half"
         );
-        assert!(!is_due(1, 15, DIRTY_MS_ENOUGH - 1, CONFIGS));
-        assert!(is_due(1, 15, DIRTY_MS_ENOUGH, CONFIGS));
+        assert!(!is_due(1, 15, DIRTY_AGE_MS_MAX - 1, CONFIGS));
+        assert!(is_due(1, 15, DIRTY_AGE_MS_MAX, CONFIGS));
         let impatient = Compaction {
             lag_ms_max: 1_000,
             ..CONFIGS
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn a_nearly_full_disk_makes_a_round_due_for_a_small_recent_log() {
-        let dirt = |compacted_bytes, uncompacted_bytes| Dirt {
+        let dirt = |compacted_bytes, uncompacted_bytes| DirtyStats {
             compacted_bytes,
             uncompacted_bytes,
             age_ms: 0,
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn a_log_with_small_segments_is_compacted_sooner() {
         let is_due = |uncompacted_bytes, age_ms, configs| {
-            let dirt = Dirt {
+            let dirt = DirtyStats {
                 compacted_bytes: 1,
                 uncompacted_bytes,
                 age_ms,

@@ -9,11 +9,11 @@ use std::time::Duration;
 use drave_storage::Unpoisoned;
 use tokio::time::Instant;
 
-use super::dirty_stats::Dirt;
+use super::dirty_stats::DirtyStats;
 use crate::state::log::prefix::Prefix;
 
 /// A replica that copies a prefix must request the next part within this time.
-const LENT_FOR: Duration = Duration::from_secs(60);
+const COPY_PIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// A replica logs at this interval that its compaction is postponed.
 const POSTPONEMENT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -36,7 +36,7 @@ pub(crate) struct Progress {
     /// of the last request.
     lent: Mutex<Vec<(Arc<Prefix>, Instant)>>,
     /// The dirty part of the log at this replica's last check as the leader.
-    dirt: Mutex<Dirt>,
+    dirt: Mutex<DirtyStats>,
     /// When the last round started.
     ran_at: Mutex<Option<Instant>>,
     /// After a failed step, the earliest time of the next one.
@@ -119,11 +119,11 @@ impl Progress {
         *self.ran_at.lock().unpoisoned() = Some(now);
     }
 
-    pub(crate) fn dirt(&self) -> Dirt {
+    pub(crate) fn dirt(&self) -> DirtyStats {
         *self.dirt.lock().unpoisoned()
     }
 
-    pub(crate) fn set_dirt(&self, dirt: Dirt) {
+    pub(crate) fn set_dirt(&self, dirt: DirtyStats) {
         *self.dirt.lock().unpoisoned() = dirt;
     }
 
@@ -140,7 +140,7 @@ impl Progress {
     /// Takes the former prefixes that have no readers left.
     pub(crate) fn take_unread(&self, now: Instant) -> Vec<Arc<Prefix>> {
         let mut lent = self.lent.lock().unpoisoned();
-        lent.retain(|(_, asked)| now.duration_since(*asked) <= LENT_FOR);
+        lent.retain(|(_, asked)| now.duration_since(*asked) <= COPY_PIN_TIMEOUT);
         drop(lent);
         let mut former = self.former.lock().unpoisoned();
         let is_unread = |prefix: &mut Arc<Prefix>| Arc::strong_count(prefix) == 1;
@@ -194,10 +194,10 @@ mod tests {
         // Another replica begins with a later round.
         progress.lend(prefix(4), start);
         progress.add_former(copied);
-        let asked = start + LENT_FOR / 2;
+        let asked = start + COPY_PIN_TIMEOUT / 2;
         assert!(progress.lent(3, asked).is_none() && progress.lent(2, asked).is_some());
-        assert!(progress.take_unread(asked + LENT_FOR).is_empty());
-        let late = asked + LENT_FOR + Duration::from_secs(1);
+        assert!(progress.take_unread(asked + COPY_PIN_TIMEOUT).is_empty());
+        let late = asked + COPY_PIN_TIMEOUT + Duration::from_secs(1);
         assert_eq!(progress.take_unread(late), [prefix(2)]);
     }
 }

@@ -5,7 +5,7 @@
 //! [`Allowance`], and is postponed if the disk does not grant it.
 //!
 //! An ordered round cannot be replaced with a smaller one. Its space is therefore kept from
-//! producers, as an [`Earmark`], from the order until a round starts.
+//! producers, as an [`PendingReservation`], from the order until a round starts.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -57,7 +57,7 @@ pub(crate) fn on_disk(batch_bytes: u64) -> u64 {
 
 /// Space for the largest round that this broker has ordered since a round last started.
 #[derive(Default)]
-pub(crate) struct Earmark(Mutex<Kept>);
+pub(crate) struct PendingReservation(Mutex<Kept>);
 
 /// Space that is released on drop.
 #[derive(Default)]
@@ -66,7 +66,7 @@ pub(crate) struct Kept {
     parts: Vec<Reserved>,
 }
 
-impl Earmark {
+impl PendingReservation {
     /// Raises the reservation to `bytes`, if the disk has that much space.
     pub(crate) fn raise(&self, space: &dyn Space, bytes: u64) {
         let mut kept = self.0.lock().unpoisoned();
@@ -106,7 +106,7 @@ impl<'a> Allowance<'a> {
         let parts = parts.collect::<Option<_>>();
         Ok(Allowance {
             space,
-            parts: parts.ok_or(ReadError::NoRoom { bytes })?,
+            parts: parts.ok_or(ReadError::NoSpace { bytes })?,
             used_bytes: 0,
         })
     }
@@ -125,7 +125,7 @@ impl<'a> Allowance<'a> {
         let bytes = self.used_bytes.saturating_sub(held);
         if bytes > 0 {
             let more = self.space.try_reserve(bytes);
-            (self.parts).push_back((bytes, more.ok_or(ReadError::NoRoom { bytes })?));
+            (self.parts).push_back((bytes, more.ok_or(ReadError::NoSpace { bytes })?));
         }
         Ok(())
     }
@@ -199,7 +199,7 @@ pub(crate) mod tests {
     fn an_allowance_is_reserved_whole_or_not_at_all() {
         let space = TestSpace::full(5 * PART - 1);
         let refused = Allowance::reserve(&space, 4 * PART).map(drop);
-        assert!(matches!(refused, Err(ReadError::NoRoom { bytes }) if bytes == 5 * PART));
+        assert!(matches!(refused, Err(ReadError::NoSpace { bytes }) if bytes == 5 * PART));
         assert_eq!(space.unreserved(), 5 * PART - 1);
         space.grow(1);
         let allowance = Allowance::reserve(&space, 4 * PART).expect("enough space");
@@ -226,7 +226,7 @@ pub(crate) mod tests {
         assert_eq!(space.unreserved(), 50);
         assert!(matches!(
             allowance.spend(400),
-            Err(ReadError::NoRoom { .. })
+            Err(ReadError::NoSpace { .. })
         ));
     }
 }

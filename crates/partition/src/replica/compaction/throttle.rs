@@ -9,11 +9,11 @@ use drave_base::limits::{CLEANER_STEP_BYTES, PREFIX_COPIES_MAX};
 use drave_storage::Unpoisoned;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::space::{Earmark, Space, on_disk};
+use super::space::{PendingReservation, Space, on_disk};
 use crate::state::log::ReadError;
 
 /// A round initially pauses for this multiple of its working time, to leave CPU time to clients.
-const REST_RATIO: f64 = 4.0;
+const PAUSE_RATIO: f64 = 4.0;
 /// The pauses shrink to 0 over this period of continuous compaction, which indicates a backlog.
 const PATIENCE: Duration = Duration::from_secs(600);
 /// Rounds with a shorter gap between them count as continuous compaction.
@@ -26,22 +26,22 @@ struct Limit {
     /// Start and end of the current period of continuous compaction.
     busy: Option<(Instant, Instant)>,
     /// When all I/O so far would have completed at the maximum rate.
-    even_at: Option<Instant>,
+    next_allowed_at: Option<Instant>,
     stopped: bool,
 }
 
 impl Limit {
     /// When `bytes` more of I/O would complete at the maximum rate.
-    fn even_after(&self, bytes: u64, now: Instant) -> Instant {
+    fn allowed_after(&self, bytes: u64, now: Instant) -> Instant {
         let seconds = (bytes as f64 / self.bytes_per_second).min(f64::from(u32::MAX));
-        self.even_at.unwrap_or(now).max(now) + Duration::from_secs_f64(seconds)
+        self.next_allowed_at.unwrap_or(now).max(now) + Duration::from_secs_f64(seconds)
     }
 }
 
 /// The rate limit of all compaction rounds on this broker.
 pub struct Pace {
     space: Box<dyn Space>,
-    pub(crate) earmark: Earmark,
+    pub(crate) earmark: PendingReservation,
     limit: Mutex<Limit>,
     /// Signalled when the rate changes or compaction stops.
     changed: Condvar,
@@ -52,7 +52,7 @@ pub struct Pace {
 
 /// Compaction totals since the broker started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Cleaned {
+pub struct CompactionTotals {
     /// Bytes of the input batches.
     pub read_bytes: u64,
     /// Bytes of the retained batches.
@@ -66,12 +66,12 @@ impl Pace {
         let limit = Limit {
             bytes_per_second,
             busy: None,
-            even_at: None,
+            next_allowed_at: None,
             stopped: false,
         };
         Pace {
             space: Box::new(space),
-            earmark: Earmark::default(),
+            earmark: PendingReservation::default(),
             limit: Mutex::new(limit),
             changed: Condvar::new(),
             totals: Default::default(),
@@ -82,7 +82,7 @@ impl Pace {
 
     /// Waits for a permit to copy another replica's prefix. A broker with an empty disk needs a
     /// copy for every partition.
-    pub(crate) async fn copy_turn(&self) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn copy_permit(&self) -> Option<SemaphorePermit<'_>> {
         self.copies.acquire().await.ok()
     }
 
@@ -91,7 +91,7 @@ impl Pace {
     pub(crate) fn set_bytes_per_second(&self, bytes_per_second: f64) {
         let mut limit = self.limit.lock().unpoisoned();
         if limit.bytes_per_second != bytes_per_second {
-            (limit.bytes_per_second, limit.even_at) = (bytes_per_second, None);
+            (limit.bytes_per_second, limit.next_allowed_at) = (bytes_per_second, None);
             self.changed.notify_all();
         }
     }
@@ -132,10 +132,10 @@ impl Pace {
         };
         let (until, rate) = {
             let (mut limit, now) = (self.limit.lock().unpoisoned(), Instant::now());
-            let even_at = limit.even_after(bytes, now);
+            let next_allowed_at = limit.allowed_after(bytes, now);
             let busy = busy_at(limit.busy.unwrap_or((now, now)), now);
-            (limit.even_at, limit.busy) = (Some(even_at), Some(busy));
-            let until = even_at.max(now + rest(worked, now - busy.0));
+            (limit.next_allowed_at, limit.busy) = (Some(next_allowed_at), Some(busy));
+            let until = next_allowed_at.max(now + rest(worked, now - busy.0));
             (until, limit.bytes_per_second)
         };
         self.wait(until, rate)
@@ -155,7 +155,7 @@ impl Pace {
     }
 
     /// Counts a finished round.
-    pub(crate) fn finished(&self, cleaned: Cleaned) {
+    pub(crate) fn finished(&self, cleaned: CompactionTotals) {
         let added = [cleaned.read_bytes, cleaned.left_bytes, cleaned.rounds];
         for (total, added) in self.totals.iter().zip(added) {
             total.fetch_add(added, Ordering::Relaxed);
@@ -163,10 +163,10 @@ impl Pace {
     }
 
     /// Compaction totals since the broker started.
-    pub fn cleaned(&self) -> Cleaned {
+    pub fn cleaned(&self) -> CompactionTotals {
         let [read_bytes, left_bytes, rounds] =
             (self.totals.each_ref()).map(|total| total.load(Ordering::Relaxed));
-        Cleaned {
+        CompactionTotals {
             read_bytes,
             left_bytes,
             rounds,
@@ -185,7 +185,7 @@ fn busy_at((from, until): (Instant, Instant), now: Instant) -> (Instant, Instant
 /// The pause after working for `worked`, when compaction has run continuously for `busy`.
 fn rest(worked: Duration, busy: Duration) -> Duration {
     let patience = 1.0 - busy.as_secs_f64() / PATIENCE.as_secs_f64();
-    worked.mul_f64(REST_RATIO * patience.max(0.0))
+    worked.mul_f64(PAUSE_RATIO * patience.max(0.0))
 }
 
 /// Measures the I/O and the working time of one round.
@@ -236,19 +236,19 @@ mod tests {
     #[test]
     fn the_rate_limit_holds_on_average_and_idle_time_earns_no_credit() {
         let (start, second) = (Instant::now(), Duration::from_secs(1));
-        let limit = |bytes_per_second, even_at| Limit {
+        let limit = |bytes_per_second, next_allowed_at| Limit {
             bytes_per_second,
             busy: None,
-            even_at,
+            next_allowed_at,
             stopped: false,
         };
-        let after = limit(1_000.0, None).even_after(3_000, start);
+        let after = limit(1_000.0, None).allowed_after(3_000, start);
         assert_eq!(after, start + 3 * second);
         let busy = limit(1_000.0, Some(after));
-        assert_eq!(busy.even_after(500, start), after + second / 2);
+        assert_eq!(busy.allowed_after(500, start), after + second / 2);
         let late = after + 9 * second;
-        assert_eq!(busy.even_after(1_000, late), late + second);
-        assert_eq!(limit(f64::MAX, None).even_after(u64::MAX, start), start);
+        assert_eq!(busy.allowed_after(1_000, late), late + second);
+        assert_eq!(limit(f64::MAX, None).allowed_after(u64::MAX, start), start);
     }
 
     #[test]
@@ -279,7 +279,7 @@ mod tests {
         let pace = Pace::new(1.0, TestSpace::unlimited());
         std::thread::scope(|scope| {
             let round = scope.spawn(|| Meter::new(&pace).add(CLEANER_STEP_BYTES));
-            while pace.limit.lock().unpoisoned().even_at.is_none() {
+            while pace.limit.lock().unpoisoned().next_allowed_at.is_none() {
                 std::thread::yield_now();
             }
             pace.set_bytes_per_second(f64::MAX);

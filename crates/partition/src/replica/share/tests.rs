@@ -23,7 +23,7 @@ const END: i64 = 40;
 
 /// A member's action on an acquired record.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Deed {
+enum TestAction {
     Accept,
     Reject,
     Release,
@@ -40,7 +40,7 @@ enum Step {
     Acknowledge {
         member: u8,
         count: i64,
-        deed: Deed,
+        deed: TestAction,
     },
     /// Commits the oldest pending change, with an entry that may be in the log twice.
     Commit {
@@ -82,7 +82,7 @@ struct Simulation {
     /// The settled offsets that were accepted.
     accepted: BTreeSet<i64>,
     /// Offsets that the pending changes accept or reject.
-    settling: VecDeque<(Deed, Vec<i64>)>,
+    settling: VecDeque<(TestAction, Vec<i64>)>,
     /// Offsets in the dead-letter queue.
     dead_letters: BTreeSet<i64>,
     deliveries: BTreeMap<i64, u16>,
@@ -133,7 +133,7 @@ impl Simulation {
         self.stored.get(GROUP).unwrap()
     }
 
-    fn submit(&mut self, changes: Ranges<RecordState>, deed: Deed, settling: Vec<i64>) {
+    fn submit(&mut self, changes: Ranges<RecordState>, deed: TestAction, settling: Vec<i64>) {
         if !changes.is_empty() {
             self.waiting.push_back((self.leader.revision, changes));
             self.settling.push_back((deed, settling));
@@ -147,7 +147,7 @@ impl Simulation {
         is_strict: bool,
     ) -> Result<(), TestCaseError> {
         let expired = self.leader.expire(self.rules, self.now);
-        self.submit(expired, Deed::Release, Vec::new());
+        self.submit(expired, TestAction::Release, Vec::new());
         let group = self.stored.get(GROUP).unwrap();
         let from = self.leader.next_offset(group);
         let batches = self.batches.iter().filter(|batch| batch.span.end > from);
@@ -161,7 +161,7 @@ impl Simulation {
         let member = Arc::from(member);
         let (acquired, unreadable) =
             (self.leader).acquire(group, &member, from, &batches, until, wanted);
-        self.submit(unreadable, Deed::Release, Vec::new());
+        self.submit(unreadable, TestAction::Release, Vec::new());
         for AcquiredRange { span, deliveries } in &acquired {
             prop_assert!((1..=self.rules.deliveries_max).contains(deliveries));
             for offset in span.start..span.end {
@@ -199,17 +199,22 @@ impl Simulation {
     }
 
     /// Acknowledges the first records that a member holds.
-    fn acknowledge(&mut self, member: &str, count: i64, deed: Deed) -> Result<(), TestCaseError> {
+    fn acknowledge(
+        &mut self,
+        member: &str,
+        count: i64,
+        deed: TestAction,
+    ) -> Result<(), TestCaseError> {
         let held = self.locks.iter().filter(|(_, lock)| lock.0 == member);
         let held: Vec<i64> = held
             .map(|(offset, _)| *offset)
             .take(count as usize)
             .collect();
         let verdict = match deed {
-            Deed::Release => Verdict::Release,
-            Deed::Renew => Verdict::Renew,
-            Deed::Reject => Verdict::Reject,
-            Deed::Accept => Verdict::Settle,
+            TestAction::Release => Verdict::Release,
+            TestAction::Renew => Verdict::Renew,
+            TestAction::Reject => Verdict::Reject,
+            TestAction::Accept => Verdict::Settle,
         };
         let each = held.iter().map(|offset| Acknowledgement {
             span: Span {
@@ -230,13 +235,13 @@ impl Simulation {
             let start_offset = group.start_offset;
             for offset in &held {
                 match self.locks.get_mut(offset) {
-                    Some((_, until)) if deed == Deed::Renew && *offset >= start_offset => {
+                    Some((_, until)) if deed == TestAction::Renew && *offset >= start_offset => {
                         *until = self.now + LOCK_MS;
                     }
                     _ => drop(self.locks.remove(offset)),
                 }
             }
-            let settles = matches!(deed, Deed::Accept | Deed::Reject);
+            let settles = matches!(deed, TestAction::Accept | TestAction::Reject);
             self.submit(changes, deed, if settles { held } else { Vec::new() });
         }
         Ok(())
@@ -259,7 +264,7 @@ impl Simulation {
         }
         self.leader.committed(revision, &records);
         let (deed, settled) = self.settling.pop_front().unwrap();
-        if deed == Deed::Accept {
+        if deed == TestAction::Accept {
             self.accepted.extend(&settled);
         }
         self.settled.extend(settled);
@@ -270,7 +275,7 @@ impl Simulation {
         self.dead_letters
             .extend(letters.iter().map(|letter| letter.offset));
         let archived = undeliverable::archived(&letters);
-        self.submit(archived, Deed::Release, Vec::new());
+        self.submit(archived, TestAction::Release, Vec::new());
     }
 
     fn change_leader(&mut self, committed: usize) {
@@ -302,7 +307,7 @@ impl Simulation {
             Step::Leave { member } => {
                 let member = member.to_string();
                 let abandoned = self.leader.abandon(&member, self.rules);
-                self.submit(abandoned, Deed::Release, Vec::new());
+                self.submit(abandoned, TestAction::Release, Vec::new());
                 self.locks.retain(|_, lock| lock.0 != member);
             }
             Step::ChangeLeader { committed } => self.change_leader(committed),
@@ -374,10 +379,10 @@ fn releasing_unsent_records_does_not_count_as_a_delivery() {
 
 fn steps() -> impl Strategy<Value = Step> {
     let deeds = prop_oneof![
-        Just(Deed::Accept),
-        Just(Deed::Reject),
-        Just(Deed::Release),
-        Just(Deed::Renew)
+        Just(TestAction::Accept),
+        Just(TestAction::Reject),
+        Just(TestAction::Release),
+        Just(TestAction::Renew)
     ];
     prop_oneof![
         4 => (0..3_u8, 1..9_i64, any::<bool>())
@@ -409,7 +414,7 @@ proptest! {
             if simulation.locks.keys().any(|offset| poison.contains(offset)) {
                 simulation.step(Step::Leave { member: 0 })?;
             } else {
-                simulation.acknowledge("0", END, Deed::Accept)?;
+                simulation.acknowledge("0", END, TestAction::Accept)?;
             }
             simulation.commit(false);
         }
@@ -434,7 +439,7 @@ proptest! {
                 simulation.commit(false);
             }
             simulation.fetch("last", 5, false)?;
-            simulation.acknowledge("last", END, Deed::Accept)?;
+            simulation.acknowledge("last", END, TestAction::Accept)?;
             simulation.archive(3);
         }
         while !simulation.waiting.is_empty() {

@@ -57,7 +57,7 @@ impl Partitions {
         };
         let brokers = slot.replicas.iter().map(|replica| replica.broker);
         let candidates = brokers.filter(|broker| {
-            let registered = registry.image().broker_here(*broker);
+            let registered = registry.image().advertised_broker(*broker);
             registered.is_some_and(|it| {
                 it.rack.as_deref() == Some(rack) && !it.fenced && it.endpoint(listener).is_some()
             })

@@ -86,7 +86,7 @@ pub(crate) enum Source {
 
 /// An input batch of a round.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Uncleaned<'a> {
+pub(crate) struct InputBatch<'a> {
     pub base_offset: i64,
     /// Epoch of the leader that appended it.
     pub leader_epoch: i32,
@@ -94,7 +94,7 @@ pub(crate) struct Uncleaned<'a> {
     pub source: Source,
 }
 
-impl Uncleaned<'_> {
+impl InputBatch<'_> {
     pub(crate) fn end_offset(&self) -> i64 {
         self.base_offset + self.batch.offset_count()
     }

@@ -127,7 +127,7 @@ pub enum ReadError {
     },
     /// The disk space for a new compacted prefix can't be reserved.
     #[error("compaction needs {bytes} bytes of free disk space")]
-    NoRoom {
+    NoSpace {
         /// Disk space that is needed.
         bytes: u64,
     },

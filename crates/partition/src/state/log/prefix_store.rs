@@ -160,7 +160,7 @@ impl<R: RaftLog> PartitionLog<R> {
                 batch.bytes.len() == record.bytes.len()
                     && batch.base_offset() == record.position as i64
             });
-            batch.is_some_and(|batch| batch.is_sound())
+            batch.is_some_and(|batch| batch.has_valid_checksum())
         });
         let ascend = records.is_sorted_by(|a, b| a.position < b.position);
         if !sound || !ascend {

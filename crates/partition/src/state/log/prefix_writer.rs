@@ -4,7 +4,7 @@ use std::io;
 use std::sync::mpsc::sync_channel;
 
 use drave_base::limits::{PREFIX_POINT_BYTES, PREFIX_POINTS_MAX, PREFIX_WRITE_BYTES};
-use drave_base::planted_bugs::{end_after, last_step};
+use drave_base::planted_bugs::{crash_after, last_step};
 use drave_protocol::batches::Batch;
 use drave_storage::{RunRecord, SharedLog, StorageError, Write};
 
@@ -136,7 +136,7 @@ impl<'a> PrefixWriter<'a> {
             records: std::mem::take(&mut self.records),
         };
         write_durably(self.store, write)?;
-        end_after(last_step::WRITTEN);
+        crash_after(last_step::WRITTEN);
         Ok(())
     }
 

@@ -74,7 +74,7 @@ impl<R: RaftLog> PartitionLog<R> {
         }
         let is_deleted = latest.base_offset.0 < self.view.local_start_offset();
         if is_deleted || self.prefix.load().covers(latest.base_offset) {
-            return self.latest_left();
+            return self.latest_retained();
         }
         let mut found = None;
         self.scan(latest.position, end, Reach::Disk, READ_BYTES, |batch| {
@@ -90,7 +90,7 @@ impl<R: RaftLog> PartitionLog<R> {
     /// As [`PartitionLog::latest`], when the record with the greatest timestamp was deleted or may
     /// have been compacted. Reads the whole log after the prefix, which is short unless timestamps
     /// decrease. Blocks.
-    fn latest_left(&self) -> Result<Option<TimestampAndOffset>, ReadError> {
+    fn latest_retained(&self) -> Result<Option<TimestampAndOffset>, ReadError> {
         let prefix = self.prefix();
         let start_offset = Offset(self.view.local_start_offset());
         let is_whole = prefix.covers(start_offset) && start_offset <= prefix.offset_by_time(0);

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::broker::Broker;
+use crate::handlers::authorization::may_create;
 use crate::handlers::changes::Operator;
 use crate::handlers::context::Context;
-use crate::handlers::guards::may_create;
 
 /// Creates the topics. Returns the reason if a topic can't be created.
 pub(super) async fn create(
@@ -57,7 +57,7 @@ pub(super) async fn create(
             .collect()
     };
     if let Err(refusal) =
-        (operator.create_used(context, "StreamsGroupHeartbeat", used, create)).await
+        (operator.auto_create_used_topics(context, "StreamsGroupHeartbeat", used, create)).await
     {
         return Some(refusal.message);
     }

@@ -14,8 +14,8 @@ use drave_partition::isolation::Isolation;
 use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::registry::{PartitionSlot, Registry, TopicHandle};
 use drave_partition::view::{Offsets, PartitionView};
+use drave_protocol::compress::Compression;
 use drave_protocol::fetch::{EpochEndOffset, FetchPartition};
-use drave_protocol::pack::Compression;
 use drave_protocol::wire::TopicRef;
 use kafka_protocol::ResponseError;
 

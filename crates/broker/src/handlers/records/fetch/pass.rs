@@ -17,12 +17,12 @@ thread_local! {
 }
 
 /// The position of a partition in its [`FetchContext`], and the result of its read.
-pub(super) type Answer = (usize, Result<PartitionRead, NotServed>);
+pub(super) type PartitionResult = (usize, Result<PartitionRead, NotServed>);
 
 /// The result of a pass.
 #[derive(Default)]
 pub(super) struct Pass {
-    pub answers: Vec<Answer>,
+    pub answers: Vec<PartitionResult>,
     pub bytes: usize,
     /// Bytes that reads have left to the next fetch. They count towards `min_bytes`.
     pub deferred_bytes: usize,
@@ -47,7 +47,7 @@ fn rotated<T>(sorted: &[T], first: usize, place: fn(&T) -> usize) -> impl Iterat
 
 impl Pass {
     /// Prepares a wait: watches the partitions, and moves the results of the idle ones to `idle`.
-    pub(super) fn watch(&mut self, reading: &mut FetchContext, idle: &mut Vec<Answer>) {
+    pub(super) fn watch(&mut self, reading: &mut FetchContext, idle: &mut Vec<PartitionResult>) {
         idle.extend(self.answers.extract_if(.., |(place, answer)| {
             let read = answer.as_ref().ok();
             if let Some(read) = read

@@ -217,7 +217,8 @@ impl Model {
     fn authenticate(&mut self, has_role: bool) {
         let roles = has_role.then(|| "Role:reader".to_owned());
         let (context, roles) = (&mut self.session.context, roles.into_iter().collect());
-        context.rights = (self.authorizer).rights_with("User:a".into(), context.client.ip(), roles);
+        context.rights =
+            (self.authorizer).permissions_with_roles("User:a".into(), context.client.ip(), roles);
     }
 
     fn leader(&self, (topic, index): Key) -> Option<&Cluster> {
@@ -260,7 +261,8 @@ impl Model {
                 let to = flag.then(|| self.brokers[0].raft.replica());
                 let leader = &self.leader(key)?.raft;
                 let to = to.filter(|to| *to != leader.replica());
-                (leader.hand_over_group(replica.group(), to, Duration::from_secs(5))).await;
+                (leader.transfer_group_leadership(replica.group(), to, Duration::from_secs(5)))
+                    .await;
             }
             8..14 => {
                 let partition = DeleteRecordsPartition::default()

@@ -1,0 +1,204 @@
+//! Computes a group's lag, in records and in time, and whether its members are fetching.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use drave_client::{Cluster, LATEST, available_offsets, record_time, topic_name};
+use drave_protocol::readers::{self, Reader};
+use futures_util::future::join_all;
+use kafka_protocol::messages::DescribeLogDirsRequest;
+use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use serde::Serialize;
+
+use super::share::Progress;
+use super::{Member, fetch_offsets, members, share};
+use crate::inspect::controller::REQUEST_TIMEOUT;
+
+/// Client id of this module's fetches, which must not be mistaken for those of a member.
+const CLIENT_ID: &str = "drave-describe";
+
+/// A group with its offsets and lag.
+#[derive(Serialize)]
+pub struct GroupLag {
+    /// The group id.
+    pub group: String,
+    /// Kafka's name of the group state, such as `Stable`.
+    pub state: String,
+    /// The group protocol, such as `consumer` or `share`.
+    pub protocol: &'static str,
+    /// Number of members.
+    pub members: usize,
+    /// Partitions that are assigned or have a committed offset, ordered by topic and index.
+    pub offsets: Vec<Line>,
+}
+
+/// One partition that the group reads.
+#[derive(Serialize)]
+pub struct Line {
+    /// The topic name.
+    pub topic: String,
+    /// The partition index.
+    pub partition: i32,
+    /// The committed offset, or a share group's start offset; `None` if there is none.
+    pub committed: Option<i64>,
+    /// The latest offset; `None` if the leader did not report it.
+    pub end: Option<i64>,
+    /// Negative if the committed offset is beyond the end of the log; consumers then start over.
+    pub lag: Option<i64>,
+    /// Age of the first record that is not committed.
+    pub lag_seconds: Option<f64>,
+    /// Id of the leader: negative if there is none, `None` if the partition is unknown.
+    #[serde(skip)]
+    pub leader: Option<i32>,
+    /// The member that the partition is assigned to, if any.
+    pub owner: Option<Member>,
+    /// Time since the owner's last fetch; `None` if it has not fetched from the current leader, or
+    /// the leader does not report fetches.
+    pub fetched_seconds_ago: Option<f64>,
+    /// Whether the leader reports which clients fetch.
+    #[serde(skip)]
+    pub is_watched: bool,
+}
+
+/// The state of a topic's partitions, as their leaders report it.
+struct Topic {
+    leaders: Vec<i32>,
+    ends: BTreeMap<i32, i64>,
+    readers: BTreeMap<i32, Vec<Reader>>,
+}
+
+/// Queries the group's coordinator and the partition leaders. Fetches one batch from each partition
+/// with lag, for its timestamp.
+pub async fn of_group(cluster: &Cluster, name: &str) -> anyhow::Result<GroupLag> {
+    let mut read = without_ages(cluster, name).await?;
+    let fetching = cluster.with_client_id(CLIENT_ID);
+    // The new client needs the brokers' addresses.
+    fetching.metadata_with_retry(Some(&[])).await?;
+    let ages = read.offsets.iter_mut().map(async |line| {
+        if let (Some(1..), Some(leader), Some(offset)) = (line.lag, line.leader, line.committed) {
+            let time = record_time(&fetching, leader, &line.topic, line.partition, offset).await;
+            line.lag_seconds = time.ok().flatten().map(seconds_since);
+        }
+    });
+    join_all(ages).await;
+    Ok(read)
+}
+
+/// Like [`of_group`] without the fetches: [`Line::lag_seconds`] is only set if the lag is 0.
+pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<GroupLag> {
+    let group = members::describe(cluster, name).await?;
+    let owners = group.owners();
+    let mut committed: BTreeMap<(String, i32), Option<i64>> =
+        owners.keys().map(|owned| (owned.clone(), None)).collect();
+    let is_share = group.protocol == share::PROTOCOL;
+    let Progress { offsets, lags } = if is_share {
+        share::fetch_progress(cluster, name).await?
+    } else {
+        Progress {
+            offsets: fetch_offsets(cluster, name).await?,
+            lags: BTreeMap::new(),
+        }
+    };
+    for (topic, partitions) in offsets {
+        committed.extend(partitions.into_iter().map(|(partition, offset)| {
+            let offset = Some(offset).filter(|offset| *offset >= 0);
+            ((topic.to_string(), partition), offset)
+        }));
+    }
+    let names: BTreeSet<&String> = committed.keys().map(|(topic, _)| topic).collect();
+    let asked = join_all(names.iter().map(|topic| ask_leaders(cluster, topic))).await;
+    let mut topics: BTreeMap<String, Topic> = names.into_iter().cloned().zip(asked).collect();
+    if is_share {
+        // Leaders report the clients that send Fetch requests, but not share consumers.
+        topics.values_mut().for_each(|topic| topic.readers.clear());
+    }
+    let lines = committed.into_iter().map(|(at, offset)| {
+        let (owner, told) = (owners.get(&at).copied(), lags.get(&at).copied());
+        topics[&at.0].line(at, offset, told, owner)
+    });
+    Ok(GroupLag {
+        group: name.to_owned(),
+        offsets: lines.collect(),
+        state: group.state.clone(),
+        protocol: group.protocol,
+        members: group.members.len(),
+    })
+}
+
+/// Queries the partition leaders. The result is incomplete for a deleted topic and for leaderless
+/// partitions.
+async fn ask_leaders(cluster: &Cluster, topic: &str) -> Topic {
+    let leaders = cluster.leaders(topic, false).await.unwrap_or_default();
+    let ends = available_offsets(cluster, topic, LATEST)
+        .await
+        .unwrap_or_default();
+    let described = DescribableLogDirTopic::default()
+        .with_topic(topic_name(topic))
+        .with_partitions((0..leaders.len() as i32).collect());
+    let request = &DescribeLogDirsRequest::default().with_topics(Some(vec![described]));
+    let brokers: BTreeSet<i32> = leaders.iter().copied().filter(|id| *id >= 0).collect();
+    let answers = join_all(brokers.into_iter().map(async |id| {
+        let connection = cluster.broker(id).await.ok()?;
+        connection.call(request, REQUEST_TIMEOUT).await.ok()
+    }));
+    let directories = answers
+        .await
+        .into_iter()
+        .flatten()
+        .flat_map(|answer| answer.results);
+    let partitions = directories.flat_map(|directory| directory.topics);
+    let partitions = partitions.flat_map(|topic| topic.partitions);
+    let readers = partitions.filter_map(|partition| {
+        let field = partition.unknown_tagged_fields.get(&readers::TAG)?;
+        Some((partition.partition_index, readers::decode(field)?))
+    });
+    Topic {
+        readers: readers.collect(),
+        leaders,
+        ends,
+    }
+}
+
+impl Topic {
+    /// `told_lag` is the lag that the leader reports for a share group, which may have finished
+    /// records after its start offset.
+    fn line(
+        &self,
+        (topic, partition): (String, i32),
+        committed: Option<i64>,
+        told_lag: Option<i64>,
+        owner: Option<&Member>,
+    ) -> Line {
+        let end = self.ends.get(&partition).copied();
+        let lag = end.zip(committed).map(|(end, committed)| end - committed);
+        let lag = told_lag.or(lag);
+        let readers = self.readers.get(&partition);
+        let fetched = readers.into_iter().flatten().find(|reader| {
+            owner.is_some_and(|owner| {
+                owner.client_id == reader.client_id && owner.host == reader.host
+            })
+        });
+        Line {
+            topic,
+            partition,
+            committed,
+            end,
+            lag,
+            lag_seconds: (lag == Some(0)).then_some(0.0),
+            leader: self.leaders.get(partition as usize).copied(),
+            owner: owner.cloned(),
+            fetched_seconds_ago: fetched.map(|reader| reader.fetched_ms_ago as f64 / 1_000.0),
+            is_watched: readers.is_some(),
+        }
+    }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "records have the time of other machines"
+)]
+fn seconds_since(time_ms: i64) -> f64 {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    let now_ms = now.unwrap_or_default().as_millis() as i64;
+    now_ms.saturating_sub(time_ms).max(0) as f64 / 1_000.0
+}

@@ -1,0 +1,175 @@
+//! Checks whether the operations on topics and committed offsets are linearizable.
+
+use std::collections::BTreeMap;
+
+use super::kinds::FindingKind;
+use super::models::{
+    CommittedOffset, ForeseenOffset, OffsetStep, RecordedCall, TopicName, TopicStep,
+    committed_twice, offset_call, simplify_commits, topic_call,
+};
+use super::verdict::Findings;
+use super::{Checker, describe};
+use crate::linearizable::{Call, CheckResult, Model, Stuck, check};
+use crate::operation::{Object, Operation, OperationKind};
+
+/// Limit for a search. A correct history of a thousand operations takes a few thousand steps.
+const STEPS_MAX: u64 = 1_000_000;
+
+/// Limit for a search that only improves the description of a known violation.
+const EXPLAIN_STEPS_MAX: u64 = 200_000;
+
+impl Checker<'_> {
+    /// Checks the operations on each object.
+    pub(super) fn check_operations(&mut self) {
+        let mut objects: BTreeMap<&Object, Vec<&Operation>> = BTreeMap::new();
+        for operation in &self.history.operations {
+            if operation.answered_us < operation.called_us {
+                self.findings.violation(FindingKind::BrokenHistory, || {
+                    format!(
+                        "the response precedes the request: {}",
+                        describe::operation(operation)
+                    )
+                });
+            }
+            objects
+                .entry(&operation.object)
+                .or_default()
+                .push(operation);
+        }
+        for (object, operations) in objects {
+            match object {
+                Object::Topic(_) => {
+                    if let Some(calls) = self.calls(&operations, topic_call) {
+                        check_topic(&mut self.findings, object, &calls);
+                    }
+                }
+                Object::CommittedOffset { .. } => {
+                    if let Some(offset) = committed_twice(operations.iter().copied()) {
+                        self.findings.violation(FindingKind::BrokenHistory, || {
+                            format!("{}: {offset} is committed twice", describe::object(object))
+                        });
+                    } else if let Some(mut calls) = self.calls(&operations, offset_call) {
+                        simplify_commits(&mut calls);
+                        check_offset(&mut self.findings, object, &calls);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Converts operations for the check. `None`: one of them has a result that is impossible
+    /// for its type, which is reported.
+    fn calls<'a, S>(
+        &mut self,
+        operations: &[&'a Operation],
+        step: impl Fn(&Operation) -> Result<Option<Call<S>>, String>,
+    ) -> Option<Vec<RecordedCall<'a, S>>> {
+        let mut calls = Vec::with_capacity(operations.len());
+        for operation in operations {
+            match step(operation) {
+                Ok(Some(call)) => calls.push((*operation, call)),
+                Ok(None) => {}
+                Err(why) => {
+                    self.findings.violation(FindingKind::BrokenHistory, || why);
+                    return None;
+                }
+            }
+        }
+        Some(calls)
+    }
+}
+
+/// Checks creations and deletions first. Metadata responses are only checked if these are
+/// linearizable.
+fn check_topic(findings: &mut Findings, object: &Object, all: &[RecordedCall<'_, TopicStep>]) {
+    let is_read =
+        |it: &RecordedCall<'_, TopicStep>| matches!(it.0.asked, OperationKind::TopicExists { .. });
+    let (reads, mut commands): (Vec<_>, Vec<_>) = all.iter().cloned().partition(is_read);
+    if !check_commands(findings, object, &commands) {
+        return;
+    }
+    let joint = match search(&TopicName, all, STEPS_MAX) {
+        CheckResult::Linearizable(_) => return,
+        joint => joint,
+    };
+    // Reports each Metadata response that prevents an order on its own. There may be none: when
+    // two brokers contradict each other, either can be wrong.
+    let mut found = false;
+    for read in reads {
+        let (operation, _) = read;
+        commands.push(read);
+        if let CheckResult::NotLinearizable(stuck) = search(&TopicName, &commands, STEPS_MAX) {
+            found = true;
+            findings.add(FindingKind::StaleMetadata, false, || {
+                describe::stale(object, operation, &stuck, &commands)
+            });
+        }
+        commands.pop();
+    }
+    match joint {
+        CheckResult::NotLinearizable(stuck) if !found => {
+            findings.add(FindingKind::StaleMetadata, false, || {
+                describe::stuck(object, &stuck, all)
+            });
+        }
+        CheckResult::Undecided => findings.add(FindingKind::Undecided, false, || {
+            describe::undecided(object, all.len())
+        }),
+        _ => {}
+    }
+}
+
+/// Checks with [`ForeseenOffset`], which can't locate a violation. To describe one, searches again
+/// with [`CommittedOffset`] for a limited time.
+fn check_offset(findings: &mut Findings, object: &Object, calls: &[RecordedCall<'_, OffsetStep>]) {
+    let foreseen = ForeseenOffset::new(calls.iter().map(|(_, call)| &call.step));
+    match search(&foreseen, calls, STEPS_MAX) {
+        CheckResult::Linearizable(_) => {}
+        CheckResult::Undecided => findings.violation(FindingKind::Undecided, || {
+            describe::undecided(object, calls.len())
+        }),
+        CheckResult::NotLinearizable(foreseen) => {
+            findings.violation(FindingKind::NotLinearizable, || {
+                match search(&CommittedOffset, calls, EXPLAIN_STEPS_MAX) {
+                    CheckResult::NotLinearizable(stuck) => describe::stuck(object, &stuck, calls),
+                    _ => {
+                        let stuck = Stuck {
+                            order: foreseen.order,
+                            state: foreseen.state.0,
+                            blocked: foreseen.blocked,
+                        };
+                        describe::stuck(object, &stuck, calls)
+                    }
+                }
+            });
+        }
+    }
+}
+
+/// Returns whether the operations are linearizable; reports a violation if not.
+fn check_commands(
+    findings: &mut Findings,
+    object: &Object,
+    calls: &[RecordedCall<'_, TopicStep>],
+) -> bool {
+    match search(&TopicName, calls, STEPS_MAX) {
+        CheckResult::Linearizable(_) => return true,
+        CheckResult::NotLinearizable(stuck) => findings
+            .violation(FindingKind::NotLinearizable, || {
+                describe::stuck(object, &stuck, calls)
+            }),
+        CheckResult::Undecided => findings.violation(FindingKind::Undecided, || {
+            describe::undecided(object, calls.len())
+        }),
+    }
+    false
+}
+
+fn search<M: Model<Step: Clone>>(
+    model: &M,
+    calls: &[RecordedCall<'_, M::Step>],
+    steps_max: u64,
+) -> CheckResult<M::State> {
+    let calls: Vec<Call<M::Step>> = calls.iter().map(|(_, call)| call.clone()).collect();
+    check(model, &calls, steps_max)
+}

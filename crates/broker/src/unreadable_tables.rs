@@ -1,0 +1,151 @@
+//! Escalates a RocksDB table that the device cannot read. One task on every broker.
+//!
+//! 1. The store reads the table again every second. A success ends the escalation.
+//! 2. After [`TRANSFER_AFTER`] failures the broker reports the table in its health, and transfers
+//!    the leadership of its partitions. Its peers poll this state, and transfer none back.
+//! 3. After [`REPLACE_AFTER`] failures it replaces its data directory, as soon as the other brokers
+//!    can rebuild it. Until then it keeps running as a follower.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::image::PARTITION_GROUP_MIN;
+use drave_raft::{CallError, FormatError, GroupId, RaftNode, ReplicaId};
+use drave_storage::Unpoisoned;
+use drave_storage::unusable_directory::store_bytes;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{error, info};
+
+use crate::broker::Broker;
+use crate::restart::{can_be_rebuilt, restart_process};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const TRANSFER_AFTER: u64 = 3;
+/// A replacement copies all data again, so it waits out a short outage of network storage.
+const REPLACE_AFTER: u64 = 30;
+const TIMEOUT: Duration = Duration::from_secs(1);
+const TRANSFERS_MAX: usize = 64;
+/// A follower that lacks more entries has to catch up before it leads.
+const LAG_ENTRIES_MAX: u64 = 16;
+
+/// Queries whether a broker has an unreadable or corrupt table. Sent between brokers.
+#[derive(Serialize, Deserialize)]
+struct HasUnreadableTable;
+
+impl PeerRequest for HasUnreadableTable {
+    type Response = bool;
+    const SERVICE: Service = Service::UnreadableTables;
+
+    fn refuse(_: Option<FormatError>) -> bool {
+        true
+    }
+}
+
+/// Returns for each live broker that responds whether it has an unreadable table.
+pub(crate) async fn poll(raft: &RaftNode) -> BTreeMap<u32, bool> {
+    let peers = raft.peers().into_iter().filter(|peer| peer.alive);
+    let calls = peers.map(|peer| async move {
+        match peer_calls::call(raft, peer.broker, &HasUnreadableTable, TIMEOUT).await {
+            // The broker runs an earlier version.
+            Err(CallError::UnknownService(..)) => Some((peer.broker, false)),
+            response => Some((peer.broker, response.ok()?)),
+        }
+    });
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+/// Whether all other live brokers have intact tables. A broker with a bad table can exit at any
+/// time, so no other broker may give up its data meanwhile.
+pub(crate) async fn are_peers_readable(raft: &RaftNode) -> bool {
+    let (polled, here) = (poll(raft).await, raft.replica().broker);
+    let mut others = raft
+        .peers()
+        .into_iter()
+        .filter(|it| it.alive && it.broker != here);
+    others.all(|peer| polled.get(&peer.broker) == Some(&false))
+}
+
+/// Runs until the task is aborted.
+pub(crate) async fn run(broker: Arc<Broker>) {
+    peer_calls::serve(
+        &broker.raft,
+        &broker,
+        |broker, _, _: HasUnreadableTable| async move {
+            broker.unreadable_table.lock().unpoisoned().is_some()
+                || broker.has_corrupt_table.load(Ordering::Relaxed)
+        },
+    );
+    let mut failures = 0;
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let store = broker.store.clone();
+        let Ok(mut tables) = spawn_blocking(move || store.unreadable_tables()).await else {
+            return;
+        };
+        let Some(damage) = tables.pop() else {
+            failures = 0;
+            if broker.unreadable_table.lock().unpoisoned().take().is_some() {
+                info!("all tables are readable again");
+            }
+            continue;
+        };
+        failures += 1;
+        let reason = damage.unrecoverable_corruption();
+        if failures == TRANSFER_AFTER {
+            error!(reason, "a table is unreadable, transferring leadership");
+        }
+        if failures >= TRANSFER_AFTER {
+            *broker.unreadable_table.lock().unpoisoned() = reason;
+            transfer_leadership(&broker.raft).await;
+            if failures >= REPLACE_AFTER && are_peers_readable(&broker.raft).await {
+                let broker = broker.clone();
+                let replace = move || {
+                    if store_bytes(&broker.config.data).is_ok_and(|it| can_be_rebuilt(&broker, it))
+                    {
+                        restart_process(&damage);
+                    }
+                };
+                drop(spawn_blocking(replace).await);
+            }
+        }
+    }
+}
+
+/// Transfers the leadership of all partitions to brokers whose tables are readable. The other
+/// groups serve from memory.
+async fn transfer_leadership(raft: &RaftNode) {
+    let peers = poll(raft).await.into_iter();
+    let readable: Vec<u32> = peers
+        .filter_map(|(id, is_unreadable)| (!is_unreadable).then_some(id))
+        .collect();
+    let (mut led, brokers) = (raft.groups_led(), &readable);
+    led.retain(|group| group.0 >= PARTITION_GROUP_MIN);
+    let transfers = stream::iter(led).for_each_concurrent(TRANSFERS_MAX, |group| async move {
+        if let Some(to) = successor(raft, group, brokers) {
+            raft.transfer_group_leadership(group, Some(to), TIMEOUT)
+                .await;
+        }
+    });
+    transfers.await;
+}
+
+/// Chooses a voter on one of `brokers` that has caught up and has disk space.
+fn successor(raft: &RaftNode, group: GroupId, brokers: &[u32]) -> Option<ReplicaId> {
+    let status = raft.group(group)?.status();
+    let mut candidates = status.matched;
+    candidates.retain(|(replica, matched)| {
+        status.voters.contains(replica)
+            && brokers.contains(&replica.broker)
+            && !raft.avoids_leadership_on(group, replica.broker)
+            && matched.map(|index| index + LAG_ENTRIES_MAX) >= status.last_index
+    });
+    let place = (group.0 as usize).checked_rem(candidates.len())?;
+    Some(candidates[place].0)
+}

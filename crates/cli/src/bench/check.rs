@@ -1,0 +1,65 @@
+//! `drave bench check`: runs the checker again on saved histories.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use clap::Args;
+use drave_bench::durability::ScenarioOutcome;
+use drave_bench::history_file::Saved;
+use drave_bench::report::{FORMAT_VERSION, Report};
+use drave_bench::report::{TABLE_HEADER, TargetReport, table as rows};
+
+use super::scenario_report::{is_ok, judged};
+use crate::output::{Output, OutputArgs, print_json, print_line, table};
+
+/// Arguments of `drave bench check`.
+#[derive(Args)]
+pub struct CheckHistoryArgs {
+    /// History files written by `drave bench durability --histories`
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Checks all files and prints the results. Returns how many scenarios failed.
+pub(super) fn run(args: &CheckHistoryArgs) -> anyhow::Result<usize> {
+    let mut report = Report {
+        version: FORMAT_VERSION,
+        title: "Recheck of saved histories".to_owned(),
+        started: String::new(),
+        seed: 0,
+        command: String::new(),
+        circumstances: Vec::new(),
+        targets: Vec::new(),
+    };
+    for file in &args.files {
+        let saved = open(file).with_context(|| format!("{}", file.display()))?;
+        let outcome = ScenarioOutcome {
+            history: saved.history,
+            ..ScenarioOutcome::default()
+        };
+        let scenario = judged(&saved.scenario, "", outcome);
+        let known = report.targets.iter_mut().find(|it| it.name == saved.target);
+        match known {
+            Some(target) => target.scenarios.push(scenario),
+            None => report.targets.push(TargetReport {
+                name: saved.target,
+                settings: String::new(),
+                scenarios: vec![scenario],
+            }),
+        }
+    }
+    match args.output.output {
+        Output::Json => print_json(&report)?,
+        Output::Table => print_line(&table(&TABLE_HEADER, rows(&report)).trim_fmt())?,
+    }
+    let all = report.targets.iter().flat_map(|target| &target.scenarios);
+    Ok(all.filter(|scenario| !is_ok(scenario)).count())
+}
+
+fn open(path: &Path) -> anyhow::Result<Saved> {
+    let compressed = File::open(path)?;
+    Ok(Saved::from_reader(&mut zstd::Decoder::new(compressed)?)?)
+}

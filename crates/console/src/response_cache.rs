@@ -1,0 +1,163 @@
+//! Caches API responses briefly, and shares them among users who are authorized to see the same
+//! data. Ten viewers of a large cluster then cost as much as one.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::Response;
+use drave_auth::authorizer::{Permissions, Resource};
+use drave_broker::http_server::Caller;
+use drave_metadata::state::acls::Operation;
+use drave_metadata::state::image::Image;
+use drave_storage::Unpoisoned;
+use serde_json::Value;
+use tokio::sync::OnceCell;
+
+use super::Console;
+use super::error::ApiError;
+
+/// Cache time per partition in the cluster, because the cost of a response grows with partitions.
+const SHARED_PER_PARTITION: Duration = Duration::from_micros(500);
+/// Bounds of the cache time. The page polls every 5 s.
+const SHARED_MIN: Duration = Duration::from_secs(1);
+const SHARED_MAX: Duration = Duration::from_secs(5);
+/// Cache time multiplier for responses about all partitions, while the cluster is healthy and its
+/// metadata is unchanged.
+const STABLE_TTL_FACTOR: u32 = 3;
+
+/// A query whose response can be cached.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Question {
+    Cluster,
+    History,
+    Moves,
+    Topics,
+    Topic(String),
+    Groups,
+    Group(String),
+    Lag,
+    Mirrors,
+    Remote,
+    TopicGroups(String),
+    Transactions,
+    Acls,
+    Users,
+}
+
+impl Question {
+    /// Whether these permissions allow seeing the entire response.
+    fn is_all_seen_with(&self, rights: &Permissions) -> bool {
+        let has_own_right = match self {
+            Question::Topic(name) => rights.have(Operation::DescribeConfigs, Resource::Topic(name)),
+            Question::Group(name) => rights.have(Operation::Describe, Resource::Group(name)),
+            // The rows depend on the permissions for each group or transactional id.
+            Question::TopicGroups(_) | Question::Transactions => false,
+            _ => true,
+        };
+        has_own_right
+            && rights.have(Operation::Describe, Resource::Cluster)
+            && rights.have_every_topic(Operation::Describe)
+    }
+}
+
+/// The users who share a cached response.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Viewers {
+    /// All users who are authorized to see the entire response.
+    Unrestricted,
+    /// One principal at one address, because permissions depend on both.
+    Person(Arc<str>, IpAddr),
+}
+
+struct Shared {
+    asked: Instant,
+    /// The metadata at the time of the query, if the cluster was healthy and the response covers
+    /// all partitions.
+    calm_with: Option<Arc<Image>>,
+    answer: OnceCell<Result<Arc<Value>, ApiError>>,
+}
+
+/// Recent responses, by viewers and query.
+#[derive(Default)]
+pub(crate) struct Answers(Mutex<HashMap<(Viewers, Question), Arc<Shared>>>);
+
+impl Console {
+    /// The permissions of a caller, who may be unauthenticated.
+    pub(crate) fn rights(&self, caller: &Caller) -> Permissions {
+        (self.broker.authorizer).permissions_of(caller.principal.clone(), caller.address)
+    }
+
+    /// Returns a recent cached response, or runs `ask` and caches its result.
+    pub(crate) async fn shared(
+        &self,
+        caller: &Caller,
+        question: Question,
+        ask: impl Future<Output = Result<Value, ApiError>>,
+    ) -> Result<Arc<Value>, ApiError> {
+        let viewers = if question.is_all_seen_with(&self.rights(caller)) {
+            Viewers::Unrestricted
+        } else {
+            Viewers::Person(caller.principal.clone(), caller.address)
+        };
+        let shared = {
+            let (calm_with, time) = (self.calm_image(), self.shared_for());
+            let is_fresh = |answer: &Shared| {
+                let images = answer.calm_with.as_ref().zip(calm_with.as_ref());
+                let has_been_up_for = images.is_some_and(|(then, now)| Arc::ptr_eq(then, now))
+                    && !matches!(answer.answer.get(), Some(Err(_)));
+                let times = if has_been_up_for {
+                    STABLE_TTL_FACTOR
+                } else {
+                    1
+                };
+                answer.asked.elapsed() < (time * times).max(SHARED_MIN)
+            };
+            let mut answers = self.answers.0.lock().unpoisoned();
+            answers.retain(|_, answer| is_fresh(answer));
+            let is_about_all = matches!(question, Question::Cluster | Question::Topics);
+            let new = || {
+                Arc::new(Shared {
+                    asked: Instant::now(),
+                    calm_with: calm_with.filter(|_| is_about_all),
+                    answer: OnceCell::new(),
+                })
+            };
+            let shared = answers.entry((viewers, question)).or_insert_with(new);
+            shared.clone()
+        };
+        let answer = (shared.answer).get_or_init(|| async { ask.await.map(Arc::new) });
+        answer.await.clone()
+    }
+
+    fn shared_for(&self) -> Duration {
+        let image = self.broker.metadata.image();
+        let partitions: usize = image.topics.values().map(|it| it.partitions.len()).sum();
+        let time = SHARED_PER_PARTITION.mul_f64(partitions as f64);
+        time.min(SHARED_MAX)
+    }
+
+    /// Returns the metadata if there is a controller, all brokers are alive, and no leader has
+    /// reported an out-of-sync replica.
+    fn calm_image(&self) -> Option<Arc<Image>> {
+        let metadata = &self.broker.metadata;
+        let has_been_up_for = metadata.controller().is_some()
+            && metadata.is_all_in_sync()
+            && self.broker.raft.peers().iter().all(|peer| peer.alive);
+        has_been_up_for.then(|| metadata.image())
+    }
+}
+
+/// Clears the cache after a change, so that the next response reflects the change.
+pub(crate) async fn renew(
+    State(console): State<Console>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let response = next.run(request).await;
+    console.answers.0.lock().unpoisoned().clear();
+    response
+}

@@ -1,0 +1,165 @@
+//! The task that opens and closes this broker's coordinator replicas to match their placement in
+//! the metadata.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use drave_base::limits::COORDINATOR_CHECKPOINT_BYTES;
+use drave_metadata::broker::freshness::has_caught_up;
+use drave_metadata::state::feature_level::FeatureLevel;
+use drave_metadata::state::image::Image;
+use drave_raft::{COMMIT_NOTICE_WAIT, DataAfterClose, GroupSpec, StoredLog};
+use drave_storage::Unpoisoned;
+use tokio::task::JoinSet;
+use tracing::{error, info};
+
+use super::assigned::Settings;
+use super::classic::Limits;
+use super::coordinator::Coordinator;
+use super::machine::CoordinatorMachine;
+use super::{Groups, Opened, raft_group};
+
+/// From this level on, the checkpoints of coordinators are in parts, one for each group.
+const CHECKPOINT_PARTS: FeatureLevel = FeatureLevel(2);
+/// Backoff after a coordinator fails to open.
+const OPEN_RETRY: Duration = Duration::from_secs(1);
+
+impl Groups {
+    /// Opens the coordinators that are placed on this broker. Returns `false` if one cannot be
+    /// opened yet.
+    async fn open_placed(&self, image: &Image) -> bool {
+        let here = self.raft.replica();
+        let mut all_open = true;
+        for (position, placement) in image.coordinators.iter().enumerate() {
+            let Some(replica) = placement.replica_on(here) else {
+                continue;
+            };
+            if self.is_open(position) {
+                if let Some(open) = self.raft.group(raft_group(position)) {
+                    open.set_placement(placement.holders().copied().collect());
+                }
+                continue;
+            }
+            // After a restart the image may name a former replica, which must not open its
+            // successor's log.
+            let stored = self.raft.stored_log(raft_group(position), replica).await;
+            if stored == StoredLog::Foreign && !has_caught_up(image, &self.raft) {
+                all_open = false;
+                continue;
+            }
+            let (machine, view) = CoordinatorMachine::new(self.may_store_parts.clone());
+            let spec = GroupSpec {
+                group: raft_group(position),
+                replica,
+                voters: placement.first_voters(replica),
+                first_term: 0,
+                checkpoint_bytes: COORDINATOR_CHECKPOINT_BYTES,
+                purge_behind_checkpoints: Some(1),
+                commit_notice_wait: COMMIT_NOTICE_WAIT,
+            };
+            let opened = self.raft.open_group(spec, machine).await;
+            self.raft.retries().report(
+                "the startup of a replica",
+                Some(raft_group(position)),
+                &opened,
+            );
+            let group = match opened {
+                Ok(group) => group,
+                Err(reason) => {
+                    error!(position, %reason, "cannot open a coordinator; retrying");
+                    all_open = false;
+                    continue;
+                }
+            };
+            group.set_placement(placement.holders().copied().collect());
+            let limits = Limits {
+                initial_rebalance_delay_ms: self.config.initial_rebalance_delay_ms,
+                members_max: self.config.members_max,
+                bytes_max: self.config.group_bytes_max,
+                coordinator_bytes_max: self.config.coordinator_bytes_max,
+            };
+            let consumer_settings = Settings {
+                migration_policy: self.config.migration_policy,
+                assignment_intervals: self.config.assignment_intervals,
+                bounds: self.config.bounds,
+                members_max: self.config.members_max,
+                share_members_max: self.config.share_members_max,
+                streams_members_max: self.config.streams_members_max,
+                bytes_max: self.config.group_bytes_max,
+            };
+            let (image, clock) = (self.image.clone(), self.raft.clock());
+            let coordinator =
+                Coordinator::new(group, view, limits, consumer_settings, image, clock);
+            let mut tasks = JoinSet::new();
+            tasks.spawn(coordinator.clone().lead());
+            tasks.spawn(coordinator.clone().submit_queue());
+            tasks.spawn(coordinator.clone().clean_up_offsets(self.image.clone()));
+            info!(position, "opened a coordinator");
+            self.coordinators.write().unpoisoned().insert(
+                position,
+                Opened {
+                    coordinator,
+                    _tasks: tasks,
+                },
+            );
+        }
+        all_open
+    }
+
+    fn is_open(&self, position: usize) -> bool {
+        let coordinators = self.coordinators.read().unpoisoned();
+        coordinators.contains_key(&position)
+    }
+
+    /// Closes the coordinators that were reassigned to other brokers, or back to this one with a
+    /// new replica id. Their data is kept, because the new replicas may need it.
+    async fn close_moved(&self, image: &Image) {
+        let here = self.raft.replica();
+        let stays = |position: usize| {
+            // If the image has no coordinators, this broker has not received the metadata yet.
+            let placement = image.coordinators.get(position);
+            let placed = placement.and_then(|placement| placement.replica_on(here));
+            let open = self.raft.group(raft_group(position));
+            image.coordinators.is_empty()
+                || placed.is_some() && open.is_none_or(|open| placed == Some(open.replica()))
+        };
+        let moved: Vec<usize> = {
+            let mut coordinators = self.coordinators.write().unpoisoned();
+            let moved = coordinators
+                .keys()
+                .copied()
+                .filter(|at| !stays(*at))
+                .collect::<Vec<_>>();
+            coordinators.retain(|position, _| stays(*position));
+            moved
+        };
+        for position in moved {
+            self.raft
+                .close_group(raft_group(position), DataAfterClose::Kept)
+                .await;
+            info!(position, "closed a coordinator replica that was reassigned");
+        }
+    }
+}
+
+pub(crate) async fn follow_placement(groups: Arc<Groups>) {
+    let mut changes = groups.image.clone();
+    loop {
+        let image = changes.borrow_and_update().clone();
+        if image.feature_level >= CHECKPOINT_PARTS {
+            groups.may_store_parts.store(true, Ordering::Relaxed);
+        }
+        groups.close_moved(&image).await;
+        if !groups.open_placed(&image).await {
+            tokio::time::sleep(OPEN_RETRY).await;
+            continue;
+        }
+        let is_relevant = |now: &Arc<Image>| {
+            now.coordinators != image.coordinators || now.feature_level != image.feature_level
+        };
+        if changes.wait_for(is_relevant).await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! [`ReplyCache`]: the replies to the newest client requests, so that each request is applied once.
+//!
+//! A broker retries a request whose response is lost, and a stalled connection can deliver the first
+//! attempt much later. Applying either copy again would undo the changes made in between.
+//!
+//! The table is bounded. A request that is older than its oldest entry is refused, because the
+//! request may have been applied and forgotten.
+
+use imbl::Vector;
+use kafka_protocol::ResponseError;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::state::command::{Refusal, Reply, RequestId};
+
+// Both limits are apply rules: a change needs a new feature level.
+/// The oldest replies are dropped while all replies have more outcomes than this.
+const OUTCOMES_KEPT: usize = 4_096;
+/// This many replies are kept however many outcomes they have.
+const REPLIES_KEPT: usize = 16;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Answer {
+    request: Uuid,
+    index: u64,
+    reply: Reply,
+}
+
+/// Part of the replicated state.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(from = "Stored", into = "Stored")]
+pub(crate) struct ReplyCache {
+    /// Oldest first.
+    answers: Vector<Answer>,
+    outcomes: usize,
+    /// Log index of the newest reply that was dropped.
+    forgotten_index: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored(u64, Vec<Answer>);
+
+impl From<ReplyCache> for Stored {
+    fn from(answered: ReplyCache) -> Stored {
+        Stored(
+            answered.forgotten_index,
+            answered.answers.into_iter().collect(),
+        )
+    }
+}
+
+impl From<Stored> for ReplyCache {
+    fn from(Stored(forgotten_index, answers): Stored) -> ReplyCache {
+        ReplyCache {
+            outcomes: answers.iter().map(|it| it.reply.outcomes()).sum(),
+            answers: answers.into(),
+            forgotten_index,
+        }
+    }
+}
+
+/// The reply to a request that may have been applied before.
+pub(crate) fn unknown_outcome() -> Reply {
+    let message = "the controller cannot tell the outcome of an earlier attempt of the request";
+    Reply::Refused(Refusal::new(ResponseError::RequestTimedOut, message))
+}
+
+impl ReplyCache {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.answers.is_empty()
+    }
+
+    /// The reply to a request that must not be applied; `None` if the request is new.
+    pub(crate) fn reply(&self, request: RequestId) -> Option<Reply> {
+        let newest_first = self.answers.iter().rev();
+        let mut since_sent = newest_first.take_while(|it| it.index > request.sent_after);
+        match since_sent.find(|it| it.request == request.id) {
+            Some(answer) => Some(answer.reply.clone()),
+            None => (request.sent_after < self.forgotten_index).then(unknown_outcome),
+        }
+    }
+
+    pub(crate) fn add(&mut self, request: RequestId, index: u64, reply: Reply) {
+        self.outcomes += reply.outcomes();
+        let request = request.id;
+        self.answers.push_back(Answer {
+            request,
+            index,
+            reply,
+        });
+        while self.outcomes > OUTCOMES_KEPT
+            && self.answers.len() > REPLIES_KEPT
+            && let Some(oldest) = self.answers.pop_front()
+        {
+            self.outcomes -= oldest.reply.outcomes();
+            self.forgotten_index = oldest.index;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(id: u64, sent_after: u64) -> RequestId {
+        let id = Uuid::from_u128(id.into());
+        RequestId { id, sent_after }
+    }
+
+    #[test]
+    fn a_request_that_may_have_been_forgotten_is_refused() {
+        let mut answered = ReplyCache::default();
+        for index in 1..=OUTCOMES_KEPT as u64 + 1 {
+            assert_eq!(answered.reply(request(index, index - 1)), None);
+            answered.add(request(index, index - 1), index, Reply::Done);
+        }
+        assert_eq!(answered.reply(request(1, 0)), Some(unknown_outcome()));
+        assert_eq!(answered.reply(request(2, 0)), Some(Reply::Done));
+        assert_eq!(answered.reply(request(2, 1)), Some(Reply::Done));
+        assert_eq!(answered.reply(request(0, 1)), None);
+        assert_eq!(ReplyCache::from(Stored::from(answered.clone())), answered);
+    }
+}

@@ -1,0 +1,154 @@
+//! [`LeaderTerm`]: a replica's leadership in one term, and the membership changes that it can make.
+//!
+//! A caller first determines the desired membership and then changes it. If another replica has led
+//! in between, that decision may be stale, even if this replica is the leader again. A change is
+//! therefore rejected in any other term.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use openraft::ChangeMembers;
+use openraft::errors::{ClientWriteError, ForwardReason};
+use openraft::impls::EmptyNode;
+use openraft::raft::Precondition;
+use tracing::debug;
+
+use crate::log::entry::CommittedLeaderId;
+use crate::replica::handle::{GroupStatus, Replica};
+use crate::types::{ProposeError, ReplicaId};
+
+type Change = ChangeMembers<ReplicaId, EmptyNode>;
+
+/// The leadership of a replica in one term.
+pub struct LeaderTerm {
+    group: Replica,
+    term: u64,
+}
+
+impl Replica {
+    /// The current leadership of this replica, if it may serve.
+    pub fn leader_term(&self) -> Result<LeaderTerm, ProposeError> {
+        let term = self.ready_term().ok_or_else(|| self.inner.not_leader())?;
+        let group = self.clone();
+        Ok(LeaderTerm { group, term })
+    }
+}
+
+impl LeaderTerm {
+    /// Status of the group, while the replica serves in this term.
+    pub fn status(&self) -> Option<GroupStatus> {
+        let status = self.group.status();
+        (self.group.ready_term() == Some(self.term)).then_some(status)
+    }
+
+    /// As [`LeaderTerm::status`], after a quorum has confirmed that no other leader was elected
+    /// before this call. A deposed leader may be unaware of its successor and its membership
+    /// changes.
+    pub async fn confirmed_status(&self, timeout: Duration) -> Result<GroupStatus, ProposeError> {
+        self.group.read_barrier(timeout).await?;
+        self.status().ok_or_else(|| self.group.inner.not_leader())
+    }
+
+    /// Makes `voters` the voters of the group. New ones first catch up as learners, then the old
+    /// ones are removed.
+    pub async fn change_voters(
+        &self,
+        voters: Vec<ReplicaId>,
+        timeout: Duration,
+    ) -> Result<(), ProposeError> {
+        let known = self.group.status();
+        let is_new = |it: &&ReplicaId| !known.voters.contains(it) && !known.learners.contains(it);
+        let new = voters.iter().filter(is_new).copied().collect();
+        self.add_learners(new, timeout).await?;
+        let voters = voters.into_iter().collect();
+        self.change(Change::ReplaceAllVoters(voters), false, timeout)
+            .await
+    }
+
+    /// Makes a voter a learner.
+    pub async fn demote_voter(
+        &self,
+        voter: ReplicaId,
+        timeout: Duration,
+    ) -> Result<(), ProposeError> {
+        let voters = BTreeSet::from([voter]);
+        self.change(Change::RemoveVoters(voters), true, timeout)
+            .await
+    }
+
+    /// Adds replicas that receive the log and don't vote.
+    pub async fn add_learners(
+        &self,
+        learners: Vec<ReplicaId>,
+        timeout: Duration,
+    ) -> Result<(), ProposeError> {
+        if learners.is_empty() {
+            return Ok(());
+        }
+        let nodes: BTreeMap<_, _> = learners
+            .into_iter()
+            .map(|replica| (replica, EmptyNode::new()))
+            .collect();
+        self.change(Change::AddNodes(nodes), false, timeout).await
+    }
+
+    /// Removes learners from the group.
+    pub async fn remove_learners(
+        &self,
+        learners: Vec<ReplicaId>,
+        timeout: Duration,
+    ) -> Result<(), ProposeError> {
+        let learners = learners.into_iter().collect();
+        self.change(Change::RemoveNodes(learners), false, timeout)
+            .await
+    }
+
+    async fn change(
+        &self,
+        change: Change,
+        keep_as_learners: bool,
+        timeout: Duration,
+    ) -> Result<(), ProposeError> {
+        let changed = self.change_with_retry(change, keep_as_learners);
+        let changed = tokio::time::timeout(timeout, changed).await;
+        changed.unwrap_or(Err(ProposeError::Unknown))
+    }
+
+    /// Repeats a change that openraft has refused or left half done because the new voters had not
+    /// responded yet.
+    fn change_with_retry(
+        &self,
+        change: Change,
+        keep_as_learners: bool,
+    ) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(self.try_to_change(change, keep_as_learners))
+    }
+
+    async fn try_to_change(
+        &self,
+        change: Change,
+        keep_as_learners: bool,
+    ) -> Result<(), ProposeError> {
+        let inner = &self.group.inner;
+        let core = (inner.raft.instance.wake().await).ok_or(ProposeError::Closed)?;
+        loop {
+            inner.confirm_quorum().await?;
+            let in_term = Precondition::CommittedLeaderId {
+                committed_leader_id: CommittedLeaderId::new(self.term),
+            };
+            let changed = core.change_membership_if(change.clone(), keep_as_learners, [in_term]);
+            let Err(error) = changed.await else {
+                return Ok(());
+            };
+            debug!(group = %inner.id, %error, "membership not changed");
+            let forward = match error.api_error() {
+                Some(ClientWriteError::ForwardToLeader(forward)) => Some(forward.reason),
+                _ => None,
+            };
+            if forward != Some(ForwardReason::LeaseExpired) {
+                return Err(inner.not_leader());
+            }
+        }
+    }
+}

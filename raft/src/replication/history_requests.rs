@@ -1,0 +1,220 @@
+//! Requests the committed history of groups from their leaders, and serves such requests. See
+//! [`crate::replication::divergence`].
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_storage::GroupId;
+use serde::{Deserialize, Serialize};
+use tracing::{debug, error, warn};
+
+use crate::blocking;
+use crate::codec;
+use crate::limits::QUESTIONS_MAX;
+use crate::node::state::{NodeInner, Service};
+use crate::planted_bugs;
+use crate::replica::inner::ReplicaInner;
+use crate::replication::divergence::{
+    Committed, Divergence, Fingerprint, HistoryComparison, LeaderHistory, entry_at,
+};
+use crate::replication::messages::{RaftVote, concat_payload, kind};
+use crate::transport::{Message, TransportError};
+use crate::types::ReplicaId;
+
+/// Id of the service that returns committed histories. Users of this crate have higher ids.
+pub(crate) const HISTORY_SERVICE: u8 = 0;
+const VERSION: u8 = 1;
+/// The request is retried if the leader does not respond within this time.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct HistoryRequest {
+    group: u64,
+    /// Index of an entry to compare.
+    command: Option<u64>,
+}
+
+/// Returns whether the leader has every entry that was committed here, so that the replica may
+/// follow it. Otherwise the caller must drop the leader's request.
+pub(crate) async fn is_shared(group: &ReplicaInner, leader: ReplicaId, vote: &RaftVote) -> bool {
+    let past = &group.past;
+    if past.is_lost() {
+        return false;
+    }
+    let starts = past.starts();
+    let is_former = group.raft.vote().leader_id.term > vote.leader_id.term;
+    if past.is_compared() || is_former {
+        // openraft rejects a former leader, which may lack entries that later leaders have
+        // committed.
+        return true;
+    }
+    let Ok(committed) = past.committed().await else {
+        return false;
+    };
+    if committed.end > 0 && !planted_bugs::FORGET_VOTE.is_planted() {
+        let lost = match ask(group, leader, committed.command).await {
+            Answer::LeaderHistory(answer) => committed.lost(&answer),
+            Answer::OlderBinary => None,
+            Answer::None => return false,
+        };
+        if let Some(from) = lost {
+            report(group, leader, from, committed.end);
+            return false;
+        }
+    }
+    past.set_compared(starts);
+    true
+}
+
+fn report(group: &ReplicaInner, leader: ReplicaId, from: u64, end: u64) {
+    let lost = Divergence {
+        group: group.id,
+        leader,
+        from,
+        end,
+    };
+    if group.past.set_lost(lost) {
+        error!(
+            group = %group.id, %leader, from, to = end,
+            "the leader lacks entries that this replica has committed"
+        );
+    }
+}
+
+enum Answer {
+    LeaderHistory(LeaderHistory),
+    /// The leader's binary does not support the request.
+    OlderBinary,
+    /// The broker is down, or no longer leads.
+    None,
+}
+
+async fn ask(group: &ReplicaInner, leader: ReplicaId, command: Option<Fingerprint>) -> Answer {
+    let questions = vec![HistoryRequest {
+        group: group.id.0,
+        command: command.map(|command| command.index),
+    }];
+    loop {
+        let asked = (group.transport).request(leader.broker, message(&questions), RESPONSE_TIMEOUT);
+        let answer = match asked.await {
+            Ok(answer) => concat_payload(&answer.payload),
+            Err(TransportError::Refused) => return Answer::OlderBinary,
+            Err(TransportError::TimedOut) if group.transport.is_replica_alive(leader) => continue,
+            Err(_) => return Answer::None,
+        };
+        return match codec::decode::<Vec<Option<LeaderHistory>>>(VERSION, &answer) {
+            Ok(mut pasts) => pasts
+                .pop()
+                .flatten()
+                .map_or(Answer::None, Answer::LeaderHistory),
+            Err(reason) => {
+                warn!(
+                    group = %group.id, %leader, %reason,
+                    "malformed response to a committed history request"
+                );
+                Answer::None
+            }
+        };
+    }
+}
+
+fn message(questions: &Vec<HistoryRequest>) -> Message {
+    Message {
+        kind: kind::CALL,
+        group: u64::from(HISTORY_SERVICE),
+        header: Bytes::new(),
+        payload: vec![codec::encode(VERSION, questions)],
+    }
+}
+
+/// Compares the groups in the store, open or not, with the logs of their live leaders.
+pub(crate) async fn compare(node: &NodeInner, groups: &[GroupId]) -> HistoryComparison {
+    let mut compared = HistoryComparison::default();
+    for groups in groups.chunks(QUESTIONS_MAX) {
+        let (store, wanted) = (node.store.clone(), groups.to_vec());
+        let read = move || {
+            let read = wanted.into_iter();
+            let read = read.filter_map(|group| Some((group, Committed::read(&store, group).ok()?)));
+            read.collect::<Vec<_>>()
+        };
+        let Ok(here) = blocking::run(node.store.never_blocks(), read).await else {
+            continue;
+        };
+        let questions = here.iter().map(|(group, committed)| HistoryRequest {
+            group: group.0,
+            command: committed.command.map(|command| command.index),
+        });
+        let questions: Vec<_> = questions.collect();
+        let mut leaderless: BTreeSet<GroupId> = here.iter().map(|(group, _)| *group).collect();
+        let peers = node.transport.peers().into_iter();
+        for peer in peers.filter(|peer| peer.alive && peer.broker != node.replica.broker) {
+            let asked = node
+                .transport
+                .request(peer.broker, message(&questions), RESPONSE_TIMEOUT);
+            let (Some(leader), Ok(answer)) = (peer.replica, asked.await) else {
+                continue;
+            };
+            let answer = concat_payload(&answer.payload);
+            let pasts =
+                codec::decode::<Vec<Option<LeaderHistory>>>(VERSION, &answer).unwrap_or_default();
+            for ((group, committed), past) in here.iter().zip(pasts) {
+                let Some(past) = past else {
+                    continue;
+                };
+                leaderless.remove(group);
+                if let Some(from) = committed.lost(&past) {
+                    compared.lost.push(Divergence {
+                        group: *group,
+                        leader,
+                        from,
+                        end: committed.end,
+                    });
+                }
+            }
+        }
+        compared.leaderless += leaderless.len();
+    }
+    compared
+}
+
+/// Serves followers' requests: returns the history of each requested group that this node leads.
+pub(crate) fn service(node: Weak<NodeInner>) -> Service {
+    Arc::new(move |from, questions: Bytes| {
+        let node = node.upgrade();
+        Box::pin(async move {
+            let questions = codec::decode::<Vec<HistoryRequest>>(VERSION, &questions);
+            let questions = questions.unwrap_or_else(|reason| {
+                debug!(%from, %reason, "malformed committed history request");
+                Vec::new()
+            });
+            let mut pasts = Vec::with_capacity(questions.len().min(QUESTIONS_MAX));
+            for question in questions.iter().take(QUESTIONS_MAX) {
+                pasts.push(match &node {
+                    Some(node) => history_of(node, question).await,
+                    None => None,
+                });
+            }
+            codec::encode(VERSION, &pasts)
+        })
+    })
+}
+
+/// The committed history of a group that this node leads.
+async fn history_of(node: &NodeInner, question: &HistoryRequest) -> Option<LeaderHistory> {
+    let group = node.group(GroupId(question.group))?;
+    let leads = || group.raft.leading_term().is_some();
+    if !leads() {
+        return None;
+    }
+    let term_history = group.past.term_history();
+    let index = question.command;
+    let read = node.flow.read(&group.log, move |log| entry_at(log, index?));
+    let command = read.await.ok()?;
+    // Only a leader is guaranteed to have every committed entry.
+    leads().then(|| LeaderHistory {
+        term_history,
+        command: command.as_ref().map(Fingerprint::from),
+    })
+}

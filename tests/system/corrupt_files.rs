@@ -1,0 +1,278 @@
+//! Truncates or corrupts one file of a stopped broker at a time. After a restart, the broker either
+//! repairs the file or exits with a one-line remedy. Clients always read the written records.
+//!
+//! `storage/tests/corruption.rs` corrupts every file at many positions; this test uses real brokers and
+//! one file of each kind.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crate::cluster::Cluster;
+use crate::cluster::batch::Batch;
+use crate::cluster::damage::{self, copy, files, noise, read_with_retries};
+use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::whole::{directory_id, wait_fully_replicated};
+
+const TOPIC: &str = "handled-with-care";
+const PARTITIONS: i32 = 3;
+const RECORDS: i64 = 20;
+
+fn value(partition: i32, offset: i64) -> String {
+    noise((partition as u64) << 32 | offset as u64, 20_000)
+}
+
+fn check(kafka: &Kafka) {
+    for partition in 0..PARTITIONS {
+        let (records, _) = read_with_retries(kafka, TOPIC, partition, RECORDS);
+        for (record, offset) in records.iter().zip(0..) {
+            assert!(
+                record.value == value(partition, offset).as_bytes(),
+                "partition {partition}, offset {offset}"
+            );
+        }
+    }
+}
+
+/// Type of a file.
+fn kind_of(path: &Path) -> String {
+    let name = path.file_name().expect("a name").to_string_lossy();
+    match path.extension() {
+        Some(_) if name.starts_with("LOG") => "LOG".to_owned(),
+        Some(_) if name.starts_with("LOG") => "LOG".to_owned(),
+        Some(kind) => format!(".{}", kind.to_string_lossy()),
+        None => name.split('-').next().expect("a name").to_owned(),
+    }
+}
+
+/// State of a broker after its start.
+enum Outcome {
+    Serves,
+    Refused(String),
+}
+
+/// Starts a broker and waits until it serves requests or exits.
+fn outcome(cluster: &mut Cluster, id: i32) -> Outcome {
+    let before = fs::read_to_string(cluster.node(id).log())
+        .expect("a log")
+        .len();
+    cluster.node_mut(id).start();
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        if let Some(status) = cluster.node_mut(id).exit_status() {
+            cluster.node_mut(id).wait();
+            assert!(!status.success(), "it gave up without an error");
+            let log = fs::read_to_string(cluster.node(id).log()).expect("a log");
+            return Outcome::Refused(log[before..].to_owned());
+        }
+        let kafka = Kafka::new(&cluster.address(id));
+        if kafka
+            .metadata(&[])
+            .is_ok_and(|metadata| metadata.brokers.len() == 3)
+        {
+            return Outcome::Serves;
+        }
+        assert!(Instant::now() < deadline, "it neither serves nor ends");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
+    let mut cluster = Cluster::start_with(3, &["--on-corruption=stop"]);
+    let kafka = cluster.kafka();
+    kafka.create(TOPIC, PARTITIONS, &[]);
+    for partition in 0..PARTITIONS {
+        for offset in 0..RECORDS {
+            let batch = Batch::of(&[("k", &value(partition, offset))]).encode();
+            let produced = kafka.produce(TOPIC, partition, batch);
+            assert_eq!(
+                (produced.error_code, produced.base_offset),
+                (code::NONE, offset)
+            );
+        }
+    }
+    let id = 3;
+    let data = cluster.node(id).data();
+    assert!(cluster.node_mut(id).terminate().success());
+
+    let mut kinds: Vec<String> = files(&data).iter().map(|path| kind_of(path)).collect();
+    kinds.sort();
+    kinds.dedup();
+    for wanted in [".journal", ".sst", ".json", "CURRENT", "MANIFEST", "synced"] {
+        assert!(
+            kinds.iter().any(|kind| kind == wanted),
+            "no {wanted} in {kinds:?}"
+        );
+    }
+    let (mut served, mut refused) = (Vec::new(), Vec::new());
+    for (number, kind) in kinds.iter().enumerate() {
+        let of_kind = |path: &PathBuf| {
+            kind_of(path) == *kind && path.metadata().is_ok_and(|found| found.len() > 0)
+        };
+        let Some(path) = files(&data).into_iter().rfind(of_kind) else {
+            continue;
+        };
+        let kept = tempfile::tempdir().expect("a folder");
+        copy(&data, kept.path());
+        let bytes = path.metadata().expect("a file").len();
+        // Every second file is truncated, the others get a flipped bit, each at another place.
+        let at = (number as u64 * 7_919 + 4_001) % bytes;
+        let what = if number % 2 == 0 {
+            damage::cut(&path, at);
+            format!("{kind} cut at {at} of {bytes}")
+        } else {
+            damage::flip(&path, at);
+            format!("{kind} flipped at {at} of {bytes}")
+        };
+        match outcome(&mut cluster, id) {
+            Outcome::Serves => {
+                check(&kafka);
+                assert!(cluster.node_mut(id).terminate().success(), "{what}");
+                served.push(what);
+            }
+            Outcome::Refused(log) => {
+                let lines: Vec<_> = log
+                    .lines()
+                    .filter(|line| line.contains("rename the data directory"))
+                    .collect();
+                assert_eq!(lines.len(), 1, "{what}:\n{log}");
+                assert!(
+                    lines[0].contains(&*data.to_string_lossy()),
+                    "{what}:\n{log}"
+                );
+                refused.push(what);
+                check(&kafka);
+                // The broker has served nothing, so the copy may replace its directory, but only with the
+                // newest incarnations, which the other brokers may know.
+                if kind != ".json" {
+                    let identity = data.join("identity.json");
+                    fs::copy(identity, kept.path().join("identity.json")).expect("a copy");
+                }
+                fs::remove_dir_all(&data).expect("the damaged directory goes");
+                copy(kept.path(), &data);
+            }
+        }
+    }
+    println!("served: {served:#?}\nrefused: {refused:#?}");
+    assert!(!served.is_empty() && !refused.is_empty());
+
+    cluster.node_mut(id).start();
+    cluster.wait_ready();
+    let here = Kafka::new(&cluster.address(id));
+    eventually("the broker to lead what it prefers to lead", || {
+        let leaders = here.leaders(TOPIC).ok()?;
+        (leaders.len() == PARTITIONS as usize && leaders.values().any(|leader| *leader == id))
+            .then_some(())
+    });
+    check(&kafka);
+    for partition in 0..PARTITIONS {
+        let produced = kafka.produce(TOPIC, partition, Batch::of(&[("k", "v")]).encode());
+        assert_eq!(
+            (produced.error_code, produced.base_offset),
+            (code::NONE, RECORDS)
+        );
+    }
+}
+
+/// Flips a bit near the start of the largest file of a kind; a table has its data there.
+fn damage_largest(data: &Path, kind: &str) {
+    let of_kind = files(data).into_iter().filter(|path| kind_of(path) == kind);
+    let largest = of_kind.max_by_key(|path| path.metadata().expect("a file").len());
+    damage::flip(&largest.expect("one of the kind"), 10);
+}
+
+/// Data directories that a broker has quarantined.
+fn set_aside(data: &Path) -> Vec<PathBuf> {
+    let beside = fs::read_dir(data.parent().expect("a folder")).expect("a folder");
+    let paths = beside.map(|entry| entry.expect("an entry").path());
+    paths
+        .filter(|path| path.to_string_lossy().contains("/data.damaged-"))
+        .collect()
+}
+
+/// Starts a cluster and writes all records.
+fn filled() -> Cluster {
+    let mut cluster = Cluster::start();
+    let kafka = cluster.kafka();
+    kafka.create(TOPIC, PARTITIONS, &[]);
+    for partition in 0..PARTITIONS {
+        for offset in 0..RECORDS {
+            let batch = Batch::of(&[("k", &value(partition, offset))]).encode();
+            let produced = kafka.produce(TOPIC, partition, batch);
+            assert_eq!(produced.error_code, code::NONE);
+        }
+    }
+    cluster.wait_ready();
+    wait_fully_replicated(&cluster, 1);
+    cluster
+}
+
+#[test]
+fn a_broker_with_a_corrupt_store_is_rebuilt_automatically() {
+    let mut cluster = filled();
+    let data = cluster.node(3).data();
+    // A corrupt manifest is detected at startup, and a corrupt table at runtime.
+    for (times, kind) in (1..).zip(["MANIFEST", ".sst"]) {
+        let before = directory_id(&data);
+        assert!(cluster.node_mut(3).terminate().success());
+        damage_largest(&data, kind);
+        cluster.node_mut(3).start();
+        let pid = cluster.node(3).pid();
+        eventually("the directory to be set aside", || {
+            (set_aside(&data).len() == times).then_some(())
+        });
+        cluster.wait_ready();
+        wait_fully_replicated(&cluster, 3);
+        assert_eq!(
+            (cluster.node(3).pid(), cluster.node_mut(3).exit_status()),
+            (pid, None)
+        );
+        assert_ne!(directory_id(&data), before);
+        let log = fs::read_to_string(cluster.node(3).log()).expect("a log");
+        assert_eq!(log.contains("restarting the broker"), kind == ".sst");
+        let kept = set_aside(&data);
+        assert!(kept.iter().any(|kept| directory_id(kept) == before));
+    }
+    cluster.node_mut(1).kill();
+    check(&cluster.kafka());
+}
+
+#[test]
+fn two_corrupt_brokers_keep_their_data_if_only_one_intact_copy_would_remain() {
+    let mut cluster = filled();
+    for id in [2, 3] {
+        assert!(cluster.node_mut(id).terminate().success());
+        damage_largest(&cluster.node(id).data(), "MANIFEST");
+    }
+    for id in [2, 3] {
+        cluster.node_mut(id).start();
+    }
+    for id in [2, 3] {
+        assert_eq!(cluster.node_mut(id).wait().code(), Some(1));
+        let data = cluster.node(id).data();
+        assert_eq!(set_aside(&data), [] as [PathBuf; 0]);
+        let log = fs::read_to_string(cluster.node(id).log()).expect("a log");
+        let last = log.lines().last().expect("a line");
+        for words in [
+            "MANIFEST",
+            "rename the data directory",
+            "there is no controller",
+        ] {
+            assert!(last.contains(words), "{words}: {last}");
+        }
+        // Flipping the bit again undoes the corruption.
+        damage_largest(&data, "MANIFEST");
+    }
+    // With one broker repaired, the other one can be rebuilt.
+    damage_largest(&cluster.node(3).data(), "MANIFEST");
+    for id in [2, 3] {
+        cluster.node_mut(id).start();
+    }
+    cluster.wait_ready();
+    wait_fully_replicated(&cluster, 3);
+    assert_eq!(set_aside(&cluster.node(2).data()).len(), 0);
+    assert_eq!(set_aside(&cluster.node(3).data()).len(), 1);
+    cluster.node_mut(1).kill();
+    check(&cluster.kafka());
+}
