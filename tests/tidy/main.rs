@@ -304,6 +304,21 @@ fn every_link_between_the_documents_resolves() {
 }
 
 #[test]
+fn the_index_of_the_manual_lists_every_page() {
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+    let index = fs::read_to_string(docs.join("README.md")).expect("the index");
+    for folder in ["", "decisions/"] {
+        for file in fs::read_dir(docs.join(folder)).expect("a folder").flatten() {
+            let page = format!("{folder}{}", file.file_name().to_string_lossy());
+            if page.ends_with(".md") && page != "README.md" {
+                let link = format!("]({page})");
+                assert!(index.contains(&link), "docs/README.md lacks {page}");
+            }
+        }
+    }
+}
+
+#[test]
 fn there_are_no_placeholder_macros_or_ignored_tests() {
     let marks = [
         concat!("to", "do!("),
