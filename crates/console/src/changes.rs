@@ -95,7 +95,7 @@ async fn create_topic(
 ) -> Answer<Value> {
     console.check(ConsoleChange::Topics)?;
     let name = new.name;
-    let wanted = topics::SearchParams {
+    let wanted = topics::Wanted {
         partitions: new.partitions,
         replication_factor: new.replication_factor,
         configs: new.configs,
