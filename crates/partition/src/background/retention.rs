@@ -43,6 +43,17 @@ struct Round {
     is_full: bool,
 }
 
+impl Round {
+    fn new(number: u64, by_time: bool, is_full: bool) -> Round {
+        Round {
+            // Only a full round visits the idle partitions, and it can have any number.
+            by_size: is_full || number.is_multiple_of(SIZE_CHECK_ROUNDS),
+            by_time,
+            is_full,
+        }
+    }
+}
+
 /// When retention by time is due.
 struct TimeChecks {
     interval: Duration,
@@ -81,11 +92,8 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     for round in 1u64.. {
         sleep(ROUND_INTERVAL).await;
         while trims.try_join_next().is_some() {}
-        let round = Round {
-            by_size: round.is_multiple_of(SIZE_CHECK_ROUNDS),
-            by_time: time_checks.take(Instant::now()),
-            is_full: swept_at.elapsed() >= partitions.raft.sweep_interval(),
-        };
+        let is_full = swept_at.elapsed() >= partitions.raft.sweep_interval();
+        let round = Round::new(round, time_checks.take(Instant::now()), is_full);
         // The configs of an idle partition may have changed, or a reader may have released its log.
         if round.is_full {
             swept_at = Instant::now();
@@ -227,6 +235,16 @@ fn new_start_offset(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_full_round_checks_retention_by_size() {
+        let by_size = |is_full| {
+            let numbers = (1..=8).filter(|number| Round::new(*number, false, is_full).by_size);
+            numbers.collect::<Vec<u64>>()
+        };
+        assert_eq!(by_size(true), [1, 2, 3, 4, 5, 6, 7, 8]);
+        assert_eq!(by_size(false), [4, 8]);
+    }
 
     #[test]
     fn retention_by_time_runs_soon_after_startup_and_then_at_its_interval() {
