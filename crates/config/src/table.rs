@@ -288,7 +288,9 @@ settings! {
     /// Maximum number of idempotent producers tracked by all partitions that this broker leads. The
     /// partitions with the most producers evict their longest idle ones.
     "producers_max" producers_max: u32 = 1_000_000, min 16;
-    /// Interval between checks of retention.ms. retention.bytes is enforced immediately.
+    /// Interval between checks of retention.ms. retention.bytes is checked every second on
+    /// partitions that are being written, and every 10 s on idle ones (less often on a broker with
+    /// over 20,000 replicas).
     "log.retention.check.interval.ms" log_retention_check_interval_ms: u64 = 300_000;
     /// Whether partitions are reassigned automatically when a broker joins, is lost or runs low on
     /// disk space. `drave cluster balance --pause` and `--resume` change this setting.
