@@ -170,11 +170,17 @@ impl Registry {
             return all.collect();
         };
         let open = selected.iter().filter_map(|group| {
-            let (id, index) = self.by_group.get(group)?;
-            let topic = self.by_id.get(id)?;
-            Some((topic, topic.partitions.get(*index as usize)?.replica()?))
+            let (topic, slot) = self.slot_of(*group)?;
+            Some((topic, slot.replica()?))
         });
         open.collect()
+    }
+
+    /// Looks up the partition of a group, excluding those of [`Registry::internal()`].
+    fn slot_of(&self, group: GroupId) -> Option<(&Arc<TopicHandle>, &Arc<PartitionSlot>)> {
+        let (id, index) = self.by_group.get(&group)?;
+        let topic = self.by_id.get(id)?;
+        Some((topic, topic.partitions.get(*index as usize)?))
     }
 
     /// The image from which the registry was built.
@@ -288,6 +294,8 @@ fn slots(topic: &Topic, open: &HashMap<GroupId, Arc<Partition>>) -> Vec<Arc<Part
 mod tests {
     use std::collections::BTreeMap;
 
+    use drave_metadata::state::image::Placement;
+
     use super::*;
 
     fn create(image: &mut Image, name: &str, id: u128, retention_ms: &str) {
@@ -303,6 +311,53 @@ mod tests {
     fn updated(registry: &Registry, image: &Image) -> Registry {
         let image = Arc::new(image.clone());
         registry.updated(&image, true, &Config::default(), &HashMap::new())
+    }
+
+    fn create_with_groups(image: &mut Image, name: &str, id: u128, groups: &[u64]) {
+        let placements = groups.iter().map(|group| Placement::new(*group, vec![]));
+        let topic = Topic {
+            id: Uuid::from_u128(id),
+            name: name.to_owned(),
+            partitions: placements.collect(),
+            configs: BTreeMap::new(),
+        };
+        image.topics.insert(name.to_owned(), Arc::new(topic));
+    }
+
+    /// The groups that the registry finds. Checks that each leads to its current slot.
+    fn indexed_groups(registry: &Registry) -> Vec<u64> {
+        let mut groups: Vec<u64> = registry.by_group.keys().map(|group| group.0).collect();
+        groups.sort_unstable();
+        for group in groups.iter().copied().map(GroupId) {
+            let (topic, slot) = registry.slot_of(group).expect("a partition");
+            assert_eq!(slot.group, group);
+            let named = registry.by_name(&topic.topic.name);
+            assert!(named.is_some_and(|named| Arc::ptr_eq(named, topic)));
+        }
+        groups
+    }
+
+    #[test]
+    fn the_index_by_group_follows_created_extended_replaced_and_deleted_topics() {
+        let mut image = Image::default();
+        create_with_groups(&mut image, "same", 1, &[10, 11]);
+        create_with_groups(&mut image, "extended", 2, &[20]);
+        create_with_groups(&mut image, "deleted", 3, &[30, 31]);
+        create_with_groups(&mut image, "replaced", 4, &[40, 41]);
+        let before = updated(&Registry::default(), &image);
+        create_with_groups(&mut image, "extended", 2, &[20, 21]);
+        image.topics.remove("deleted");
+        create_with_groups(&mut image, "replaced", 5, &[50]);
+        create_with_groups(&mut image, "new", 6, &[60]);
+        let now = updated(&before, &image);
+        assert_eq!(indexed_groups(&before), [10, 11, 20, 30, 31, 40, 41]);
+        assert_eq!(indexed_groups(&now), [10, 11, 20, 21, 50, 60]);
+
+        // A changed broker default rebuilds every topic.
+        let configs = BTreeMap::from([("log.retention.bytes".into(), "9".into())]);
+        image.broker_configs.insert(String::new(), configs);
+        let rebuilt = updated(&now, &image);
+        assert_eq!(indexed_groups(&rebuilt), indexed_groups(&now));
     }
 
     #[test]
