@@ -203,6 +203,12 @@ mod tests {
                             read.buffer.as_mut()[at..].starts_with(expected),
                             "{bytes}, {gap}"
                         );
+                        // A misaligned direct read would silently fall back to the page cache.
+                        if bytes >= LARGE {
+                            let address = read.buffer.as_mut()[at..].as_ptr().addr();
+                            let in_file = (start + offset) as usize;
+                            assert_eq!(address % PAGE_BYTES, in_file % PAGE_BYTES);
+                        }
                     }
                 }
             }

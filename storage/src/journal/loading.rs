@@ -1,9 +1,9 @@
 //! Loads ranges of segments into the page cache, within the limits on device reads.
 //!
 //! The page cache is the only cache of old payloads. Through it, the readers of a range share one
-//! device read. The kernel's read-ahead is disabled, because it would load the payloads of other logs and
-//! escape the limits. [`super::claims`] keeps concurrent readers from counting a range twice, and
-//! [`super::windows`] replaces many small reads with a large one.
+//! device read. The kernel's read-ahead is disabled, because it would load the payloads of other
+//! logs and escape the limits. [`super::claims`] keeps concurrent readers from counting a range
+//! twice, and [`super::windows`] replaces many small reads with a large one.
 //!
 //! To avoid deadlocks, a loader releases its turn before it waits for another turn. It releases its
 //! turn and its claims before it waits for another loader's claim.
