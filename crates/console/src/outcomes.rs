@@ -123,7 +123,7 @@ fn classify(data: PartitionData, offsets: &mut BTreeSet<i64>, outcomes: &mut Out
         } else if contains(&all, offset) {
             Outcome::Aborted
         } else {
-            // Compaction may have removed the batch since the search.
+            // Compaction may have removed the record since the search.
             return all.last().is_none_or(|last| offset > last.last_offset);
         };
         outcomes.insert((partition, offset), outcome);
@@ -131,7 +131,29 @@ fn classify(data: PartitionData, offsets: &mut BTreeSet<i64>, outcomes: &mut Out
     });
 }
 
+/// Whether a batch with records covers the offset. Compaction can leave an aborted batch behind
+/// without records, and the broker then no longer lists its transaction as aborted.
 fn contains(batches: &[Batch], offset: i64) -> bool {
     let at = batches.partition_point(|it| it.last_offset < offset);
-    batches.get(at).is_some_and(|it| it.base_offset <= offset)
+    (batches.get(at)).is_some_and(|it| it.base_offset <= offset && it.record_count > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use drave_client::{BatchBuilder, Compression};
+
+    use super::*;
+
+    #[test]
+    fn a_batch_that_compaction_emptied_proves_no_outcome() {
+        let mut builder = BatchBuilder::with_capacity(0);
+        builder.set_transactional();
+        builder.push(0, None, Some(b"record"));
+        let bytes = builder.finish(Compression::None, 7, 0, 0).unwrap();
+        let mut fetched = batches(bytes).unwrap();
+        assert!(contains(&fetched, 0));
+        assert!(!contains(&fetched, 1));
+        fetched[0].record_count = 0;
+        assert!(!contains(&fetched, 0));
+    }
 }
