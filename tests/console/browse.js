@@ -158,6 +158,7 @@ const CONTENTS = {
   'read-only': [`${sourceSite}#/topics`, async (page) => {
     await page.getByText('This console is read-only').click();
     await page.getByText('console.allow', { exact: true }).waitFor();
+    await page.getByText('offsets,reassignments').waitFor();
     await row(page, 'Topics', 'invoices');
     assert.equal(await page.getByText('New topic').count(), 0);
   }],

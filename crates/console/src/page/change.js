@@ -9,7 +9,7 @@ export const ReadOnly = ({ broker }) => html`<details class="change read-only">
   <summary>This console is read-only</summary>
   <p>
     To enable changes, set <code>console.allow</code> on broker ${broker} and restart the broker. For example,${' '}
-    <code>DRAVE_CONSOLE_ALLOW=produce,topics,configs,offsets,moves</code> enables all changes. ACLs still apply.
+    <code>DRAVE_CONSOLE_ALLOW=produce,topics,configs,offsets,reassignments</code> enables all changes. ACLs still apply.
   </p>
 </details>`;
 
