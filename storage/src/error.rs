@@ -120,7 +120,7 @@ pub(crate) fn verify(payload: &[u8], expected: u32) -> Result<(), EntryError> {
     }
 }
 
-/// What a failed read implies about the stored data, in the journal and in RocksDB alike.
+/// The classification of a failed read from the journal or from RocksDB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadFailure {
     /// The data is wrong or missing.

@@ -28,7 +28,7 @@ pub(crate) struct Preview {
 
 #[derive(Serialize, Deserialize)]
 struct Request {
-    /// The leader must have the configs up to this entry.
+    /// The metadata index that the leader must have applied, so that its configs are current.
     metadata_index: u64,
     places: Vec<TopicPartition>,
 }

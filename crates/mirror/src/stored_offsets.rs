@@ -73,7 +73,7 @@ pub(crate) fn serve(broker: &Arc<Mirroring>) {
     );
 }
 
-/// Also returns whether every coordinator has responded.
+/// Collects the stored offsets of `topics`. The flag is true if every coordinator has responded.
 pub(crate) async fn gather(broker: &Mirroring, topics: &BTreeSet<Uuid>) -> (ByGroup, bool) {
     let coordinators = Vec::from_iter(
         broker

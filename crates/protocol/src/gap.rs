@@ -1,7 +1,8 @@
 //! Gap batches: placeholders for offsets that compaction has removed from a mirror's source.
 //!
-//! A partition counts its offsets along its batches. A gap batch has no records and spans the
-//! missing offsets, like the empty batches of Kafka's log cleaner, so the count stays correct.
+//! A batch's base offset is derived from the batches before it. A gap batch has no records and
+//! spans the missing offsets, like the empty batches of Kafka's log cleaner, so later offsets stay
+//! correct.
 
 use crate::batch_layout::{
     BASE_OFFSET, BASE_SEQUENCE, BATCH_LENGTH, CHECKED_FROM, CRC, HEADER_BYTES, LAST_OFFSET_DELTA,
@@ -12,7 +13,7 @@ use std::ops::Range;
 
 /// Distinguishes a gap batch from other empty batches. Persisted.
 const GAP_EPOCH: i32 = -2;
-/// Offsets of one gap batch. Clients add 1 to the 32-bit offset delta.
+/// Maximum number of offsets in one gap batch. Clients add 1 to the 32-bit offset delta.
 const SPAN: i64 = i32::MAX as i64;
 
 /// Appends the gap batches for `offsets`. Their timestamps are 0, so they never delay retention.

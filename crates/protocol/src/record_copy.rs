@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wanted_records_are_copied_unless_they_are_too_large() {
+    fn selected_records_are_copied_without_oversized_keys_and_values() {
         for compression in [Compression::None, Compression::Zstd] {
             let (batch, mut copies) = (batch(compression), Vec::new());
             let taken = copy(&batch, 33, |at| at > 70, |at, copy| copies.push((at, copy)));

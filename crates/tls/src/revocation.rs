@@ -155,7 +155,7 @@ impl Crls {
             }
             self.0.push(crl);
         }
-        // Of two CRLs with one date, the validator takes the first.
+        // If two CRLs have the same date, the validator uses the first.
         self.0.sort_by_cached_key(|it| Reverse(it.number.clone()));
         Ok(())
     }

@@ -17,12 +17,12 @@ const FLAGS: c_int = sys::X509_V_FLAG_PARTIAL_CHAIN
 /// The slot of a context that is reserved for the application.
 const APP_DATA: c_int = 0;
 
-/// The end of a connection that a certificate authenticates.
+/// The role that a certificate authenticates in a TLS connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// The end that connects.
+    /// A TLS client.
     Client,
-    /// The end that accepts.
+    /// A TLS server.
     Server,
 }
 
@@ -104,7 +104,7 @@ impl Fault {
     }
 }
 
-/// An objection of the validator.
+/// A defect that the validator reports.
 #[derive(Clone, Copy, Debug)]
 pub struct Finding {
     /// The kind of defect.
@@ -117,7 +117,7 @@ pub struct Finding {
 pub struct Validation<'a> {
     /// From the leaf to the trust anchor. Only the last certificate is trusted.
     pub path: &'a [&'a Certificate],
-    /// Of equally suitable CRLs, the first applies.
+    /// The validator uses the first of several equally suitable CRLs.
     pub crls: &'a [&'a Crl],
     /// The purpose of the leaf certificate.
     pub purpose: Purpose,

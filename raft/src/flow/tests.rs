@@ -64,7 +64,7 @@ fn windows_fill_a_device_and_keep_its_queue_near_the_target() {
 }
 
 #[test]
-fn the_window_with_the_lower_target_yields_down_to_its_minimum() {
+fn the_window_with_the_lower_latency_target_shrinks_to_its_minimum() {
     let (shares, _) = saturate(50, ms(2), &[ms(100), ms(10)]);
     assert!(shares[0] > 0.9 && shares[1] > 0.02, "{shares:?}");
 }

@@ -130,7 +130,7 @@ enum Progress {
     Stuck(u64),
 }
 
-/// A repair that is under way.
+/// A repair in progress.
 struct Repair {
     index: u64,
     file: String,

@@ -220,8 +220,7 @@ impl WakeTurns {
     }
 }
 
-/// Checks the groups that are due for a leader, one after the other, and lets them stand for
-/// election.
+/// Runs the scheduled leader checks one at a time, and starts an election where one is needed.
 pub(crate) async fn run_elections(node: Arc<NodeInner>) {
     loop {
         let id = node.elections.next().await;

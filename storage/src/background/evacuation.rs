@@ -42,7 +42,7 @@ pub(super) struct Evacuation {
     live: Vec<Live>,
     /// Payloads that cannot be moved before their repair.
     corrupt: Vec<Live>,
-    /// Cost of both lists.
+    /// Disk bytes of the payloads in `live` and `corrupt`, including overhead.
     live_bytes: u64,
     phase: Phase,
 }
@@ -99,7 +99,7 @@ impl Evacuation {
         matches!(self.phase, Phase::Ready) && self.pressure != pressure
     }
 
-    /// Without `survivors`, a chunk is written to the journal.
+    /// Runs the next phase. Writes chunks to the journal if `survivors` is `None`.
     pub(super) fn step(
         &mut self,
         shared: &Shared,

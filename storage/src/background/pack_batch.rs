@@ -25,7 +25,7 @@ pub(super) struct Batch {
     pub(super) extents: Vec<Bytes>,
 }
 
-/// What a visit does with the entries after a log's last full pack.
+/// How the packer handles the entries after a log's last full pack.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Pass {
     /// The entries become a smaller pack.

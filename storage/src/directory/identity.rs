@@ -274,7 +274,7 @@ mod tests {
          \"cluster_id\":\"00000000-0000-0000-0000-000000000002\"";
 
     #[test]
-    fn the_identity_file_is_golden() {
+    fn the_identity_file_format_is_stable() {
         let identity = Identity {
             format_version: 4,
             broker_id: 7,

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_layout_is_golden() {
+    fn the_record_layout_is_stable() {
         let record = encode(mark(258));
         assert_eq!(record[..16], *b"DRAVEWM3\0\0\0\0\0\0\x01\x02");
         assert_eq!(

@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn key_and_value_layouts_are_golden() {
+    fn key_and_value_layouts_are_stable() {
         let entry = Entry {
             index: 0x11,
             term: 0x22,

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_is_golden_and_malformed_values_are_ignored() {
+    fn the_layout_is_stable_and_malformed_values_are_ignored() {
         let bytes = encode(7, &ends());
         let numbers: Vec<u64> = bytes.chunks(8).map(|number| u64::from(number[7])).collect();
         assert_eq!((bytes.len(), numbers), (40, vec![7, 1, 2, 3, 4]));

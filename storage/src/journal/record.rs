@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_checksum_of_a_record_is_golden() {
+    fn the_record_checksum_is_stable() {
         let parts = ["contents", "", "changes"].map(str::as_bytes);
         assert_eq!(
             checksum(0x1234_5678, 4_096, &[7; HEADER_BYTES], &parts),

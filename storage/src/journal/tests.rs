@@ -93,7 +93,7 @@ fn all(numbers: std::ops::Range<u64>) -> Vec<u64> {
 }
 
 #[test]
-fn the_layout_is_golden() {
+fn the_layout_is_stable() {
     let folder = tempfile::tempdir().unwrap();
     let mut journal = journal_at(open(folder.path()), START);
     let key = EntryKey {

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layouts_are_golden() {
+    fn the_layouts_are_stable() {
         let Encoded { mut pack, extent } = two_entries();
         (pack.place.segment, pack.place.offset) = (0x11, 0x22);
         assert_eq!(

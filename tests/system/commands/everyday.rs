@@ -12,7 +12,7 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[test]
-fn produce_strips_crlf_and_a_byte_order_mark_unless_told_to_keep_the_bytes() {
+fn produce_strips_crlf_and_a_byte_order_mark_by_default() {
     let topic = unique("line-endings");
     stdout_of(&["topic", "create", &topic, "-p", "1"], b"");
     let input = "\u{feff}a\r\nb\rc\r\nd\r".as_bytes();

@@ -55,7 +55,7 @@ fn only_topics_that_are_no_longer_written_can_be_promoted() {
 }
 
 #[test]
-fn each_armed_topic_is_promoted_when_its_source_goes_quiet() {
+fn each_armed_topic_is_promoted_when_its_source_becomes_idle() {
     let ((source, theirs), (mut destination, ours)) = (start(1), start(1));
     for topic in ["idle", "busy"] {
         theirs.create(topic, 1, &[]);

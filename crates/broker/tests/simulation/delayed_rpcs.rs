@@ -195,7 +195,7 @@ async fn count_until_fenced(
     Ok(())
 }
 
-/// Raises a config step by step. On no broker may an acknowledged value replace a later one.
+/// Increments a topic config repeatedly. No broker may revert to an older acknowledged value.
 async fn configure(cluster: Arc<Cluster>) {
     let text = StrBytes::from_static_str;
     let described = DescribeConfigsResource::default()
@@ -218,7 +218,7 @@ async fn configure(cluster: Arc<Cluster>) {
         if response.is_some_and(|it| it.responses[0].error_code == 0) {
             acknowledged.insert(value);
         }
-        // Both reads use one connection, and so one process, whose metadata only advances.
+        // Both reads use one connection, so they reach one process, whose metadata only advances.
         let node = cluster.random(0..cluster.shape.nodes as u64) as usize;
         let mut read = async || {
             let response = client.call(node, 4, &describe).await?;
@@ -244,7 +244,7 @@ async fn configure(cluster: Arc<Cluster>) {
 }
 
 #[test]
-fn late_and_repeated_rpcs_change_nothing() {
+fn delayed_and_duplicated_rpcs_violate_no_invariant() {
     assert_all_pass(SEED_BASE, SEEDS);
 }
 
@@ -258,7 +258,7 @@ fn the_scenario_finds_each_planted_bug() {
         ("check-committer-early", "the counter"),
         ("repeat-requests", "max.message.bytes is back"),
     ] {
-        let test = "late_and_repeated_rpcs";
+        let test = "delayed_and_duplicated_rpcs";
         let is_found = crate::seeds::finds_bug(test, bug, violation, &[("SIM_SEEDS", "20")]);
         assert!(is_found, "{bug} was not found");
     }

@@ -337,7 +337,8 @@ async fn verdict(
     }
 }
 
-/// Also waits for every leader's status, which lists the aborted transactions.
+/// Waits until the promoted topics are writable, and for every leader's status, which lists the
+/// aborted transactions.
 async fn wait_until_writable(
     session: &Session,
     selected: &[String],

@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_returns_needs_the_entries_since_the_last_check() {
+    fn a_reconnected_follower_is_out_of_sync_until_it_catches_up() {
         let now = Instant::now();
         let dead = check(None, (10, 10), Down, now, MAX);
         let back = check(dead, (10, 20), Returned, now, MAX);

@@ -169,8 +169,8 @@ pub enum RemoteChange {
     BeginRestore(Option<Uuid>, Arc<Restore>),
     /// Moves the restore with this id to a later step.
     AdvanceRestore(Uuid, Step),
-    /// Ends the restore with this id, by request or for an objection to its adoption. Its topics
-    /// are deleted unless only the adoption is left.
+    /// Cancels the restore with this id, on request or with the reason why it cannot continue. Its
+    /// topics are deleted unless only the adoption is left.
     CancelRestore(Uuid, Option<String>),
     /// The bucket of [`RemoteState::restored_from`] has this cluster's marker.
     Adopt,

@@ -210,7 +210,8 @@ impl Control<'_> {
         let leader = self.source.broker(leader).await.map_err(problems::of)?;
         let remotes = Vec::from_iter(remotes);
         let start = source::offsets(&leader, &remotes, Bound::Start).await?;
-        // In this order, a concurrent write does not look like an open transaction.
+        // Read the end offset first, so that a concurrent write does not look like an open
+        // transaction.
         let end = source::offsets(&leader, &remotes, Bound::End).await?;
         let stable = source::offsets(&leader, &remotes, Bound::Stable).await?;
         let bounds = start

@@ -29,7 +29,7 @@ const TRIM_TIMEOUT: Duration = Duration::from_secs(1);
 /// The minimum time between two requests without records, if the source does not wait.
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
 const IDLE_AFTER: Duration = Duration::from_secs(3);
-/// The wait of an idle fetcher. New records end it at once, but new partitions do not.
+/// Maximum fetch wait while idle. New records end the wait at once, but new partitions do not.
 const IDLE_WAIT_MS: i32 = 3_000;
 /// After this many empty responses, a partition that lags is reported.
 const EMPTY_RESPONSES_MAX: u32 = 20;
@@ -352,8 +352,8 @@ async fn import(
         Ok(())
     }
     .await;
-    // Also on a full disk, where the deletion frees space. After a failed append, the source's
-    // start can be beyond the copy, where a delayed trim would delete a promoted topic's records.
+    // Trim even on a full disk, to free space. After a failed append, the source's log start offset
+    // can be beyond the copy, where a delayed trim would delete a promoted topic's records.
     let offset = step.start.min(replica.view.log_end());
     if offset > replica.view.log_start_offset() {
         let decision = replica.decide(Trim { offset }, registry.image());

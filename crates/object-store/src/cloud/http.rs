@@ -103,7 +103,7 @@ pub(super) struct Http {
 }
 
 impl Http {
-    /// Blocks on local files.
+    /// Creates a client. Blocks while it reads the CA certificates.
     pub(super) fn new(ca_file: Option<&str>, threads: Threads) -> Result<Http, StoreError> {
         let tls = match ca_file.map(|file| Trust::load(&Truststore::file(file), None)) {
             Some(Ok(trust)) => Connector::trusting(trust),

@@ -248,7 +248,7 @@ impl Setup<'_> {
         })
     }
 
-    /// Also returns the library's name for the type of the credentials.
+    /// Returns the library's name for the credential type, and a builder with the credentials.
     fn azure_credentials(&self) -> Result<(&'static str, MicrosoftAzureBuilder), StoreError> {
         let (mut builder, variables) = (MicrosoftAzureBuilder::new(), self.variables);
         let application = || {

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_get_the_configured_bound_while_all_producers_fit() {
+    fn the_configured_producer_limit_applies_while_the_broker_has_capacity() {
         let bounds = Bounds::new(64, 1_000, vec![0, 60, 100]);
         assert_eq!(bounds.new_bound(0, PRODUCERS_MAX_DEFAULT), Some(64));
         assert_eq!(bounds.new_bound(100, PRODUCERS_MAX_DEFAULT), Some(64));

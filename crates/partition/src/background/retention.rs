@@ -34,7 +34,7 @@ const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
 /// How long a leader waits for a quorum to commit the log start offset.
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Checks of a round, besides purging.
+/// The retention checks that a round runs in addition to purging.
 #[derive(Clone, Copy, Debug)]
 struct Round {
     by_size: bool,
@@ -142,7 +142,7 @@ async fn check(
     );
     let (retries, group) = (partitions.raft.retries(), Some(replica.group()));
     if round.by_time || (round.is_full && retries.is_failing(CHECK, group)) {
-        // The check is not lost if a trim is under way now.
+        // Keep the check pending, in case a trim is in progress.
         progress.is_expiring.store(true, Ordering::Relaxed);
     }
     if progress.trimming.load(Ordering::Relaxed) {

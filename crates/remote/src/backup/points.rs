@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_point_keeps_the_manifest_from_before_a_purge_or_a_compaction() {
+    fn a_consistent_point_keeps_the_manifest_from_before_a_purge_or_compaction() {
         let compacted = |markers_end| {
             let mut report = report(0..30, markers_end);
             Arc::make_mut(&mut report.manifest).stable.synced.round = 1;
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_needs_no_point_before_its_first_transaction() {
+    fn a_backup_needs_no_consistent_point_before_the_first_transaction() {
         let unused = || {
             Some(Cut {
                 has_transactional_ids: false,

@@ -1,7 +1,8 @@
 //! Takes over the bucket from which the cluster was restored.
 //!
-//! The marker is rewritten first, which stops the original's writes and deletions. The metadata
-//! follows. After a crash in between, the controller's claim of the bucket completes the adoption.
+//! The marker is rewritten first, which stops the original cluster's writes and deletions. The
+//! metadata is updated next. After a crash between these steps, the controller completes the
+//! adoption when it claims the bucket.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::bucket::{confirm_owner, newest_catalog};
 use crate::error::RemoteError;
 use crate::format::Key;
 
-/// The time within which a running original would still write a catalog.
+/// The remaining time in which the original cluster would write a catalog if it were running.
 pub(super) fn remaining_wait(remote: &Remote, source: &Source) -> Duration {
     let ms = source
         .silent_at_ms
@@ -49,7 +50,7 @@ pub(super) async fn objection(
     }))
 }
 
-/// Adopts the bucket, or returns the objection.
+/// Adopts the bucket, or returns the reason for refusing.
 pub(super) async fn adopt(remote: &Remote, source: &Source) -> Result<Option<String>, RemoteError> {
     if remote.bucket.url()?.trim_end_matches('/') != source.url {
         return Ok(Some(format!(
@@ -68,7 +69,8 @@ pub(super) async fn adopt(remote: &Remote, source: &Source) -> Result<Option<Str
     Ok(objection)
 }
 
-/// The change that records this cluster's marker: an adoption if the bucket is the restored one.
+/// Returns the metadata change that records this cluster's marker: `Adopt` if the cluster was
+/// restored from this bucket, otherwise `Claim`.
 pub(crate) async fn claim(remote: &Remote) -> Result<RemoteChange, RemoteError> {
     let image = remote.metadata.image();
     let Some(source) = &image.remote.restored_from else {

@@ -22,7 +22,7 @@ use crate::{Remote, TICK};
 
 /// Commands that are in flight, and topics in one command.
 const BATCH_MAX: usize = 32;
-/// The gaps that an objection lists.
+/// Maximum number of gaps in the error message of a cancelled restore.
 const LISTED_GAPS_MAX: usize = 100;
 
 /// Repeats the step whenever this broker is the controller. Dropped when the step changes.

@@ -13,7 +13,8 @@ pub(super) fn is_skipped(gap: &Gap) -> bool {
     )
 }
 
-/// A restore does not need the records that were both written and deleted after its point.
+/// Whether the gap is data loss. Records that were written and deleted after the consistent point
+/// are not needed.
 pub(super) fn is_loss(gap: &Gap, point_end: i64) -> bool {
     gap.cause != Cause::Deleted || gap.offsets.start < point_end
 }
@@ -54,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn only_touching_gaps_are_merged() {
+    fn only_adjacent_or_overlapping_gaps_are_merged() {
         let mut gaps = Vec::new();
         for (start, end) in [(21, 30), (10, 20), (0, 10), (5, 6), (21, 30)] {
             add(&mut gaps, lost(start, end));

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exactly_the_markers_from_the_point_on_are_aborted() {
+    fn exactly_the_markers_from_the_consistent_point_on_are_aborted() {
         let log = |outcomes: [bool; 3]| {
             let markers = (0..).zip(outcomes).flat_map(|(offset, committed)| {
                 let marker = Marker {

@@ -225,7 +225,7 @@ impl Keystore {
         self.open().map(|(identity, _)| identity)
     }
 
-    /// Also returns the decrypted key.
+    /// Reads the keystore. Returns the identity and the decrypted key.
     fn open(&self) -> Result<(Identity, PrivateKeyDer<'static>), StoreError> {
         let read = |source: &Source| {
             let contents = source.read(self.password.as_ref());

@@ -367,7 +367,7 @@ mod tests {
         super::find(image, state, wanted, ResponseError::UnknownTopicId)
     }
 
-    /// What is found of partitions 0 and 1 of `orders`: offsets, -1 without one.
+    /// Returns the committed offset (or -1) and the error code of partitions 0 and 1 of `orders`.
     fn look_up(image: &Image, state: &GroupState, stable: bool) -> Vec<(i64, i16)> {
         let wanted = GroupRequest {
             partitions: Some(vec![(orders(), vec![0, 1])]),

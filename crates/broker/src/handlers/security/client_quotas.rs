@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn combining_an_address_with_a_user_gets_the_messages_of_kafka() {
+    fn combining_ip_and_user_entities_returns_kafkas_error_messages() {
         let entity = [USER, IP].map(|kind| {
             EntityData::default()
                 .with_entity_type(kind.into())

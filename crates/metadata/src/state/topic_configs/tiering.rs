@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn disabling_tiered_storage_needs_consent_to_the_deletion() {
+    fn disabling_tiered_storage_requires_delete_on_disable() {
         let before = configs("remote.storage.enable=true");
         assert!(check_disabling(&before, &configs("")).is_err());
         assert!(check_disabling(&before, &configs("remote.storage.enable=false")).is_err());

@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_or_a_later_prefix_of_the_leader_confirms_the_next_one() {
+    fn a_prefix_is_confirmed_only_if_the_leader_has_the_same_or_a_later_prefix() {
         let confirms = |round, digest| is_confirmed(&prefix(3, 7), &prefix(round, digest));
         assert!(confirms(3, 7) && confirms(4, 8));
         assert!(!confirms(3, 8) && !confirms(2, 7) && !confirms(0, 0));

@@ -4,8 +4,8 @@
 //! frees any. A round or a copy reserves all of that space before its first write, as an
 //! [`Allowance`], and is postponed if the disk does not grant it.
 //!
-//! An ordered round cannot be replaced with a smaller one. Its space is therefore kept from
-//! producers, as an [`PendingReservation`], from the order until a round starts.
+//! A round that the leader has ordered cannot be replaced with a smaller one. A
+//! [`PendingReservation`] therefore keeps producers from using its space until a round starts.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

@@ -335,7 +335,7 @@ fn wanted(records_max: i64) -> Wanted {
 }
 
 #[test]
-fn partition_0_knows_which_partitions_were_added_until_the_group_is_deleted() {
+fn partition_0_tracks_added_partitions_until_the_group_is_deleted() {
     let mut stored = SharePartitions::default();
     let mut added_after = |change| {
         let group = GROUP.to_owned();
