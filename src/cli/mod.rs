@@ -144,7 +144,7 @@ pub fn main() -> ExitCode {
         planted_bugs::check(&drave_raft::planted_bugs::IN_BROKER).and_then(|()| run(command));
     match outcome {
         Ok(code) => code,
-        Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
+        Err(error) if output::is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             match error.downcast_ref() {
                 Some(error) => config::print_error(error),
@@ -219,12 +219,6 @@ fn restrict_umask() {
     use rustix::fs::Mode;
     use rustix::process::umask;
     umask(umask(Mode::RWXO) | Mode::RWXO);
-}
-
-/// Whether the reader of standard output has closed it, as in `drave consume … | head`.
-fn is_broken_pipe(error: &anyhow::Error) -> bool {
-    let io = error.downcast_ref::<std::io::Error>();
-    io.is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
 }
 
 #[cfg(test)]

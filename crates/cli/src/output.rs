@@ -122,11 +122,22 @@ pub(crate) fn ascii_controls(json: &str) -> Cow<'_, str> {
     json.chars().map(escape).collect::<String>().into()
 }
 
-/// Prints the result of a command, as a sentence or as a JSON value.
+/// Whether the reader of standard output has closed it, as in `drave consume … | head`.
+pub fn is_broken_pipe(error: &anyhow::Error) -> bool {
+    let io = error.downcast_ref::<std::io::Error>();
+    io.is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
+}
+
+/// Prints the result of a command, as a sentence or as a JSON value. Ignores a closed pipe, which
+/// would otherwise end the command with status 0 before its remaining changes.
 pub(crate) fn print_done(output: OutputArgs, sentence: &str, value: Value) -> anyhow::Result<()> {
-    match output.output {
+    let printed = match output.output {
         Output::Table => print_line(sentence),
         Output::Json => print_json(&value),
+    };
+    match printed {
+        Err(error) if is_broken_pipe(&error) => Ok(()),
+        printed => printed,
     }
 }
 

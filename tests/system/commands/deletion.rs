@@ -3,8 +3,9 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use super::{json, refused, stdout_of, unique};
+use super::{drave, json, refused, stdout_of, unique};
 use crate::cluster;
+use crate::cluster::kafka::eventually;
 
 /// Runs a command on a pseudo-terminal and types `answer`. Returns whether the command succeeded,
 /// and the terminal's output.
@@ -61,6 +62,28 @@ fn a_pattern_needs_confirmation_on_a_terminal_before_it_deletes_data() {
         assert!(is_done && shown.contains("deleted topic"), "{shown}");
     }
     assert_eq!(json(&["topic", "delete", &d])["topic"], *d);
+}
+
+#[test]
+fn a_closed_output_does_not_skip_the_remaining_topics() {
+    let succeed_unread = |arguments: &[&str]| {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut command = drave(arguments);
+        command.stdin(Stdio::null()).stdout(writer);
+        assert!(command.status().unwrap().success(), "{arguments:?}");
+    };
+    let prefix = unique("unread");
+    let [a, b, pattern] = ["a", "b", "*"].map(|name| format!("{prefix}-{name}"));
+    succeed_unread(&["topic", "create", &a, &b, "-p", "1"]);
+    succeed_unread(&["topic", "alter", &a, &b, "--config", "retention.ms=5000"]);
+    eventually("the second topic to change", || {
+        (json(&["topic", "describe", &b])["configs"]["retention.ms"] == "5000").then_some(())
+    });
+    succeed_unread(&["topic", "delete", &pattern]);
+    eventually("the second topic to be deleted", || {
+        (json(&["topic", "list", &b]) == serde_json::json!([])).then_some(())
+    });
 }
 
 #[test]
