@@ -2,7 +2,7 @@
 
 use anyhow::{bail, ensure};
 use clap::Args;
-use drave_admin::inspect::times;
+use drave_admin::inspect::{configs, times};
 use drave_admin::operate::trim::{self, Boundary, Trim};
 use drave_client::Cluster;
 
@@ -121,7 +121,22 @@ async fn plan(cluster: &Cluster, args: &TrimArgs) -> anyhow::Result<Vec<Trim>> {
             Boundary::End
         }
     };
+    check_cleanup_policy(cluster, topic).await?;
     trim::plan(cluster, topic, &partitions, boundary).await
+}
+
+/// Fails for a topic that is only compacted, so that a dry run or a prompt does not announce a
+/// deletion which the broker refuses.
+async fn check_cleanup_policy(cluster: &Cluster, topic: &str) -> anyhow::Result<()> {
+    // A principal that may delete records may lack the permission to describe configs.
+    let known = configs::all(cluster, configs::Owner::Topic(topic)).await;
+    for config in known.unwrap_or_default() {
+        ensure!(
+            config.name != "cleanup.policy" || config.value.contains("delete"),
+            "topic {topic} cannot be trimmed, because its cleanup.policy does not include delete"
+        );
+    }
+    Ok(())
 }
 
 fn print(output: OutputArgs, trims: &[Trim]) -> anyhow::Result<()> {

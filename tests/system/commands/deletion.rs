@@ -138,7 +138,10 @@ fn trim_explains_why_a_compacted_topic_is_refused() {
     let compact = "--config=cleanup.policy=compact";
     stdout_of(&["topic", "create", &topic, "-p", "1", compact], b"");
     stdout_of(&["produce", &topic, "--key", "k"], b"v\n");
-    let error = refused(&["topic", "trim", &topic, "--all"], b"");
-    assert!(error.contains("cleanup.policy"), "{error}");
-    assert_eq!(starts(&topic), [0]);
+    for option in ["--dry-run", "--yes"] {
+        let error = refused(&["topic", "trim", &topic, "--all", option], b"");
+        assert!(error.contains("cleanup.policy"), "{error}");
+    }
+    let consume = ["consume", &topic, "-o", "start", "-n", "1"];
+    assert_eq!(stdout_of(&consume, b""), "v\n");
 }
