@@ -365,7 +365,10 @@ async fn show_configs(
 
 /// Whether a change of this config can make the brokers delete records.
 fn affects_retention(key: &str) -> bool {
-    key.contains("retention.") || key.starts_with("remote.") || key == "cleanup.policy"
+    key.contains("retention.")
+        || key.contains("compaction.lag.")
+        || key.starts_with("remote.")
+        || key == "cleanup.policy"
 }
 
 async fn alter(args: AlterArgs) -> anyhow::Result<()> {

@@ -42,7 +42,11 @@ fn a_pattern_needs_confirmation_on_a_terminal_before_it_deletes_data() {
     let planned = stdout_of(&["topic", "delete", &pattern, "--dry-run"], b"");
     assert_eq!(planned.matches("would delete topic").count(), 4);
     refused(&["topic", "delete", "no-such-topic", "--dry-run"], b"");
-    for command in ["delete", "alter --config retention.ms=1"] {
+    for command in [
+        "delete",
+        "alter --config retention.ms=1",
+        "alter --delete-config min.compaction.lag.ms",
+    ] {
         let (is_done, shown) = on_terminal(&format!("topic {command} '{pattern}'"), "n\n");
         assert!(
             !is_done && shown.contains("4 topics") && shown.contains(&d),
