@@ -3,8 +3,9 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use super::{json, refused, stdout_of, unique};
+use super::{drave, json, refused, stdout_of, unique};
 use crate::cluster;
+use crate::cluster::kafka::eventually;
 
 /// Runs a command on a pseudo-terminal and types `answer`. Returns whether the command succeeded,
 /// and the terminal's output.
@@ -41,7 +42,11 @@ fn a_pattern_needs_confirmation_on_a_terminal_before_it_deletes_data() {
     let planned = stdout_of(&["topic", "delete", &pattern, "--dry-run"], b"");
     assert_eq!(planned.matches("would delete topic").count(), 4);
     refused(&["topic", "delete", "no-such-topic", "--dry-run"], b"");
-    for command in ["delete", "alter --config retention.ms=1"] {
+    for command in [
+        "delete",
+        "alter --config retention.ms=1",
+        "alter --delete-config min.compaction.lag.ms",
+    ] {
         let (is_done, shown) = on_terminal(&format!("topic {command} '{pattern}'"), "n\n");
         assert!(
             !is_done && shown.contains("4 topics") && shown.contains(&d),
@@ -61,6 +66,28 @@ fn a_pattern_needs_confirmation_on_a_terminal_before_it_deletes_data() {
         assert!(is_done && shown.contains("deleted topic"), "{shown}");
     }
     assert_eq!(json(&["topic", "delete", &d])["topic"], *d);
+}
+
+#[test]
+fn a_closed_output_does_not_skip_the_remaining_topics() {
+    let succeed_unread = |arguments: &[&str]| {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut command = drave(arguments);
+        command.stdin(Stdio::null()).stdout(writer);
+        assert!(command.status().unwrap().success(), "{arguments:?}");
+    };
+    let prefix = unique("unread");
+    let [a, b, pattern] = ["a", "b", "*"].map(|name| format!("{prefix}-{name}"));
+    succeed_unread(&["topic", "create", &a, &b, "-p", "1"]);
+    succeed_unread(&["topic", "alter", &a, &b, "--config", "retention.ms=5000"]);
+    eventually("the second topic to change", || {
+        (json(&["topic", "describe", &b])["configs"]["retention.ms"] == "5000").then_some(())
+    });
+    succeed_unread(&["topic", "delete", &pattern]);
+    eventually("the second topic to be deleted", || {
+        (json(&["topic", "list", &b]) == serde_json::json!([])).then_some(())
+    });
 }
 
 #[test]
@@ -115,7 +142,10 @@ fn trim_explains_why_a_compacted_topic_is_refused() {
     let compact = "--config=cleanup.policy=compact";
     stdout_of(&["topic", "create", &topic, "-p", "1", compact], b"");
     stdout_of(&["produce", &topic, "--key", "k"], b"v\n");
-    let error = refused(&["topic", "trim", &topic, "--all"], b"");
-    assert!(error.contains("cleanup.policy"), "{error}");
-    assert_eq!(starts(&topic), [0]);
+    for option in ["--dry-run", "--yes"] {
+        let error = refused(&["topic", "trim", &topic, "--all", option], b"");
+        assert!(error.contains("cleanup.policy"), "{error}");
+    }
+    let consume = ["consume", &topic, "-o", "start", "-n", "1"];
+    assert_eq!(stdout_of(&consume, b""), "v\n");
 }
