@@ -42,7 +42,7 @@ const TASK: &str = "leadership transfer";
 
 /// Transfers the leadership of a group, to `to` if possible. Returns when this replica no longer
 /// leads, or at once if another task is transferring it.
-pub(crate) async fn transfer_leaderships(
+pub(crate) async fn transfer_leadership(
     node: Arc<NodeInner>,
     group: Arc<ReplicaInner>,
     to: ReplicaId,
@@ -65,7 +65,7 @@ pub(crate) async fn hand_over_all(node: &Arc<NodeInner>) {
             transfers.spawn(async move {
                 let _turn = turn.await;
                 let handed = async {
-                    transfer_leaderships(node.clone(), group.clone(), to).await;
+                    transfer_leadership(node.clone(), group.clone(), to).await;
                     leads_no_more(&group).await;
                 };
                 tokio::select! {
@@ -83,7 +83,7 @@ pub(crate) async fn hand_over_all(node: &Arc<NodeInner>) {
     }
 }
 
-/// As [`leadership_transfer`], but this replica continues to lead if `to` does not keep up.
+/// As [`transfer_leadership`], but this replica continues to lead if `to` does not keep up.
 async fn offer(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to: ReplicaId) {
     let term = group.leadership.ready_term();
     // A slow successor extends its own deadline.
@@ -236,7 +236,7 @@ fn transfer_blocked(node: &Arc<NodeInner>) {
         if let Some(successor) = successor.filter(|it| !serves || has_caught_up(node, &group, *it))
         {
             warn!(group = %group.id, %successor, "transferring leadership away from a corrupt entry");
-            tokio::spawn(transfer_leaderships(node.clone(), group, successor));
+            tokio::spawn(transfer_leadership(node.clone(), group, successor));
         }
     }
 }

@@ -29,7 +29,7 @@ use crate::node::clock::Clock;
 use crate::node::disk_states::{DiskState, DiskStates};
 use crate::node::lagging_followers::run_nudges;
 use crate::node::leadership_transfer::{
-    hand_over_all, is_avoided, leads_no_more, run_balance, successor, transfer_leaderships,
+    hand_over_all, is_avoided, leads_no_more, run_balance, successor, transfer_leadership,
 };
 use crate::node::lifecycle::{self, DataAfterClose, GroupSpec, OpenWith, stop};
 use crate::node::parker::run_parker;
@@ -575,7 +575,7 @@ impl RaftNode {
         };
         if let Some(to) = to.or_else(|| successor(&self.inner, &group)) {
             // The task continues after `within`: a started transfer must end with another leader.
-            tokio::spawn(transfer_leaderships(self.inner.clone(), group.clone(), to));
+            tokio::spawn(transfer_leadership(self.inner.clone(), group.clone(), to));
             drop(tokio::time::timeout(within, leads_no_more(&group)).await);
         }
         group.raft.leading_term().is_none()

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tracing::{error, info, warn};
 
-use crate::node::leadership_transfer::{successor, transfer_leaderships};
+use crate::node::leadership_transfer::{successor, transfer_leadership};
 use crate::node::state::NodeInner;
 use crate::replica::leadership::Event;
 
@@ -62,7 +62,7 @@ fn relieve(node: &Arc<NodeInner>, overdue: &BTreeSet<u32>) {
                 && !group.raft.instance.is_parked()
                 && let Some(to) = successor(node, &group)
             {
-                tokio::spawn(transfer_leaderships(node.clone(), group, to));
+                tokio::spawn(transfer_leadership(node.clone(), group, to));
             }
         } else if leaders.any(|leader| overdue.contains(&leader.broker)) {
             group.step(Event::LeaderStalled);

@@ -4,7 +4,7 @@
 //! Each workload in `topics` has a `writer` and a `reader`. Each partition has a `ledger`, which is
 //! both the model and the checker. At the end, all brokers are restarted. Each broker in turn
 //! becomes the leader of all partitions and is read completely, and every partition is written once
-//! more. The general checker, `checker`, is not used, because it needs a history of every record and
+//! more. [`crate::checker`] is not used, because it needs a history of every record and
 //! does not model retention or DeleteRecords.
 
 mod admin;
