@@ -216,6 +216,13 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         self.set_hung(false);
+        if self.running.is_poisoned() {
+            // An abort would leave this mount behind, and skip the cleanup of the owner.
+            if let Err(error) = detach(&self.at) {
+                warn!(%error, at = %self.at.display(), "can't unmount a disk");
+            }
+            return;
+        }
         let running = self.running.get_mut().unpoisoned();
         if let Some(session) = running.session.take() {
             // A plain unmount first writes back data from shared mappings.
@@ -285,5 +292,38 @@ fn join_threads(session: BackgroundSession) {
         warn!("a disk is still in use after it was unmounted");
     } else if let Err(error) = session.join() {
         warn!(%error, "the FUSE session of a disk failed");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    use super::*;
+
+    #[test]
+    fn a_panic_under_the_lock_unwinds_past_the_disk() {
+        let (backing, at) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (options, control) = (Options::default(), Arc::new(Control::default()));
+        let file_system = FileSystem::load(backing.path(), options, Arc::clone(&control)).unwrap();
+        // Not mounted, which would require root.
+        let disk = Disk {
+            backing: backing.path().to_owned(),
+            at: at.path().to_owned(),
+            options,
+            control,
+            running: Mutex::new(Running {
+                file_system: Arc::new(file_system),
+                session: None,
+                chance: StdRng::seed_from_u64(0),
+            }),
+        };
+        let unwound = catch_unwind(AssertUnwindSafe(|| {
+            let _running = disk.running.lock().unpoisoned();
+            panic!("a bug in a power cut");
+        }));
+        assert!(unwound.is_err() && disk.running.is_poisoned());
+        // An abort here fails the test.
+        drop(disk);
     }
 }
