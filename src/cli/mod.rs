@@ -121,7 +121,7 @@ enum Command {
 }
 
 /// All commands, with their aliases and examples.
-fn command_line() -> clap::Command {
+pub fn command_line() -> clap::Command {
     let command = Cli::command().mut_subcommands(|command| {
         if command.get_name() == "server" {
             server::shorten_help(command)

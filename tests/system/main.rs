@@ -25,6 +25,7 @@ mod corruption;
 mod delegation_tokens;
 mod doctor;
 mod durability_bench;
+mod examples;
 mod failover;
 mod faulty_disk;
 mod features;
