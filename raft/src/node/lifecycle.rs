@@ -206,6 +206,7 @@ async fn open(
         network: network.clone(),
         tasks: tasks.clone(),
         parking: inner.parking.clone(),
+        leaders: inner.leaders.clone(),
     });
     let instance = instance.await.inspect_err(|_| inner.repairs.close(id))?;
     lifecycle.opened();

@@ -11,6 +11,8 @@
 //!   appends are synced. openraft takes every entry that it finds for durable.
 //! - A leader resumes its term only if it was parked as the leader by this process. After a crash,
 //!   followers may have entries of that term that the leader has lost.
+//! - A leader whose successor is announced wakes as a follower. Its replayed acknowledgements would
+//!   otherwise let it serve again.
 //! - A replica is not parked while anything holds its [`Instance`].
 
 use std::ops::Deref;
@@ -31,6 +33,7 @@ use tracing::{debug, warn};
 use crate::config::{Types, raft_config};
 use crate::log::entry::EntryId;
 use crate::machine::apply::{Driver, Progress};
+use crate::node::leaders::Leaders;
 use crate::node::parking::Parking;
 use crate::planted_bugs;
 use crate::replication::messages::Append;
@@ -127,6 +130,7 @@ pub(crate) struct Parts {
     pub(crate) network: Arc<Network>,
     pub(crate) tasks: Tasks,
     pub(crate) parking: Arc<Parking>,
+    pub(crate) leaders: Arc<Leaders>,
 }
 
 impl Parts {
@@ -137,8 +141,12 @@ impl Parts {
         while log.has_unsynced_appends() {
             sleep(SYNC_POLL).await;
         }
+        let announced = self.leaders.get(network.group);
         let leader = parked.filter(|parked| {
-            parked.metrics.state == ServerState::Leader && log.has_vote(&parked.metrics.vote)
+            let vote = &parked.metrics.vote;
+            parked.metrics.state == ServerState::Leader
+                && log.has_vote(vote)
+                && announced.is_none_or(|it| it.term <= vote.leader_id.term)
         });
         let resumes = leader.is_some() || planted_bugs::RESUME_TERM_AFTER_CRASH.is_planted();
         let followers = leader.map(Parked::complete_followers).unwrap_or_default();
