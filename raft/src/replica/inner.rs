@@ -213,15 +213,16 @@ impl ReplicaInner {
 
     /// Lets a parked replica elect a leader or catch up its followers before other parked replicas.
     pub(crate) fn prioritize(&self) {
-        if !self.raft.instance.is_parked() {
-            return;
-        }
+        let is_parked = self.raft.instance.is_parked();
         if self.raft.leading_term().is_none() {
             if self.elections.is_scheduled(self.id) {
-                self.step(Event::LeaderStalled);
+                if is_parked {
+                    self.step(Event::LeaderStalled);
+                }
+                // A woken replica keeps its backoff, but its check may still be queued as parked.
                 self.elections.check_soon(self.id);
             }
-        } else if (self.raft.slowest_follower(|it| self.can_store(it))).is_some() {
+        } else if is_parked && (self.raft.slowest_follower(|it| self.can_store(it))).is_some() {
             let instance = self.raft.instance.clone();
             tokio::spawn(async move { instance.wake().await });
         }
