@@ -77,6 +77,7 @@ pub(crate) async fn assemble(
     raft.set_parking(ParkingPolicy {
         idle: Duration::from_millis(config.replica_park_after_ms),
         budget_bytes: Memory::of(&config).running_replicas,
+        ..ParkingPolicy::default()
     });
     let accounts = Accounts::load(config.sasl_admin_password_file.as_deref())?;
     let token_provider = Provider::load(&config).await?;

@@ -27,9 +27,6 @@ const VISITS_PER_ROUND: usize = 2_000;
 /// While memory is short, a replica that has had commands is parked after this time. Parking it
 /// between the writes of a slow producer would cost more CPU time than the writes.
 const WRITTEN_IDLE_MIN: Duration = Duration::from_secs(5);
-/// A leader that has not finished its catch-up in this time no longer keeps others parked. It may
-/// itself be parked again if its slowest follower has not advanced for this long.
-const CATCH_UP_TURN: Duration = Duration::from_secs(30);
 /// A leader that is woken for a follower runs for at least this long.
 const RESPONSE_WAIT: Duration = Duration::from_millis(500);
 
@@ -46,8 +43,8 @@ struct Running {
 
 impl Running {
     /// Whether a follower stores nothing, for example because its disk is full.
-    fn has_stuck_follower(&self, now: Instant) -> bool {
-        (self.lag).is_some_and(|(_, since)| now - since >= CATCH_UP_TURN)
+    fn has_stuck_follower(&self, policy: ParkingPolicy, now: Instant) -> bool {
+        (self.lag).is_some_and(|(_, since)| now - since >= policy.catch_up_turn)
     }
 }
 
@@ -156,9 +153,9 @@ impl Parker {
         (node.parking).set_bytes(self.running.values().map(|it| it.bytes).sum());
     }
 
-    fn wake_wanted(&mut self, node: &NodeInner, now: Instant) {
+    fn wake_wanted(&mut self, node: &NodeInner, policy: ParkingPolicy, now: Instant) {
         self.catching_up.retain(|id, since| {
-            now - *since < CATCH_UP_TURN
+            now - *since < policy.catch_up_turn
                 && node.group(*id).is_some()
                 && !is_quiet_now(node, *id, false)
         });
@@ -178,21 +175,35 @@ impl Parker {
     }
 }
 
+/// The visits that the rounds since the last visit have saved up.
+#[derive(Default)]
+struct Visits(usize);
+
+impl Visits {
+    /// Counts a round, and returns whether it visits the `running` replicas.
+    fn are_due(&mut self, running: usize) -> bool {
+        self.0 += VISITS_PER_ROUND;
+        let are_due = self.0 >= running;
+        if are_due {
+            self.0 = 0;
+        }
+        are_due
+    }
+}
+
 /// Runs for as long as the node does.
 pub(crate) async fn run_parker(node: Arc<NodeInner>) {
     let mut parker = Parker::default();
-    let mut visits = 0;
+    let mut visits = Visits::default();
     loop {
         sleep(ROUND.min(node.parking.policy().idle)).await;
         let (policy, now) = (node.parking.policy(), Instant::now());
-        parker.wake_wanted(&node, now);
-        visits += VISITS_PER_ROUND;
-        if visits < parker.running.len() {
+        parker.wake_wanted(&node, policy, now);
+        if !visits.are_due(parker.running.len()) {
             continue;
         }
-        visits = 0;
         parker.update_usage(&node, now);
-        let is_stuck = |id| parker.running[&id].has_stuck_follower(now);
+        let is_stuck = |id| parker.running[&id].has_stuck_follower(policy, now);
         let is_quiet = |id| is_quiet_now(&node, id, is_stuck(id));
         let chosen = choose(&parker.running, policy, now, is_quiet);
         for group in chosen.into_iter().filter_map(|id| node.group(id)) {
@@ -221,6 +232,7 @@ mod tests {
         let policy = ParkingPolicy {
             idle: Duration::from_secs(30),
             budget_bytes,
+            ..ParkingPolicy::default()
         };
         let chosen = choose(&running.collect(), policy, now, |id| id.0 != busy);
         chosen.into_iter().map(|id| id.0).collect()
@@ -237,6 +249,16 @@ mod tests {
         let replicas = [(1, false), (9, true), (3, false), (2, false)];
         assert_eq!(chosen(&replicas, 399, 0), [2]);
         assert_eq!(chosen(&replicas, 200, 3), [2, 4]);
+    }
+
+    #[test]
+    fn thousands_of_running_replicas_are_visited_in_fewer_rounds() {
+        let mut visits = Visits::default();
+        let mut rounds = |running| Vec::from_iter((1..=6).filter(|_| visits.are_due(running)));
+        assert_eq!(rounds(0), [1, 2, 3, 4, 5, 6]);
+        assert_eq!(rounds(VISITS_PER_ROUND), [1, 2, 3, 4, 5, 6]);
+        assert_eq!(rounds(VISITS_PER_ROUND + 1), [2, 4, 6]);
+        assert_eq!(rounds(3 * VISITS_PER_ROUND), [3, 6]);
     }
 
     #[test]

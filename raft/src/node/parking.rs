@@ -18,6 +18,9 @@ pub struct ParkingPolicy {
     /// While the running replicas take more memory, the least recently used are parked earlier.
     /// Replicas in use are never parked, so they can exceed it.
     pub budget_bytes: usize,
+    /// A leader that has not finished its catch-up in this time no longer keeps others parked. It
+    /// may itself be parked again if its slowest follower has not advanced for this long.
+    pub catch_up_turn: Duration,
 }
 
 impl Default for ParkingPolicy {
@@ -25,6 +28,7 @@ impl Default for ParkingPolicy {
         ParkingPolicy {
             idle: Duration::from_secs(30),
             budget_bytes: 256 << 20,
+            catch_up_turn: Duration::from_secs(30),
         }
     }
 }

@@ -318,6 +318,7 @@ async fn a_parked_follower_refuses_the_heartbeat_of_an_earlier_term() {
     follower.set_parking(crate::ParkingPolicy {
         idle: Duration::from_millis(1),
         budget_bytes: usize::MAX,
+        ..crate::ParkingPolicy::default()
     });
     let request = async |message| -> AppendReply {
         let response = syncing(&disk, leader.request(2, message, SOON)).await;

@@ -11,6 +11,7 @@ const GROUP: u64 = 7;
 const EAGER: ParkingPolicy = ParkingPolicy {
     idle: Duration::from_millis(20),
     budget_bytes: usize::MAX,
+    catch_up_turn: Duration::from_secs(30),
 };
 
 async fn open(cluster: &Cluster, at: usize, policy: ParkingPolicy) -> Group<Recorder> {
@@ -149,10 +150,17 @@ async fn a_leader_is_parked_although_a_live_follower_stores_nothing() {
     cluster.stop_node(follower).await;
     cluster.write(GROUP, "second").await;
     all_parked(&cluster).await;
+    let catch_up_turn = Duration::from_secs(1);
+    let policy = ParkingPolicy {
+        catch_up_turn,
+        ..EAGER
+    };
+    cluster.nodes[at].as_ref().unwrap().raft.set_parking(policy);
+    let restarted = Instant::now();
     cluster.restart_node(follower).await;
     eventually("the leader is not woken", || !leader.is_parked()).await;
-    sleep(Duration::from_secs(25)).await;
     eventually("the leader still runs", || leader.is_parked()).await;
+    assert!(restarted.elapsed() >= catch_up_turn, "parked too early");
     open(&cluster, follower, EAGER).await;
     (cluster.expect(follower, &["first".into(), "second".into()])).await;
 }

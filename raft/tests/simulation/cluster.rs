@@ -73,6 +73,7 @@ pub(crate) fn choose_shape(rng: &mut StdRng) -> (Shape, Groups) {
             idle: Duration::from_millis(one_of(&[3, 3, 15, 30_000])),
             // Without memory, replicas are parked when they are opened.
             budget_bytes: one_of(&[0, 1 << 30]) as usize,
+            ..ParkingPolicy::default()
         },
     };
     // Reassignments take time, and few would complete under constant faults.
