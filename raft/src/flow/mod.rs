@@ -12,7 +12,7 @@
 pub(crate) mod disk;
 pub(crate) mod gate;
 pub(crate) mod peer;
-mod report;
+pub(crate) mod report;
 mod stall;
 #[cfg(test)]
 mod tests;

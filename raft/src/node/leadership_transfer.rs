@@ -205,17 +205,8 @@ pub(crate) async fn run_balance(node: Arc<NodeInner>) {
             let preferred = preferred_leader(&node, group);
             preferred.or_else(|| is_full.then(|| leader_with_space(&node, group))?)
         };
-        let led = node.led_groups(&Selection::All).into_iter();
-        let (parked, running): (Vec<_>, _) = led.partition(|it| it.raft.instance.is_parked());
-        let take = |groups: Vec<Arc<ReplicaInner>>, count| {
-            let due = groups
-                .into_iter()
-                .filter_map(|it| Some((next_leader(&it)?, it)));
-            due.take(count)
-        };
-        let due = take(running, PREFERRED_TRANSFERS_PER_ROUND_MAX)
-            .chain(take(parked, BACKGROUND_WAKES_MAX));
-        let due = Vec::from_iter(due);
+        let led = node.led_groups(&Selection::All);
+        let due = due_transfers(led, |it| it.raft.instance.is_parked(), |it| next_leader(it));
         match due.len() {
             0 => {}
             groups if is_full => info!(groups, "transferring leadership away from a full disk"),
@@ -225,6 +216,20 @@ pub(crate) async fn run_balance(node: Arc<NodeInner>) {
             tokio::spawn(offer(node.clone(), group, successor));
         }
     }
+}
+
+/// The transfers of one round, each with its successor. Running replicas go first, and parked
+/// replicas have a limit of their own.
+fn due_transfers<G>(
+    led: Vec<G>,
+    is_parked: impl Fn(&G) -> bool,
+    next_leader: impl Fn(&G) -> Option<ReplicaId>,
+) -> Vec<(ReplicaId, G)> {
+    let (parked, running): (Vec<_>, _) = led.into_iter().partition(is_parked);
+    let with_successor = |group: G| Some((next_leader(&group)?, group));
+    let take = |groups: Vec<G>, count| groups.into_iter().filter_map(&with_successor).take(count);
+    let running = take(running, PREFERRED_TRANSFERS_PER_ROUND_MAX);
+    running.chain(take(parked, BACKGROUND_WAKES_MAX)).collect()
 }
 
 /// Transfers the leaderships of replicas that wait for a corrupt entry which no peer has. A leader
@@ -274,4 +279,20 @@ fn preferred_leader(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId>
         _ => None,
     };
     actions?.into_iter().find_map(hands_back)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn running_replicas_are_transferred_first_and_parked_ones_have_their_own_limit() {
+        // Groups below 1,000 are parked. Only even groups have a successor.
+        let next_leader = |group: &usize| group.is_multiple_of(2).then(ReplicaId::default);
+        let due = due_transfers((0..2_000).collect(), |group| *group < 1_000, next_leader);
+        let running = (1_000..).step_by(2).take(PREFERRED_TRANSFERS_PER_ROUND_MAX);
+        let parked = (0..).step_by(2).take(BACKGROUND_WAKES_MAX);
+        let groups = Vec::from_iter(due.into_iter().map(|(_, group)| group));
+        assert_eq!(groups, Vec::from_iter(running.chain(parked)));
+    }
 }

@@ -92,7 +92,7 @@ const REJECTED_POLL: Duration = Duration::from_millis(250);
 
 /// One node of the cluster: its groups and its connections to peers.
 pub struct RaftNode {
-    inner: Arc<NodeInner>,
+    pub(crate) inner: Arc<NodeInner>,
     tasks: Mutex<JoinSet<()>>,
 }
 

@@ -19,9 +19,11 @@ use crate::{Group, RaftNode, ReplicaId, codec};
 
 /// Grants every vote and acknowledges every append.
 #[derive(Default)]
-struct Follower {
+pub(super) struct Follower {
     /// If set, the responses to appends wait here, each with whether its append had entries.
-    held: Mutex<Option<VecDeque<(bool, Message, ReplySender)>>>,
+    pub(super) held: Mutex<Option<VecDeque<(bool, Message, ReplySender)>>>,
+    /// The payload of the heartbeats.
+    pub(super) report: Mutex<Bytes>,
 }
 
 impl Inbound for Follower {
@@ -52,6 +54,10 @@ impl Inbound for Follower {
 
     fn on_peer(&self, _: PeerEvent) {}
     fn on_resync_needed(&self, _: u32) {}
+
+    fn report_to(&self, _: u32) -> Bytes {
+        self.report.lock().unpoisoned().clone()
+    }
 }
 
 impl Follower {
@@ -72,7 +78,7 @@ impl Follower {
     }
 }
 
-async fn until(condition: impl Fn() -> bool) {
+pub(super) async fn until(condition: impl Fn() -> bool) {
     let polling = async {
         while !condition() {
             sleep(Duration::from_millis(5)).await;
@@ -81,7 +87,9 @@ async fn until(condition: impl Fn() -> bool) {
     timeout(SOON, polling).await.unwrap();
 }
 
-async fn start(follower: Arc<Follower>) -> (Arc<Transport>, Arc<RaftNode>, Group<Nothing>) {
+pub(super) async fn start(
+    follower: Arc<Follower>,
+) -> (Arc<Transport>, Arc<RaftNode>, Group<Nothing>) {
     let store = Arc::new(MemoryDisk::new(Sync::Always));
     let (transport, node) = start_pair(store, vec![replica(2), replica(1)], follower).await;
     let group = node.group_of::<Nothing>(GROUP).unwrap();

@@ -11,6 +11,8 @@ pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod notices;
 pub(crate) mod parked_notices;
+#[cfg(test)]
+mod parking_tests;
 pub(crate) mod peer_requests;
 #[cfg(test)]
 mod peer_requests_tests;
