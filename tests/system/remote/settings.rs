@@ -126,7 +126,8 @@ fn uploads_and_downloads_keep_to_their_rate_limits() {
     // One block is not delayed either, and local reads never are.
     site.kafka.fetch(topic.name, 0, 0);
     assert!(topic.fetch(4, 1).is_ok());
-    site.set("remote.log.manager.fetch.max.bytes.per.second", "1000000");
+    // A raised limit cancels the debt, so only the last two blocks wait, for 1 s each.
+    site.set("remote.log.manager.fetch.max.bytes.per.second", "600000");
     assert_eq!(topic.log()[..4], written);
     assert!(started.elapsed() > Duration::from_millis(1_500));
 }
