@@ -165,7 +165,7 @@ impl Implementation {
                 let packing = program.is_none().then_some("--pack-interval-ms=2000");
                 let sharing = program
                     .is_none()
-                    .then(|| format!("--local-brokers={}", all.len()));
+                    .then(|| format!("{LOCAL_BROKERS}={}", all.len()));
                 let program = program.clone().map_or_else(std::env::current_exe, Ok);
                 let program = program.context("cannot find the path of the drave binary")?;
                 let peers: Vec<String> = all
@@ -213,11 +213,17 @@ impl Implementation {
     }
 }
 
+/// A flag of `drave server` that is not a setting, so `drave recover` does not accept it.
+const LOCAL_BROKERS: &str = "--local-brokers";
+
 /// Builds the `drave recover` subcommand `way` for a stopped broker.
 pub(super) fn recover(command: &[OsString], way: &str) -> Command {
     let (program, flags) = (&command[0], &command[2..]);
     let mut recover = Command::new(program);
-    recover.args(["recover", way]).args(flags);
+    let is_setting = |flag: &&OsString| !flag.to_string_lossy().starts_with(LOCAL_BROKERS);
+    recover
+        .args(["recover", way])
+        .args(flags.iter().filter(is_setting));
     recover
 }
 
@@ -300,4 +306,16 @@ fn controller(peer: &str) -> String {
     let (host, port) = peer.rsplit_once(':').expect("HOST:PORT");
     let port: u16 = port.parse().expect("the peer address has a valid port");
     format!("{host}:{}", port + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recover_gets_only_the_settings_of_the_server() {
+        let server = ["drave", "server", "--local-brokers=3", "--node-id=1"].map(OsString::from);
+        let command = recover(&server, "report");
+        assert!(command.get_args().eq(["recover", "report", "--node-id=1"]));
+    }
 }
