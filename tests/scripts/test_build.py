@@ -71,7 +71,7 @@ class Workarounds(unittest.TestCase):
         overrides = MANIFEST["profile"]["release"]["package"]
         cold = {name for name, profile in overrides.items() if profile["opt-level"] == 0}
         for name in cold:
-            users = {line.split()[0] for line in tree("--edges=normal", "--invert", name)}
+            users = {line.split()[0] for line in tree("--workspace", "--edges=normal", "--invert", name)}
             self.assertEqual(users - cold, set(), name)
 
     def test_large_entry_points_return_boxed_futures(self) -> None:
