@@ -5,6 +5,7 @@ use clap::Args;
 use drave_admin::inspect::{configs, times};
 use drave_admin::operate::trim::{self, Boundary, Trim};
 use drave_client::Cluster;
+use uuid::Uuid;
 
 use super::Connect;
 use super::confirm::confirm;
@@ -53,6 +54,7 @@ struct TrimRange {
 
 pub(crate) async fn run(args: TrimArgs) -> anyhow::Result<()> {
     let (cluster, timeout) = (args.connect.cluster(), args.connect.timeout);
+    let id = with_timeout(&cluster, timeout, topic_id(&cluster, &args.topic)).await?;
     let mut trims = with_timeout(&cluster, timeout, plan(&cluster, &args)).await?;
     if args.dry_run {
         print_message("note", "dry run: no records were deleted");
@@ -79,7 +81,15 @@ pub(crate) async fn run(args: TrimArgs) -> anyhow::Result<()> {
         if planned.after == planned.before {
             continue;
         }
-        let apply = async { anyhow::Ok(trim::apply(&cluster, &planned).await?) };
+        let apply = async {
+            // DeleteRecords names no topic id, and the prompt can stay open for any time.
+            ensure!(
+                topic_id(&cluster, &args.topic).await? == id,
+                "topic {} was deleted or recreated after its offsets were read",
+                args.topic
+            );
+            anyhow::Ok(trim::apply(&cluster, &planned).await?)
+        };
         match with_timeout(&cluster, timeout, apply).await {
             Ok(start) => trims[index].after = start,
             Err(error) if index == 0 => return Err(error),
@@ -91,6 +101,11 @@ pub(crate) async fn run(args: TrimArgs) -> anyhow::Result<()> {
         }
     }
     print(args.output, &trims)
+}
+
+async fn topic_id(cluster: &Cluster, topic: &str) -> anyhow::Result<Option<Uuid>> {
+    let metadata = cluster.metadata_with_retry(Some(&[topic])).await?;
+    Ok(metadata.topics.first().map(|it| it.topic_id))
 }
 
 async fn plan(cluster: &Cluster, args: &TrimArgs) -> anyhow::Result<Vec<Trim>> {

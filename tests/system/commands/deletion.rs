@@ -1,16 +1,15 @@
 //! Commands that delete data: confirmations, dry runs and exact boundaries.
 
-use std::io::Write;
-use std::process::{Command, Stdio};
+use std::io::{Read, Write};
+use std::process::{Child, Command, Stdio};
 
 use super::{drave, json, refused, stdout_of, unique};
 use crate::cluster;
 use crate::cluster::kafka::eventually;
 
-/// Runs a command on a pseudo-terminal and types `answer`. Returns whether the command succeeded,
-/// and the terminal's output.
-fn on_terminal(arguments: &str, answer: &str) -> (bool, String) {
-    let mut child = Command::new("script")
+/// Starts a command on a pseudo-terminal.
+fn terminal(arguments: &str) -> Child {
+    Command::new("script")
         .args(["-qec", &format!("\"$PROGRAM\" {arguments}"), "/dev/null"])
         .env("SHELL", "/bin/sh")
         .env("PROGRAM", cluster::drave())
@@ -18,7 +17,16 @@ fn on_terminal(arguments: &str, answer: &str) -> (bool, String) {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .expect("script, of util-linux");
+        .expect("script, of util-linux")
+}
+
+/// Runs a command on a pseudo-terminal and types `answer`. Returns whether the command succeeded,
+/// and the terminal's output.
+fn on_terminal(arguments: &str, answer: &str) -> (bool, String) {
+    finish(terminal(arguments), answer)
+}
+
+fn finish(mut child: Child, answer: &str) -> (bool, String) {
     let mut keyboard = child.stdin.take().unwrap();
     keyboard.write_all(answer.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
@@ -66,6 +74,27 @@ fn a_pattern_needs_confirmation_on_a_terminal_before_it_deletes_data() {
         assert!(is_done && shown.contains("deleted topic"), "{shown}");
     }
     assert_eq!(json(&["topic", "delete", &d])["topic"], *d);
+}
+
+#[test]
+fn trim_keeps_the_records_of_a_topic_that_is_recreated_during_the_prompt() {
+    let topic = unique("recreated");
+    let fill = || {
+        stdout_of(&["topic", "create", &topic, "-p", "1"], b"");
+        stdout_of(&["produce", &topic], b"a\nb\n");
+    };
+    fill();
+    let mut child = terminal(&format!("topic trim {topic} --all"));
+    let mut byte = [0];
+    while byte != *b"?" {
+        let output = child.stdout.as_mut().unwrap();
+        output.read_exact(&mut byte).expect("the prompt");
+    }
+    stdout_of(&["topic", "delete", &topic], b"");
+    fill();
+    let (is_done, shown) = finish(child, "y\n");
+    assert!(!is_done && shown.contains("or recreated"), "{shown}");
+    assert_eq!(starts(&topic), [0]);
 }
 
 #[test]
