@@ -102,7 +102,7 @@ fn append<T: Serialize>(bytes: &mut Vec<u8>, record: &T, config: impl Config) {
 
 const MIB: usize = 1 << 20;
 const GIB: usize = 1 << 30;
-/// bincode counts a number of one byte as up to 16 bytes against its limit.
+/// bincode counts a 1-byte integer as up to 16 bytes against its limit.
 const COUNTED_PER_BYTE_MAX: usize = 16;
 
 /// Decodes a whole record.

@@ -14,8 +14,8 @@ use crate::machine::state_machine::AnyReply;
 use crate::runtime::Runtime;
 use crate::types::{RawCommand, ReplicaId};
 
-/// openraft's leader lease never expires. With a finite lease, a leader rejects writes after a pause
-/// or a slow sync. No read relies on a lease, and `crate::replica::leadership` keeps its own.
+/// openraft's leader lease never expires. With a finite lease, a leader rejects writes after a
+/// pause or a slow sync. No read relies on a lease, and `crate::replica::leadership` has its own.
 const OPENRAFT_LEASE: Duration = Duration::from_secs(20 * 365 * 24 * 3_600);
 /// How long a leader that was removed from its group waits for its successor before it steps down.
 const STEP_DOWN_WAIT_MS: u64 = 400;
@@ -46,8 +46,8 @@ impl openraft::RaftTypeConfig for Types {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// openraft's settings for an instance. With `resumes_term`, a replica whose stored vote names it as
-/// the leader leads that term again. Otherwise it has to be elected.
+/// openraft's settings for an instance. With `resumes_term`, a replica whose stored vote names it
+/// as the leader leads that term again. Otherwise it must be elected.
 pub(crate) fn raft_config(resumes_term: bool) -> Arc<openraft::Config> {
     static CONFIGS: LazyLock<[Arc<openraft::Config>; 2]> =
         LazyLock::new(|| [false, true].map(new_config));

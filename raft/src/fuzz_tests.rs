@@ -259,7 +259,7 @@ fn the_fuzz_seed_inputs_are_valid() {
 }
 
 #[test]
-fn a_length_prefix_without_its_frame_stops_the_reader() {
+fn a_length_prefix_without_a_frame_stops_the_reader() {
     let largest = (FRAME_BYTES_MAX as u32).to_be_bytes();
     assert!(check_length(FRAME_BYTES_MAX).is_ok());
     // Each of 1,000 reads announces 64 MiB that never arrive, and must return at once.
@@ -270,8 +270,8 @@ fn a_length_prefix_without_its_frame_stops_the_reader() {
 }
 
 #[test]
-fn a_false_element_count_allocates_no_memory() {
-    // 2^62 groups that the sender leads, in nine bytes.
+fn a_forged_element_count_allocates_no_memory() {
+    // The 9 bytes claim that the sender leads 2^62 groups.
     let claim = [&[0xfd][..], &(1u64 << 62).to_le_bytes()].concat();
     for _ in 0..1_000 {
         assert!(codec::decode_message::<messages::Leaderships>(&claim).is_err());

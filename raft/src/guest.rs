@@ -30,7 +30,7 @@ const NO_DIRECTORY: u128 = 0;
 pub struct Guest {
     /// Id of the broker.
     pub broker: u32,
-    /// Id of its cluster, if known.
+    /// Id of the broker's cluster, if known.
     pub cluster_id: Option<u128>,
     /// Feature levels that the binary supports.
     pub levels: Levels,

@@ -6,9 +6,9 @@ const MIB: usize = 1 << 20;
 
 // Peer connections.
 
-/// Concurrent incoming handshakes. One more closes the oldest connection.
+/// Concurrent incoming handshakes. Beyond this, the oldest connection is closed.
 pub const PEER_HANDSHAKES_MAX: usize = 256;
-/// Faults of incoming connections that are remembered, so that each is logged once a minute.
+/// Handshake errors that are tracked, so that each is logged once a minute.
 pub(crate) const HANDSHAKE_FAULTS_LOGGED_MAX: usize = 1024;
 /// Bytes of the optional fields of a hello, read before the sender is known.
 pub(crate) const HELLO_FIELDS_BYTES_MAX: usize = 4 * KIB;
@@ -19,7 +19,7 @@ pub(crate) const FRAME_BYTES_MAX: usize = if cfg!(feature = "simulation") {
 } else {
     64 * MIB
 };
-/// Size of the buffer that frames of a connection are read into and are slices of.
+/// Size of a connection's read buffer, which small frames share.
 pub(crate) const READ_BUFFER_BYTES: usize = 64 * KIB;
 /// The buffer is replaced when it has less free space than this.
 pub(crate) const READ_BUFFER_FREE_BYTES_MIN: usize = 4 * KIB;
@@ -82,11 +82,11 @@ pub(crate) const LOG_READS_MAX: usize = 8;
 pub(crate) const SNAPSHOT_PIECE_BYTES: usize = APPEND_BYTES_MAX;
 /// Pieces of one snapshot that a leader has in flight.
 pub(crate) const SNAPSHOT_PIECES_IN_FLIGHT_MAX: usize = 4;
-/// Pieces that wait on a follower; one more fails the transfer.
+/// Snapshot pieces that are queued on a follower. Exceeding this fails the transfer.
 pub(crate) const SNAPSHOT_PIECES_QUEUED_MAX: usize = 4 * SNAPSHOT_PIECES_IN_FLIGHT_MAX;
 /// A follower that installs a snapshot more slowly is sent the snapshot again.
 pub(crate) const SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN: usize = MIB;
-/// Append requests of one group and leader that wait on a follower; one more is dropped, and sent again.
+/// Queued append requests per group and leader on a follower. The leader resends any excess.
 pub(crate) const APPENDS_QUEUED_MAX: usize = 64;
 /// Append requests of one group and leader that openraft works on at once on a follower.
 pub(crate) const APPENDS_IN_RAFT_MAX: usize = 48;
@@ -94,7 +94,7 @@ pub(crate) const APPENDS_IN_RAFT_MAX: usize = 48;
 pub(crate) const COMMAND_BYTES_MAX: usize = FRAME_BYTES_MAX / 64 * 63;
 /// A smaller append request holds no record batch, and is accepted even when the disk is full.
 pub(crate) const RECORDS_APPEND_BYTES_MIN: u64 = 68;
-/// The most that the space ledger adds to an append request for the overhead of small entries.
+/// Maximum overhead that the space ledger adds to an append request for small entries.
 pub(crate) const SMALL_ENTRIES_EXTRA_BYTES: u64 = 256 * KIB as u64;
 /// Smaller append requests may use more of the disk's reserve, so that the group stays available.
 pub(crate) const BULK_APPEND_BYTES_MIN: u64 = 4 * KIB as u64;

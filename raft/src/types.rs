@@ -23,8 +23,7 @@ use crate::planted_bugs;
 pub struct ReplicaId {
     /// Broker id, the only part that clients see.
     pub broker: u32,
-    /// Id of the data directory, a random UUID. After an arrival, its lower half follows an
-    /// [`Arrival`].
+    /// Id of the data directory, a random UUID. After an arrival, the upper half is an [`Arrival`].
     pub directory: u128,
 }
 

@@ -127,7 +127,7 @@ impl Node {
 }
 
 #[test]
-fn a_node_whose_store_stalls_for_five_seconds_is_not_declared_down() {
+fn a_node_whose_store_stalls_for_5_seconds_is_not_declared_down() {
     let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let peers: Vec<_> = (1..)
         .zip(&listeners)

@@ -1,7 +1,7 @@
 //! [`Block`]: consecutive entries in one buffer that belongs to the reader.
 //!
-//! The reader can change the payloads in place and send them without a copy. An [`crate::Entry`] allows
-//! neither, and costs a reference count per payload.
+//! The reader can change the payloads in place and send them without a copy. An [`crate::Entry`]
+//! allows neither, and costs a reference count per payload.
 
 use std::ops::Range;
 

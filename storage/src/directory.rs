@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_peer_is_recorded_on_a_full_disk_that_has_a_ballast() {
+    fn a_full_disk_deletes_its_ballast_to_record_a_restarted_peer() {
         let path = tempfile::tempdir().unwrap();
         let directory = DataDirectory::open_or_format(path.path(), 1).unwrap();
         let ballast = directory.store_path().join("ballast");
@@ -547,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_of_the_newest_incarnation_is_kept_until_the_broker_is_forgotten() {
+    fn a_peers_newest_address_is_kept_until_the_peer_is_removed() {
         let path = tempfile::tempdir().unwrap();
         let open = || DataDirectory::open_or_format(path.path(), 1).unwrap();
         let first = open();

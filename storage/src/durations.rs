@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_counts_in_the_first_bucket_whose_bound_it_does_not_exceed() {
+    fn bucket_upper_bounds_are_inclusive() {
         let histogram = DurationHistogram::default();
         for duration in [
             Duration::ZERO,

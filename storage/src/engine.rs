@@ -1,11 +1,11 @@
 //! [`Engine`], the [`LogStore`] on disk: one journal and one RocksDB for all groups of a node.
 //!
 //! An engine has six threads: the committer ([`crate::engine::committer`]), the indexer
-//! ([`crate::engine::indexer`]), the housekeeper ([`crate::background::housekeeping`]), the reclaimer
-//! ([`crate::background::reclaim`]), the deleter ([`crate::background::deleter`]) and the
+//! ([`crate::engine::indexer`]), the housekeeper ([`crate::background::housekeeping`]), the
+//! reclaimer ([`crate::background::reclaim`]), the deleter ([`crate::background::deleter`]) and the
 //! read-ahead thread ([`crate::engine::read_ahead`]). The first five run step functions, which the
-//! simulation runs on one thread. Dropping the engine writes and syncs what is queued, and then
-//! stops the threads. Under heavy load, the journal starts more threads for direct writes.
+//! simulation runs on one thread. Dropping the engine writes and syncs the queue, and then stops
+//! the threads. Under heavy load, the journal starts more threads for direct writes.
 
 mod backlog;
 mod batch;
@@ -351,7 +351,7 @@ impl Threads {
     }
 }
 
-/// Leaves the next startup nothing to replay. Called when the queue is empty and no job runs.
+/// Flushes the store, so that the next startup replays nothing. The queue and jobs must be idle.
 pub(crate) fn finish(shared: &Shared) {
     let index = &shared.index;
     let ends = shared.log_ends();

@@ -17,8 +17,8 @@ pub enum StorageError {
         /// The cause.
         source: io::Error,
     },
-    /// The payload of an entry can't be read, or differs from what was written. The rest of the log
-    /// is sound; [`crate::Write::Repair`] replaces the payload.
+    /// The payload of an entry is unreadable or corrupt. The rest of the log is intact;
+    /// [`crate::Write::Repair`] replaces the payload.
     #[error("{group} entry {index} is corrupt in {file}: {reason}")]
     Corrupt {
         /// The group that owns the entry.
@@ -49,7 +49,7 @@ pub enum StorageError {
         /// Description of the loss.
         reason: String,
     },
-    /// The data directory belongs to another broker or cluster, is in use, or was written by a newer version.
+    /// The data directory is in use, or belongs to another broker, cluster or a newer version.
     #[error("data directory {path}: {reason}")]
     Directory {
         /// Path of the directory.
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_error_of_rocksdb_reports_an_unreadable_table() {
+    fn only_rocksdb_errors_identify_an_unreadable_table() {
         let source = io::Error::other(format!(
             "IO error: /d/000012.sst: {}",
             io::Error::from(Errno::IO)

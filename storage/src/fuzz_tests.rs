@@ -85,7 +85,7 @@ static WATERMARK: LazyLock<Vec<u8>> = LazyLock::new(|| {
 });
 
 #[test]
-fn inputs_that_once_panicked_are_refused() {
+fn inputs_of_the_regression_corpus_are_refused() {
     for (name, bytes) in corpus::known("entry_key") {
         println!("{name}");
         check_keys(&bytes);

@@ -192,7 +192,7 @@ pub trait Log: Send + Sync + 'static {
     /// Queues a write. Waits while the queue is full.
     fn submit(&self, write: Write, completion: Option<Completion>);
 
-    /// As [`Log::submit`], for async code: returns the write if it would have to wait for the queue or the disk.
+    /// As [`Log::submit`], but returns the write instead of waiting for the queue or the disk.
     fn try_submit(&self, write: Write, completion: Option<Completion>) -> Result<(), WouldBlock> {
         self.submit(write, completion);
         Ok(())
@@ -255,7 +255,7 @@ pub trait Log: Send + Sync + 'static {
     /// Returns the position of the last record of a run that is not after `position`. May block.
     fn run_position(&self, run: u64, position: u64) -> Result<Option<u64>, StorageError>;
 
-    /// Returns the records of a run from `position` on: at most `bytes_max`, but at least one. May block.
+    /// Returns a run's records from `position` on: up to `bytes_max`, but at least one. May block.
     fn read_run(
         &self,
         run: u64,

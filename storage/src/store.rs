@@ -32,7 +32,7 @@ pub struct StoreActivity {
 
 /// Storage for many logs.
 pub trait LogStore: Send + Sync + 'static {
-    /// Returns the log of a group, which is empty if the group is new. Loads the group if it is not open. May block.
+    /// Returns a group's log, which is empty for a new group. Loads it if necessary. May block.
     fn log(&self, group: GroupId) -> Result<SharedLog, StorageError>;
 
     /// Returns every group that is not empty. May block.
@@ -101,7 +101,7 @@ pub trait LogStore: Send + Sync + 'static {
     /// Waits until all submitted writes are durable.
     fn flush(&self) -> Result<(), StorageError>;
 
-    /// Writes memtables to disk before a stop, so that the next start has none of the journal to replay.
+    /// Flushes the memtables before a shutdown, so that the next startup replays nothing.
     fn flush_tables(&self) -> Result<(), StorageError> {
         Ok(())
     }

@@ -53,7 +53,7 @@ impl Bench for InMemory {
     }
 }
 
-/// Defines each claim as a test of both stores.
+/// Defines each case as a test of both stores.
 macro_rules! claims {
     ($($name:ident: $body:expr;)*) => {
         mod engine {

@@ -181,7 +181,7 @@ fn damage(original: &Path, name: &Path, at: u64, cuts: bool, whole: &[Held]) -> 
 }
 
 #[test]
-fn a_store_with_any_one_corrupt_file_has_all_data_or_is_refused() {
+fn a_store_with_a_corrupt_file_keeps_all_data_or_is_refused() {
     let original = tempfile::tempdir().unwrap();
     let whole = make(original.path());
     let mut report = String::new();

@@ -76,7 +76,7 @@ fn child() {
     }
 }
 
-/// Runs a child until it exits or `time` has passed. Adds its reports to `told`.
+/// Runs a child until it exits or `time` has passed. Adds its reports to `reported`.
 fn run(store: &Path, bug: PlantedBug, count: u64, time: Duration, told: &mut Reported) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "child", "--nocapture"]);

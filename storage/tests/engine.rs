@@ -135,7 +135,7 @@ fn the_space_of_a_dropped_group_is_reclaimed() {
 }
 
 #[test]
-fn many_groups_and_writers_keep_their_order() {
+fn concurrent_writers_of_many_groups_keep_their_order() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path());
     let start = Arc::new(Barrier::new(4));
@@ -219,7 +219,7 @@ fn reads_that_race_with_truncation_and_purge_are_consistent() {
 }
 
 #[test]
-fn a_store_whose_last_owner_is_a_completion_is_closed() {
+fn a_store_closes_when_a_completion_drops_the_last_reference() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path());
     let log = engine.log(G).unwrap();

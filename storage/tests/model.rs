@@ -216,7 +216,7 @@ proptest! {
     }
 
     #[test]
-    fn a_power_cut_keeps_what_was_synced_and_a_prefix_of_the_rest(
+    fn a_power_cut_keeps_synced_writes_and_a_prefix_of_unsynced_writes(
         steps in prop::collection::vec((0..GROUPS, step()), 1..60),
         synced in 0..60_usize,
         kept in 0..60_usize,

@@ -61,7 +61,7 @@ fn repair(store: &dyn LogStore, entries: &[Entry]) {
 }
 
 #[test]
-fn a_flipped_bit_is_reported_never_served_and_repaired() {
+fn a_flipped_bit_is_reported_and_repaired_but_never_served() {
     for index in [0, 17, 39] {
         let whole = entries(0..40, 3, ENTRY_BYTES);
         let directory = store_of(&whole);

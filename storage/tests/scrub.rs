@@ -63,7 +63,7 @@ fn flip(folder: &Path, content: &[u8]) {
 }
 
 #[test]
-fn a_pass_finds_corrupt_entries_at_the_ends_of_a_log_and_of_a_step() {
+fn a_scrub_finds_corrupt_entries_at_log_and_step_boundaries() {
     let directory = tempfile::tempdir().unwrap();
     let (whole, other) = (unique(0..600, ENTRY_BYTES), GroupId(G.0 + 7));
     let engine = open(directory.path());
@@ -84,7 +84,7 @@ fn a_pass_finds_corrupt_entries_at_the_ends_of_a_log_and_of_a_step() {
 }
 
 #[test]
-fn an_entry_that_the_tail_cache_hides_is_found_and_rewritten_from_memory() {
+fn disk_corruption_hidden_by_the_tail_cache_is_repaired_from_memory() {
     let directory = tempfile::tempdir().unwrap();
     let whole = unique(0..8, ENTRY_BYTES);
     let engine = open(directory.path());
@@ -101,7 +101,7 @@ fn an_entry_that_the_tail_cache_hides_is_found_and_rewritten_from_memory() {
 }
 
 #[test]
-fn a_pass_ends_and_reports_nothing_while_a_log_grows_and_is_purged() {
+fn a_scrub_completes_without_errors_while_a_log_grows_and_is_purged() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path());
     let mut end = 600;
@@ -116,7 +116,7 @@ fn a_pass_ends_and_reports_nothing_while_a_log_grows_and_is_purged() {
 }
 
 #[test]
-fn a_corrupt_run_or_checkpoint_is_reported_and_stops_neither_the_pass_nor_the_process() {
+fn a_scrub_reports_a_corrupt_run_or_checkpoint_and_continues() {
     let content = |seed: u64| unique(seed..seed + 1, 40_000).remove(0).payload;
     for corrupt in [content(101), content(201)] {
         let directory = tempfile::tempdir().unwrap();

@@ -87,7 +87,7 @@ impl DiskMeter {
         }
     }
 
-    /// Takes the store's own measurement, which does not need a short queue.
+    /// Records the store's own measurement, which is valid even if the queue is long.
     pub(crate) fn set_sync_floor(&self, sync_floor: Duration) {
         self.0.lock().unpoisoned().sync_floor = sync_floor;
     }
@@ -127,7 +127,7 @@ impl Drop for MeteredWrite {
         state.progressed = now;
         state.sync.add(sync, now);
         state.latency.add(latency, now);
-        // A loaded sample must not raise the estimate, or the windows would grow with their own queue.
+        // A sample under load must not raise the estimate, or queueing would grow the windows.
         if state.submitted_bytes - self.completed_bytes <= UNLOADED_BYTES_MAX {
             state.unloaded = (state.unloaded * 7 + latency) / 8;
         }

@@ -64,7 +64,7 @@ impl Route {
             return Class::Control;
         }
         let voters = self.voters.load();
-        // A voter on the follower's own broker is on a lost disk.
+        // Another voter on the follower's broker belongs to a lost disk.
         let others = voters.iter().filter(|it| it.broker != self.target.broker);
         let healthy = others.filter(|it| self.flow.is_healthy(it.broker)).count();
         if voters.contains(&self.target) && healthy <= voters.len() / 2 {

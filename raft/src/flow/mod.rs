@@ -46,7 +46,7 @@ const QUEUEING: Duration = Duration::from_millis(100);
 const QUEUEING_WITH_BACKLOG: Duration = Duration::from_millis(70);
 /// Producers count as active for this long after a proposal.
 const PRODUCERS_ACTIVE: Duration = Duration::from_secs(1);
-/// No deadline assumes a higher latency.
+/// Upper bound for the latency that deadlines assume.
 const LATENCY_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Default)]

@@ -163,7 +163,7 @@ impl PeerFlow {
             report,
             at: now,
         });
-        // A loaded sample must not raise the estimate, or the windows would grow with their own queue.
+        // A sample under load must not raise the estimate, or queueing would grow the windows.
         if let Some(sample) = now.checked_sub(report.echo)
             && !report.echo.is_zero()
             && (is_unloaded || sample < state.round_trip() || state.round_trips.is_empty())

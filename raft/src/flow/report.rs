@@ -49,7 +49,7 @@ impl Report {
         out.into()
     }
 
-    /// Returns `None` if the bytes are too few.
+    /// Returns `None` if the payload is too short.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Report> {
         let (flags, mut bytes) = bytes.get(..REPORT_BYTES)?.split_last()?;
         Some(Report {

@@ -70,7 +70,7 @@ fn the_window_with_the_lower_latency_target_shrinks_to_its_minimum() {
 }
 
 #[tokio::test]
-async fn a_small_write_overtakes_large_ones_and_a_cancelled_write_takes_no_credit() {
+async fn a_small_write_overtakes_large_writes_and_a_cancelled_write_takes_no_credit() {
     let window = window(ms(100));
     let full = window.try_acquire(Some(MIB));
     let mut waiting = [MIB, MIB, 100].map(|bytes| Box::pin(window.acquire(Some(bytes))));
@@ -83,7 +83,7 @@ async fn a_small_write_overtakes_large_ones_and_a_cancelled_write_takes_no_credi
     assert!(second.now_or_never().is_some());
 }
 
-/// A disk `at_ms` after it began to write continuously with this sync time.
+/// The state of a disk after `at_ms` of continuous writes with this sync time.
 fn disk(sync_ms: u64, at_ms: u64) -> DiskTimes {
     DiskTimes {
         waiting: ms(at_ms % sync_ms),
@@ -102,7 +102,7 @@ fn run(detector: &mut StallDetector, syncs_ms: [u64; 3], for_ms: u64) -> bool {
 }
 
 #[test]
-fn a_hung_or_slow_disk_stays_stalled_until_it_has_been_healthy_for_a_while() {
+fn a_hung_or_slow_disk_stays_stalled_until_the_recovery_period_has_passed() {
     for sync_ms in [700, 3_000, 60_000] {
         let detector = &mut StallDetector::default();
         assert!(run(detector, [sync_ms, 20, 20], 6_500), "{sync_ms}");
@@ -112,7 +112,7 @@ fn a_hung_or_slow_disk_stays_stalled_until_it_has_been_healthy_for_a_while() {
 }
 
 #[test]
-fn equally_slow_disks_and_a_single_slow_sync_are_not_stalled() {
+fn equally_slow_disks_or_a_single_slow_sync_cause_no_stall() {
     let detector = &mut StallDetector::default();
     for syncs_ms in [[600; 3], [5_000; 3], [5_000, 2_000, 20]] {
         assert!(!run(detector, syncs_ms, 30_000));
@@ -137,7 +137,7 @@ fn credits(flow: &Flow, class: Class) -> usize {
 }
 
 #[test]
-fn a_peer_is_sent_its_granted_bytes_and_nothing_while_down_or_hung() {
+fn a_peer_gets_its_granted_window_and_no_credit_while_down_or_hung() {
     let mut report = Report {
         window_bytes: MIB / 2,
         ..Report::default()
@@ -192,7 +192,7 @@ fn throttle(in_total: Option<u64>, to_broker: Option<u64>) -> Throttle {
 }
 
 #[tokio::test]
-async fn the_lower_of_both_rates_limits_only_the_throttled_replicas() {
+async fn the_lower_throttle_rate_applies_and_only_to_throttled_replicas() {
     for (in_total, to_broker) in [(1_000, 9_000), (9_000, 1_000)] {
         let (throttles, began) = (Throttles::default(), Instant::now());
         throttles.set(throttle(Some(in_total), Some(to_broker)));
@@ -210,7 +210,7 @@ async fn the_lower_of_both_rates_limits_only_the_throttled_replicas() {
 }
 
 #[tokio::test]
-async fn a_raised_or_removed_throttle_wakes_its_replicas_without_debt() {
+async fn raising_or_removing_a_throttle_wakes_its_replicas_and_clears_the_debt() {
     for next in [Some(2_000), None] {
         let throttles = Throttles::default();
         throttles.set(throttle(Some(1_000), None));
@@ -224,7 +224,7 @@ async fn a_raised_or_removed_throttle_wakes_its_replicas_without_debt() {
 }
 
 #[tokio::test]
-async fn a_learner_that_becomes_a_voter_leaves_the_queue_of_the_throttle() {
+async fn a_learner_that_becomes_a_voter_stops_waiting_for_the_throttle() {
     let flow = node_with(&[]);
     flow.throttles.set(throttle(Some(1_000), None));
     flow.throttles.admit(REPLICA, MIB).await.settle(MIB);
@@ -257,7 +257,7 @@ async fn a_learner_that_becomes_a_voter_leaves_the_queue_of_the_throttle() {
 }
 
 #[test]
-fn a_peer_without_reports_is_faster_only_than_a_hung_disk() {
+fn a_peer_without_reports_counts_as_faster_only_than_a_hung_disk() {
     for (at_ms, is_faster) in [(6_000, false), (9_000, true)] {
         let disk = disk(60_000, at_ms);
         let flow = node_with(

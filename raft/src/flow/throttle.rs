@@ -31,7 +31,7 @@ struct Bucket {
     rate: u64,
     /// Serves the waiting replicas in order.
     queue: Arc<tokio::sync::Mutex<()>>,
-    /// When all bytes so far are paid for.
+    /// When the bucket's debt will be paid off.
     paid_at: Mutex<Instant>,
 }
 

@@ -21,7 +21,7 @@ use crate::planted_bugs;
 
 /// A paced window is sent within this share of a round trip, so that the pace is not its limit.
 const PACE_SHARE: f64 = 0.85;
-/// The timer cannot wait for less.
+/// The timer's resolution.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Each round trip adds this fraction of the minimum, so that competing windows become equal.
 const GROWTH_DIVISOR: f64 = 8.0;
@@ -31,7 +31,7 @@ const GROWTH_DIVISOR: f64 = 8.0;
 pub(crate) struct Shape {
     /// The minimum share: the limit never falls below it.
     pub(crate) bytes_min: usize,
-    /// The first limit. A window returns to it even if it is not filled.
+    /// The initial limit. A window grows back to it even if it is not full.
     pub(crate) bytes_initial: usize,
     /// Credits that may be in flight whatever their size.
     pub(crate) credits_min: usize,
@@ -151,7 +151,7 @@ impl Window {
         self.admit_waiters(state);
     }
 
-    /// The size that an append should have.
+    /// The suggested size of an append.
     pub(crate) fn append_bytes(&self) -> usize {
         self.lock().append_bytes()
     }
@@ -238,7 +238,7 @@ pub struct Credit {
 }
 
 impl Credit {
-    /// The size that the write should have.
+    /// The suggested size of the write.
     pub fn append_bytes(&self) -> usize {
         self.append_bytes
     }

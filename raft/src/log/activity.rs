@@ -49,7 +49,7 @@ impl Selection {
 /// The active groups of a node.
 #[derive(Default)]
 pub(crate) struct Activity {
-    /// Counts the periods. Changes under the lock.
+    /// The current period. Modified only under the lock.
     period: AtomicU64,
     /// Groups that have changed in this period, and in the one before.
     changed: Mutex<[HashSet<GroupId>; 2]>,
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_sweeps_at_most_2000_idle_replicas_per_second() {
+    fn a_sweep_visits_at_most_2000_idle_replicas_per_second() {
         let seconds = [0, 20_000, 100_000].map(|replicas| sweep_interval(replicas).as_secs());
         assert_eq!(seconds, [10, 10, 50]);
     }

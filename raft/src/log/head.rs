@@ -10,7 +10,6 @@ use crate::log::term_history::TermHistory;
 use crate::replication::messages::RaftVote;
 use crate::types::ReplicaId;
 
-/// The state of a log that is cached in memory.
 #[derive(Debug, Default)]
 pub(super) struct Head {
     /// Index after the last entry that is known to be committed.

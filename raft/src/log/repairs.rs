@@ -106,7 +106,7 @@ impl Lifecycle {
         }
     }
 
-    /// Waits until a reader has to give up, and returns why.
+    /// Waits until a reader must stop, and returns the reason.
     async fn reader_must_end(&self) -> io::Error {
         let mut phase = self.phase.subscribe();
         let leaves = phase.wait_for(|phase| *phase != Phase::Opening);
@@ -241,7 +241,7 @@ impl Repairs {
         drop(self.join(damage));
     }
 
-    /// As [`Repairs::start`]. The log has to be read again when the returned receiver changes or ends.
+    /// As [`Repairs::start`]. Retry the read when the returned receiver changes or closes.
     fn join(self: &Arc<Self>, damage: &StorageError) -> Option<watch::Receiver<Progress>> {
         let StorageError::Corrupt {
             group,
@@ -308,7 +308,7 @@ impl Repairs {
         }
     }
 
-    /// Takes the disk space for entries. A repair lets garbage collection free the old segment.
+    /// Claims disk space for entries. A repair lets garbage collection free the old segment.
     fn take_space(&self, entries: &[Entry]) -> bool {
         let bytes: usize = entries.iter().map(Entry::weight).sum();
         (self.store.ledger()).is_none_or(|ledger| ledger.take(Priority::Cleaning, bytes as u64))
@@ -462,7 +462,7 @@ impl Task {
         }
     }
 
-    /// Repairs the entry at `index`, and those after it that the same peer sends. Returns the index after them.
+    /// Repairs the entry at `index` and later ones from the same peer. Returns the next index.
     async fn repair_from(&self, index: u64) -> Result<u64, Obstacle> {
         let group = self.group;
         let state = self.repairs.blocking(group, |log| Ok(log.state()));

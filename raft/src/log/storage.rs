@@ -29,7 +29,7 @@ use crate::planted_bugs;
 use crate::replication::messages::{self, RaftVote};
 use crate::types::{Leadership, ReplicaId};
 
-/// The parts of a node that all its logs use.
+/// The node's components that all its logs share.
 pub(crate) struct LogServices {
     pub(crate) repairs: Arc<Repairs>,
     pub(crate) notes: Arc<CommitIndexWriter>,
@@ -205,7 +205,7 @@ impl RaftLogStorage<Types> for LogStorage {
         }
         let mut head = self.head();
         (head.vote, head.is_voting) = (Some(*vote), false);
-        // The election is over once it has a winner.
+        // A committed vote means that the election is over.
         head.voted_at = (!vote.committed).then(Instant::now);
         Ok(())
     }

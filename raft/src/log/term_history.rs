@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn purged_terms_are_remembered_unless_a_snapshot_has_replaced_the_log() {
+    fn purged_terms_are_kept_unless_a_snapshot_has_replaced_the_log() {
         let mut log = log(0, &[1, 1, 2, 2, 3]);
         let whole = log.clone();
         let (_, stored) = log.purge(3, 2);
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_purged_terms_are_kept_beyond_the_limit() {
+    fn the_oldest_purged_terms_are_dropped_beyond_the_limit() {
         let terms: Vec<u64> = (0..2 * TERMS_REMEMBERED_MAX as u64).collect();
         let mut log = log(0, &terms);
         let last = log.last().expect("an entry");

@@ -116,7 +116,7 @@ const RESTART_CHECKPOINTS: u64 = 16;
 const RESTART_BYTES_OF_ALL: u64 = 512 << 20;
 /// The minimum share of each group in that total.
 const RESTART_BYTES_MIN: u64 = 64 << 10;
-/// Bytes of entries between two restart checkpoints, for each byte that such a checkpoint has.
+/// Minimum bytes of entries between two restart checkpoints, per byte of a checkpoint.
 const RESTART_BYTES_RATIO: u64 = 16;
 
 /// A stopping group stores a checkpoint if it has applied this many bytes since the last one. A new
@@ -136,7 +136,7 @@ pub(crate) struct Driver {
     purge_due: mpsc::Sender<PurgeDue>,
     applied: Option<EntryId>,
     membership: StoredMembership,
-    /// The newest checkpoint has its state in parts.
+    /// Whether the newest checkpoint stores its state in parts.
     in_parts: bool,
     /// Bytes of entries applied since the last retained checkpoint.
     bytes_since_retained: u64,
@@ -235,7 +235,7 @@ impl Driver {
         parts.map(checkpoint::stored_parts)
     }
 
-    /// Stores the checkpoint that is due, if one is.
+    /// Stores a checkpoint if one is due.
     async fn store_due_checkpoint(&mut self) -> io::Result<()> {
         let retained = self.bytes_since_retained >= self.policy.bytes;
         let restart_bytes = self.policy.restart_bytes(self.checkpoint_bytes);
@@ -312,10 +312,10 @@ impl Driver {
     }
 }
 
-/// Returns the checkpoint at the purge boundary, or the newest state where there is no boundary
-/// yet. It was read when the builder was made, between two applies: later the boundary may have
-/// moved, and the checkpoint may be gone. openraft takes only the last index from it, never the
-/// bytes, which may lack a state that is stored in parts.
+/// Returns the checkpoint at the purge boundary, or the newest state if there is no boundary yet.
+/// The checkpoint is read when the builder is created, between two applies, because the boundary
+/// may later move and delete it. openraft uses only its last index, never its bytes, which may lack
+/// a state that is stored in parts.
 pub(crate) struct SnapshotBuilder {
     checkpoint: Option<io::Result<Checkpoint>>,
 }

@@ -88,7 +88,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Record<'_>, FormatError> {
     })
 }
 
-/// Parts under their keys in the store.
+/// Converts the keys of parts to their keys in the store.
 pub(crate) fn stored_parts(parts: Parts) -> Parts {
     let key = |key: Bytes| Bytes::from([PART, &key].concat());
     let parts = parts.into_iter();

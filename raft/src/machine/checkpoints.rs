@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checkpoints_before_the_purge_point_are_not_held() {
+    fn checkpoints_before_the_purge_point_are_ignored() {
         let checkpoints = Checkpoints::default();
         checkpoints.open(&[17, 99], Some(99));
         assert_eq!(checkpoints.boundary(), Some(99));

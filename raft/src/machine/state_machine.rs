@@ -58,8 +58,8 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Called after each batch of applied entries, to wake waiting readers once and not per entry.
     fn applied_batch(&mut self) {}
 
-    /// Returns changes of the group's key space (see `Log::get`) that belong to the entries just
-    /// applied; keys that begin with `raft/` are reserved. A crash may lose them together with later
+    /// Returns the changes to the group's key space (see `Log::get`) from the entries just applied.
+    /// Keys that begin with `raft/` are reserved. A crash may lose the changes together with later
     /// entries, which are then applied again.
     fn take_keys(&mut self) -> Vec<(Bytes, Option<Bytes>)> {
         Vec::new()

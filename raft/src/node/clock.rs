@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn delayed_peer_readings_do_not_set_a_correct_clock_back() {
+    async fn delayed_heartbeats_do_not_set_a_correct_clock_back() {
         let clock = Clock::new();
         let before_ms = wall_clock_us() / 1_000;
         let own = clock.start_by(wall_clock_us());

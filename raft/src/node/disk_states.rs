@@ -51,8 +51,8 @@ impl DiskStates {
         self.of(broker).is_some_and(|it| it != DiskState::Available)
     }
 
-    /// The voters that may take over from a full leader: none unless a majority has space. A broker
-    /// that reports no state is an earlier version, which would hand the leadership back.
+    /// The voters that may take over from a leader with a full disk: none unless a majority has
+    /// space. A broker without a state runs an older version, and would transfer leadership back.
     pub(crate) fn successors(&self, voters: &[ReplicaId]) -> Vec<ReplicaId> {
         let mut with_space = voters.to_vec();
         with_space.retain(|voter| self.of(voter.broker) == Some(DiskState::Available));
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_leader_has_successors_only_if_a_majority_has_space() {
+    fn a_leader_with_a_full_disk_has_successors_only_if_a_majority_has_space() {
         assert_eq!(successors(&[Full, Available, Available]), [2, 3]);
         assert!(successors(&[Full, Full, Full]).is_empty());
         assert!(successors(&[Full, Full, Available]).is_empty());

@@ -119,7 +119,7 @@ impl Elections {
         self.schedule().due_at.contains_key(&group)
     }
 
-    /// Schedules a check for now, unless the group has one at any time. A client waits for it.
+    /// Schedules an immediate check for a waiting client, unless one is already scheduled.
     pub(crate) fn check_soon(&self, group: GroupId) {
         let scheduled = self.schedule().due_at.get(&group).map(|(at, _)| *at);
         self.check_at(
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn concurrent_campaigns_are_limited_and_an_outcome_frees_a_slot() {
+    async fn concurrent_campaigns_are_limited_and_a_finished_campaign_frees_its_slot() {
         let elections = Elections::default();
         let now = Instant::now();
         let last = CAMPAIGNS_MAX as u64;

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscriber_receives_each_won_group_or_a_lag_error() {
+    fn a_subscriber_receives_every_election_win_or_a_lag_error() {
         let leaders = Leaders::default();
         let mut won = leaders.groups_won();
         leaders.announce(process(7), GroupId(3), 1);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_term_wins_and_each_process_has_its_own_leaderships() {
+    fn the_highest_term_wins_and_leaderships_are_tracked_per_process() {
         let leaders = Leaders::default();
         leaders.learn(process(7), &[(1, 4), (2, 4)]);
         leaders.learn(process(8), &[(1, 5), (2, 3)]);

@@ -2,9 +2,9 @@
 //! this node has none, to any voter when this node stops, and away from a replica that is blocked
 //! by a corrupt entry or a stalled disk.
 //!
-//! Once openraft was asked to transfer leadership, this leader takes no more writes, whether the
-//! other replica takes over or not. So a transfer is repeated, to the live voter with the longest
-//! log, until this replica no longer leads. An optional transfer therefore begins only after the
+//! Once a transfer has started, openraft's leader accepts no more writes, whether or not the target
+//! takes over. The transfer is therefore retried, to the live voter with the longest log, until
+//! this replica no longer leads. For the same reason, an optional transfer begins only after the
 //! successor has proved that it keeps up.
 
 use std::sync::Arc;
@@ -161,8 +161,8 @@ pub(crate) async fn leads_no_more(group: &ReplicaInner) {
     }
 }
 
-/// Whether a broker should not lead a group because its disk is stalled or full. A full disk affects
-/// only groups with records, which their owner purges: the others still accept writes.
+/// Whether a broker should not lead a group because its disk is stalled or full. A full disk
+/// affects only groups with records, which their owner purges. Other groups still accept writes.
 pub(crate) fn is_avoided(node: &NodeInner, group: &ReplicaInner, broker: u32) -> bool {
     node.flow.is_stalled(broker) || (group.purged_by_owner && node.disk_states.lacks_space(broker))
 }
@@ -286,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn running_replicas_are_transferred_first_and_parked_ones_have_their_own_limit() {
+    fn running_replicas_are_transferred_first_and_parked_replicas_have_a_separate_limit() {
         // Groups below 1,000 are parked. Only even groups have a successor.
         let next_leader = |group: &usize| group.is_multiple_of(2).then(ReplicaId::default);
         let due = due_transfers((0..2_000).collect(), |group| *group < 1_000, next_leader);

@@ -57,7 +57,7 @@ pub struct GroupSpec {
     pub voters: Vec<ReplicaId>,
     /// A new group's leaders have higher terms than this. Usually 0.
     pub first_term: u64,
-    /// Bytes of log between two retained checkpoints. Others in between shorten a restart.
+    /// Bytes of log between two retained checkpoints. Restart checkpoints are stored in between.
     pub checkpoint_bytes: u64,
     /// Each retained checkpoint purges the log up to the one `n` checkpoints before it. `None`:
     /// only [`crate::Replica::purge_before`] purges.
@@ -277,7 +277,7 @@ pub(crate) async fn close_group(inner: &NodeInner, group: GroupId, data: DataAft
     }
 }
 
-/// Stops a replica that is not open any more.
+/// Stops a replica that was removed from the open groups.
 pub(crate) async fn stop(node: &NodeInner, group: &ReplicaInner) {
     group.close();
     node.repairs.close(group.id);

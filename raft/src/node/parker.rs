@@ -1,8 +1,8 @@
-//! The task that parks idle replicas (`crate::replica::instance`), and wakes the parked leaders that
-//! a follower needs. It visits only running replicas.
+//! The task that parks idle replicas (`crate::replica::instance`), and wakes the parked leaders
+//! that a follower needs. It visits only running replicas.
 //!
-//! A restart, a failover or a returning broker concerns every replica of a node. Such work wakes
-//! few replicas at a time, and they are parked again as soon as memory is short.
+//! A restart, a failover or a returning broker affects every replica of a node. Such work wakes few
+//! replicas at a time, and they are parked again as soon as memory is short.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::replica::instance::Metrics;
 
 /// Time between two rounds, unless replicas are parked sooner than that.
 const ROUND: Duration = Duration::from_millis(250);
-/// The running replicas are visited less often than in each round if there are more than this.
+/// With more running replicas than this, some rounds skip the visit.
 const VISITS_PER_ROUND: usize = 2_000;
 /// While memory is short, a replica that has had commands is parked after this time. Parking it
 /// between the writes of a slow producer would cost more CPU time than the writes.
@@ -33,7 +33,7 @@ const RESPONSE_WAIT: Duration = Duration::from_millis(500);
 /// A running replica, as of the last round.
 #[derive(Clone, Copy, Debug)]
 struct Running {
-    /// The last round that found it used.
+    /// The last round in which the replica was in use.
     used_at: Instant,
     has_commands: bool,
     bytes: usize,
@@ -175,7 +175,7 @@ impl Parker {
     }
 }
 
-/// The visits that the rounds since the last visit have saved up.
+/// The visit budget that has accumulated since the last visit.
 #[derive(Default)]
 struct Visits(usize);
 
@@ -191,7 +191,7 @@ impl Visits {
     }
 }
 
-/// Runs for as long as the node does.
+/// The parker task.
 pub(crate) async fn run_parker(node: Arc<NodeInner>) {
     let mut parker = Parker::default();
     let mut visits = Visits::default();
@@ -239,20 +239,20 @@ mod tests {
     }
 
     #[test]
-    fn within_the_budget_only_quiet_replicas_past_the_idle_time_are_parked() {
+    fn within_the_memory_budget_only_replicas_past_the_idle_timeout_are_parked() {
         let replicas = [(29, false), (30, true), (31, false), (90, false)];
         assert_eq!(chosen(&replicas, 400, 4), [3, 2]);
     }
 
     #[test]
-    fn above_the_budget_the_least_recently_used_are_parked_until_the_rest_fits() {
+    fn above_the_memory_budget_the_least_recently_used_replicas_are_parked() {
         let replicas = [(1, false), (9, true), (3, false), (2, false)];
         assert_eq!(chosen(&replicas, 399, 0), [2]);
         assert_eq!(chosen(&replicas, 200, 3), [2, 4]);
     }
 
     #[test]
-    fn thousands_of_running_replicas_are_visited_in_fewer_rounds() {
+    fn running_replicas_are_visited_less_often_when_there_are_thousands() {
         let mut visits = Visits::default();
         let mut rounds = |running| Vec::from_iter((1..=6).filter(|_| visits.are_due(running)));
         assert_eq!(rounds(0), [1, 2, 3, 4, 5, 6]);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn used_and_recently_written_replicas_may_exceed_the_budget() {
+    fn active_and_recently_written_replicas_may_exceed_the_memory_budget() {
         assert_eq!(chosen(&[(0, false), (4, true), (5, true)], 0, 0), [3]);
     }
 }

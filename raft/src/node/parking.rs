@@ -18,8 +18,8 @@ pub struct ParkingPolicy {
     /// While the running replicas take more memory, the least recently used are parked earlier.
     /// Replicas in use are never parked, so they can exceed it.
     pub budget_bytes: usize,
-    /// A leader that has not finished its catch-up in this time no longer keeps others parked. It
-    /// may itself be parked again if its slowest follower has not advanced for this long.
+    /// After this time, a leader's unfinished catch-up no longer delays other parked leaders. The
+    /// leader may be parked again if its slowest follower has not advanced for this long.
     pub catch_up_turn: Duration,
 }
 
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn background_writes_are_spread_over_time_and_save_no_credit() {
+    fn background_writes_are_rate_limited_without_bursts() {
         let (parking, now) = (Parking::default(), Instant::now());
         let times = (0..=BACKGROUND_WAKES_MAX).map(|_| parking.next_background_write(now));
         let times = Vec::from_iter(times);

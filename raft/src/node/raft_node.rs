@@ -354,7 +354,7 @@ impl RaftNode {
         self.inner.transport.watch_peers()
     }
 
-    /// Whether the broker at an address belongs to the cluster that this node's directory was copied from.
+    /// Whether an address belongs to the cluster that this node's directory was copied from.
     pub fn is_left_behind(&self, address: &HostPort) -> bool {
         self.inner.transport.is_left_behind(address)
     }
@@ -538,7 +538,7 @@ impl RaftNode {
 
     /// Stops every group, task and connection. Call [`RaftNode::transfer_leaderships`] first.
     pub async fn shutdown(&self) {
-        // First, so that no task uses a group that is stopped.
+        // Stop the tasks first, so that none uses a stopped group.
         let mut tasks = std::mem::take(&mut *self.tasks.lock().unpoisoned());
         tasks.shutdown().await;
         let open: Vec<_> = {

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_resync_request_does_not_overwrite_a_pending_peer_up() {
+    async fn a_resync_request_does_not_overwrite_a_pending_peer_up_event() {
         let resyncs = Resyncs::default();
         let peer = ReplicaId {
             broker: 2,

@@ -19,7 +19,7 @@ use crate::replica::leadership::Event;
 /// round.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// Runs for as long as the node does. `store` names this node's disk in the log.
+/// The task that reacts to stalled disks. `store` identifies the local disk in log messages.
 pub(crate) async fn run_stalled_disks(node: Arc<NodeInner>, store: PathBuf) {
     let (here, store) = (node.replica.broker, store.display());
     let mut changes = node.flow.watch_stalled();

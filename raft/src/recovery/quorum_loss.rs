@@ -49,7 +49,7 @@ pub fn orphaned(
     let state = log.state();
     let membership = membership(&log, &state)?;
     let voter_here = |held: &GroupMembership| {
-        // Once every voter is lost, a learner has the best copy that is left.
+        // If every voter is lost, a learner has the best remaining copy.
         let all_lost = held.voter_ids().all(|voter| lost.contains(&voter.broker));
         let learners = held.learner_ids().filter(|_| all_lost);
         let mut members = held.voter_ids().chain(learners);

@@ -56,8 +56,8 @@ impl<M: StateMachine> Group<M> {
         }
     }
 
-    /// Runs `task` together with the replica's own tasks, so that its proposals and their outcomes wake
-    /// no other task. It must not compute for long.
+    /// Runs `task` with the replica's own tasks, so that its proposals and their outcomes wake no
+    /// other task. It must not run long computations.
     pub fn spawn(&self, task: BoxFuture<'static, ()>) {
         self.replica.inner.tasks.spawn(task);
     }
@@ -142,7 +142,7 @@ impl<M: StateMachine> Group<M> {
         }
         assert!(tag >= COMMAND_TAG_MIN, "tag {tag} is reserved for Raft");
         if payload.len() > COMMAND_BYTES_MAX {
-            // No later entry could be committed behind it.
+            // An unsendable entry would block all later commits.
             return Err(ProposeError::TooLarge);
         }
         let instance = (inner.raft.instance.wake().await).ok_or(ProposeError::Closed)?;

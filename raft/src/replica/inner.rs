@@ -160,7 +160,7 @@ impl ReplicaInner {
         latency.unwrap_or_default() * PATIENCE_WRITES
     }
 
-    /// Runs `work` for at most `base` plus the patience, which grows while a sync takes long.
+    /// Runs `work` for at most `base` plus the step timeout, which grows during a slow sync.
     pub(crate) async fn with_step_timeout<T>(
         &self,
         base: Duration,

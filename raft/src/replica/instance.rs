@@ -1,14 +1,14 @@
 //! [`InstanceCell`]: a replica's openraft instance, which an idle replica closes.
 //!
-//! An instance takes up to 1.5 MiB. A *parked* replica has none. It keeps its log, its state machine
-//! and the last metrics of the instance, which answer all queries. A command *wakes* the replica: it
-//! starts a new instance on the same log and state machine. `crate::node::parker` decides when to
-//! park.
+//! An instance takes up to 1.5 MiB. A *parked* replica has none. It keeps its log, its state
+//! machine and the instance's last metrics, which serve all queries. A command *wakes* the replica
+//! by starting a new instance on the same log and state machine. `crate::node::parker` decides when
+//! to park.
 //!
-//! For Raft, parking and waking are a restart that loses nothing. These rules keep it so:
+//! For Raft, parking and waking are a restart that loses nothing. These rules ensure that:
 //!
 //! - A new instance starts after the old one has released the state machine, and after all its
-//!   appends are synced. openraft takes every entry that it finds for durable.
+//!   appends are synced. openraft assumes that every entry it finds is durable.
 //! - A leader resumes its term only if it was parked as the leader by this process. After a crash,
 //!   followers may have entries of that term that the leader has lost.
 //! - A leader whose successor is announced wakes as a follower. Its replayed acknowledgements would
@@ -119,7 +119,7 @@ pub(crate) struct Usage {
     pub(crate) is_used: bool,
     /// See [`Instance::note_command`].
     pub(crate) has_commands: bool,
-    /// Entries that it has applied.
+    /// Entries that the instance has applied.
     pub(crate) entries: u64,
 }
 

@@ -153,8 +153,8 @@ impl OpenraftGroup {
         Some(core.write_blank().await.ok()?.log_id.index())
     }
 
-    /// Waits until `follower` has synced the entry at `index`. Returns `false` if this replica stops
-    /// replicating to it.
+    /// Waits until `follower` has synced the entry at `index`. Returns `false` if replication to
+    /// the follower stops.
     pub(crate) async fn wait_synced(&self, follower: ReplicaId, index: u64) -> bool {
         let mut changes = self.instance.metrics_changes();
         loop {

@@ -17,8 +17,8 @@ pub struct Synced {
 }
 
 impl Synced {
-    /// Index after the last entry that `count` voters have synced, or all of them if there are fewer. `None` unless this
-    /// replica leads `term`, whether it may serve or not.
+    /// Index after the last entry that `count` voters have synced, or all voters if there are
+    /// fewer. `None` unless this replica leads `term`, whether or not it may serve.
     pub fn end(&self, term: u64, count: usize) -> Option<u64> {
         self.replica.inner.raft.instance.metrics(|metrics| {
             if metrics.state != ServerState::Leader || metrics.current_term != term {

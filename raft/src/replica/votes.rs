@@ -61,7 +61,7 @@ impl Votes {
     }
 }
 
-/// The greatest end that `count` of `ends` have reached, or all if there are fewer.
+/// The highest log end that `count` replicas have reached, or all replicas if there are fewer.
 pub(crate) fn common_end(mut ends: Vec<u64>, count: usize) -> u64 {
     ends.sort_unstable_by(|one, other| other.cmp(one));
     let last = count.min(ends.len()).checked_sub(1);
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_common_end_is_reached_by_the_requested_number_of_replicas() {
+    fn the_common_log_end_is_reached_by_the_required_number_of_replicas() {
         let ends = || vec![7, 9, 3];
         let common = [1, 2, 3, 4].map(|count| common_end(ends(), count));
         assert_eq!(common, [9, 7, 3, 3]);
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_were_not_common_if_too_many_voters_lacked_them() {
+    fn entries_are_underreplicated_if_too_many_voters_lacked_them_at_the_election() {
         let replicas = [1, 2, 3].map(|broker| ReplicaId {
             broker,
             directory: 7,

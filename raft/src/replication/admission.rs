@@ -17,7 +17,7 @@ use crate::replication::history_requests::is_shared;
 use crate::replication::messages::Append;
 use crate::types::ReplicaId;
 
-/// By this time the leader knows that a follower's disk is full, and refuses producers.
+/// After this time, the leader knows that a follower's disk is full, and refuses producers.
 const AWAITED_AFTER: Duration = Duration::from_secs(3);
 
 /// Returns whether an append with entries may be stored. A refused append gets no response, and the

@@ -151,7 +151,7 @@ impl Client {
         let id = |index| (outline.id_at(index)).ok_or_else(|| stopped("the entry is purged"));
         let known_end = self.follower.lock().unpoisoned().end;
         let mut search = Search::new(match known_end {
-            // The follower must respond again, because openraft takes the result for a response.
+            // Probe the follower again, because openraft treats the result as a response.
             Some(end) => end - 1..=end - 1,
             None => outline.indexes.clone(),
         });

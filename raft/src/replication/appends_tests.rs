@@ -97,7 +97,7 @@ pub(super) async fn start(
     (transport, node, group)
 }
 
-/// After those responses, the follower may have restarted and voted for another leader.
+/// The follower may have restarted and voted for another leader since it sent those responses.
 #[tokio::test]
 async fn responses_to_earlier_requests_do_not_confirm_a_read_barrier() {
     let follower = Arc::new(Follower::default());
@@ -122,7 +122,7 @@ async fn responses_to_earlier_requests_do_not_confirm_a_read_barrier() {
 }
 
 #[tokio::test]
-async fn a_read_that_a_purge_has_overtaken_returns_no_entries() {
+async fn a_read_of_concurrently_purged_entries_returns_nothing() {
     let (_transport, node, group) = start(Arc::default()).await;
     let last = group.propose(Payload(Bytes::new()), SOON).await.unwrap();
     let mut log = group.inner.network.log.clone();

@@ -1,5 +1,5 @@
 //! Detects divergence: checks that a leader has every entry that this replica knows to be
-//! committed. In module and field names, *past* means this committed history.
+//! committed.
 //!
 //! Raft's Leader Completeness Property normally guarantees this. However, a disk that was restored
 //! from a backup has lost votes and acknowledged entries, and may have helped to elect a leader
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn every_new_process_of_a_peer_counts_as_a_start() {
+    fn each_new_incarnation_of_a_peer_counts_as_a_process_start() {
         let (pasts, peer) = (NodeHistories::default(), ReplicaId::default());
         let starts = |incarnation| {
             pasts.peer_up(peer, incarnation);

@@ -248,9 +248,8 @@ pub(crate) fn encode_append(group: u64, to: ReplicaId, append: Append) -> Messag
     }
 }
 
-/// Decodes an append, and returns it with the `directory` of the replica that it is for. Each payload
-/// is a slice of the message. The entries can be stored: they have passed the checks of
-/// [`join_entries`].
+/// Decodes an append, and returns it with the target replica's `directory`. Each payload is a slice
+/// of the message. The entries have passed the checks of [`join_entries`].
 pub(crate) fn decode_append(message: &Message) -> Result<(u128, Append), EntriesError> {
     let header: AppendHeader = decode_message(&message.header)?;
     let entries = join_entries(header.entries, &message.payload, header.previous)?;
@@ -328,7 +327,7 @@ pub(crate) fn decode_entries(message: &Message, from: u64) -> Result<Vec<Entry>,
     join_entries(reply.entries, &message.payload, before)
 }
 
-/// The payload as one slice, which it is already if the message was received.
+/// Returns the payload as one slice. A received payload needs no copy.
 pub(crate) fn concat_payload(payload: &[Bytes]) -> Bytes {
     match payload {
         [] => Bytes::new(),

@@ -224,7 +224,7 @@ impl Client {
                 .flatten()
                 .await
             {
-                // Brokers up to feature level 7 know only whole snapshots that fit into a frame.
+                // Brokers up to feature level 7 support only whole snapshots that fit into a frame.
                 Err(TransportError::Refused) => {}
                 Err(error) => return Err(error),
                 Ok(_) => return self.send_pieces(pieces, timeout).await,
@@ -358,7 +358,7 @@ impl NetTransferLeader<Types> for Client {
         request: TransferLeaderRequest<Types>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        // A blocked leader may be unable to send its last entry, so the successor does not wait for it.
+        // The successor does not wait for the last entry, which a blocked leader may not send.
         let last = request.last_log_id().copied();
         let last: Option<EntryId> = last.filter(|_| !self.network.lifecycle.is_blocked());
         let header = messages::TransferHeader {

@@ -105,7 +105,7 @@ mod tests {
 
     const WAIT: Duration = Duration::from_millis(200);
 
-    /// An append after the entry at `previous` with `entries`, that knows of the commit at `commit`.
+    /// An append of `entries` after the entry at `previous`, with the commit index `commit`.
     fn append(previous: u64, entries: u64, commit: u64) -> Append {
         let entry = |index| {
             LogEntry::from(Entry {
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_append_replaces_a_notice() {
+    async fn the_next_append_replaces_a_commit_notice() {
         let appends = [
             append(4, 1, 3),
             append(5, 0, 4),
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_notice_without_a_later_append_is_sent_after_the_wait() {
+    async fn a_commit_notice_is_sent_after_its_delay_if_no_append_follows() {
         let (sender, receiver) = mpsc::channel(8);
         let appends = futures_util::stream::unfold(receiver, |mut receiver| async move {
             receiver.recv().await.map(|append| (append, receiver))
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_append_with_another_previous_entry_does_not_replace_a_notice() {
+    async fn an_append_with_a_different_previous_entry_does_not_replace_a_commit_notice() {
         let appends = [append(5, 0, 5), append(3, 1, 5)];
         let passed: Vec<_> =
             coalesced(futures_util::stream::iter(appends), Instant::now(), || WAIT)
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn notices_of_one_tick_have_one_deadline() {
+    fn commit_notices_in_the_same_tick_share_a_deadline() {
         let epoch = Instant::now();
         let due = |ms| deadline(epoch, epoch + Duration::from_millis(ms), WAIT) - epoch;
         assert_eq!(
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_wait_every_notice_is_sent() {
+    async fn every_commit_notice_is_sent_if_the_delay_is_zero() {
         let appends = [append(5, 0, 4), append(5, 0, 5)];
         let passed = coalesced(futures_util::stream::iter(appends), Instant::now(), || {
             Duration::ZERO

@@ -59,7 +59,7 @@ async fn a_deposed_parked_leader_stops_serving_and_wakes_as_a_follower() {
 }
 
 #[tokio::test]
-async fn an_election_that_a_client_waits_for_overtakes_those_of_parked_replicas() {
+async fn an_election_with_a_waiting_client_precedes_elections_of_parked_replicas() {
     let store = Arc::new(MemoryDisk::new(Sync::Always));
     let (_transport, node) = start_pair(store, Vec::new(), Arc::new(Follower::default())).await;
     let (group, elections) = (node.group(GROUP).unwrap(), &node.inner.elections);

@@ -183,8 +183,8 @@ impl Pipeline {
         std::ptr::eq(self.instance.as_ptr(), Arc::as_ptr(instance))
     }
 
-    /// Passes appends on until none is in flight. It takes no more once the history has to be
-    /// compared again. Returns `None` after an append that openraft refused, which ends the stream.
+    /// Forwards appends until none is in flight. Accepts no more once the history must be compared
+    /// again. Returns `None` if openraft refuses an append, which ends the stream.
     async fn pass_on(
         mut self,
         group: &ReplicaInner,

@@ -74,7 +74,7 @@ pub(super) fn replica(broker: u32) -> ReplicaId {
     ReplicaId { broker, directory }
 }
 
-/// Entries from `first` to `end`, after the one before `first`.
+/// An append of the entries from `first` to `end`.
 fn append(first: u64, end: u64) -> Message {
     let payload = Bytes::from(vec![7; 1 << 10]);
     let entry = |index| {
@@ -157,10 +157,10 @@ async fn start(store: SharedStore) -> (Arc<Transport>, Arc<RaftNode>) {
     (leader, follower)
 }
 
-/// A commit notice that overtook the entries it follows would be a conflict:
-/// openraft's leader then gives up its stream and waits before the next one.
+/// A commit notice that overtook its preceding entries would be a conflict. openraft's leader would
+/// then drop its stream and back off.
 #[tokio::test(flavor = "multi_thread")]
-async fn appends_without_entries_stay_in_order() {
+async fn empty_appends_do_not_overtake_entries() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = Engine::open(dir.path(), EngineOptions::default()).expect("opens");
     let (leader, follower) = start(store).await;

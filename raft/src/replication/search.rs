@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn the_search_finds_the_exact_end_of_every_follower() {
+    fn the_search_finds_the_exact_log_end_of_any_follower() {
         for (first, last) in (0..4).flat_map(|first| (first..40).map(move |last| (first, last))) {
             for end in 0..=last + 2 {
                 let matching = (end > first).then(|| last.min(end - 1));
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_round_trips_depend_on_the_lag_and_not_on_the_log() {
+    fn search_round_trips_depend_on_the_lag_and_not_on_the_log_length() {
         let last = 1 << 40;
         assert_eq!(run(0..=last, last + 1).1, 1);
         assert_eq!(run(0..=last, 0).1, 2);

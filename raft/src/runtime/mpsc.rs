@@ -1,4 +1,4 @@
-//! A bounded channel whose memory follows its length.
+//! A bounded channel whose memory use is proportional to its length.
 //!
 //! A tokio channel keeps up to three blocks of 32 messages and cycles through all their slots.
 //! openraft's messages are large and each replica has four channels, so thousands of replicas hold

@@ -39,7 +39,7 @@ const STALL_SLICES: u32 = 2;
 /// A writer waits for at most this many jobs, because it also sends the heartbeats.
 const AHEAD_OF_WRITER_MAX: usize = 128;
 
-/// Bits of [`Job::state`]. A job is in the queue if only this one is set.
+/// Bits of [`Job::state`]. A job is in the queue if only `WOKEN` is set.
 const WOKEN: u8 = 1;
 const RUNNING: u8 = 2;
 

@@ -110,7 +110,7 @@ async fn no_wake_up_is_lost_between_threads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_set_runs_a_task_that_is_spawned_while_its_last_task_exits() {
+async fn a_task_spawned_while_the_last_task_exits_still_runs() {
     for tasks in [Tasks::default(), Tasks::on(&Scheduler::new())] {
         let spawner = tasks.scope(async {
             for number in 0..2_000 {
@@ -162,7 +162,7 @@ async fn a_burst_of_jobs_wakes_one_tokio_task() {
 }
 
 #[tokio::test]
-async fn a_cancelled_driver_is_replaced_and_a_panic_reaches_only_its_owner() {
+async fn a_cancelled_driver_is_replaced_and_a_panic_reaches_only_the_jobs_owner() {
     let scheduler = Scheduler::with_slice(TIMEOUT_MIN);
     let mut driver = Box::pin(scheduler.run(Kind::Replica, pending::<()>()));
     let mut other = Box::pin(scheduler.run(Kind::Replica, async { 7 }));
@@ -176,7 +176,7 @@ async fn a_cancelled_driver_is_replaced_and_a_panic_reaches_only_its_owner() {
 }
 
 #[tokio::test]
-async fn a_stalled_queue_recruits_another_driver() {
+async fn a_stalled_run_queue_gets_another_driver() {
     let scheduler = Scheduler::new();
     let mut stuck = Box::pin(scheduler.run(Kind::Replica, pending::<()>()));
     assert!((&mut stuck).now_or_never().is_none());

@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dropped_receiver_leaves_no_waker_behind() {
+    fn a_dropped_receiver_removes_its_waker() {
         let (sender, mut receiver) = Watch::channel(0);
         for _ in 0..3 {
             assert!(receiver.changed().now_or_never().is_none());

@@ -24,7 +24,7 @@ use crate::limits::{HANDSHAKE_FAULTS_LOGGED_MAX, PEER_HANDSHAKES_MAX};
 /// The same fault of the same host is logged again only after this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Faults that were logged lately, by host and reason.
+/// Recently logged errors, by host and reason.
 type Logged = Mutex<HashMap<(IpAddr, String), Instant>>;
 
 /// Connections in their handshake, the oldest first.

@@ -182,8 +182,8 @@ async fn run_outgoing_split(
     shared.recheck.notify_one();
 }
 
-/// Runs an accepted connection until it ends. One whose first frame is a request and not a
-/// heartbeat is a guest's ([`crate::guest`]).
+/// Runs an accepted connection until it closes. If the first frame is a request instead of a
+/// heartbeat, the peer is a guest ([`crate::guest`]).
 pub(crate) async fn run_incoming(
     shared: &Shared,
     peer: &Peer,

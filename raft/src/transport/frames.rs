@@ -8,10 +8,10 @@
 //! header bytes | payload bytes
 //! ```
 //!
-//! The header of a heartbeat is
-//! `incarnation u64 | sync age u64 (ms) | wall clock i64 (ms since 1970)`, followed by
-//! `broker u32 | directory u128 | incarnation u64` for each broker that the sender reaches. Its
-//! payload is optional (`crate::flow`). A sender of that payload has heartbeats on both connections.
+//! The header of a heartbeat is `incarnation u64 | sync age u64 (ms) | wall clock i64 (ms since
+//! 1970)`, followed by `broker u32 | directory u128 | incarnation u64` for each broker that the
+//! sender reaches. Its payload is optional (`crate::flow`). A broker that sends it uses both
+//! connections for heartbeats.
 //!
 //! Tags are never reused. A change of the layout increments [`super::handshake::PROTOCOL_VERSION`].
 
@@ -103,7 +103,7 @@ pub(crate) enum WireError {
 }
 
 impl Message {
-    /// Bytes of its frame.
+    /// Bytes of the message's frame.
     pub(crate) fn wire_bytes(&self) -> usize {
         let payload: usize = self.payload.iter().map(Bytes::len).sum();
         LENGTH_BYTES + HEAD_BYTES + self.header.len() + payload
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn every_truncation_and_every_flipped_byte_is_refused_or_decoded_without_panic() {
+    fn truncated_or_corrupted_frames_never_panic() {
         let good = encode(&sample());
         for cut in LENGTH_BYTES..LENGTH_BYTES + HEAD_BYTES + 4 {
             assert!(Frame::decode(Bytes::copy_from_slice(&good[LENGTH_BYTES..cut])).is_err());

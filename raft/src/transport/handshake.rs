@@ -100,7 +100,7 @@ pub(crate) enum HandshakeRefusal {
 pub(crate) enum HandshakeError {
     #[error("{0}")]
     Io(std::io::Error),
-    /// One side refuses the other's certificate, or speaks plaintext.
+    /// One side refuses the other's certificate, or uses plaintext.
     #[error("TLS handshake failed: {0}")]
     Insecure(std::io::Error),
     #[error("not a drave peer: wrong magic")]

@@ -26,7 +26,7 @@ use crate::node::clock::wall_clock_us;
 
 /// This node was stalled if the task wakes this much too late.
 const STALL_MIN: Duration = Duration::from_millis(300);
-/// A peer from which traffic arrives, but to which none can be sent, is reported after this time.
+/// A peer that sends traffic but cannot be reached is reported as up after this time.
 const UNREACHED_MS_MAX: u64 = 300;
 /// One in this many heartbeats is also sent on the connection that the peer dialed.
 const INCOMING_ROUNDS: u64 = 3;
@@ -223,7 +223,7 @@ impl Shared {
             } else {
                 let reported = reached.iter().flat_map(|reached| reached.iter().copied());
                 let reported = reported.filter(|process| process.replica.broker == peer.broker);
-                // A process that this node has not seen is the newer one.
+                // A process that this node has not seen must be the newer incarnation.
                 reported.max_by_key(|process| Some(*process) != known)
             };
             changed |= peer.set_present(present);

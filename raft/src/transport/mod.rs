@@ -85,7 +85,7 @@ pub struct Message {
 pub struct TransportConfig {
     /// Identity of this node.
     pub local: ReplicaId,
-    /// Incarnation of this process; every start has another one.
+    /// Incarnation of this process, which changes with every start.
     pub incarnation: u64,
     /// Keeps the incarnations and addresses of peers; `None` in simulations.
     pub directory: Option<Arc<DataDirectory>>,
@@ -97,7 +97,7 @@ pub struct TransportConfig {
     pub dead_after: Duration,
     /// Time between two heartbeats.
     pub heartbeat_every: Duration,
-    /// Known brokers, above which unconfigured ones are refused.
+    /// Number of known brokers above which unconfigured brokers are refused.
     pub peers_max: usize,
     /// Feature levels that this binary supports.
     pub levels: Levels,
@@ -418,7 +418,7 @@ impl Transport {
         self.shared.disconnected_pairs()
     }
 
-    /// Whether the broker at an address belongs to the cluster that this node's directory was copied from.
+    /// Whether an address belongs to the cluster that this node's directory was copied from.
     pub fn is_left_behind(&self, address: &HostPort) -> bool {
         self.shared.is_left_behind(address)
     }

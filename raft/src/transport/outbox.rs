@@ -84,7 +84,7 @@ impl Outbox {
     /// Waits until `bytes` more fit into the queue, or the connection is closed.
     pub(crate) async fn wait_for_room(&self, bytes: usize) {
         loop {
-            // Sees every `notify_waiters` from its creation on.
+            // This future receives every `notify_waiters` after its creation.
             let space = self.space.notified();
             {
                 let mut queues = lock(&self.queues);
@@ -253,7 +253,7 @@ async fn write_pieces(
             pieces.pop_front();
         }
     }
-    // Nothing to do for TCP; TLS may still hold a part.
+    // A no-op for TCP, but TLS may have buffered bytes.
     socket.flush().await
 }
 
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_frames_of_100_replicas_share_one_write_and_a_longer_queue_is_overtaken() {
+    async fn frames_of_100_replicas_share_one_write_and_the_writer_skips_a_longer_run_queue() {
         assert_eq!(first_write(100).await, 100);
         assert_eq!(first_write(1_000).await, 129);
     }

@@ -105,7 +105,7 @@ impl Pending {
         Ok((id, receiver))
     }
 
-    /// Resolves a request. One that is no longer pending is ignored.
+    /// Resolves a request, unless it is no longer pending.
     pub(crate) fn resolve(&self, id: u64, result: Result<Message, TransportError>) {
         let waiter = lock(&self.table).waiting.remove(&id);
         if let Some(waiter) = waiter {

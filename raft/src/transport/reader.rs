@@ -28,7 +28,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Reads the next frame; `None` at an orderly end. Calls `heard` whenever bytes arrive.
+    /// Reads the next frame; `None` after a clean close. Calls `on_bytes` whenever bytes arrive.
     pub(crate) async fn next(&mut self, heard: &impl Fn()) -> Result<Option<Frame>, WireError> {
         loop {
             if self.shared.len() >= LENGTH_BYTES {

@@ -91,7 +91,7 @@ async fn a_follower_that_opens_an_idle_group_late_learns_its_commit_index() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_missed_purged_entries_gets_a_checkpoint() {
+async fn a_node_that_lacks_purged_entries_receives_a_snapshot() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {
         cluster.open(at, 7, Some(1)).await;

@@ -143,7 +143,7 @@ async fn a_leader_whose_whole_log_is_purged_wakes_with_its_followers_in_sync() {
 
 /// The follower's broker is alive, but has not opened its replica.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_is_parked_although_a_live_follower_stores_nothing() {
+async fn a_leader_is_parked_although_a_live_follower_makes_no_progress() {
     let mut cluster = start(3).await;
     let (at, leader) = cluster.leader(GROUP).await;
     let follower = (at + 1) % 3;

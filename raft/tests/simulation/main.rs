@@ -1,10 +1,12 @@
-//! Deterministic simulation: nodes on a simulated network, over disks that lose
-//! what was not synced, with faults chosen by a seed. An oracle knows everything
-//! that was acknowledged. The same seed gives the same run, to the last byte sent.
+//! Deterministic simulation: nodes on a simulated network, with disks that lose unsynced writes and
+//! faults chosen by a seed. An oracle records every acknowledged write. The same seed gives the
+//! same run, byte for byte.
 //!
 //! ```text
-//! SIM_SEEDS=10000 cargo test --release -p drave-raft --features simulation --test simulation hundreds
-//! SIM_SEED=17 SIM_LOG=drave_raft=debug,simulation=info cargo test … one_seed -- --exact --nocapture
+//! SIM_SEEDS=10000 \
+//!     cargo test --release -p drave-raft --features simulation --test simulation hundreds
+//! SIM_SEED=17 SIM_LOG=drave_raft=debug,simulation=info \
+//!     cargo test … one_seed -- --exact --nocapture
 //! ```
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
@@ -29,12 +31,12 @@ const SEEDS: u64 = 200;
 const BROKEN_SEEDS: u64 = 1_000;
 
 #[test]
-fn hundreds_of_seeds_lose_nothing_and_recover() {
+fn hundreds_of_seeds_lose_no_acknowledged_write_and_recover() {
     assert_all_pass(0, SEEDS);
 }
 
 #[test]
-fn the_same_seed_twice_gives_the_same_trace() {
+fn the_same_seed_gives_the_same_trace() {
     assert_deterministic(1..=4);
 }
 
@@ -48,31 +50,31 @@ fn assert_caught(breakage: Breakage, words: &[&str]) {
 }
 
 #[test]
-fn a_build_that_acknowledges_before_the_sync_is_caught() {
+fn the_oracle_detects_an_acknowledgement_before_the_sync() {
     let lost = ["was applied before", "is not there", "acknowledged before"];
     assert_caught(Breakage::AcknowledgesBeforeSync, &lost);
 }
 
 #[test]
-fn a_build_that_forgets_its_votes_is_caught() {
+fn the_oracle_detects_a_lost_vote() {
     assert_caught(Breakage::ForgetsVotes, &["has two leaders"]);
 }
 
 #[test]
-fn a_build_that_gives_returning_replicas_their_old_ids_is_caught() {
+fn the_oracle_detects_a_reused_replica_id() {
     let lost = ["was applied before", "is not there", "acknowledged before"];
     assert_caught(Breakage::ReusesReplicaIds, &lost);
 }
 
 #[test]
-fn seeds_write_to_parked_leaders() {
+fn the_simulation_covers_writes_to_parked_leaders() {
     let has_wakes = |ended: &Ended| ended.passed && !ended.outcome().contains(" wakes 0 ");
     assert!(run_until(1, 10, Breakage::None, has_wakes).1.is_some());
 }
 
 #[test]
 #[cfg(feature = "planted-bugs")]
-fn a_leader_that_resumes_its_term_after_a_crash_is_caught() {
+fn the_oracle_detects_a_leader_that_resumes_its_term_after_a_crash() {
     let (bug, violation) = ("resume-term-after-crash", "was applied before");
     assert!(seeds::finds_bug("hundreds_of_seeds", bug, violation, &[]));
 }

@@ -20,7 +20,7 @@ use super::cluster::{Cluster, Machine, open, use_replica};
 use super::placements::Placement;
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Entries of placements that a process may have to learn again, since its newest checkpoint lacks them.
+/// Maximum placement entries that a restarted process lacks in its newest checkpoint.
 const FORGOTTEN_ENTRIES_MAX: u64 = 3;
 /// Maximum time for which a restarted process uses the stale placements from its disk.
 const BEHIND_MS_MAX: u64 = 1_200;

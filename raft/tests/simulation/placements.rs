@@ -1,8 +1,8 @@
 //! Group placements: a stand-in for the cluster metadata. A director occasionally reassigns groups,
 //! and reassigns them back.
 //!
-//! The rules are those of crates/metadata/src/state/reassignments.rs. Brokers see only an image, which may be
-//! stale.
+//! The rules are those of crates/metadata/src/state/reassignments.rs. Brokers see only an image,
+//! which may be stale.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 

@@ -88,7 +88,7 @@ impl Collector {
         };
         let advanced = self.advance(shared, segment, task, pressure);
         let (task, progress) = match &advanced {
-            // The segment is sound, and punching holes in it may free the missing space.
+            // The segment is intact, and punching holes in it may free the missing space.
             Err(StorageError::Io { source, .. }) if writes_chunk && is_out_of_space(source) => {
                 advanced?
             }

@@ -149,7 +149,7 @@ pub(crate) enum Next {
     OnWork(Duration),
 }
 
-/// Gives each job a slice. A job that fails does not keep the others from freeing space.
+/// Gives each job a time slice. A failing job does not keep other jobs from freeing space.
 pub(crate) fn round(shared: &Shared, collector: &mut Collector) -> Next {
     let (index, failures) = (&shared.index, &shared.failures);
     let attempt =

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_is_idle_once_after_each_load() {
+    fn a_store_becomes_idle_once_after_each_burst_of_writes() {
         let start = Instant::now();
         let mut idle = Idle::new(start);
         assert!(!idle.has_begun(start + WINDOW, SPARE_MIN), "it was loaded");

@@ -1,11 +1,11 @@
-//! The packer rewrites small entries as packs ([`crate::pack`]). It runs on the housekeeping thread.
+//! The packer rewrites small entries as packs ([`crate::pack`]), on the housekeeping thread.
 //!
 //! A *pass* visits every open log that has changed. The packer reads a chunk of entries, appends
 //! their packs to a pack segment, and syncs it. A journal record then replaces the keys of the
 //! entries. Garbage collection ([`crate::background::collector`]) later frees their former places.
 //!
-//! An *early pass* runs between two such passes when much is written. It writes only full packs, so
-//! that no byte is packed twice because of it.
+//! An *early pass* runs between two such passes under heavy writes. It writes only full packs, so
+//! it causes no byte to be packed twice.
 //!
 //! Packs have segments of their own, so the journal segments of a load of small entries become
 //! entirely dead and need no moves. The packer pauses while the disk is under pressure.
@@ -33,12 +33,12 @@ use crate::space::ledger::Pressure;
 const CHUNK_PACKS: usize = 2;
 /// Full packs per chunk while the packer is behind.
 const CHUNK_PACKS_URGENT: usize = 4;
-/// A log gives way to the others after this many full packs.
+/// The packer switches to the next log after this many full packs.
 const TURN_PACKS: usize = 32;
 /// The index is flushed after this many packs. Each adds a range tombstone to the memtable, and the
 /// next read sorts all of them again.
 const UNFLUSHED_PACKS_MAX: usize = 1_000;
-/// The work of visiting a log, in bytes of work for its entries.
+/// The fixed cost of visiting a log, in equivalent bytes of entries.
 const VISIT_BYTES: usize = 1 << 10;
 
 /// Identifies the contents of a log: its next index and its number of truncations.

@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_compacts_small_deletions_in_many_partitions() {
+    fn small_deletions_in_many_partitions_are_compacted_on_a_full_disk() {
         assert_eq!(compacted(1_000, 1_000 << 20), 1_000);
         assert_eq!(compacted(1_000, 1_400 << 20), 0, "producers are served");
         assert_eq!(compacted(10, 1_000 << 20), 0, "too little would be freed");

@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_versions_refuse_a_directory_that_awaits_a_decision() {
+    fn older_versions_refuse_a_directory_that_awaits_an_operator_decision() {
         let mut identity = Identity::new(7);
         assert_eq!(identity.format_version, 4);
         identity.undecided = Some("two ways on".to_owned());

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_includes_its_own_incarnations_and_none_of_a_diverged_copy() {
+    fn the_incarnations_of_a_diverged_copy_are_not_recognised() {
         let copy = started(3);
         let original = copy.with_next();
         let (again, restored) = (original.with_next(), copy.with_next());
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_recognised_however_often_it_was_started() {
+    fn a_directory_is_recognised_after_any_number_of_starts() {
         let met = started(2);
         let mut now = met.clone();
         for _ in 0..INCARNATIONS_MAX * 2 {

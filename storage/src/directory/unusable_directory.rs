@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_quarantined_whole_and_replaced_by_an_empty_one() {
+    fn a_quarantined_directory_keeps_all_files_and_is_replaced_by_an_empty_one() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("data");
         for inside in [false, true] {
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn only_this_brokers_directory_is_locked_even_if_its_identity_is_corrupt() {
+    fn only_the_owning_broker_locks_a_directory_even_if_its_identity_is_corrupt() {
         let folder = tempfile::tempdir().unwrap();
         used_directory(folder.path());
         let of =

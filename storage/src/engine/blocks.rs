@@ -8,7 +8,7 @@ use crate::engine::shared::Shared;
 use crate::index::reader::Reader;
 
 impl Shared {
-    /// Returns a block that is not empty. After `None`, [`Shared::read`] decides on the result.
+    /// Returns a non-empty block. On `None`, the caller falls back to [`Shared::read`].
     pub(super) fn block(
         &self,
         group: &GroupLog,

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_costly_rate_bypasses_the_page_cache() {
+    fn only_a_high_write_rate_bypasses_the_page_cache() {
         let mut load = Load::new();
         assert_eq!(load.run(30, 40, 0), 30 * 40);
         assert!(load.run(2, 500, 0) <= 2 * 51);

@@ -1,8 +1,8 @@
 //! Group commit.
 //!
 //! The committer thread takes the queued writes of all groups, writes them to the journal as one
-//! record, and syncs it. Meanwhile the queue fills again, so one sync covers more writes as the load
-//! rises. The indexer ([`crate::engine::indexer`]) applies the record to the index while the
+//! record, and syncs it. Meanwhile the queue fills again, so one sync covers more writes as the
+//! load rises. The indexer ([`crate::engine::indexer`]) applies the record to the index while the
 //! committer continues with the next one.
 //!
 //! These rules order the two threads:
@@ -45,7 +45,7 @@ const UNINDEXED_FRACTION: u64 = 4;
 /// A record is unsuitable for direct I/O if the packer will read more than this fraction of it.
 const SMALL_PAYLOAD_FRACTION: usize = 4;
 
-/// The owner of the journal's end.
+/// The only writer of journal records.
 pub(crate) struct Committer {
     journal: Journal,
     items: VecDeque<Item>,

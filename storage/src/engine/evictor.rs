@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_idle_window_shrinks_the_cache() {
+    fn the_tail_cache_shrinks_only_after_an_idle_window() {
         let mut evictor = Evictor::new(IDLE_FRACTION * IDLE_BYTES);
         for submission in 1..=3 {
             evictor.written(GroupLog::for_tests(1), submission, IDLE_BYTES);
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_entries_are_evicted_first_but_never_unwritten_ones() {
+    fn the_oldest_entries_are_evicted_first_and_unwritten_entries_never() {
         let (a, b) = (GroupLog::for_tests(1), GroupLog::for_tests(2));
         for index in 0..4 {
             a.lock().tail.push(entry(index, 36), 0, index + 1);

@@ -22,7 +22,7 @@ pub(crate) struct Inner {
     /// The state after the last submission, whether or not it is written.
     pub(crate) state: GroupState,
     pub(crate) tail: Tail,
-    /// Byte position of the end of the log: payload bytes appended since it was created, purged ones included.
+    /// Byte position of the log end: all payload bytes ever appended, including purged ones.
     pub(crate) end: u64,
     /// Byte position of the first entry, if known. After a purge it is looked up when needed.
     pub(crate) start: Option<u64>,

@@ -95,8 +95,8 @@ fn failure(path: &Path, doing: &'static str, error: rocksdb::Error) -> StorageEr
     }
 }
 
-/// Returns why a write failed. After a first failure, which may have been in a background thread,
-/// RocksDB only reports that there was one: then a test write to the disk shows the cause.
+/// Returns why a write failed. After a first failure, perhaps in a background thread, RocksDB omits
+/// the cause, so a test write to the disk determines it.
 fn cause(path: &Path, error: String) -> String {
     if !error.contains("Seen error") && !error.contains("previous error") {
         return error;
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_earlier_failure_of_rocksdb_is_reported_with_the_error_of_the_disk() {
+    fn a_background_failure_of_rocksdb_is_reported_with_the_disk_error() {
         let removed = Path::new("/nowhere/store");
         let reported = cause(
             removed,

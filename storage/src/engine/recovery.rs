@@ -88,8 +88,8 @@ pub(crate) fn recover(
     Ok((index, end))
 }
 
-/// Refuses a journal that lacks a segment with live payloads, the segment where the replay began, or
-/// a pack segment that the replay referred to.
+/// Refuses a journal that lacks a segment with live payloads, the segment where the replay began,
+/// or a pack segment that the replay referred to.
 fn check_segments(index: &Index, flushed: Position, pack_segments: &[u32]) -> Result<(), Refusal> {
     let failed = |error| io_error(index.db.path(), "checking the journal's segments", error);
     let missing = |number: u32| {

@@ -53,7 +53,7 @@ fn table_bytes(path: &Path) -> u64 {
 }
 
 #[test]
-fn only_the_first_run_makes_the_database_unreadable_for_versions_without_runs() {
+fn versions_without_runs_can_open_the_database_until_the_first_run_is_written() {
     let directory = tempfile::tempdir().unwrap();
     let families = || {
         let database = directory.path().join("rocksdb");

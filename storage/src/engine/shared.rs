@@ -190,7 +190,7 @@ impl Shared {
         flushed.map_err(|error| io_error(self.index.db.path(), "writing tables", error))
     }
 
-    /// As [`Shared::submit`], but returns the write if it would have to wait for the queue or the disk.
+    /// As [`Shared::submit`], but returns the write instead of waiting for the queue or the disk.
     pub(crate) fn try_submit(
         &self,
         group: &Arc<GroupLog>,

@@ -39,7 +39,7 @@ impl Tail {
         self.slots.get(loaded).map(|slot| slot.entry.index)
     }
 
-    /// Fills the cache of a group that was just opened with its whole log, which ends at byte position `end`.
+    /// Caches the whole log of a newly opened group. The log ends at byte position `end`.
     pub(crate) fn load(&mut self, entries: Vec<Entry>, end: u64) {
         assert!(
             self.slots.is_empty(),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loaded_log_is_read_like_a_submitted_one() {
+    fn loaded_entries_are_read_like_submitted_entries() {
         let mut tail = Tail::default();
         tail.load((5..8).map(|index| entry(index, 10)).collect(), 100);
         assert_eq!(tail.position(5), Some((70, 80)));

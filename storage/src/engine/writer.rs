@@ -166,7 +166,7 @@ impl Writer {
         ticket
     }
 
-    /// Wakes the committer, which the writes of a [`batch`] have not done.
+    /// Wakes the committer after a [`batch`], whose writes do not wake it.
     pub(crate) fn wake(&self) {
         if std::mem::take(&mut self.queue.lock().unpoisoned().writer_sleeps) {
             self.queue_work.notify_one();

@@ -5,8 +5,8 @@
 //!
 //! An earlier release ignores the markers, so they can be missing or stale. Such a release deletes
 //! checkpoints only from the oldest ones on, or when it adds a newest one. The markers are used if
-//! they agree with the checkpoints at both ends. Otherwise all checkpoints are read, and the group's
-//! next change of state corrects the markers.
+//! they agree with the checkpoints at both ends. Otherwise all checkpoints are read, and the
+//! group's next state change corrects the markers.
 
 use rocksdb::{ColumnFamilyRef, WriteBatch};
 

@@ -87,7 +87,7 @@ pub(crate) fn sync(database: &Path, known: Manifest) -> io::Result<Manifest> {
     })
 }
 
-/// Checks that the manifest in use still starts with `known`. If it can't be found or read, RocksDB reports it.
+/// Checks that the manifest in use still starts with `known`. RocksDB reports read errors.
 pub(crate) fn check(database: &Path, known: Manifest) -> Result<(), ManifestError> {
     let Ok(number) = current(database) else {
         return Ok(());

@@ -90,7 +90,7 @@ pub(crate) fn database(options: &EngineOptions, sizes: &Sizes) -> Options {
     db.set_max_log_file_size((sizes.table_bytes / 8).max(256 << 10) as usize);
     let is_stepped = sizes.is_stepped;
     if is_stepped {
-        // The default starts 16 threads per column family, which costs a simulation 10% of its time.
+        // The default of 16 threads per column family costs a simulation 10% of its time.
         db.set_max_file_opening_threads(1);
     }
     // The bindings have no setters for these. They keep RocksDB from freeing many blocks at once,

@@ -70,7 +70,7 @@ impl Piece {
         matches!(self, Piece::Inline(_, payload) if payload.len() >= PLACED_BYTES_MIN)
     }
 
-    /// The range of a segment that it occupies.
+    /// The range of a segment that the piece occupies.
     pub(crate) fn place(&self) -> Option<Place> {
         match self {
             Piece::Inline(..) => None,

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ballast_that_another_component_deleted_is_created_again() {
+    fn an_externally_deleted_ballast_is_recreated() {
         let device: Arc<dyn Device> = Arc::new(SimulatedDevice::new(0, 1 << 20));
         let path = PathBuf::from("ballast");
         let ballast = Ballast::open(device.clone(), path.clone(), 8_192, true).unwrap();

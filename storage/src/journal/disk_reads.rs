@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_that_have_hung_together_cause_only_one_pause() {
+    fn reads_that_hang_concurrently_cause_only_one_pause() {
         let reads = DiskReads::default();
         reads.state.lock().unpoisoned().written = Some(Instant::now() + Duration::from_secs(3600));
         for mut turn in [(); 4].map(|()| reads.take(DISK_READ_BYTES_MIN)) {
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn concurrent_reads_stay_within_the_limit_and_every_reader_gets_a_turn() {
+    fn concurrent_reads_stay_within_the_limit_and_no_reader_starves() {
         let (reads, reading) = (DiskReads::default(), AtomicUsize::new(0));
         reads.state.lock().unpoisoned().written = Some(Instant::now() + Duration::from_secs(3600));
         std::thread::scope(|scope| {
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_pause_for_writes_only_beyond_their_free_allowance() {
+    fn reads_pause_for_writes_only_after_their_allowance_is_used() {
         let reads = DiskReads::default();
         let read = || {
             let began = Instant::now();

@@ -169,7 +169,7 @@ mod tests {
     use crate::journal::{FileSystem, PackWriter};
 
     #[test]
-    fn places_of_any_size_and_alignment_are_read_until_a_slab_is_full() -> io::Result<()> {
+    fn ranges_of_any_size_and_alignment_are_read_until_a_slab_is_full() -> io::Result<()> {
         const SMALL: u32 = UNPROBED_BYTES_MAX as u32;
         const LARGE: u32 = DIRECT_READ_BYTES_MIN as u32;
         let content: Vec<u8> = (0..4 * SLAB_BYTES).map(|at| (at % 251) as u8).collect();

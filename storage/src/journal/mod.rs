@@ -266,7 +266,7 @@ impl Journal {
             return Ok(None);
         };
         if self.direct_file.is_none() {
-            // Without a descriptor to spare, the next record tries again.
+            // If no file descriptor is available, the next record tries again.
             self.direct_file = segment.open_direct().ok();
         }
         let Some(file) = &self.direct_file else {

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_depth_follows_the_throughput_of_the_device() {
+    fn the_read_depth_adapts_to_the_throughput_of_the_device() {
         assert_eq!(depth_on(10e6), DISK_DEPTH_BYTES_MIN);
         assert_eq!(depth_on(125e6), 512 << 10);
         assert_eq!(depth_on(5e9), DISK_DEPTH_BYTES_MAX);

@@ -91,7 +91,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Adds the payload of an entry, or the extent of a pack that ends at `index`. Returns its place.
+    /// Adds an entry's payload, or the extent of a pack that ends at `index`. Returns its place.
     pub(crate) fn add_payload(
         &mut self,
         group: GroupId,
@@ -257,7 +257,7 @@ pub(super) fn search(segment: &Segment, from: u32) -> io::Result<Option<u32>> {
     Ok(None)
 }
 
-/// Bytes of contents and changes, if `header` could begin a record of at most `room` bytes. Records
+/// Bytes of contents and changes, if `header` could begin a record of at most `bytes_max`. Records
 /// with very large changes are skipped, because random bytes would often match them.
 fn frame_bytes(header: &[u8], room: usize) -> Option<usize> {
     let length = |at: usize| Some(u32::from_be_bytes(*header[at..].first_chunk()?) as usize);

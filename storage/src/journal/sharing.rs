@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn an_occasional_repeat_does_not_make_the_other_reads_shared() {
+    fn an_occasional_repeated_read_does_not_mark_reads_as_shared() {
         let sharing = Sharing::default();
         for number in 0..1_000 {
             assert!(!sharing.note_read(range(number)));

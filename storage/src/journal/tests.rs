@@ -279,7 +279,7 @@ fn reusing_a_file_reads_nothing_from_the_device() {
 }
 
 #[test]
-fn a_valid_later_record_proves_corruption_of_any_byte_of_a_frame() {
+fn a_corrupt_record_frame_is_detected_if_a_valid_record_follows() {
     let folder = tempfile::tempdir().unwrap();
     let mut journal = journal_at(open(folder.path()), START);
     write(&mut journal, 0..3);
@@ -357,7 +357,7 @@ fn a_record_is_durable_before_it_is_applied() {
 }
 
 #[test]
-fn a_release_frees_only_whole_pages_between_live_ranges() {
+fn releasing_a_segment_frees_only_whole_pages_between_live_ranges() {
     let folder = tempfile::tempdir().unwrap();
     let segments = open(folder.path());
     write(&mut journal_at(segments.clone(), START), 0..25);
@@ -412,7 +412,7 @@ fn write_direct(journal: &mut Journal, lengths: &[usize]) -> (Route, Vec<(Place,
 }
 
 #[test]
-fn direct_writes_keep_every_byte_wherever_a_record_begins_and_ends_in_its_pages() {
+fn direct_writes_are_correct_at_any_page_alignment() {
     let folder = tempfile::tempdir().unwrap();
     let segments = open(folder.path());
     let mut journal = journal_at(segments.clone(), START);

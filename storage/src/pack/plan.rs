@@ -13,7 +13,7 @@ use crate::space::sizes::Sizes;
 
 /// The entries at the end of a log are packed if they would take this many device reads.
 const PLACED_ENTRIES_MIN: usize = 4;
-/// The work of examining a piece that stays, in bytes of work for a piece that is rewritten.
+/// The cost of examining an unchanged piece, in equivalent rewritten bytes.
 const SKIPPED_PIECE_BYTES: usize = 256;
 
 /// The packs for a range of one log.
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn small_packs_are_rewritten_only_when_the_result_is_not_small() {
+    fn small_packs_are_merged_only_if_the_result_is_large_enough() {
         let log = |packs: u64| {
             let weight = move |index| if index < packs { 20 * KIB } else { KIB };
             (0..packs + 4).map(move |index| piece(index, 1, weight(index), index < packs))

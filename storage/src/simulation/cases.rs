@@ -82,7 +82,7 @@ fn garbage_collection_reports_a_corrupt_payload_and_frees_its_segment_after_the_
 }
 
 #[test]
-fn a_truncated_entry_that_an_earlier_version_wrote_back_is_corrupt_and_is_repaired() {
+fn a_truncated_entry_restored_by_an_older_version_is_detected_and_repaired() {
     let mut world = shared_segments();
     let process = world.process();
     let (db, stale) = (&process.shared.index.db, entry(7, 1, 100));
@@ -110,7 +110,7 @@ fn a_truncated_entry_that_an_earlier_version_wrote_back_is_corrupt_and_is_repair
 }
 
 #[test]
-fn a_startup_refuses_a_journal_without_a_segment_that_has_live_payloads() {
+fn startup_fails_if_a_segment_with_live_payloads_is_missing() {
     let mut world = shared_segments();
     let process = world.process();
     let piece = Reader::new(&process.shared.index).piece(KEPT, 2);
@@ -139,7 +139,7 @@ fn a_startup_refuses_a_journal_without_a_segment_that_has_live_payloads() {
 }
 
 #[test]
-fn holes_free_space_although_a_move_is_blocked() {
+fn hole_punching_frees_space_although_a_move_is_blocked() {
     let mut world = World::new(0, 2 << 20).unwrap();
     let sparse = GROUPS[2];
     // Small payloads of a dropped group leave garbage that only a move can free.

@@ -45,7 +45,7 @@ fn an_append_completes_before_indexing_unless_it_follows_another_kind_of_write()
 }
 
 #[test]
-fn the_journal_is_ahead_of_the_index_by_a_bounded_amount_of_changes() {
+fn the_index_lags_behind_the_journal_by_a_bounded_amount() {
     let mut world = World::new(0, 1 << 30).unwrap();
     let process = world.process();
     let mut records = 0;

@@ -80,7 +80,7 @@ fn count(metric: PerfMetric, work: impl FnOnce()) -> u64 {
 }
 
 #[test]
-fn a_large_entry_among_small_ones_is_moved_once() {
+fn a_large_entry_among_small_entries_is_moved_only_once() {
     let mut world = world();
     append(&mut world, KEPT, 1, LARGE_BYTES);
     let mut segments = BTreeSet::from([place(&world, 0).segment]);
@@ -95,7 +95,7 @@ fn a_large_entry_among_small_ones_is_moved_once() {
 }
 
 #[test]
-fn the_open_segment_of_survivors_is_freed_after_their_deletion() {
+fn the_open_segment_of_moved_payloads_is_freed_after_their_deletion() {
     let mut world = world();
     append(&mut world, KEPT, 1, LARGE_BYTES);
     append(&mut world, OTHER, 20, 1_000);
@@ -234,7 +234,7 @@ fn survives_truncation_between_steps(kept: u64, steps: usize) -> bool {
 }
 
 #[test]
-fn a_pack_that_is_cut_between_two_steps_of_a_listing_stays_live() {
+fn a_pack_truncated_during_a_segment_scan_stays_live() {
     let survives =
         || (1..6).all(|kept| (0..5).all(|it| survives_truncation_between_steps(kept, it)));
     assert!(survives());
@@ -307,7 +307,7 @@ fn a_startup_reads_only_a_few_checkpoints_after_a_purge_at_any_index() {
 }
 
 #[test]
-fn markers_that_an_earlier_release_has_not_maintained_are_corrected() {
+fn stale_checkpoint_markers_of_an_older_version_are_corrected() {
     for (write, markers) in [
         (Write::Vote("vote".into()), 0..0),
         (checkpoint(25, (0..20).filter(|it| *it != 9)), 0..20),
@@ -334,7 +334,7 @@ fn markers_that_an_earlier_release_has_not_maintained_are_corrected() {
 }
 
 #[test]
-fn a_deletion_of_every_key_range_leaves_all_other_keys() {
+fn deleting_any_key_range_keeps_all_other_keys() {
     let mut world = world();
     let keys = ["", "a", "a\0", "b"].map(Bytes::from);
     for from in keys.clone() {
@@ -370,7 +370,7 @@ fn the_store_starts_after_another_program_has_taken_the_released_ballast() {
 }
 
 #[test]
-fn deletions_have_space_after_three_startups_on_a_disk_that_is_filled_again() {
+fn deletions_still_fit_after_three_startups_on_a_disk_that_keeps_filling() {
     let mut world = World::new(0, 16 << 20).unwrap();
     world.sizes.ballast_bytes = 2 << 20;
     restart(&mut world);
@@ -386,7 +386,7 @@ fn deletions_have_space_after_three_startups_on_a_disk_that_is_filled_again() {
 }
 
 #[test]
-fn a_lack_of_space_for_survivors_does_not_pin_their_segment() {
+fn a_segment_is_not_pinned_if_its_move_runs_out_of_space() {
     let world = segment_awaiting_the_packer();
     let (process, mut collector) = (world.process(), Collector::default());
     while process.step(Job::Estimate).unwrap() {}

@@ -138,7 +138,7 @@ fn early_passes_visit_an_idle_log_only_once_after_a_restart() {
 }
 
 #[test]
-fn early_passes_write_each_byte_once_and_leave_nothing_to_move() {
+fn early_passes_write_each_byte_once_and_need_no_garbage_collection_moves() {
     let mut world = World::new(0, 1 << 30).unwrap();
     for index in 0..300 {
         for group in GROUPS {
@@ -255,7 +255,7 @@ fn a_corrupt_payload_at_every_index_affects_only_its_entry() {
 }
 
 #[test]
-fn a_pack_with_a_corrupt_table_is_repaired_in_parts_of_any_order() {
+fn a_pack_with_a_corrupt_table_can_be_repaired_in_parts_in_any_order() {
     for parts in [[4..6, 6..8], [6..8, 4..6], [5..7, 4..8]] {
         let mut world = two_packs();
         world.flip(packs(&world)[1].place, 17);
@@ -272,7 +272,7 @@ fn a_pack_with_a_corrupt_table_is_repaired_in_parts_of_any_order() {
 }
 
 #[test]
-fn the_packer_reports_a_corrupt_entry_and_packs_the_others() {
+fn the_packer_reports_a_corrupt_entry_and_packs_the_intact_entries() {
     let mut world = interleaved(8, 2_000);
     let Piece::Placed(key, place) = pieces(&world)[2] else {
         panic!("the entry is in the journal");
@@ -291,7 +291,7 @@ fn the_packer_reports_a_corrupt_entry_and_packs_the_others() {
 }
 
 #[test]
-fn a_second_key_of_an_entry_from_an_earlier_release_does_not_make_packs_overlap() {
+fn a_duplicate_entry_key_from_an_older_version_does_not_make_packs_overlap() {
     for index in 0..8 {
         let world = interleaved(8, 2_000);
         let Piece::Placed(mut key, place) = pieces(&world)[index] else {
@@ -395,7 +395,7 @@ fn packing_starts_after_the_last_blob_of_a_log() {
 }
 
 #[test]
-fn a_startup_refuses_a_store_without_its_pack_segment() {
+fn startup_fails_if_a_pack_segment_is_missing() {
     for is_flushed in [false, true] {
         let mut world = two_packs();
         let (process, number) = (world.process(), packs(&world)[0].place.segment);

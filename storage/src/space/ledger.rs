@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn producers_are_served_again_when_the_margin_is_free() {
+    fn refused_producers_are_accepted_again_when_the_margin_is_free() {
         let ledger = Ledger::new(Some(1_000));
         for (free, is_served) in [(1_000, true), (999, false), (1_249, false), (1_250, true)] {
             measure(&ledger, 50_000, free);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn all_writers_share_the_free_space_down_to_their_floors() {
+    fn each_priority_may_use_the_free_space_down_to_its_floor() {
         let ledger = Ledger::new(Some(1_600));
         measure(&ledger, 50_000, 10_000);
         assert!(ledger.take(Priority::Replication, 8_401));

@@ -140,8 +140,8 @@ impl Record {
             Event::PreVote(candidate) => {
                 // Node heartbeats are the best evidence that an idle leader is alive.
                 let live = self.live_leader(view);
-                // A leader that transfers its leadership sends nothing, so it would never learn that
-                // the candidate has voted in a later term.
+                // A leader sends nothing during a transfer, so it would never learn that the
+                // candidate has voted in a later term.
                 let live =
                     live.filter(|live| live.leader != candidate && self.handing_over.is_none());
                 let leased =

@@ -28,7 +28,7 @@ fn hello(broker: u32, incarnation: u64, subject: u32) -> Hello {
     }
 }
 
-/// A node 1 whose peer 2 is played by the test.
+/// Starts node 1. The test acts as its peer 2.
 async fn node_one(dead_after: Duration) -> (Node, SocketAddr, TcpListener) {
     let ((one, at_one), (two, at_two)) = (bind().await, bind().await);
     let config = TransportConfig {
@@ -88,7 +88,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn foreign_peers_are_refused_with_a_reason() {
+async fn incompatible_peers_are_refused_with_a_reason() {
     let (mut one, address, listener) = node_one(SOON).await;
     let good = hello(2, 5, 1);
     let odd = [
@@ -232,7 +232,7 @@ fn opened(path: &std::path::Path, broker: u32) -> DataDirectory {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_saw_the_original_directory_rejects_an_older_copy() {
+async fn a_peer_rejects_an_outdated_copy_of_a_known_data_directory() {
     let (ours, theirs) = (tempfile::tempdir(), tempfile::tempdir());
     let (ours, theirs) = (ours.expect("a folder"), theirs.expect("a folder"));
     let open = |path: &std::path::Path, broker| Arc::new(opened(path, broker));
@@ -371,7 +371,7 @@ async fn a_new_process_of_a_peer_is_reported_as_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_queue_refuses_bulk_and_control_frames_overtake_it() {
+async fn a_full_queue_refuses_bulk_frames_and_control_frames_overtake_them() {
     let (mut one, _, listener) = node_one(SOON).await;
     let stream = accept(&listener, 5).await;
     one.next_event().await;

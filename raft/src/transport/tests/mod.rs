@@ -186,14 +186,14 @@ async fn requests_arrive_in_order_and_replies_are_matched_in_any_order() {
 }
 
 #[tokio::test]
-async fn writers_that_are_all_queued_behind_a_stuck_driver_still_send() {
+async fn writers_queued_behind_a_stuck_driver_still_send() {
     let (one, _two, _) = pair().await;
     // Wait until both connections are attached and the run queue is idle.
     sleep(Duration::from_millis(250)).await;
     let shared = &one.transport.shared;
     let incoming = shared.peer(2).and_then(|peer| peer.incoming());
     let heartbeat = shared.heartbeat_to(2, shared.reached());
-    // Its owner becomes the driver, and is not polled again.
+    // This job's owner becomes the driver, and is not polled again.
     let never = std::future::pending::<()>();
     let mut stuck = Box::pin(shared.scheduler.run(Kind::Replica, never));
     assert!((&mut stuck).now_or_never().is_none());
@@ -230,7 +230,7 @@ async fn concurrent_senders_keep_their_own_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_payload_of_many_megabytes_in_pieces_arrives_byte_for_byte() {
+async fn a_large_payload_of_many_slices_arrives_intact() {
     let (one, two, _) = pair().await;
     let mut pieces = Vec::new();
     for (number, size) in [1, 511, 512, 513, 0, 65_536, 40_000, 21_000_000, 3]
@@ -261,7 +261,7 @@ async fn a_payload_of_many_megabytes_in_pieces_arrives_byte_for_byte() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dropped_reply_is_refused_and_a_kept_one_times_out() {
+async fn a_request_is_refused_if_its_reply_is_dropped_and_times_out_if_it_is_held() {
     let (one, two, _) = pair().await;
     let dropped = one
         .transport
@@ -293,7 +293,7 @@ async fn a_dropped_reply_is_refused_and_a_kept_one_times_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_alone_is_its_own_only_live_peer() {
+async fn a_node_without_peers_reports_only_itself_as_alive() {
     let (listener, address) = bind().await;
     let node = Node::start(config(1, &[(1, address)]), listener).await;
     assert!(node.transport.is_alive(1) && !node.transport.is_alive(2));
@@ -458,7 +458,7 @@ fn nodes_that_stall_together_do_not_declare_each_other_down() {
         .map(|listener| listener.local_addr().expect("bound"));
     let peers: Vec<_> = (1..).zip(addresses).collect();
     let both = tokio::sync::Barrier::new(2);
-    // The first wakes well before the second and finds that it was silent for too long.
+    // The first node wakes well before the second, which then appears silent for too long.
     let stalls = [400, 600].map(|ms| DEAD_AFTER + Duration::from_millis(ms));
     std::thread::scope(|threads| {
         for ((broker, listener), stall) in (1..).zip(listeners).zip(stalls) {
