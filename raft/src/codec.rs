@@ -160,7 +160,7 @@ mod tests {
         for length in [0, 1, 65_535, 65_536, 70_000, 3 << 20] {
             let value = (vec![200u8; length], "x".repeat(length));
             let decoded: (Vec<u8>, String) = decode(3, &encode(3, &value)).unwrap();
-            assert!(decoded == value, "of twice {length} bytes");
+            assert!(decoded == value, "two fields of {length} bytes");
         }
     }
 

@@ -51,10 +51,10 @@ fn check_frame(bytes: &[u8]) {
             assert_eq!(entry.index, index, "entries without a hole");
         }
     }
-    judge_headers(&frame.message.header);
+    check_headers(&frame.message.header);
 }
 
-fn judge_headers(header: &[u8]) {
+fn check_headers(header: &[u8]) {
     if let Ok(header) = codec::decode_message::<messages::VoteHeader>(header) {
         assert!(header.vote.term.checked_add(1).is_some());
     }
@@ -70,7 +70,7 @@ fn judge_headers(header: &[u8]) {
     }
 }
 
-fn judge_persisted(bytes: &[u8]) {
+fn check_persisted(bytes: &[u8]) {
     messages::decode_vote(bytes).ok();
     decode_membership(bytes).ok();
     checkpoint::decode(bytes).ok();
@@ -241,7 +241,7 @@ fn frames_of_the_regression_corpus_are_rejected() {
             kind::APPEND => messages::decode_append(&frame.message).is_err(),
             _ => codec::decode_message::<messages::VoteHeader>(&frame.message.header).is_err(),
         };
-        assert!(refused, "{name} is let pass");
+        assert!(refused, "{name} was accepted");
     }
 }
 
@@ -318,8 +318,8 @@ proptest! {
     #[test]
     fn random_bytes_never_panic(bytes in corpus::noise(200)) {
         check_frame(&bytes);
-        judge_headers(&bytes);
-        judge_persisted(&bytes);
+        check_headers(&bytes);
+        check_persisted(&bytes);
         for kind in [kind::APPEND, kind::VOTE] {
             let message = Message { kind, group: 1, header: bytes.clone().into(), payload: Vec::new() };
             check_frame(&framed(FrameType::Request, message));
@@ -337,7 +337,7 @@ proptest! {
     fn mutated_records_never_panic(edits in corpus::edits()) {
         let vote = messages::encode_vote(&RaftVote::new(3, REPLICA));
         for good in [&vote[..], &membership()[..], &checkpoint()[..]] {
-            judge_persisted(&corpus::edited(good, &edits));
+            check_persisted(&corpus::edited(good, &edits));
         }
     }
 

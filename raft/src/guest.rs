@@ -66,7 +66,7 @@ impl Guest {
         let mut channel = timeout(HANDSHAKE_TIMEOUT, self.connect(peer))
             .await
             .unwrap_or(Err(HandshakeError::TimedOut))?;
-        let question = Frame {
+        let request_frame = Frame {
             frame_type: FrameType::Request,
             id: 1,
             message: Message {
@@ -76,17 +76,17 @@ impl Guest {
                 payload: vec![request],
             },
         };
-        let answer = async {
+        let response = async {
             let mut bytes = BytesMut::new();
-            question.put_head(&mut bytes);
-            bytes.extend_from_slice(&question.message.payload[0]);
+            request_frame.put_head(&mut bytes);
+            bytes.extend_from_slice(&request_frame.message.payload[0]);
             let mut stream = channel.stream();
             stream.write_all(&bytes).await?;
             stream.flush().await?;
             FrameReader::new(&mut stream).next(&|| ()).await
         };
-        match timeout(GUEST_TIMEOUT, answer).await {
-            Ok(answer) => match answer? {
+        match timeout(GUEST_TIMEOUT, response).await {
+            Ok(response) => match response? {
                 Some(frame) if frame.frame_type == FrameType::Reply => {
                     Ok(concat_payload(&frame.message.payload))
                 }

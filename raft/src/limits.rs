@@ -144,7 +144,7 @@ pub(crate) const CHECKPOINTS_RECENT_MAX: usize = 16;
 /// Terms of purged entries that a log retains, for comparisons with replicas that were offline.
 pub(crate) const TERMS_REMEMBERED_MAX: usize = 256;
 /// Groups in one request for committed history.
-pub(crate) const QUESTIONS_MAX: usize = 256;
+pub(crate) const HISTORY_REQUEST_GROUPS_MAX: usize = 256;
 /// Queued purges. A further one is dropped, and the group's next checkpoint requests it again.
 pub(crate) const PURGES_QUEUED_MAX: usize = 1024;
 /// Bytes of entries that a peer is sent to repair its log; a larger entry is sent alone.

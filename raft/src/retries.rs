@@ -1,9 +1,9 @@
 //! Escalates background work that keeps failing.
 //!
 //! A loop that retries without a deadline reports the outcome of each attempt to its node's
-//! [`Retries`]. A task that has failed for [`STUCK_AFTER`] without a success is *stuck*, and appears
-//! in the broker's health and metrics. A task that is no longer attempted, for example because the
-//! leader has changed, is forgotten after [`FORGOTTEN_AFTER`].
+//! [`Retries`]. A task that has failed for [`STUCK_AFTER`] without a success is *stuck*, and is
+//! shown in the broker's health and metrics. A task that is no longer attempted, for example after
+//! a leader change, is forgotten after [`FORGOTTEN_AFTER`].
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

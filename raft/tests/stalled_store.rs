@@ -16,13 +16,11 @@ use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::sleep;
 
-/// How long the disk stalls.
 const STALL: Duration = Duration::from_secs(5);
 const LONG: Duration = Duration::from_secs(30);
 const GROUPS: u64 = 16;
 const WRITES: usize = 20;
 
-/// A command that consists of raw bytes.
 struct Payload(Bytes);
 
 impl Command for Payload {
@@ -102,7 +100,7 @@ fn start(broker: u32, listener: TcpListener, peers: &[(u32, HostPort)]) -> Node 
 }
 
 impl Node {
-    fn hears(&self, broker: u32) -> bool {
+    fn sees_alive(&self, broker: u32) -> bool {
         let mut peers = self.raft.peers().into_iter();
         peers.any(|peer| peer.broker == broker && peer.alive)
     }
@@ -136,8 +134,8 @@ fn a_node_whose_store_stalls_for_5_seconds_is_not_declared_down() {
     let [first, second] = listeners;
     let (stalled, other) = (start(1, first, &peers), start(2, second, &peers));
     let deadline = Instant::now() + LONG;
-    while !other.hears(1) {
-        assert!(Instant::now() < deadline, "it is never heard");
+    while !other.sees_alive(1) {
+        assert!(Instant::now() < deadline, "the node never comes up");
         std::thread::sleep(Duration::from_millis(10));
     }
     let mut groups = Vec::new();
@@ -161,7 +159,7 @@ fn a_node_whose_store_stalls_for_5_seconds_is_not_declared_down() {
         .map(|group| stalled.runtime.spawn(write(group)))
         .collect();
     while began.elapsed() < STALL {
-        assert!(other.hears(1), "silent after {:?}", began.elapsed());
+        assert!(other.sees_alive(1), "silent after {:?}", began.elapsed());
         std::thread::sleep(Duration::from_millis(10));
     }
     for write in writes {

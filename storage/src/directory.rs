@@ -369,11 +369,11 @@ mod tests {
     fn a_directory_that_has_lost_its_store_is_refused() {
         let path = tempfile::tempdir().unwrap();
         let directory = DataDirectory::open_or_format(path.path(), 3).unwrap();
-        directory.check_store().expect("it is new");
+        directory.check_store().expect("a new directory");
         let options = crate::EngineOptions::default();
         drop(crate::Engine::open(&directory.store_path(), options).unwrap());
         directory.set_cluster_id(77).unwrap();
-        directory.check_store().expect("it has one");
+        directory.check_store().expect("the store exists");
         let synced = path.path().join("store/synced");
         let kept = fs::read(&synced).unwrap();
         for lost in [None, Some(&[][..]), Some(&[0; 8192])] {
@@ -381,14 +381,14 @@ mod tests {
                 None => fs::remove_file(&synced).unwrap(),
                 Some(bytes) => fs::write(&synced, bytes).unwrap(),
             }
-            let refused = directory.check_store().expect_err("it can't tell");
+            let refused = directory.check_store().expect_err("no usable watermark");
             assert!(refused.to_string().contains("watermark file"), "{refused}");
         }
         fs::write(&synced, kept).unwrap();
-        directory.check_store().expect("it has all");
+        directory.check_store().expect("the store is complete");
         for gone in [path.path().join("store/rocksdb"), path.path().join("store")] {
             fs::remove_dir_all(gone).unwrap();
-            let refused = directory.check_store().expect_err("it has none");
+            let refused = directory.check_store().expect_err("the store is missing");
             assert!(
                 refused.to_string().contains("has lost its store"),
                 "{refused}"
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_deletes_its_ballast_to_record_a_restarted_peer() {
+    fn the_ballast_is_deleted_to_record_a_restarted_peer_on_a_full_disk() {
         let path = tempfile::tempdir().unwrap();
         let directory = DataDirectory::open_or_format(path.path(), 1).unwrap();
         let ballast = directory.store_path().join("ballast");
@@ -505,7 +505,7 @@ mod tests {
         assert!(!witness.record_peer(3, id, &incarnations, None).unwrap());
         assert!(
             witness.record_peer(3, id + 1, &incarnations, None).unwrap(),
-            "a new one"
+            "a new directory"
         );
         // Incarnations that no peer has seen are accepted.
         open(path.path()).start_incarnation().unwrap();
@@ -520,7 +520,7 @@ mod tests {
             .unwrap();
         assert!(
             !witness.record_peer(3, id, &now, None).unwrap(),
-            "that is old news"
+            "an outdated incarnation"
         );
 
         assert!(restored.mark_outdated().to_string().contains("older"));

@@ -66,9 +66,7 @@ use crate::space::ledger::Ledger;
 use crate::space::sizes::Sizes;
 use crate::store::{LogStore, StoreActivity};
 
-/// Name of the journal's folder.
 const JOURNAL: &str = "journal";
-/// Name of the ballast file.
 const BALLAST: &str = "ballast";
 /// Name of the file that reserves space for a startup.
 const STARTUP_RESERVE: &str = "startup-reserve";
@@ -76,9 +74,7 @@ const STARTUP_RESERVE: &str = "startup-reserve";
 const UNKNOWN_DISK_BYTES: u64 = 64 << 30;
 /// Files and buffers are no smaller than on a disk of this size.
 const SIZED_DISK_BYTES_MIN: u64 = 64 << 20;
-/// Name of the file with the watermark.
 const WATERMARK: &str = "synced";
-/// Name of the database's folder.
 const DATABASE: &str = "rocksdb";
 
 /// Whether there is a store in `path`.

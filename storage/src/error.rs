@@ -214,16 +214,16 @@ mod tests {
 
     #[test]
     fn only_corrupt_or_missing_files_count_as_corruption() {
-        for damage in [
+        for corruption in [
             "Corruption: block checksum mismatch: stored = 1, computed = 2 in /d/000012.sst offset 0 size 9",
             "Corruption: Can't access /000012.sst: IO error: No such file or directory: while stat a file for size: /d/000012.sst: No such file or directory",
             "IO error: No such file or directory: While open a file for random read: /d/000012.sst: No such file or directory",
             "Invalid argument: /d/CURRENT: does not exist (create_if_missing is false)",
         ] {
             assert_eq!(
-                ReadFailure::of_rocksdb(damage),
+                ReadFailure::of_rocksdb(corruption),
                 ReadFailure::Corrupt,
-                "{damage}"
+                "{corruption}"
             );
         }
         for passing in [

@@ -162,7 +162,7 @@ impl Index {
                 .get_pinned_cf(&state, keys::kind_start(group, Kind::Purged))?;
             let purged = purged.and_then(|value| keys::decode_purged(&value));
             let before = purged.map_or(0, |(index, _)| index.saturating_add(1));
-            self.occupancy().know(group, before);
+            self.occupancy().set_purge_point(group, before);
         }
         Ok(self.occupancy().estimate(segment, stored, deletions))
     }

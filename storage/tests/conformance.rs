@@ -54,7 +54,7 @@ impl Bench for InMemory {
 }
 
 /// Defines each case as a test of both stores.
-macro_rules! claims {
+macro_rules! cases {
     ($($name:ident: $body:expr;)*) => {
         mod engine {
             use super::*;
@@ -70,7 +70,7 @@ macro_rules! claims {
     };
 }
 
-claims! {
+cases! {
     an_unknown_group_is_empty: |bench| {
         let store = bench.store();
         assert_eq!(store.open_group(G).unwrap(), GroupState::default());
@@ -138,7 +138,7 @@ claims! {
         }
     };
 
-    completions_of_a_group_come_in_order: |bench| {
+    writes_of_a_group_complete_in_order: |bench| {
         let (sender, receiver) = std::sync::mpsc::channel();
         for index in 0..500 {
             let sender = sender.clone();
@@ -175,7 +175,7 @@ claims! {
         }
         let store = bench.store();
         store.submit(G, Write::Truncate { last: Some(44) }, None);
-        assert_eq!(store.open_group(G).unwrap().last, Some((44, 3)), "nothing to forget");
+        assert_eq!(store.open_group(G).unwrap().last, Some((44, 3)), "nothing to truncate");
         store.submit(G, Write::Truncate { last: None }, None);
         assert_eq!(store.open_group(G).unwrap(), GroupState::default());
         append(store, G, &entries(0..2, 4, 10));
@@ -209,7 +209,7 @@ claims! {
             bench.reopen();
         }
         bench.store().submit(G, Write::Purge { index: 3, term: 1 }, None);
-        assert_eq!(bench.store().open_group(G).unwrap().purged, Some((25, 2)), "never back");
+        assert_eq!(bench.store().open_group(G).unwrap().purged, Some((25, 2)), "the purge point never decreases");
         bench.store().submit(G, Write::Truncate { last: None }, None);
         assert_eq!(bench.store().open_group(G).unwrap().last, Some((25, 2)));
     };
@@ -409,9 +409,9 @@ claims! {
     };
 
     a_corrupt_payload_is_never_served_from_disk: |bench| {
-        let mut damaged = entry(1, 1, 900);
-        damaged.checksum ^= 1;
-        append(bench.store(), G, &[entry(0, 1, 900), damaged]);
+        let mut corrupt = entry(1, 1, 900);
+        corrupt.checksum ^= 1;
+        append(bench.store(), G, &[entry(0, 1, 900), corrupt]);
         bench.reopen();
         assert_eq!(bench.store().read(G, 0, 5, ALL).unwrap(), [entry(0, 1, 900)]);
         let error = bench.store().read(G, 1, 5, ALL).unwrap_err();

@@ -22,7 +22,6 @@ const PLACES: u64 = 6;
 /// The number of positions at which each journal file is truncated.
 const HOLES: u64 = 24;
 
-/// Content of a group.
 #[derive(Debug, PartialEq)]
 struct Held {
     state: GroupState,
@@ -129,8 +128,8 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Opens a corrupt store and compares its content. Returns the outcome.
-fn verdict(path: &Path, whole: &[Held], what: &str) -> &'static str {
-    let judge = || -> Result<(), StorageError> {
+fn outcome(path: &Path, whole: &[Held], what: &str) -> &'static str {
+    let check = || -> Result<(), StorageError> {
         let engine = Engine::open(path, small())?;
         for (group, whole) in (1..).map(GroupId).zip(whole) {
             let found = held(&*engine, group, Some(&whole.entries))?;
@@ -138,7 +137,7 @@ fn verdict(path: &Path, whole: &[Held], what: &str) -> &'static str {
         }
         Ok(())
     };
-    match judge() {
+    match check() {
         Ok(()) => "whole",
         Err(error) if error.unrecoverable_corruption().is_some() => {
             let text = error.to_string();
@@ -153,21 +152,21 @@ fn verdict(path: &Path, whole: &[Held], what: &str) -> &'static str {
 }
 
 /// Corrupts one position of a file in a copy of the store. Returns a line with the outcome.
-fn damage(original: &Path, name: &Path, at: u64, cuts: bool, whole: &[Held]) -> String {
+fn corrupt_file(original: &Path, name: &Path, at: u64, cuts: bool, whole: &[Held]) -> String {
     let copied = tempfile::tempdir().unwrap();
     copy_directory(original, copied.path());
-    let damaged = fs::File::options()
+    let target = fs::File::options()
         .read(true)
         .write(true)
         .open(copied.path().join(name))
         .unwrap();
-    let bytes = damaged.metadata().unwrap().len();
+    let bytes = target.metadata().unwrap().len();
     if cuts {
-        damaged.set_len(at).unwrap();
+        target.set_len(at).unwrap();
     } else {
         let mut byte = [0];
-        damaged.read_exact_at(&mut byte, at).unwrap();
-        damaged
+        target.read_exact_at(&mut byte, at).unwrap();
+        target
             .write_all_at(&[byte[0] ^ (1 << (at % 8))], at)
             .unwrap();
     }
@@ -176,8 +175,8 @@ fn damage(original: &Path, name: &Path, at: u64, cuts: bool, whole: &[Held]) -> 
         name.display(),
         if cuts { "cut" } else { "flipped" }
     );
-    let verdict = verdict(copied.path(), whole, &what);
-    format!("{what}: {verdict}\n")
+    let outcome = outcome(copied.path(), whole, &what);
+    format!("{what}: {outcome}\n")
 }
 
 #[test]
@@ -203,20 +202,20 @@ fn a_store_with_a_corrupt_file_keeps_all_data_or_is_refused() {
                 }
             };
             for cuts in [true, false] {
-                let line = damage(original.path(), name, at, cuts, &whole);
+                let line = corrupt_file(original.path(), name, at, cuts, &whole);
                 refused += usize::from(line.ends_with("refused\n"));
                 report += &line;
             }
         }
     }
     println!("{report}");
-    assert!(refused > 0, "the damage went nowhere:\n{report}");
+    assert!(refused > 0, "no corruption was detected:\n{report}");
     let payloads = report
         .lines()
         .filter(|line| line.contains(".journal ") && line.ends_with("whole"));
     assert!(
         payloads.count() as u64 >= 2 * PLACES,
-        "damaged payloads were not mended:\n{report}"
+        "corrupt payloads were not repaired:\n{report}"
     );
 }
 
@@ -241,7 +240,7 @@ fn a_truncated_journal_is_detected() {
         let bytes = fs::metadata(&file).unwrap().len();
         let name = file.strip_prefix(original.path()).unwrap();
         for place in 0..HOLES {
-            report += &damage(original.path(), name, bytes * place / HOLES, true, &whole);
+            report += &corrupt_file(original.path(), name, bytes * place / HOLES, true, &whole);
         }
     }
     println!("{report}");

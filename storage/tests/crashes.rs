@@ -39,7 +39,7 @@ fn child() {
     };
     let engine = open(Path::new(&store));
     engine.start_packing(Duration::from_millis(500));
-    let say = |what: &str, group: GroupId, index: u64| {
+    let report = |what: &str, group: GroupId, index: u64| {
         // A single write, because another thread may kill the process at any time.
         let line = format!("told {what} {} {index}\n", group.0);
         std::io::stderr().write_all(line.as_bytes()).unwrap();
@@ -54,7 +54,7 @@ fn child() {
             }
             let done = Box::new(move |result: std::io::Result<()>| {
                 result.unwrap();
-                say("written", group, next);
+                report("written", group, next);
             });
             let bytes = if next % 5 == 0 { 100 } else { 9_000 };
             engine.submit(
@@ -65,7 +65,7 @@ fn child() {
             // Purges pause periodically, so that the check detects data that was freed too early.
             let may_purge = began.elapsed().as_secs() % 4 < 2;
             if group != KEPT && may_purge && next > 100 && next % 30 == 0 {
-                say("purged", group, next - 60);
+                report("purged", group, next - 60);
                 let index = next - 60;
                 engine.submit(group, Write::Purge { index, term: 1 }, None);
             }
@@ -76,8 +76,8 @@ fn child() {
     }
 }
 
-/// Runs a child until it exits or `time` has passed. Adds its reports to `reported`.
-fn run(store: &Path, bug: PlantedBug, count: u64, time: Duration, told: &mut Reported) {
+/// Runs a child until it exits or `time` has passed. Adds its reports to `seen`.
+fn run(store: &Path, bug: PlantedBug, count: u64, time: Duration, seen: &mut Reported) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "child", "--nocapture"]);
     command
@@ -101,7 +101,7 @@ fn run(store: &Path, bug: PlantedBug, count: u64, time: Duration, told: &mut Rep
             continue;
         };
         let index: u64 = index.parse().unwrap();
-        let group = told.groups.entry(group.parse().unwrap()).or_default();
+        let group = seen.groups.entry(group.parse().unwrap()).or_default();
         match what {
             "written" => group.0 = group.0.max(index),
             _ => group.1 = group.1.max(index),
@@ -110,10 +110,10 @@ fn run(store: &Path, bug: PlantedBug, count: u64, time: Duration, told: &mut Rep
 }
 
 /// Compares a store with the children's reports. The error describes a mismatch.
-fn judge(store: &Path, told: &Reported) -> Result<(), String> {
+fn check(store: &Path, seen: &Reported) -> Result<(), String> {
     let text = |error: StorageError| error.to_string();
     let engine = drave_storage::Engine::open(store, small()).map_err(text)?;
-    for (group, (written, purged)) in &told.groups {
+    for (group, (written, purged)) in &seen.groups {
         let group = GroupId(*group);
         let state = engine.open_group(group).map_err(text)?;
         let (first, next) = (state.first_index(), state.next_index());
@@ -140,7 +140,7 @@ fn judge(store: &Path, told: &Reported) -> Result<(), String> {
 fn a_crash_at_any_step_loses_no_durable_write() {
     for step in last_step::ALL {
         let store = tempfile::tempdir().unwrap();
-        let mut told = Reported::default();
+        let mut seen = Reported::default();
         for round in 0..ROUNDS {
             // Some steps occur once a second, others hundreds of times.
             let is_rare = [
@@ -152,10 +152,10 @@ fn a_crash_at_any_step_loses_no_durable_write() {
             .iter()
             .any(|rare| rare.name() == step.name());
             let count = if is_rare { round % 3 } else { 1 + round * 97 };
-            run(store.path(), step, count, Duration::from_secs(8), &mut told);
-            judge(store.path(), &told).unwrap_or_else(|wrong| panic!("{}: {wrong}", step.name()));
+            run(store.path(), step, count, Duration::from_secs(8), &mut seen);
+            check(store.path(), &seen).unwrap_or_else(|wrong| panic!("{}: {wrong}", step.name()));
         }
-        let written = told.groups.get(&BUSY[0].0).map_or(0, |told| told.0);
+        let written = seen.groups.get(&BUSY[0].0).map_or(0, |seen| seen.0);
         println!("{}: {written} entries written", step.name());
         assert!(written > 0);
     }

@@ -45,12 +45,12 @@ fn flip(directory: &Path, entry: &Entry) -> PathBuf {
     panic!("entry {} is in no file", entry.index);
 }
 
-fn damaged_index(result: Result<Vec<Entry>, StorageError>) -> u64 {
+fn corrupt_index(result: Result<Vec<Entry>, StorageError>) -> u64 {
     match result {
         Err(StorageError::Corrupt {
             group: G, index, ..
         }) => index,
-        other => panic!("expected a damaged entry, got {other:?}"),
+        other => panic!("expected a corrupt entry, got {other:?}"),
     }
 }
 
@@ -72,13 +72,13 @@ fn a_flipped_bit_is_reported_and_repaired_but_never_served() {
         if at > 0 {
             assert_eq!(engine.read(G, 0, 40, ALL).unwrap(), whole[..at]);
         }
-        assert_eq!(damaged_index(engine.read(G, index, 40, ALL)), index);
+        assert_eq!(corrupt_index(engine.read(G, index, 40, ALL)), index);
         assert_eq!(engine.log(G).unwrap().file_of(index), Some(file));
 
         let mut wrong = whole[at].clone();
         wrong.term = 2;
         repair(&*engine, &[wrong]);
-        assert_eq!(damaged_index(engine.read(G, index, 40, ALL)), index);
+        assert_eq!(corrupt_index(engine.read(G, index, 40, ALL)), index);
         repair(&*engine, &whole[at..]);
         assert_eq!(engine.read(G, 0, 40, ALL).unwrap(), whole);
         drop(engine);
@@ -156,8 +156,11 @@ fn a_store_with_empty_journal_files_is_refused() {
     let refusal = drave_storage::Engine::open(directory.path(), small())
         .map(drop)
         .unwrap_err();
-    let damage = refusal.unrecoverable_corruption().unwrap();
-    assert!(damage.contains("of the journal is missing"), "{damage}");
+    let corruption = refusal.unrecoverable_corruption().unwrap();
+    assert!(
+        corruption.contains("of the journal is missing"),
+        "{corruption}"
+    );
 }
 
 #[test]
@@ -177,7 +180,7 @@ fn a_log_with_a_corrupt_end_accepts_appends() {
     let engine = open(directory.path());
     assert_eq!(engine.open_group(G).unwrap().last, Some((34, 2)));
     assert_eq!(engine.read(G, 27, 40, ALL).unwrap(), whole[27..]);
-    assert_eq!(damaged_index(engine.read(G, 25, 40, ALL)), 25);
+    assert_eq!(corrupt_index(engine.read(G, 25, 40, ALL)), 25);
     assert_eq!(repair_all(&*engine, &whole, 0), 1);
     assert_eq!(engine.read(G, 0, 40, ALL).unwrap(), whole);
 }
@@ -235,7 +238,7 @@ fn a_corrupt_payload_is_not_moved_and_keeps_its_file() {
     append(&*engine, GroupId(G.0 + 2), &entries(0..300, 1, 4_000));
     engine.flush().unwrap();
     std::thread::sleep(std::time::Duration::from_secs(4));
-    assert_eq!(damaged_index(engine.read(G, 1, 3, ALL)), 1);
+    assert_eq!(corrupt_index(engine.read(G, 1, 3, ALL)), 1);
     assert_eq!(engine.log(G).unwrap().file_of(1), Some(file));
     assert_eq!(engine.read(G, 2, 3, ALL).unwrap(), kept[2..]);
     repair(&*engine, &kept[1..2]);

@@ -118,7 +118,6 @@ struct State {
     has_skipped: bool,
 }
 
-/// The flow control of one replication stream.
 pub(crate) struct Gate {
     route: Arc<Route>,
     /// The follower may have the entries before this index, so they are not read.

@@ -55,7 +55,6 @@ struct State {
     proposed_at: Option<Instant>,
 }
 
-/// The flow control of one node.
 pub(crate) struct Flow {
     broker: u32,
     pub(crate) started: Instant,

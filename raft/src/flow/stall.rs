@@ -38,7 +38,7 @@ pub(crate) struct StallDetector {
     /// Length of the current period of outliers.
     slow_for: Option<Duration>,
     /// Time since the last outlier.
-    sound_for: Duration,
+    healthy_for: Duration,
     is_stalled: bool,
 }
 
@@ -49,15 +49,15 @@ impl StallDetector {
         let faster = reported.filter(|peer| peer.is_much_faster_than(own));
         self.slow_for = self.slow_for.map(|slow_for| slow_for + step);
         if own.waiting >= SLOW_SYNC && faster.count() * 2 > peers.len() + 1 {
-            self.sound_for = Duration::ZERO;
+            self.healthy_for = Duration::ZERO;
             self.is_stalled |= *self.slow_for.get_or_insert_default() >= STALLED_AFTER;
         } else {
-            self.sound_for += step;
-            self.slow_for.take_if(|_| self.sound_for > GAP_MAX);
-            self.is_stalled &= self.sound_for < RECOVERED_AFTER;
+            self.healthy_for += step;
+            self.slow_for.take_if(|_| self.healthy_for > GAP_MAX);
+            self.is_stalled &= self.healthy_for < RECOVERED_AFTER;
         }
         if own.is_hung() && self.is_stalled {
-            self.sound_for = Duration::ZERO;
+            self.healthy_for = Duration::ZERO;
         }
     }
 

@@ -144,7 +144,6 @@ impl Window {
         self.0.lock().unpoisoned()
     }
 
-    /// Sets the mode and the memory bound.
     pub(crate) fn configure(self: &Arc<Self>, mode: Mode, bytes_max: usize) {
         let mut state = self.lock();
         (state.mode, state.bytes_max) = (mode, bytes_max);
@@ -156,7 +155,6 @@ impl Window {
         self.lock().append_bytes()
     }
 
-    /// Whether writes wait for credit.
     pub(crate) fn has_waiters(&self) -> bool {
         !self.lock().waiters.is_empty()
     }

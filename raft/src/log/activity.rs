@@ -46,7 +46,6 @@ impl Selection {
     }
 }
 
-/// The active groups of a node.
 #[derive(Default)]
 pub(crate) struct Activity {
     /// The current period. Modified only under the lock.

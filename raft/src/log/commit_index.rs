@@ -64,10 +64,10 @@ pub(crate) struct CommitIndexWriter {
 
 impl CommitIndexWriter {
     /// Schedules the write of a log's commit index for the next round.
-    pub(crate) fn add(&self, note: &Arc<PendingCommitIndex>, index: u64) {
-        let before = note.due.lock().unpoisoned().replace(index);
+    pub(crate) fn add(&self, pending: &Arc<PendingCommitIndex>, index: u64) {
+        let before = pending.due.lock().unpoisoned().replace(index);
         if before.is_none() {
-            self.due.lock().unpoisoned().push(note.clone());
+            self.due.lock().unpoisoned().push(pending.clone());
         }
     }
 
@@ -75,8 +75,8 @@ impl CommitIndexWriter {
     /// log.
     pub(crate) fn finish(&self, group: GroupId) {
         let mut due = self.due.lock().unpoisoned();
-        for note in due.extract_if(.., |note| note.group == group) {
-            note.try_write();
+        for pending in due.extract_if(.., |pending| pending.group == group) {
+            pending.try_write();
         }
     }
 
@@ -86,7 +86,7 @@ impl CommitIndexWriter {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let mut due = self.due.lock().unpoisoned();
-            due.retain(|note| !note.try_write());
+            due.retain(|pending| !pending.try_write());
         }
     }
 }

@@ -29,7 +29,6 @@ pub(crate) const TAG_MEMBERSHIP: u8 = 1;
 
 /// Index and term of an entry.
 pub(crate) type EntryId = LogId<CommittedLeaderId>;
-/// A membership of a group.
 pub(crate) type GroupMembership = Membership<ReplicaId, EmptyNode>;
 
 pub(crate) fn entry_id(term: u64, index: u64) -> EntryId {
@@ -46,7 +45,6 @@ pub(crate) struct LogEntry {
 }
 
 impl LogEntry {
-    /// Creates a blank Raft entry.
     pub(crate) fn blank(id: EntryId) -> LogEntry {
         LogEntry::new(id, EntryPayload::Blank)
     }

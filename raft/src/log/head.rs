@@ -111,8 +111,8 @@ mod tests {
             term_history: TermHistory::default(),
             ..Head::default()
         };
-        assert!(!head.loses_committed(100), "what follows was not committed");
-        assert!(!head.loses_committed(50), "a snapshot has them");
+        assert!(!head.loses_committed(100), "later entries are uncommitted");
+        assert!(!head.loses_committed(50), "a snapshot covers the entries");
         assert!(head.loses_committed(99) && head.loses_committed(10));
     }
 
@@ -135,7 +135,7 @@ mod tests {
             memberships: Some(vec![membership]),
             ..Head::default()
         };
-        let outline = head.outline(1, 4).expect("all are known");
+        let outline = head.outline(1, 4).expect("all terms are known");
         let ids: Vec<_> = outline.iter().map(RaftEntry::log_id).collect();
         assert_eq!(ids, [entry_id(1, 1), entry_id(3, 2), entry_id(3, 3)]);
         let memberships = outline.iter().map(RaftEntry::get_membership);

@@ -31,13 +31,13 @@ pub enum StoredLog {
 pub(crate) fn find(log: &SharedLog, replica: ReplicaId) -> Result<StoredLog, LogError> {
     Ok(match log.state().last {
         None => StoredLog::Empty,
-        Some(_) if is_of(log, replica)? => StoredLog::Own,
+        Some(_) if is_owned_by(log, replica)? => StoredLog::Own,
         Some(_) => StoredLog::Foreign,
     })
 }
 
 /// A log without an owner record belongs to the group's original replica on this node.
-fn is_of(log: &SharedLog, replica: ReplicaId) -> Result<bool, LogError> {
+fn is_owned_by(log: &SharedLog, replica: ReplicaId) -> Result<bool, LogError> {
     let noted = log.get(KEY)?;
     let noted = noted.map(|bytes| codec::decode::<ReplicaId>(VERSION, &bytes));
     Ok(match noted.transpose()? {
@@ -47,8 +47,8 @@ fn is_of(log: &SharedLog, replica: ReplicaId) -> Result<bool, LogError> {
 }
 
 /// Records this replica as the owner of the log. Blocks.
-pub(crate) fn note(log: &SharedLog, replica: ReplicaId) -> Result<(), LogError> {
-    if !is_of(log, replica)? {
+pub(crate) fn record(log: &SharedLog, replica: ReplicaId) -> Result<(), LogError> {
+    if !is_owned_by(log, replica)? {
         let noted = codec::encode(VERSION, &replica);
         let pair = (Bytes::from_static(KEY), Some(noted));
         // The store writes this record before any entry that the replica receives.

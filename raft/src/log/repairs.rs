@@ -130,7 +130,6 @@ enum Progress {
     Stuck(u64),
 }
 
-/// A repair in progress.
 struct Repair {
     index: u64,
     file: String,
@@ -147,12 +146,11 @@ struct State {
     tasks: JoinSet<()>,
 }
 
-/// All repairs of this node.
 pub(crate) struct Repairs {
     store: SharedStore,
     transport: Arc<Transport>,
     runtime: Handle,
-    answers: Semaphore,
+    read_permits: Semaphore,
     pub(crate) retries: Arc<Retries>,
     state: Mutex<State>,
 }
@@ -164,7 +162,7 @@ impl Repairs {
             store,
             transport,
             runtime: Handle::current(),
-            answers: Semaphore::new(REPAIR_READS_MAX),
+            read_permits: Semaphore::new(REPAIR_READS_MAX),
             retries: Arc::default(),
             state: Mutex::default(),
         })
@@ -201,7 +199,6 @@ impl Repairs {
         self.lock().open.contains_key(&group)
     }
 
-    /// Cancels all repairs.
     pub(crate) async fn shutdown(&self) {
         let mut tasks = {
             let mut state = self.lock();
@@ -237,18 +234,18 @@ impl Repairs {
     }
 
     /// Starts to repair the entry that an error names, unless a repair of its group is running.
-    pub(crate) fn start(self: &Arc<Self>, damage: &StorageError) {
-        drop(self.join(damage));
+    pub(crate) fn start(self: &Arc<Self>, corruption: &StorageError) {
+        drop(self.join(corruption));
     }
 
     /// As [`Repairs::start`]. Retry the read when the returned receiver changes or closes.
-    fn join(self: &Arc<Self>, damage: &StorageError) -> Option<watch::Receiver<Progress>> {
+    fn join(self: &Arc<Self>, corruption: &StorageError) -> Option<watch::Receiver<Progress>> {
         let StorageError::Corrupt {
             group,
             index,
             file,
             reason,
-        } = damage
+        } = corruption
         else {
             return None;
         };
@@ -318,14 +315,14 @@ impl Repairs {
     /// closed or takes too long to open.
     pub(crate) async fn wait_repaired(
         self: &Arc<Self>,
-        damage: &StorageError,
+        corruption: &StorageError,
         lifecycle: &Lifecycle,
     ) -> io::Result<()> {
         if *lifecycle.phase.borrow() == Phase::Closed {
             return Err(io::Error::other("the group is closed on this node"));
         }
-        let Some(mut progress) = self.join(damage) else {
-            return Err(io::Error::other(damage.to_string()));
+        let Some(mut progress) = self.join(corruption) else {
+            return Err(io::Error::other(corruption.to_string()));
         };
         let is_stuck = matches!(*progress.borrow(), Progress::Stuck(_));
         let _blocked = is_stuck.then(|| BlockedReader::new(&lifecycle.blocked_readers));
@@ -337,12 +334,12 @@ impl Repairs {
 
     /// Serves a peer's request for entries to repair its log. Drops the reply if it has none to
     /// send.
-    pub(crate) async fn answer(self: Arc<Self>, message: Message, reply: ReplySender) {
+    pub(crate) async fn serve(self: Arc<Self>, message: Message, reply: ReplySender) {
         let request = match messages::decode_entries_request(&message) {
             Ok(request) => request,
             Err(reason) => return warn!(%reason, "rejected a malformed repair request"),
         };
-        let Ok(_permit) = self.answers.try_acquire() else {
+        let Ok(_permit) = self.read_permits.try_acquire() else {
             return;
         };
         let group = GroupId(message.group);
@@ -353,7 +350,7 @@ impl Repairs {
         match read.await {
             Ok(Ok(entries)) => reply.send(messages::encode_entries(message.group, &entries)),
             // The entry is corrupt here too. Another replica may have it.
-            Ok(Err(damage)) => self.start(&damage),
+            Ok(Err(corruption)) => self.start(&corruption),
             Err(error) => debug!(%error, "repair request dropped, the node is stopping"),
         }
     }
@@ -395,8 +392,8 @@ impl Task {
         let group = self.group;
         let (mut next, mut pause) = (self.first, PAUSE_MIN);
         let mut reported: Option<Instant> = None;
-        while let Some(damaged) = self.corrupt_at(next).await {
-            next = damaged;
+        while let Some(corrupt_index) = self.corrupt_at(next).await {
+            next = corrupt_index;
             let obstacle = match self.repair_from(next).await {
                 Ok(repaired) => {
                     (next, pause) = (repaired, PAUSE_MIN);
@@ -508,8 +505,8 @@ impl Task {
     async fn request(&self, broker: u32, from: u64, to: u64) -> Result<Vec<Entry>, EntriesError> {
         let request = messages::encode_entries_request(self.group.0, from, to);
         let transport = &self.repairs.transport;
-        let answer = transport.request(broker, request, RESPONSE_TIMEOUT).await?;
-        messages::decode_entries(&answer, from)
+        let response = transport.request(broker, request, RESPONSE_TIMEOUT).await?;
+        messages::decode_entries(&response, from)
     }
 
     /// Rewrites entries in place, durably.

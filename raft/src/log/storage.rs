@@ -32,7 +32,7 @@ use crate::types::{Leadership, ReplicaId};
 /// The node's components that all its logs share.
 pub(crate) struct LogServices {
     pub(crate) repairs: Arc<Repairs>,
-    pub(crate) notes: Arc<CommitIndexWriter>,
+    pub(crate) commit_index_writer: Arc<CommitIndexWriter>,
     pub(crate) activity: Arc<Activity>,
     pub(crate) flow: Arc<Flow>,
 }
@@ -44,8 +44,8 @@ pub(crate) struct LogStorage {
     log: SharedLog,
     repairs: Arc<Repairs>,
     lifecycle: Lifecycle,
-    note: Arc<PendingCommitIndex>,
-    notes: Arc<CommitIndexWriter>,
+    pending_commit: Arc<PendingCommitIndex>,
+    commit_index_writer: Arc<CommitIndexWriter>,
     pulse: Arc<ActivityReporter>,
     flow: Arc<Flow>,
     head: Arc<Mutex<Head>>,
@@ -71,7 +71,7 @@ impl LogStorage {
             .map(messages::decode_vote)
             .transpose()?;
         let vote = vote.filter(|_| !planted_bugs::FORGET_VOTE.is_planted());
-        let note = PendingCommitIndex::new(group, log.clone());
+        let pending_commit = PendingCommitIndex::new(group, log.clone());
         let noted = commit_index::read(&log)?;
         // A checkpoint covers only committed entries.
         let checkpointed = state.checkpoints.last().copied();
@@ -95,8 +95,8 @@ impl LogStorage {
             log,
             repairs: services.repairs,
             lifecycle,
-            note,
-            notes: services.notes,
+            pending_commit,
+            commit_index_writer: services.commit_index_writer,
             pulse: Arc::new(ActivityReporter::new(group, services.activity)),
             flow: services.flow,
             head: Arc::new(Mutex::new(head)),
@@ -218,7 +218,7 @@ impl RaftLogStorage<Types> for LogStorage {
         head.committed_end = head.committed_end.max(index + 1);
         head.applied_end = head.applied_end.max(index + 1);
         drop(head);
-        self.notes.add(&self.note, index);
+        self.commit_index_writer.add(&self.pending_commit, index);
         self.pulse.beat();
         Ok(())
     }

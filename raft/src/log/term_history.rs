@@ -195,7 +195,8 @@ mod tests {
         let whole = log.clone();
         let (_, stored) = log.purge(3, 2);
         assert_eq!(log, whole);
-        let stored: TermHistory = codec::decode(VERSION, &stored.expect("a value")).expect("ours");
+        let stored: TermHistory =
+            codec::decode(VERSION, &stored.expect("a value")).expect("decodes");
         assert_eq!((stored.last(), stored.term_at(1)), (Some((3, 2)), Some(1)));
 
         log.purge(9, 4);

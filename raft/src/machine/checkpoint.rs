@@ -54,7 +54,6 @@ fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Err
     serializer.serialize_bytes(bytes)
 }
 
-/// A decoded checkpoint.
 pub(crate) struct Record<'a> {
     pub(crate) membership: StoredMembership,
     /// `None` if the state is stored in parts.

@@ -85,7 +85,6 @@ impl Inner {
     }
 }
 
-/// The checkpoints of one group.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
     inner: Mutex<Inner>,
@@ -226,7 +225,7 @@ mod tests {
     fn recent_checkpoints_and_every_eighth_older_one_are_kept() {
         let checkpoints = Checkpoints::default();
         for index in 1..=100 {
-            let keep = checkpoints.add(index * 10, None).expect("a new one");
+            let keep = checkpoints.add(index * 10, None).expect("a new checkpoint");
             assert!(!keep.contains(&(index * 10)));
             checkpoints.mark_stored(index * 10);
         }
@@ -248,7 +247,7 @@ mod tests {
             (checkpoints.boundary(), held(&checkpoints)),
             (Some(20), vec![20, 30])
         );
-        checkpoints.add(40, None).expect("a new one");
+        checkpoints.add(40, None).expect("a new checkpoint");
         assert!(checkpoints.advance_boundary(50));
         assert_eq!(checkpoints.boundary(), Some(30));
         checkpoints.mark_stored(40);

@@ -116,11 +116,11 @@ impl NodeInner {
 
     /// After a peer has come up, makes leaderless groups check for a leader, and reconfirms the
     /// leaderships that had lost their quorum.
-    fn resume(&self, asked: &mut JoinSet<()>, turns: &WakeTurns) {
+    fn resume(&self, confirmations: &mut JoinSet<()>, turns: &WakeTurns) {
         for group in self.groups_running_first() {
-            if group.step(Event::PeerUp).contains(&Action::AskQuorum) {
+            if group.step(Event::PeerUp).contains(&Action::CheckQuorum) {
                 let turn = turns.of(&group);
-                asked.spawn(async move {
+                confirmations.spawn(async move {
                     let _turn = turn.await;
                     group.reconfirm_quorum().await;
                 });

@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(agreed(&[3 * DAY, 0]), 0, "one of two is no majority");
         assert_eq!(agreed(&[3 * DAY, 2 * DAY, 0]), 2);
         assert_eq!(agreed(&[-3 * DAY, 0, 0]), 0);
-        assert_eq!(agreed(&[3 * DAY]), 3, "alone, it has only its own clock");
+        assert_eq!(agreed(&[3 * DAY]), 3, "a single node uses its own clock");
         assert_eq!(agreed(&[]), 3);
     }
 

@@ -83,6 +83,6 @@ mod tests {
         assert!(successors(&[Full, Full, Full]).is_empty());
         assert!(successors(&[Full, Full, Available]).is_empty());
         assert!(successors(&[Full, Recovering, Available]).is_empty());
-        assert!(successors(&[Full, Available]).is_empty(), "one is unknown");
+        assert!(successors(&[Full, Available]).is_empty(), "no state");
     }
 }

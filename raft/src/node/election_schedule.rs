@@ -265,7 +265,7 @@ mod tests {
         }
         let soon = Duration::from_millis(20);
         let next = tokio::time::timeout(soon, elections.next());
-        assert!(next.await.is_err(), "one group too many stands");
+        assert!(next.await.is_err(), "the campaign limit is exceeded");
         elections.vote_refused(GroupId(3));
         let next = tokio::time::timeout(soon, elections.next());
         assert!(next.await.is_err(), "one refusal of two decides nothing");

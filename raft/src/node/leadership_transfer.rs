@@ -47,7 +47,7 @@ pub(crate) async fn transfer_leadership(
     group: Arc<ReplicaInner>,
     to: ReplicaId,
 ) {
-    let actions = group.step(Event::HandOver(to));
+    let actions = group.step(Event::Transfer(to));
     if actions.iter().any(is_attempt) {
         let is_proven = keeps_up(&group, to).await;
         transfer(&node, &group, to, is_proven, actions).await;
@@ -55,7 +55,7 @@ pub(crate) async fn transfer_leadership(
 }
 
 /// Transfers all leaderships of a stopping node, those of parked replicas last.
-pub(crate) async fn hand_over_all(node: &Arc<NodeInner>) {
+pub(crate) async fn transfer_all(node: &Arc<NodeInner>) {
     let (mut transfers, turns) = (JoinSet::new(), WakeTurns::default());
     for group in node.groups_running_first() {
         if group.raft.leading_term().is_some()
@@ -66,7 +66,7 @@ pub(crate) async fn hand_over_all(node: &Arc<NodeInner>) {
                 let _turn = turn.await;
                 let handed = async {
                     transfer_leadership(node.clone(), group.clone(), to).await;
-                    leads_no_more(&group).await;
+                    stepped_down(&group).await;
                 };
                 tokio::select! {
                     biased;
@@ -89,7 +89,7 @@ async fn offer(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to: ReplicaId) {
     // A slow successor extends its own deadline.
     let is_slow = || node.flow.is_much_faster(node.replica.broker, to.broker);
     if keeps_up(&group, to).await && !is_slow() && group.leadership.ready_term() == term {
-        transfer(&node, &group, to, true, group.step(Event::HandOver(to))).await;
+        transfer(&node, &group, to, true, group.step(Event::Transfer(to))).await;
     }
 }
 
@@ -128,7 +128,7 @@ async fn transfer(
             group.raft.abort_transfer(to, last).await;
         }
         // After a timeout this replica still leads, and the transfer is retried.
-        group.with_step_timeout(ATTEMPT, leads_no_more(group)).await;
+        group.with_step_timeout(ATTEMPT, stepped_down(group)).await;
         attempts_left = attempts_left.saturating_sub(1);
         let is_usable =
             |it| it == to && node.is_replica_alive(it) && !is_avoided(node, group, it.broker);
@@ -150,7 +150,7 @@ fn is_attempt(action: &Action) -> bool {
 }
 
 /// Waits until this replica no longer leads, or is closed.
-pub(crate) async fn leads_no_more(group: &ReplicaInner) {
+pub(crate) async fn stepped_down(group: &ReplicaInner) {
     let term = group.raft.leading_term();
     let mut changes = group.raft.instance.server_changes();
     while term.is_some() && group.raft.leading_term() == term {
@@ -275,7 +275,7 @@ fn preferred_leader(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId>
         has_caught_up(node, group, preferred) && !is_avoided(node, group, preferred.broker);
     let actions = is_ready.then(|| group.step(Event::CaughtUp(preferred)));
     let hands_back = |action| match action {
-        Action::HandBack(successor) => Some(successor),
+        Action::TransferToPreferred(successor) => Some(successor),
         _ => None,
     };
     actions?.into_iter().find_map(hands_back)

@@ -123,7 +123,7 @@ async fn open(
     let log_lifecycle = lifecycle.clone();
     let services = LogServices {
         repairs: inner.repairs.clone(),
-        notes: inner.commit_notes.clone(),
+        commit_index_writer: inner.commit_index_writer.clone(),
         activity: inner.activity.clone(),
         flow: inner.flow.clone(),
     };
@@ -136,7 +136,7 @@ async fn open(
         if !may_open {
             return Ok(None);
         }
-        owner::note(&stored, spec.replica)?;
+        owner::record(&stored, spec.replica)?;
         let mut state = stored.state();
         // A crash has interrupted the installation of a snapshot before the purge. openraft would
         // miss the gap if the log ends with an uncommitted entry of a later term.
@@ -175,7 +175,7 @@ async fn open(
     };
     let progress = driver.progress();
     let stored_leadership = log.stored_leadership();
-    let past = ReplicaHistory::new(log.clone(), inner.pasts.clone());
+    let history = ReplicaHistory::new(log.clone(), inner.histories.clone());
     let network = Arc::new(Network {
         group: id,
         replica: spec.replica,
@@ -229,7 +229,7 @@ async fn open(
         clock: inner.transport.clock(),
         purged_by_owner: spec.purge_behind_checkpoints.is_none(),
         log: stored,
-        past,
+        history,
         repairs: inner.repairs.clone(),
         lifecycle,
         progress,
@@ -252,7 +252,6 @@ async fn open(
     Ok(Some(Replica { inner: group }))
 }
 
-/// Stops a replica.
 pub(crate) async fn close_group(inner: &NodeInner, group: GroupId, data: DataAfterClose) {
     let _one_at_a_time = inner.opening[group.0 as usize % inner.opening.len()]
         .lock()
@@ -282,5 +281,5 @@ pub(crate) async fn stop(node: &NodeInner, group: &ReplicaInner) {
     group.close();
     node.repairs.close(group.id);
     group.raft.instance.close().await;
-    node.commit_notes.finish(group.id);
+    node.commit_index_writer.finish(group.id);
 }

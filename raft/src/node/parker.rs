@@ -191,7 +191,6 @@ impl Visits {
     }
 }
 
-/// The parker task.
 pub(crate) async fn run_parker(node: Arc<NodeInner>) {
     let mut parker = Parker::default();
     let mut visits = Visits::default();

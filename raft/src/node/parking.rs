@@ -48,7 +48,6 @@ struct State {
     background_write: Option<Instant>,
 }
 
-/// The parking state of a node.
 #[derive(Default)]
 pub(crate) struct Parking(Mutex<State>);
 

@@ -29,7 +29,7 @@ use crate::node::clock::Clock;
 use crate::node::disk_states::{DiskState, DiskStates};
 use crate::node::lagging_followers::run_nudges;
 use crate::node::leadership_transfer::{
-    hand_over_all, is_avoided, leads_no_more, run_balance, successor, transfer_leadership,
+    is_avoided, run_balance, stepped_down, successor, transfer_all, transfer_leadership,
 };
 use crate::node::lifecycle::{self, DataAfterClose, GroupSpec, OpenWith, stop};
 use crate::node::parker::run_parker;
@@ -139,9 +139,9 @@ impl RaftNode {
                 replica: config.replica,
                 leaders: Arc::default(),
                 repairs: Repairs::new(store.clone(), transport.clone()),
-                commit_notes: Arc::default(),
+                commit_index_writer: Arc::default(),
                 activity: Arc::default(),
-                pasts: Arc::default(),
+                histories: Arc::default(),
                 disk_states: DiskStates::default(),
                 transport,
                 elections: Arc::default(),
@@ -158,12 +158,12 @@ impl RaftNode {
                 parking: Arc::default(),
             }
         });
-        let answers = history_requests::service(Arc::downgrade(&inner));
+        let history_service = history_requests::service(Arc::downgrade(&inner));
         inner
             .services
             .write()
             .unpoisoned()
-            .insert(HISTORY_SERVICE, answers);
+            .insert(HISTORY_SERVICE, history_service);
         inner.transport.start(config.listener)?;
         let mut tasks = JoinSet::new();
         tasks.spawn(run_elections(inner.clone()));
@@ -177,7 +177,7 @@ impl RaftNode {
             inner.clone(),
             store_path.unwrap_or_default(),
         ));
-        tasks.spawn(inner.commit_notes.clone().run());
+        tasks.spawn(inner.commit_index_writer.clone().run());
         tasks.spawn(inner.activity.clone().run());
         Ok(Arc::new(RaftNode {
             inner,
@@ -426,7 +426,7 @@ impl RaftNode {
     /// only if other nodes' disks were restored from backups. No entries are accepted from those
     /// leaders.
     pub fn watch_divergences(&self) -> watch::Receiver<Vec<Divergence>> {
-        self.inner.pasts.watch_lost()
+        self.inner.histories.watch_lost()
     }
 
     /// Compares this node's committed history of these groups with their leaders' logs, whether or
@@ -514,10 +514,10 @@ impl RaftNode {
         timeout: Duration,
     ) -> Result<Bytes, CallError> {
         if broker == self.inner.replica.broker {
-            let answer = self.inner.answer(self.inner.replica, service, request);
-            let answer = tokio::time::timeout(timeout, answer).await;
-            let answer = answer.map_err(|_| CallError::TimedOut(broker))?;
-            return answer.ok_or(CallError::UnknownService(broker, service));
+            let response = self.inner.dispatch(self.inner.replica, service, request);
+            let response = tokio::time::timeout(timeout, response).await;
+            let response = response.map_err(|_| CallError::TimedOut(broker))?;
+            return response.ok_or(CallError::UnknownService(broker, service));
         }
         let message = Message {
             kind: kind::CALL,
@@ -526,7 +526,7 @@ impl RaftNode {
             payload: vec![request],
         };
         match self.inner.transport.request(broker, message, timeout).await {
-            Ok(answer) => Ok(messages::concat_payload(&answer.payload)),
+            Ok(response) => Ok(messages::concat_payload(&response.payload)),
             Err(TransportError::TimedOut) => Err(CallError::TimedOut(broker)),
             Err(TransportError::Lost) => Err(CallError::Lost(broker)),
             Err(TransportError::Refused) => Err(CallError::UnknownService(broker, service)),
@@ -576,7 +576,7 @@ impl RaftNode {
         if let Some(to) = to.or_else(|| successor(&self.inner, &group)) {
             // The task continues after `within`: a started transfer must end with another leader.
             tokio::spawn(transfer_leadership(self.inner.clone(), group.clone(), to));
-            drop(tokio::time::timeout(within, leads_no_more(&group)).await);
+            drop(tokio::time::timeout(within, stepped_down(&group)).await);
         }
         group.raft.leading_term().is_none()
     }
@@ -584,6 +584,6 @@ impl RaftNode {
     /// Transfers all leaderships of this node to live voters, and waits for a few seconds until
     /// they lead.
     pub fn transfer_leaderships(&self) -> BoxFuture<'_, ()> {
-        Box::pin(hand_over_all(&self.inner))
+        Box::pin(transfer_all(&self.inner))
     }
 }

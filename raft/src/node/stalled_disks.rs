@@ -53,8 +53,8 @@ pub(crate) async fn run_stalled_disks(node: Arc<NodeInner>, store: PathBuf) {
 fn relieve(node: &Arc<NodeInner>, overdue: &BTreeSet<u32>) {
     for group in node.groups_running_first() {
         let raft = group.raft.view();
-        let heard = node.leaders.get(group.id).map(|it| it.leader.replica);
-        let mut leaders = raft.leader.iter().chain(&heard);
+        let announced = node.leaders.get(group.id).map(|it| it.leader.replica);
+        let mut leaders = raft.leader.iter().chain(&announced);
         if raft.leads && node.flow.is_stalled(node.replica.broker) {
             group.step(Event::Changed);
             // A woken leader could not be parked again. The other voters elect its successor.

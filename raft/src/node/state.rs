@@ -35,7 +35,6 @@ use crate::types::{Leadership, ReplicaId};
 pub type Service =
     Arc<dyn Fn(ReplicaId, Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>> + Send + Sync>;
 
-/// Shared by the node's tasks.
 pub(crate) struct NodeInner {
     pub(crate) replica: ReplicaId,
     pub(crate) leaders: Arc<Leaders>,
@@ -43,9 +42,9 @@ pub(crate) struct NodeInner {
     pub(crate) elections: Arc<Elections>,
     pub(crate) store: SharedStore,
     pub(crate) repairs: Arc<Repairs>,
-    pub(crate) commit_notes: Arc<CommitIndexWriter>,
+    pub(crate) commit_index_writer: Arc<CommitIndexWriter>,
     pub(crate) activity: Arc<Activity>,
-    pub(crate) pasts: Arc<NodeHistories>,
+    pub(crate) histories: Arc<NodeHistories>,
     pub(crate) disk_states: DiskStates,
     pub(crate) flow: Arc<Flow>,
     pub(crate) groups: RwLock<HashMap<GroupId, Arc<ReplicaInner>>>,
@@ -111,21 +110,21 @@ impl NodeInner {
             let is_sure = !is_suspect && self.is_replica_alive(known.leader);
             Some((known.term, is_sure, known))
         });
-        let heard = self.leaders.get(group).map(|heard| {
-            let is_present = if heard.leader.replica == self.replica {
-                open.as_ref().and_then(|open| open.leadership.ready_term()) == Some(heard.term)
+        let announced = self.leaders.get(group).map(|announced| {
+            let is_present = if announced.leader.replica == self.replica {
+                open.as_ref().and_then(|open| open.leadership.ready_term()) == Some(announced.term)
             } else {
-                self.transport.is_present(heard.leader)
+                self.transport.is_present(announced.leader)
             };
-            (heard.term, is_present, heard.leadership())
+            (announced.term, is_present, announced.leadership())
         });
-        let known = [here, heard].into_iter().flatten();
+        let known = [here, announced].into_iter().flatten();
         let newest = known.max_by_key(|(term, is_present, _)| (*term, *is_present))?;
         newest.1.then_some(newest.2)
     }
 
     /// Calls the handler of a service; `None` if there is none.
-    pub(crate) async fn answer(
+    pub(crate) async fn dispatch(
         &self,
         from: ReplicaId,
         service: u8,
@@ -140,12 +139,12 @@ impl NodeInner {
         self.transport.is_replica_alive(replica)
     }
 
-    /// Returns whether the replica's process has been alive for at least `calm`.
-    pub(crate) fn has_been_up_for(&self, replica: ReplicaId, calm: Duration) -> bool {
+    /// Returns whether the replica's process has been alive for at least `uptime_min`.
+    pub(crate) fn has_been_up_for(&self, replica: ReplicaId, uptime_min: Duration) -> bool {
         let node = self.transport.replica_of(replica.broker);
         let up_since = self.up_since.lock().unpoisoned();
         let up = node.and_then(|node| up_since.get(&node));
-        up.is_some_and(|since| since.elapsed() >= calm) && self.is_replica_alive(replica)
+        up.is_some_and(|since| since.elapsed() >= uptime_min) && self.is_replica_alive(replica)
     }
 
     /// Called by the transport; must not block.
@@ -154,17 +153,17 @@ impl NodeInner {
             &event
         {
             self.flow.on_peer(peer.broker, Some(*incarnation));
-            self.pasts.peer_up(*peer, *incarnation);
+            self.histories.peer_up(*peer, *incarnation);
             let mut up_since = self.up_since.lock().unpoisoned();
             up_since.insert(*peer, Instant::now());
         }
         match &event {
             PeerEvent::Down { broker, .. } => {
                 self.flow.on_peer(*broker, None);
-                self.node_gone(*broker, false);
+                self.on_broker_down(*broker, false);
             }
             PeerEvent::Restarted { peer, .. } => {
-                self.node_gone(peer.broker, true);
+                self.on_broker_down(peer.broker, true);
                 self.resyncs.peer_up(*peer);
             }
             PeerEvent::Up { peer, .. } => self.resyncs.peer_up(*peer),
@@ -172,7 +171,7 @@ impl NodeInner {
     }
 
     /// Notifies every group that a broker is down or has restarted.
-    fn node_gone(&self, broker: u32, restarted: bool) {
+    fn on_broker_down(&self, broker: u32, restarted: bool) {
         let (mut orphans, mut without_quorum) = (0u32, 0u32);
         for group in self.groups_running_first() {
             let actions = group.step(Event::NodeDown {

@@ -134,7 +134,7 @@ impl<M: StateMachine> Group<M> {
             if actions.contains(&Action::RefuseWrite) {
                 return Err(inner.not_leader());
             }
-            if actions.contains(&Action::AskQuorum) {
+            if actions.contains(&Action::CheckQuorum) {
                 // Other groups must not wait for this quorum.
                 credit = None;
                 inner.confirm_quorum().await?;

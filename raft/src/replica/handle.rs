@@ -191,8 +191,8 @@ impl Replica {
             return Err(refusal);
         }
         let read = read(&inner.log);
-        if let Err(damage) = &read {
-            inner.repairs.start(damage);
+        if let Err(error) = &read {
+            inner.repairs.start(error);
         }
         read
     }
@@ -215,7 +215,7 @@ impl Replica {
     /// Whether this replica refuses its leader's entries for lack of disk space. That leader has
     /// every entry that was committed here.
     pub fn refuses_entries(&self) -> bool {
-        self.inner.lacks_space.load(Ordering::Relaxed) && self.inner.past.is_compared()
+        self.inner.lacks_space.load(Ordering::Relaxed) && self.inner.history.is_compared()
     }
 
     /// Index of the last entry that is purged or about to be purged.

@@ -33,12 +33,11 @@ use crate::types::{Leadership, ProposeError, ReplicaId};
 /// A dropped runtime cancels all of its tasks within this time.
 const RUNTIME_END: Duration = Duration::from_millis(500);
 /// One step of an election or a transfer may take as long as this many durable writes.
-const PATIENCE_WRITES: u32 = 4;
+const STEP_TIMEOUT_WRITES: u32 = 4;
 
 /// Shared by the handles and the tasks of a replica.
 pub(crate) struct ReplicaInner {
     pub(crate) id: GroupId,
-    /// Id of this replica in the group.
     pub(crate) replica: ReplicaId,
     pub(crate) raft: OpenraftGroup,
     /// Runs the feeds of appends, and openraft if the log is the data.
@@ -63,7 +62,7 @@ pub(crate) struct ReplicaInner {
     /// behind their checkpoints.
     pub(crate) purged_by_owner: bool,
     pub(crate) log: SharedLog,
-    pub(crate) past: ReplicaHistory,
+    pub(crate) history: ReplicaHistory,
     pub(crate) repairs: Arc<Repairs>,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) progress: Arc<Progress>,
@@ -98,30 +97,31 @@ impl ReplicaInner {
     /// The group as openraft and the other nodes see it now.
     fn view(&self, placement: &[ReplicaId]) -> GroupView {
         let mut raft = self.raft.view();
-        let heard = self.leaders.get(self.id);
+        let announced = self.leaders.get(self.id);
         // openraft learns of a higher term only if it runs and can store the term.
         let is_deposed = raft.leads
-            && heard.is_some_and(|heard| heard.term > raft.term)
+            && announced.is_some_and(|announced| announced.term > raft.term)
             && (self.network.flow.is_stalled(self.replica.broker)
                 || self.raft.instance.is_parked());
         if is_deposed {
             (raft.leader, raft.leads) = (None, false);
         }
-        let heard = heard.filter(|heard| self.transport.is_process_alive(heard.leader));
-        let heard = heard.map(|heard| {
+        let announced =
+            announced.filter(|announced| self.transport.is_process_alive(announced.leader));
+        let announced = announced.map(|announced| {
             // The announcement names the leader's node, whose replica id differs between groups.
             let mut members = raft.voters.iter().chain(placement);
-            let leader = members.find(|member| member.is_on(heard.leader.replica));
+            let leader = members.find(|member| member.is_on(announced.leader.replica));
             Leadership {
-                term: heard.term,
-                leader: leader.copied().unwrap_or(heard.leader.replica),
+                term: announced.term,
+                leader: leader.copied().unwrap_or(announced.leader.replica),
             }
         });
         let mut alive = raft.voters.clone();
         let leaders = raft
             .leader
             .into_iter()
-            .chain(heard.map(|heard| heard.leader));
+            .chain(announced.map(|announced| announced.leader));
         for replica in placement.iter().copied().chain(leaders) {
             if !alive.contains(&replica) {
                 alive.push(replica);
@@ -132,12 +132,12 @@ impl ReplicaInner {
         GroupView {
             alive,
             applied_term: self.progress.applied_term(),
-            heard,
+            announced,
             appended: self.leadership.appended(),
             unfit: Vec::from_iter(voters.filter(|voter| self.is_unfit(*voter, &raft.voters))),
             is_deposed,
             voted: self.network.log.voted_at(),
-            patience: self.patience(),
+            step_timeout: self.step_timeout(),
             raft,
         }
     }
@@ -153,11 +153,11 @@ impl ReplicaInner {
     }
 
     /// How long one step of an election or a transfer may take, at the voters' measured latency.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn step_timeout(&self) -> Duration {
         let (flow, voters) = (&self.network.flow, self.network.voters.load());
         let fit = voters.iter().filter(|it| !self.is_unfit(**it, &voters));
         let latency = fit.map(|voter| flow.latency_of(voter.broker)).max();
-        latency.unwrap_or_default() * PATIENCE_WRITES
+        latency.unwrap_or_default() * STEP_TIMEOUT_WRITES
     }
 
     /// Runs `work` for at most `base` plus the step timeout, which grows during a slow sync.
@@ -167,7 +167,7 @@ impl ReplicaInner {
         work: impl Future<Output = T>,
     ) -> Option<T> {
         let (began, mut work) = (Instant::now(), std::pin::pin!(work));
-        while let Some(left) = (base + self.patience()).checked_sub(began.elapsed())
+        while let Some(left) = (base + self.step_timeout()).checked_sub(began.elapsed())
             && !left.is_zero()
         {
             if let Ok(output) = timeout(left.min(base), &mut work).await {
@@ -201,11 +201,11 @@ impl ReplicaInner {
                 }
             }
             Action::EndCommitWaits => self.leadership.end_commit_waits(),
-            Action::AskQuorum
+            Action::CheckQuorum
             | Action::RefuseWrite
             | Action::DenyPreVote(_)
             | Action::AwaitLease
-            | Action::HandBack(_)
+            | Action::TransferToPreferred(_)
             | Action::TransferTo(_)
             | Action::AwaitSuccessor => {}
         }
@@ -304,7 +304,6 @@ impl ReplicaInner {
         self.floor.is_none() || last().map(|(index, term)| entry_id(term, index)) >= self.floor
     }
 
-    /// Waits until the replica is closed.
     pub(crate) async fn closed(&self) {
         let mut closed = self.closed.subscribe();
         // An error means that the sender was dropped with the replica.
@@ -316,11 +315,11 @@ impl ReplicaInner {
     pub(crate) fn confirm_quorum(&self) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async {
             let mut lost_quorum = std::pin::pin!(self.leadership.lost_quorum());
-            let mut wait = LEASE + self.patience();
+            let mut wait = LEASE + self.step_timeout();
             // openraft would log an error for each call after the replica is closed.
             while !self.is_closed() {
                 let confirmed = tokio::select! {
-                    confirmed = self.ask_quorum(wait) => confirmed,
+                    confirmed = self.check_quorum(wait) => confirmed,
                     () = &mut lost_quorum => Some(false),
                 };
                 match confirmed {
@@ -334,7 +333,7 @@ impl ReplicaInner {
     }
 
     /// One attempt of [`ReplicaInner::confirm_quorum`]; `None` without a quorum within `wait`.
-    async fn ask_quorum(&self, wait: Duration) -> Option<bool> {
+    async fn check_quorum(&self, wait: Duration) -> Option<bool> {
         let Some(term) = self.raft.leading_term() else {
             return Some(false);
         };
@@ -347,7 +346,7 @@ impl ReplicaInner {
         };
         let confirmations = &self.network.confirmations;
         let round = confirmations.begin(term);
-        if !self.raft.ask_quorum(wait).await? {
+        if !self.raft.check_quorum(wait).await? {
             return Some(false);
         }
         let sets = self.raft.voter_sets();
@@ -357,11 +356,11 @@ impl ReplicaInner {
 
     /// Checks with a quorum that this replica still leads, and reports the check to the record.
     pub(crate) async fn reconfirm_quorum(&self) {
-        let asked = timeout(LEASE, self.confirm_quorum()).await;
-        if !matches!(asked, Ok(Ok(()))) {
+        let outcome = timeout(LEASE, self.confirm_quorum()).await;
+        if !matches!(outcome, Ok(Ok(()))) {
             debug!(group = %self.id, "failed to confirm leadership with a quorum");
         }
-        self.step(Event::QuorumAsked);
+        self.step(Event::QuorumChecked);
     }
 
     /// Writes a blank entry. Returns its index if it was committed.

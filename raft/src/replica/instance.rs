@@ -194,12 +194,12 @@ impl Parts {
 /// leads. openraft refuses writes until a quorum has acknowledged a heartbeat.
 async fn resume(instance: &Instance, followers: &[(ReplicaId, EntryId)]) {
     let is_resumed = |metrics: &Metrics| {
-        let (Some(matched), Some(heard)) = (&metrics.replication, &metrics.heartbeat) else {
+        let (Some(matched), Some(heartbeats)) = (&metrics.replication, &metrics.heartbeat) else {
             return true;
         };
         let is_replayed = |(follower, last): &(ReplicaId, EntryId)| {
             matched.get(follower).is_none_or(|it| *it >= Some(*last))
-                && heard.get(follower).is_none_or(Option::is_some)
+                && heartbeats.get(follower).is_none_or(Option::is_some)
         };
         matched.get(&metrics.id).is_none_or(Option::is_some) && followers.iter().all(is_replayed)
     };

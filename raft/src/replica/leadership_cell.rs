@@ -70,7 +70,6 @@ impl LeadershipCell {
         *self.published.borrow()
     }
 
-    /// Watches the published leadership.
     pub(crate) fn watch(&self) -> watch::Receiver<Option<Leadership>> {
         self.published.subscribe()
     }
@@ -94,7 +93,6 @@ impl LeadershipCell {
         ms.map(|ms| self.epoch + Duration::from_millis(ms))
     }
 
-    /// Records that an append from a leader has arrived.
     pub(crate) fn append_arrived(&self) {
         let now = self.since_epoch(Instant::now());
         self.appended_ms.store(now, Ordering::Relaxed);

@@ -135,15 +135,15 @@ impl OpenraftGroup {
 
     /// Checks with a quorum that this replica still leads. openraft steps down if it learns of
     /// another leader. Returns `None` if no quorum has responded within `wait`.
-    pub(crate) async fn ask_quorum(&self, wait: Duration) -> Option<bool> {
+    pub(crate) async fn check_quorum(&self, wait: Duration) -> Option<bool> {
         let read_index = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(wait);
         let Some(core) = self.instance.wake().await else {
             return Some(false);
         };
-        let asked = core.ensure_linearizable(read_index).await;
-        match asked.as_ref().map_err(|error| error.api_error()) {
+        let outcome = core.ensure_linearizable(read_index).await;
+        match outcome.as_ref().map_err(|error| error.api_error()) {
             Err(Some(LinearizableReadError::QuorumNotEnough(_))) => None,
-            asked => Some(asked.is_ok()),
+            outcome => Some(outcome.is_ok()),
         }
     }
 

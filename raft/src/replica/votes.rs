@@ -16,7 +16,6 @@ struct Election {
     granted: Vec<(ReplicaId, u64)>,
 }
 
-/// Votes for one replica.
 #[derive(Debug, Default)]
 pub(crate) struct Votes(Mutex<Election>);
 
@@ -90,7 +89,7 @@ mod tests {
         let votes = Votes::default();
         let from =
             |term, count| votes.first_underreplicated_index(term, count, replicas.into_iter());
-        assert_eq!(from(5, 3), None, "nobody voted");
+        assert_eq!(from(5, 3), None, "no votes");
         votes.granted(5, 9, other, 4);
         assert_eq!([1, 2, 3].map(|count| from(5, count)), [None, None, Some(4)]);
         votes.granted(5, 9, silent, 6);

@@ -37,7 +37,7 @@ pub(super) fn admits(
     group.lacks_space.store(!has_space, Ordering::Relaxed);
     if !has_space {
         debug!(%from, group = %group.id, "append refused, the disk is full");
-        if !group.past.is_compared() {
+        if !group.history.is_compared() {
             // `Replica::refuses_entries` waits for the comparison.
             let (group, vote) = (group.clone(), append.vote);
             tokio::spawn(async move { is_shared(&group, from, &vote).await });

@@ -26,7 +26,6 @@ pub(crate) struct Confirmations {
 }
 
 impl Confirmations {
-    /// Begins a barrier.
     pub(crate) fn begin(&self, term: u64) -> Round {
         let barriers = self.barriers.fetch_add(1, Ordering::SeqCst) + 1;
         Round { term, barriers }

@@ -161,7 +161,6 @@ impl NodeHistories {
         }
     }
 
-    /// Watches the detected divergences.
     pub(crate) fn watch_lost(&self) -> watch::Receiver<Vec<Divergence>> {
         self.lost.subscribe()
     }
@@ -187,7 +186,6 @@ impl ReplicaHistory {
         }
     }
 
-    /// Terms of the log.
     pub(crate) fn term_history(&self) -> TermHistory {
         self.log.committed().1
     }
@@ -246,7 +244,7 @@ mod tests {
         log
     }
 
-    fn print(index: u64, term: u64, stamp: i64) -> Option<Fingerprint> {
+    fn fingerprint(index: u64, term: u64, stamp: i64) -> Option<Fingerprint> {
         Some(Fingerprint {
             index,
             term,
@@ -260,7 +258,7 @@ mod tests {
         let here = Committed {
             end: 4,
             term_history: log(&[1, 1, 2, 2, 2]),
-            command: print(3, 2, 70),
+            command: fingerprint(3, 2, 70),
         };
         let lost = |terms: &[u64], command| {
             let term_history = log(terms);
@@ -269,24 +267,24 @@ mod tests {
                 command,
             })
         };
-        assert_eq!(lost(&[1, 1, 2, 2, 3], print(3, 2, 70)), None);
-        assert_eq!(lost(&[1, 1, 2, 3], print(3, 3, 80)), Some(3));
+        assert_eq!(lost(&[1, 1, 2, 2, 3], fingerprint(3, 2, 70)), None);
+        assert_eq!(lost(&[1, 1, 2, 3], fingerprint(3, 3, 80)), Some(3));
         assert_eq!(lost(&[1, 1], None), Some(2));
-        let other = print(3, 2, 80);
+        let other = fingerprint(3, 2, 80);
         assert_eq!(
             lost(&[1, 1, 2, 2, 3], other),
             Some(2),
             "another leader of term 2"
         );
-        assert_eq!(lost(&[1, 1, 2, 2, 3], None), None, "it can't be read there");
+        assert_eq!(lost(&[1, 1, 2, 2, 3], None), None, "no fingerprint");
     }
 
     #[test]
     fn each_new_incarnation_of_a_peer_counts_as_a_process_start() {
-        let (pasts, peer) = (NodeHistories::default(), ReplicaId::default());
+        let (histories, peer) = (NodeHistories::default(), ReplicaId::default());
         let starts = |incarnation| {
-            pasts.peer_up(peer, incarnation);
-            pasts.starts.load(Ordering::Acquire)
+            histories.peer_up(peer, incarnation);
+            histories.starts.load(Ordering::Acquire)
         };
         assert_eq!([5, 5, 6].map(starts), [2, 2, 3]);
     }

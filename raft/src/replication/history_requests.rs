@@ -12,7 +12,7 @@ use tracing::{debug, error, warn};
 
 use crate::blocking;
 use crate::codec;
-use crate::limits::QUESTIONS_MAX;
+use crate::limits::HISTORY_REQUEST_GROUPS_MAX;
 use crate::node::state::{NodeInner, Service};
 use crate::planted_bugs;
 use crate::replica::inner::ReplicaInner;
@@ -39,32 +39,32 @@ struct HistoryRequest {
 /// Returns whether the leader has every entry that was committed here, so that the replica may
 /// follow it. Otherwise the caller must drop the leader's request.
 pub(crate) async fn is_shared(group: &ReplicaInner, leader: ReplicaId, vote: &RaftVote) -> bool {
-    let past = &group.past;
-    if past.is_lost() {
+    let history = &group.history;
+    if history.is_lost() {
         return false;
     }
-    let starts = past.starts();
+    let starts = history.starts();
     let is_former = group.raft.vote().leader_id.term > vote.leader_id.term;
-    if past.is_compared() || is_former {
+    if history.is_compared() || is_former {
         // openraft rejects a former leader, which may lack entries that later leaders have
         // committed.
         return true;
     }
-    let Ok(committed) = past.committed().await else {
+    let Ok(committed) = history.committed().await else {
         return false;
     };
     if committed.end > 0 && !planted_bugs::FORGET_VOTE.is_planted() {
-        let lost = match ask(group, leader, committed.command).await {
-            Answer::LeaderHistory(answer) => committed.lost(&answer),
-            Answer::OlderBinary => None,
-            Answer::None => return false,
+        let lost = match request_history(group, leader, committed.command).await {
+            HistoryResponse::LeaderHistory(response) => committed.lost(&response),
+            HistoryResponse::OlderBinary => None,
+            HistoryResponse::None => return false,
         };
         if let Some(from) = lost {
             report(group, leader, from, committed.end);
             return false;
         }
     }
-    past.set_compared(starts);
+    history.set_compared(starts);
     true
 }
 
@@ -75,7 +75,7 @@ fn report(group: &ReplicaInner, leader: ReplicaId, from: u64, end: u64) {
         from,
         end,
     };
-    if group.past.set_lost(lost) {
+    if group.history.set_lost(lost) {
         error!(
             group = %group.id, %leader, from, to = end,
             "the leader lacks entries that this replica has committed"
@@ -83,7 +83,7 @@ fn report(group: &ReplicaInner, leader: ReplicaId, from: u64, end: u64) {
     }
 }
 
-enum Answer {
+enum HistoryResponse {
     LeaderHistory(LeaderHistory),
     /// The leader's binary does not support the request.
     OlderBinary,
@@ -91,48 +91,52 @@ enum Answer {
     None,
 }
 
-async fn ask(group: &ReplicaInner, leader: ReplicaId, command: Option<Fingerprint>) -> Answer {
-    let questions = vec![HistoryRequest {
+async fn request_history(
+    group: &ReplicaInner,
+    leader: ReplicaId,
+    command: Option<Fingerprint>,
+) -> HistoryResponse {
+    let requests = vec![HistoryRequest {
         group: group.id.0,
         command: command.map(|command| command.index),
     }];
     loop {
-        let asked = (group.transport).request(leader.broker, message(&questions), RESPONSE_TIMEOUT);
-        let answer = match asked.await {
-            Ok(answer) => concat_payload(&answer.payload),
-            Err(TransportError::Refused) => return Answer::OlderBinary,
+        let reply = (group.transport).request(leader.broker, message(&requests), RESPONSE_TIMEOUT);
+        let response = match reply.await {
+            Ok(response) => concat_payload(&response.payload),
+            Err(TransportError::Refused) => return HistoryResponse::OlderBinary,
             Err(TransportError::TimedOut) if group.transport.is_replica_alive(leader) => continue,
-            Err(_) => return Answer::None,
+            Err(_) => return HistoryResponse::None,
         };
-        return match codec::decode::<Vec<Option<LeaderHistory>>>(VERSION, &answer) {
-            Ok(mut pasts) => pasts
+        return match codec::decode::<Vec<Option<LeaderHistory>>>(VERSION, &response) {
+            Ok(mut histories) => histories
                 .pop()
                 .flatten()
-                .map_or(Answer::None, Answer::LeaderHistory),
+                .map_or(HistoryResponse::None, HistoryResponse::LeaderHistory),
             Err(reason) => {
                 warn!(
                     group = %group.id, %leader, %reason,
                     "malformed response to a committed history request"
                 );
-                Answer::None
+                HistoryResponse::None
             }
         };
     }
 }
 
-fn message(questions: &Vec<HistoryRequest>) -> Message {
+fn message(requests: &Vec<HistoryRequest>) -> Message {
     Message {
         kind: kind::CALL,
         group: u64::from(HISTORY_SERVICE),
         header: Bytes::new(),
-        payload: vec![codec::encode(VERSION, questions)],
+        payload: vec![codec::encode(VERSION, requests)],
     }
 }
 
 /// Compares the groups in the store, open or not, with the logs of their live leaders.
 pub(crate) async fn compare(node: &NodeInner, groups: &[GroupId]) -> HistoryComparison {
     let mut compared = HistoryComparison::default();
-    for groups in groups.chunks(QUESTIONS_MAX) {
+    for groups in groups.chunks(HISTORY_REQUEST_GROUPS_MAX) {
         let (store, wanted) = (node.store.clone(), groups.to_vec());
         let read = move || {
             let read = wanted.into_iter();
@@ -142,29 +146,29 @@ pub(crate) async fn compare(node: &NodeInner, groups: &[GroupId]) -> HistoryComp
         let Ok(here) = blocking::run(node.store.never_blocks(), read).await else {
             continue;
         };
-        let questions = here.iter().map(|(group, committed)| HistoryRequest {
+        let requests = here.iter().map(|(group, committed)| HistoryRequest {
             group: group.0,
             command: committed.command.map(|command| command.index),
         });
-        let questions: Vec<_> = questions.collect();
+        let requests: Vec<_> = requests.collect();
         let mut leaderless: BTreeSet<GroupId> = here.iter().map(|(group, _)| *group).collect();
         let peers = node.transport.peers().into_iter();
         for peer in peers.filter(|peer| peer.alive && peer.broker != node.replica.broker) {
-            let asked = node
+            let reply = node
                 .transport
-                .request(peer.broker, message(&questions), RESPONSE_TIMEOUT);
-            let (Some(leader), Ok(answer)) = (peer.replica, asked.await) else {
+                .request(peer.broker, message(&requests), RESPONSE_TIMEOUT);
+            let (Some(leader), Ok(response)) = (peer.replica, reply.await) else {
                 continue;
             };
-            let answer = concat_payload(&answer.payload);
-            let pasts =
-                codec::decode::<Vec<Option<LeaderHistory>>>(VERSION, &answer).unwrap_or_default();
-            for ((group, committed), past) in here.iter().zip(pasts) {
-                let Some(past) = past else {
+            let response = concat_payload(&response.payload);
+            let histories =
+                codec::decode::<Vec<Option<LeaderHistory>>>(VERSION, &response).unwrap_or_default();
+            for ((group, committed), history) in here.iter().zip(histories) {
+                let Some(history) = history else {
                     continue;
                 };
                 leaderless.remove(group);
-                if let Some(from) = committed.lost(&past) {
+                if let Some(from) = committed.lost(&history) {
                     compared.lost.push(Divergence {
                         group: *group,
                         leader,
@@ -181,35 +185,35 @@ pub(crate) async fn compare(node: &NodeInner, groups: &[GroupId]) -> HistoryComp
 
 /// Serves followers' requests: returns the history of each requested group that this node leads.
 pub(crate) fn service(node: Weak<NodeInner>) -> Service {
-    Arc::new(move |from, questions: Bytes| {
+    Arc::new(move |from, requests: Bytes| {
         let node = node.upgrade();
         Box::pin(async move {
-            let questions = codec::decode::<Vec<HistoryRequest>>(VERSION, &questions);
-            let questions = questions.unwrap_or_else(|reason| {
+            let requests = codec::decode::<Vec<HistoryRequest>>(VERSION, &requests);
+            let requests = requests.unwrap_or_else(|reason| {
                 debug!(%from, %reason, "malformed committed history request");
                 Vec::new()
             });
-            let mut pasts = Vec::with_capacity(questions.len().min(QUESTIONS_MAX));
-            for question in questions.iter().take(QUESTIONS_MAX) {
-                pasts.push(match &node {
-                    Some(node) => history_of(node, question).await,
+            let mut histories = Vec::with_capacity(requests.len().min(HISTORY_REQUEST_GROUPS_MAX));
+            for request in requests.iter().take(HISTORY_REQUEST_GROUPS_MAX) {
+                histories.push(match &node {
+                    Some(node) => history_of(node, request).await,
                     None => None,
                 });
             }
-            codec::encode(VERSION, &pasts)
+            codec::encode(VERSION, &histories)
         })
     })
 }
 
 /// The committed history of a group that this node leads.
-async fn history_of(node: &NodeInner, question: &HistoryRequest) -> Option<LeaderHistory> {
-    let group = node.group(GroupId(question.group))?;
+async fn history_of(node: &NodeInner, request: &HistoryRequest) -> Option<LeaderHistory> {
+    let group = node.group(GroupId(request.group))?;
     let leads = || group.raft.leading_term().is_some();
     if !leads() {
         return None;
     }
-    let term_history = group.past.term_history();
-    let index = question.command;
+    let term_history = group.history.term_history();
+    let index = request.command;
     let read = node.flow.read(&group.log, move |log| entry_at(log, index?));
     let command = read.await.ok()?;
     // Only a leader is guaranteed to have every committed entry.

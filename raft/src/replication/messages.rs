@@ -342,7 +342,6 @@ pub(crate) fn concat_payload(payload: &[Bytes]) -> Bytes {
     }
 }
 
-/// Outcome of an append.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum AppendReply {
     /// The log matches up to this entry, and is stored.
@@ -473,7 +472,7 @@ mod tests {
         };
         let wanted = encode_entries_request(9, 5, 300);
         assert_eq!(wanted.header.as_ref(), [1, 5, 251, 44, 1]);
-        let header = decode_entries_request(&wanted).expect("our own question");
+        let header = decode_entries_request(&wanted).expect("our own request");
         assert_eq!((header.from, header.to), (5, 300));
 
         let entries = [entry(5, b"five"), entry(6, b""), entry(7, b"seven")];

@@ -205,7 +205,8 @@ impl Pipeline {
             if self.waiting.is_empty() {
                 return Some(self);
             }
-            let takes_more = self.waiting.len() < APPENDS_IN_RAFT_MAX && group.past.is_compared();
+            let takes_more =
+                self.waiting.len() < APPENDS_IN_RAFT_MAX && group.history.is_compared();
             tokio::select! {
                 biased;
                 result = self.results.next() => {
@@ -273,38 +274,38 @@ async fn on_vote(group: Arc<ReplicaInner>, message: Message, reply: ReplySender)
         // Overrides openraft's lease. The candidate has passed a pre-vote, or is a transfer target.
         leadership_transfer: true,
     };
-    let answer = async {
+    let response = async {
         match message.kind {
             kind::VOTE => group.raft.instance.wake().await?.vote(request).await.ok(),
             _ => group.raft.pre_vote(request).await,
         }
     };
-    let Ok(Some(answer)) = timeout(VOTE_TIMEOUT, answer).await else {
+    let Ok(Some(response)) = timeout(VOTE_TIMEOUT, response).await else {
         return;
     };
-    if answer.vote_granted {
+    if response.vote_granted {
         group.step(Event::VoteGranted);
-    } else if answer.last_log_id > last {
+    } else if response.last_log_id > last {
         group.step(Event::CandidateLacksEntries);
     }
-    let answer = messages::VoteReply {
-        vote: (&answer.vote).into(),
-        granted: answer.vote_granted,
-        last: answer.last_log_id.as_ref().map(messages::id_record),
+    let response = messages::VoteReply {
+        vote: (&response.vote).into(),
+        granted: response.vote_granted,
+        last: response.last_log_id.as_ref().map(messages::id_record),
     };
-    reply.send(header_only(message.kind, &answer));
+    reply.send(header_only(message.kind, &response));
 }
 
 /// Returns whether to deny a pre-vote because the group has a live leader.
 async fn is_denied(group: &ReplicaInner, vote: &messages::VoteRecord) -> bool {
     let term = vote.term;
-    let asked = group.step(Event::Candidacy { term });
-    if asked.contains(&Action::AskQuorum) {
+    let candidacy_actions = group.step(Event::Candidacy { term });
+    if candidacy_actions.contains(&Action::CheckQuorum) {
         group.reconfirm_quorum().await;
     }
     let candidate = vote.replica;
-    let answered = group.step(Event::PreVote(candidate));
-    answered.iter().any(|action| match action {
+    let pre_vote_actions = group.step(Event::PreVote(candidate));
+    pre_vote_actions.iter().any(|action| match action {
         Action::DenyPreVote(live) => {
             debug!(group = %group.id, %candidate, leader = %live.leader, "pre-vote denied");
             true
@@ -367,13 +368,13 @@ async fn on_snapshot(
         meta,
         snapshot: state,
     };
-    if let Some(answer) = snapshot_install::install(&group, header.vote.into(), snapshot).await {
+    if let Some(response) = snapshot_install::install(&group, header.vote.into(), snapshot).await {
         if let Some(side_data) = side_data {
             side_data.adopt(group.id).await;
         }
         reply.send(header_only(
             kind::SNAPSHOT,
-            &messages::VoteRecord::from(&answer.vote),
+            &messages::VoteRecord::from(&response.vote),
         ));
     }
 }
@@ -389,8 +390,8 @@ impl Inbound for Receiver {
                 tokio::spawn(async move {
                     let service = message.group as u8;
                     let request = messages::concat_payload(&message.payload);
-                    if let Some(answer) = node.answer(from, service, request).await {
-                        let payload = vec![answer];
+                    if let Some(response) = node.dispatch(from, service, request).await {
+                        let payload = vec![response];
                         reply.send(Message {
                             kind: kind::CALL,
                             payload,
@@ -403,7 +404,7 @@ impl Inbound for Receiver {
             // Also serve an opening group, because two replicas may need each other's entries to
             // open.
             kind::ENTRIES if node.repairs.is_open(GroupId(message.group)) => {
-                tokio::spawn(node.repairs.clone().answer(message, reply));
+                tokio::spawn(node.repairs.clone().serve(message, reply));
                 return;
             }
             kind::ENTRIES => return,

@@ -27,7 +27,6 @@ pub(super) const SOON: Duration = Duration::from_secs(20);
 /// A response that does not wait for the disk usually arrives within this time.
 pub(super) const PROMPT: Duration = Duration::from_millis(200);
 
-/// A command that consists of raw bytes.
 pub(super) struct Payload(pub(super) Bytes);
 
 impl Command for Payload {
@@ -61,9 +60,9 @@ impl StateMachine for Nothing {
 }
 
 /// Ignores all requests, because the follower's requests are irrelevant to these tests.
-struct Deaf;
+struct IgnoreRequests;
 
-impl Inbound for Deaf {
+impl Inbound for IgnoreRequests {
     fn on_request(&self, _: ReplicaId, _: Message, _: ReplySender) {}
     fn on_peer(&self, _: PeerEvent) {}
     fn on_resync_needed(&self, _: u32) {}
@@ -148,10 +147,10 @@ pub(super) async fn start_pair(
 
 /// Starts a follower on `store`, and connects the leader to it.
 async fn start(store: SharedStore) -> (Arc<Transport>, Arc<RaftNode>) {
-    let (leader, follower) = start_pair(store, Vec::new(), Arc::new(Deaf)).await;
+    let (leader, follower) = start_pair(store, Vec::new(), Arc::new(IgnoreRequests)).await;
     let deadline = Instant::now() + SOON;
     while leader.request(2, append(0, 0), SOON).await.is_err() {
-        assert!(Instant::now() < deadline, "the follower does not answer");
+        assert!(Instant::now() < deadline, "the follower does not respond");
         sleep(Duration::from_millis(10)).await;
     }
     (leader, follower)
@@ -171,13 +170,13 @@ async fn empty_appends_do_not_overtake_entries() {
             .map(|message| leader.request(2, message, SOON))
             .collect();
         for (nth, request) in requests.into_iter().enumerate() {
-            let reply = request.await.expect("answered");
+            let reply = request.await.expect("a reply");
             assert_eq!(reply.kind, kind::APPEND);
-            let reply: AppendReply = codec::decode_message(&reply.header).expect("an answer");
+            let reply: AppendReply = codec::decode_message(&reply.header).expect("a reply");
             let due = messages::id_record(&entry_id(TERM, first + nth as u64 / 2));
             assert!(
                 matches!(reply, AppendReply::Stored(Some(id)) if id == due),
-                "append {nth} of round {round}: {reply:?} where {due:?} was due"
+                "append {nth} of round {round}: got {reply:?}, expected {due:?}"
             );
         }
     }

@@ -64,7 +64,6 @@ pub(crate) fn split(group: GroupId, header: &SnapshotHeader, state: &Bytes) -> V
     starts.map(message).collect()
 }
 
-/// Why a transfer fails.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum PieceError {
     #[error("the piece at byte {0} does not continue the snapshot")]

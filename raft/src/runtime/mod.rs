@@ -25,7 +25,6 @@ pub(crate) use tasks::Tasks;
 /// sets the deadlines of requests instead.
 const TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
-/// Why a task has no result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
     #[error("the task panicked")]

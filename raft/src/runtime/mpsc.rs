@@ -97,7 +97,6 @@ impl<T> Sender<T> {
         Ok(())
     }
 
-    /// Whether the receiver has been dropped.
     pub(crate) fn is_closed(&self) -> bool {
         !self.0.lock().unpoisoned().has_receiver
     }

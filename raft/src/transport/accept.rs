@@ -51,7 +51,6 @@ impl Handshakes {
     }
 }
 
-/// The acceptor task.
 pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener) {
     let mut connections = JoinSet::new();
     let mut handshakes = Handshakes::default();
@@ -72,11 +71,11 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener) {
         let mut evicted = handshakes.add(handshakes_max).await;
         let (shared, logged) = (shared.clone(), logged.clone());
         connections.spawn(async move {
-            let shaken = tokio::select! {
-                shaken = shake(&shared, stream) => shaken,
+            let outcome = tokio::select! {
+                outcome = run_handshake(&shared, stream) => outcome,
                 () = evicted.wait() => Err((None, HandshakeError::Evicted)),
             };
-            match shaken {
+            match outcome {
                 Ok((channel, hello)) => {
                     admit(&shared, channel, hello, evicted, &logged, address).await
                 }
@@ -92,12 +91,12 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener) {
 
 type Fault = (Option<Hello>, HandshakeError);
 
-async fn shake(shared: &Shared, stream: TcpStream) -> Result<(Channel, Hello), Fault> {
+async fn run_handshake(shared: &Shared, stream: TcpStream) -> Result<(Channel, Hello), Fault> {
     let greeting = async {
         let accepted = Channel::accept(stream, shared.config.security.as_ref()).await;
         let mut channel = accepted.map_err(|error| (None, error.into()))?;
-        let judge = |hello| find_refusal(shared, hello);
-        let hello = respond(&mut channel, shared.hello(0), judge).await?;
+        let check = |hello| find_refusal(shared, hello);
+        let hello = respond(&mut channel, shared.hello(0), check).await?;
         Ok((channel, hello))
     };
     let greeted = timeout(HANDSHAKE_TIMEOUT, greeting).await;
@@ -120,7 +119,7 @@ async fn find_refusal(
     let other =
         peer.and_then(|peer| peer.other_process(hello.identity, shared.now_ms(), dead_after_ms));
     match other {
-        None => Ok((!shared.meet(&hello).await?).then_some(HandshakeRefusal::Outdated)),
+        None => Ok((!shared.admit_peer(&hello).await?).then_some(HandshakeRefusal::Outdated)),
         Some(other) if other.replica == hello.identity.replica => Ok(Some(HandshakeRefusal::InUse)),
         Some(_) => Ok(Some(HandshakeRefusal::Duplicate)),
     }
@@ -155,11 +154,11 @@ fn should_log(logged: &Logged, address: SocketAddr, fault: String) -> bool {
         return false;
     }
     logged.retain(|_, at| now - *at < LOG_INTERVAL);
-    let room = logged.len() < HANDSHAKE_FAULTS_LOGGED_MAX;
-    if room {
+    let has_space = logged.len() < HANDSHAKE_FAULTS_LOGGED_MAX;
+    if has_space {
         logged.insert(key, now);
     }
-    room
+    has_space
 }
 
 /// Reports a refused connection to the application. A broken connection is not reported.
@@ -174,8 +173,8 @@ fn report_refusal(shared: &Shared, address: SocketAddr, error: &HandshakeError) 
 }
 
 fn log_fault(logged: &Logged, address: SocketAddr, hello: Option<Hello>, error: &HandshakeError) {
-    let who = hello.as_ref().map(|hello| hello.identity.replica);
-    if !should_log(logged, address, format!("{who:?} {error}")) {
+    let replica = hello.as_ref().map(|hello| hello.identity.replica);
+    if !should_log(logged, address, format!("{replica:?} {error}")) {
         return;
     }
     match (hello, error) {

@@ -127,7 +127,7 @@ async fn run_outgoing_split(
         identity,
         cluster_id,
         is_secured,
-        heard_ms: shared.now_ms().into(),
+        received_ms: shared.now_ms().into(),
         outbox: Outbox::default(),
         pending: Pending::new(),
     });
@@ -153,14 +153,14 @@ async fn run_outgoing_split(
             unreachable!("the timer runs until it is aborted")
         }
     });
-    let heard = || {
+    let on_bytes = || {
         let now_ms = shared.now_ms();
-        link.heard_ms.store(now_ms, Ordering::Relaxed);
-        peer.heard(epoch, now_ms);
+        link.received_ms.store(now_ms, Ordering::Relaxed);
+        peer.on_traffic(epoch, now_ms);
     };
     let mut reader = FrameReader::new(read);
     let read_replies = async {
-        while let Some(frame) = reader.next(&heard).await? {
+        while let Some(frame) = reader.next(&on_bytes).await? {
             match frame.frame_type {
                 FrameType::Reply => link.pending.resolve(frame.id, Ok(frame.message)),
                 FrameType::Refused => {
@@ -223,9 +223,9 @@ async fn run_incoming_split(
     };
     let first = match first {
         Ok(Ok(Some(frame))) if frame.frame_type == FrameType::Request => {
-            let answered = serve_guest(shared, identity.replica, frame, reader, write);
+            let served = serve_guest(shared, identity.replica, frame, reader, write);
             return tokio::select! {
-                () = answered => {}
+                () = served => {}
                 () = evicted.wait() => {}
             };
         }
@@ -242,7 +242,7 @@ async fn run_incoming_split(
         identity,
         cluster_id,
         is_secured,
-        heard_ms: shared.now_ms().into(),
+        received_ms: shared.now_ms().into(),
         outbox: outbox.clone(),
     });
     peer.on_handshake(hello.address, hello.levels);
@@ -255,13 +255,13 @@ async fn run_incoming_split(
         let outbox = outbox.clone();
         async move { WireError::Io(outbox.write_to(write).await) }
     }));
-    let heard = || {
+    let on_bytes = || {
         let now_ms = shared.now_ms();
-        link.heard_ms.store(now_ms, Ordering::Relaxed);
-        peer.heard(epoch, now_ms);
+        link.received_ms.store(now_ms, Ordering::Relaxed);
+        peer.on_traffic(epoch, now_ms);
     };
     let read_requests = async {
-        while let Some(frame) = reader.next(&heard).await? {
+        while let Some(frame) = reader.next(&on_bytes).await? {
             let to = match frame.frame_type {
                 FrameType::Request => Some((outbox.clone(), frame.id)),
                 FrameType::Notify => None,
@@ -275,7 +275,7 @@ async fn run_incoming_split(
                 .inbound
                 .on_request(identity.replica, frame.message, ReplySender { to });
             // Stop reading requests while the replies to earlier ones fill half of the outbox.
-            outbox.wait_for_room(OUTBOX_BYTES_MAX / 2).await;
+            outbox.wait_for_space(OUTBOX_BYTES_MAX / 2).await;
         }
         Ok(())
     };
@@ -319,8 +319,8 @@ fn take_heartbeat(
     }
     let heartbeat = frame.as_heartbeat()?;
     if heartbeat.incarnation != identity.incarnation {
-        let (said, expected) = (heartbeat.incarnation, identity.incarnation);
-        return Err(WireError::Incarnation { said, expected });
+        let (found, expected) = (heartbeat.incarnation, identity.incarnation);
+        return Err(WireError::Incarnation { found, expected });
     }
     (shared.inbound).on_report(peer.broker, heartbeat.incarnation, &heartbeat.report);
     peer.on_heartbeat(heartbeat, &shared.clock);

@@ -129,8 +129,8 @@ fn note_refusal(
         Some((known, since)) if known == refusal => Some((known, since)),
         _ => Some((refusal, Instant::now())),
     };
-    let patience = PREDECESSOR_GONE + 3 * shared.config.dead_after;
-    let is_in_use = in_use.is_some_and(|(_, since)| since.elapsed() > patience);
+    let grace = PREDECESSOR_GONE + 3 * shared.config.dead_after;
+    let is_in_use = in_use.is_some_and(|(_, since)| since.elapsed() > grace);
     *lock(&peer.rejected) = match refusal {
         HandshakeRefusal::OldBinary if by_peer => Some(Rejected::OldBinary),
         HandshakeRefusal::OtherCluster => Some(Rejected::OtherCluster),
@@ -148,18 +148,18 @@ async fn dial(
     peer: &Peer,
     address: &HostPort,
 ) -> Result<(Channel, Hello), HandshakeError> {
-    let shake = async {
+    let handshake = async {
         let mut channel = Channel::dial(address, shared.config.security.as_ref()).await?;
         let hello = initiate(&mut channel, &shared.hello(peer.broker)).await?;
         if !shared.can_follow(&hello) {
             return Err(HandshakeError::RefusedHere(HandshakeRefusal::OldBinary));
         }
-        if !shared.meet(&hello).await? {
+        if !shared.admit_peer(&hello).await? {
             return Err(HandshakeError::RefusedHere(HandshakeRefusal::Outdated));
         }
         Ok((channel, hello))
     };
-    timeout(HANDSHAKE_TIMEOUT, shake)
+    timeout(HANDSHAKE_TIMEOUT, handshake)
         .await
         .unwrap_or(Err(HandshakeError::TimedOut))
 }

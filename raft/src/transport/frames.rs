@@ -8,10 +8,10 @@
 //! header bytes | payload bytes
 //! ```
 //!
-//! The header of a heartbeat is `incarnation u64 | sync age u64 (ms) | wall clock i64 (ms since
-//! 1970)`, followed by `broker u32 | directory u128 | incarnation u64` for each broker that the
-//! sender reaches. Its payload is optional (`crate::flow`). A broker that sends it uses both
-//! connections for heartbeats.
+//! The header of a heartbeat is
+//! `incarnation u64 | sync age u64 (ms) | wall clock i64 (ms since 1970)`, followed by
+//! `broker u32 | directory u128 | incarnation u64` for each broker that the sender reaches. Its
+//! payload is optional (`crate::flow`). A broker that sends it has heartbeats on both connections.
 //!
 //! Tags are never reused. A change of the layout increments [`super::handshake::PROTOCOL_VERSION`].
 
@@ -31,7 +31,6 @@ pub(crate) const HEAD_BYTES: usize = 24;
 const HEARTBEAT_BYTES: usize = 24;
 const IDENTITY_BYTES: usize = 28;
 
-/// Purpose of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum FrameType {
@@ -67,7 +66,6 @@ pub(crate) struct Frame {
     pub(crate) message: Message,
 }
 
-/// Contents of a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
     pub(crate) incarnation: u64,
@@ -96,8 +94,8 @@ pub(crate) enum WireError {
     Heartbeat(usize),
     #[error("frame type {0:?} is not valid in this direction")]
     WrongSide(FrameType),
-    #[error("heartbeat has incarnation {said}, but the handshake had {expected}")]
-    Incarnation { said: u64, expected: u64 },
+    #[error("heartbeat has incarnation {found}, but the handshake had {expected}")]
+    Incarnation { found: u64, expected: u64 },
     #[error("{0}")]
     Io(#[from] std::io::Error),
 }
@@ -139,7 +137,6 @@ impl Frame {
         }
     }
 
-    /// Decodes the header of a heartbeat.
     pub(crate) fn as_heartbeat(&self) -> Result<Heartbeat, WireError> {
         let mut header = self.message.header.as_ref();
         let reached = header.len().checked_sub(HEARTBEAT_BYTES);

@@ -95,7 +95,6 @@ pub(crate) enum HandshakeRefusal {
     Certificate = 9,
 }
 
-/// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
     #[error("{0}")]
@@ -275,16 +274,16 @@ pub(crate) async fn initiate(
     let mut stream = channel.stream();
     stream.write_all(&local.encode()).await?;
     stream.flush().await?;
-    let answer = Hello::read(&mut stream).await?;
-    if answer.version != PROTOCOL_VERSION {
+    let response = Hello::read(&mut stream).await?;
+    if response.version != PROTOCOL_VERSION {
         return Err(HandshakeError::RefusedHere(
             HandshakeRefusal::UnknownVersion,
         ));
     }
-    if !answer.is_permitted(channel, local.cluster_id) {
+    if !response.is_permitted(channel, local.cluster_id) {
         return Err(HandshakeError::RefusedHere(HandshakeRefusal::Certificate));
     }
-    match answer.subject {
+    match response.subject {
         0 => {}
         1 => {
             return Err(HandshakeError::RefusedByPeer(
@@ -307,13 +306,13 @@ pub(crate) async fn initiate(
         }
         code => return Err(HandshakeError::RefusedWith(code)),
     }
-    if answer.clashes_with(local) {
+    if response.clashes_with(local) {
         return Err(HandshakeError::RefusedHere(HandshakeRefusal::OtherCluster));
     }
-    if answer.identity.replica.broker != local.subject {
+    if response.identity.replica.broker != local.subject {
         return Err(HandshakeError::RefusedHere(HandshakeRefusal::WrongBroker));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// The acceptor's side: reads the dialer's hello and responds. `find_refusal` checks a dialer of
@@ -343,13 +342,13 @@ where
         let judged = find_refusal(hello.clone()).await;
         judged.map_err(|error| (Some(hello.clone()), error))?
     };
-    let answer = Hello {
+    let response = Hello {
         subject: refusal.map_or(0, |refusal| refusal as u32),
         ..local
     };
     let stream = channel.stream();
     let sent = async {
-        stream.write_all(&answer.encode()).await?;
+        stream.write_all(&response.encode()).await?;
         stream.flush().await
     };
     if let Err(error) = sent.await {

@@ -24,7 +24,7 @@ impl Shared {
     }
 
     /// As [`Shared::recognises`]. The peer's current incarnation is on disk when this returns.
-    pub(super) async fn meet(&self, hello: &Hello) -> Result<bool, HandshakeError> {
+    pub(super) async fn admit_peer(&self, hello: &Hello) -> Result<bool, HandshakeError> {
         let (peer, now) = (hello.identity.replica, hello.incarnations()?);
         let Some(directory) = self.config.directory.clone() else {
             return Ok(true);
@@ -70,7 +70,7 @@ impl Shared {
 
     /// Loads the last addresses of the cluster's brokers, including unconfigured ones. Until the
     /// cluster is formed, only the configuration is used.
-    pub(super) fn recall(&self) {
+    pub(super) fn load_peer_addresses(&self) {
         let Some(directory) = &self.config.directory else {
             return;
         };

@@ -18,7 +18,7 @@ pub(crate) struct Outgoing {
     pub(crate) cluster_id: Option<u128>,
     pub(crate) is_secured: bool,
     /// When bytes last arrived on this connection.
-    pub(crate) heard_ms: AtomicU64,
+    pub(crate) received_ms: AtomicU64,
     pub(crate) outbox: Outbox,
     pub(crate) pending: Pending,
 }
@@ -29,7 +29,7 @@ pub(crate) struct Incoming {
     pub(crate) cluster_id: Option<u128>,
     pub(crate) is_secured: bool,
     /// When bytes last arrived on this connection.
-    pub(crate) heard_ms: AtomicU64,
+    pub(crate) received_ms: AtomicU64,
     pub(crate) outbox: Arc<Outbox>,
 }
 
@@ -64,9 +64,9 @@ impl Outgoing {
         timeout: Duration,
     ) -> Result<ReplyReceiver, TransportError> {
         let bytes = message.wire_bytes();
-        self.outbox.wait_for_room(bytes).await;
-        let on_its_way = (self.outbox.bytes() + bytes) / LINK_BYTES_PER_SECOND_MIN;
-        let timeout = timeout + Duration::from_secs(on_its_way as u64);
+        self.outbox.wait_for_space(bytes).await;
+        let transmission_seconds = (self.outbox.bytes() + bytes) / LINK_BYTES_PER_SECOND_MIN;
+        let timeout = timeout + Duration::from_secs(transmission_seconds as u64);
         self.request(message, credit, timeout)
     }
 

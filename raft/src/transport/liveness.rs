@@ -31,11 +31,10 @@ const UNREACHED_MS_MAX: u64 = 300;
 /// One in this many heartbeats is also sent on the connection that the peer dialed.
 const INCOMING_ROUNDS: u64 = 3;
 
-/// The liveness task.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut reported: HashMap<u32, Identity> = HashMap::new();
     let mut known_disconnected: HashSet<(u32, Identity)> = HashSet::new();
-    let mut patient_until = shared.now_ms();
+    let mut grace_until = shared.now_ms();
     let (mut due, mut round) = (Instant::now(), 0u64);
     loop {
         let on_time = tokio::select! {
@@ -48,14 +47,14 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 late_ms = late.as_millis() as u64,
                 "this node was stalled, extending the heartbeat timeout of its peers"
             );
-            patient_until = shared.now_ms() + shared.config.dead_after.as_millis() as u64 / 2;
+            grace_until = shared.now_ms() + shared.config.dead_after.as_millis() as u64 / 2;
         }
         if on_time {
             round += 1;
             shared.inbound.on_tick(shared.config.heartbeat_every);
             send_heartbeats(&shared, round.is_multiple_of(INCOMING_ROUNDS));
             shared.scheduler.check_stall();
-            if shared.now_ms() >= patient_until {
+            if shared.now_ms() >= grace_until {
                 close_silent_links(&shared);
             }
             compare_clocks(&shared);
@@ -69,12 +68,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             changes.push(PeerEvent::Down { broker, peer });
         }
         for peer in peers.values() {
-            let patient = shared.now_ms() < patient_until;
-            let Some(vitals) = peer.vitals() else {
+            let in_grace_period = shared.now_ms() < grace_until;
+            let Some(state) = peer.liveness_state() else {
                 continue;
             };
             let before = reported.get(&peer.broker).copied();
-            let event = judge(&shared, peer, vitals, before, patient);
+            let event = detect_change(&shared, peer, state, before, in_grace_period);
             match event {
                 None => continue,
                 Some(PeerEvent::Down { .. }) => {
@@ -82,7 +81,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                     peer.mark_down();
                 }
                 Some(_) => {
-                    reported.insert(peer.broker, vitals.identity);
+                    reported.insert(peer.broker, state.identity);
                     peer.set_alive(true);
                 }
             }
@@ -104,27 +103,29 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 /// Returns how a peer has changed since its process `before` was reported to be up.
-fn judge(
+fn detect_change(
     shared: &Shared,
     peer: &Peer,
-    vitals: LivenessState,
+    state: LivenessState,
     before: Option<Identity>,
-    patient: bool,
+    in_grace_period: bool,
 ) -> Option<PeerEvent> {
     let now_ms = shared.now_ms();
-    let silent_ms = now_ms.saturating_sub(vitals.heard_ms);
-    let heard = vitals.heard_ms > 0 && silent_ms < shared.config.dead_after.as_millis() as u64;
-    let reachable = vitals.can_send || now_ms.saturating_sub(vitals.met_ms) >= UNREACHED_MS_MAX;
+    let silent_ms = now_ms.saturating_sub(state.received_ms);
+    let has_traffic =
+        state.received_ms > 0 && silent_ms < shared.config.dead_after.as_millis() as u64;
+    let reachable =
+        state.can_send || now_ms.saturating_sub(state.first_handshake_ms) >= UNREACHED_MS_MAX;
     let Identity {
         replica,
         incarnation,
-    } = vitals.identity;
+    } = state.identity;
     match before {
-        Some(before) if vitals.has_exited || !(heard || patient) => {
+        Some(before) if state.has_exited || !(has_traffic || in_grace_period) => {
             warn!(
                 broker = peer.broker,
                 silent_ms,
-                has_exited = vitals.has_exited,
+                has_exited = state.has_exited,
                 "peer is down"
             );
             Some(PeerEvent::Down {
@@ -132,14 +133,14 @@ fn judge(
                 peer: Some(before.replica),
             })
         }
-        Some(before) if before != vitals.identity && reachable => {
+        Some(before) if before != state.identity && reachable => {
             info!(peer = %replica, incarnation, "peer has restarted");
             Some(PeerEvent::Restarted {
                 peer: replica,
                 incarnation,
             })
         }
-        None if heard && reachable && !vitals.has_exited => {
+        None if has_traffic && reachable && !state.has_exited => {
             info!(peer = %replica, incarnation, "peer is up");
             Some(PeerEvent::Up {
                 peer: replica,

@@ -177,7 +177,6 @@ pub struct Transport {
     tasks: Arc<Mutex<JoinSet<()>>>,
 }
 
-/// Shared by the tasks of the transport.
 struct Shared {
     config: TransportConfig,
     cluster_id: Mutex<Option<u128>>,
@@ -226,7 +225,7 @@ impl Transport {
             let address = Some(address.clone());
             shared.learn(*broker, |addresses| addresses.configured = address);
         }
-        shared.recall();
+        shared.load_peer_addresses();
         shared.publish();
         let tasks = Arc::new(Mutex::new(JoinSet::new()));
         Arc::new(Transport { shared, tasks })
@@ -405,7 +404,6 @@ impl Transport {
         process == self.identity() || peer.is_some_and(|peer| peer.present() == Some(process))
     }
 
-    /// Identity of this process.
     pub(crate) fn identity(&self) -> Identity {
         Identity {
             replica: self.shared.config.local,

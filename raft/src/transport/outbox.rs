@@ -34,7 +34,6 @@ struct Queues {
     closed: bool,
 }
 
-/// The queue of one connection.
 #[derive(Default)]
 pub(crate) struct Outbox {
     queues: Mutex<Queues>,
@@ -82,7 +81,7 @@ impl Outbox {
     }
 
     /// Waits until `bytes` more fit into the queue, or the connection is closed.
-    pub(crate) async fn wait_for_room(&self, bytes: usize) {
+    pub(crate) async fn wait_for_space(&self, bytes: usize) {
         loop {
             // This future receives every `notify_waiters` after its creation.
             let space = self.space.notified();
@@ -123,7 +122,6 @@ impl Outbox {
         self.space.notify_waiters();
     }
 
-    /// Resolves once [`Outbox::close`] was called.
     pub(crate) async fn closed(&self) {
         let mut closing = std::pin::pin!(self.closing.notified());
         closing.as_mut().enable();

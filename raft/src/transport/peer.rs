@@ -59,7 +59,6 @@ impl PeerStatus {
     }
 }
 
-/// One peer.
 pub(crate) struct Peer {
     pub(crate) broker: u32,
     /// The connection dialed from here. Written only under the lock of `state`.
@@ -74,7 +73,7 @@ pub(crate) struct Peer {
     pub(crate) rejected: Mutex<Option<Rejected>>,
     state: Mutex<State>,
     epoch: AtomicU64,
-    heard_ms: AtomicU64,
+    received_ms: AtomicU64,
     sync_age_ms: AtomicU64,
     /// When this node started, by the peer's clock, in µs since 1970; `i64::MIN`: unknown.
     start_by_its_clock: AtomicI64,
@@ -94,7 +93,7 @@ struct State {
     forgotten: bool,
     identity: Option<Identity>,
     /// When the peer's current process first completed a handshake.
-    met_ms: u64,
+    first_handshake_ms: u64,
     levels: Levels,
     incoming: Option<Arc<Incoming>>,
 }
@@ -104,9 +103,9 @@ struct State {
 pub(crate) struct LivenessState {
     pub(crate) identity: Identity,
     /// When any byte last arrived; 0: not since it was last declared down.
-    pub(crate) heard_ms: u64,
+    pub(crate) received_ms: u64,
     /// When the peer's current process first completed a handshake.
-    pub(crate) met_ms: u64,
+    pub(crate) first_handshake_ms: u64,
     pub(crate) can_send: bool,
     /// Whether the peer's connections are closed, and its port refuses new ones.
     pub(crate) has_exited: bool,
@@ -123,7 +122,7 @@ impl Peer {
             rejected: Mutex::default(),
             state: Mutex::default(),
             epoch: AtomicU64::new(1),
-            heard_ms: AtomicU64::new(0),
+            received_ms: AtomicU64::new(0),
             sync_age_ms: AtomicU64::new(0),
             start_by_its_clock: AtomicI64::new(i64::MIN),
             alive: AtomicBool::new(false),
@@ -197,13 +196,12 @@ impl Peer {
     }
 
     /// Records received traffic on a connection of `epoch`.
-    pub(crate) fn heard(&self, epoch: u64, now_ms: u64) {
+    pub(crate) fn on_traffic(&self, epoch: u64, now_ms: u64) {
         if self.epoch.load(Ordering::Acquire) == epoch {
-            self.heard_ms.store(now_ms, Ordering::Release);
+            self.received_ms.store(now_ms, Ordering::Release);
         }
     }
 
-    /// Records the contents of a heartbeat.
     pub(crate) fn on_heartbeat(&self, heartbeat: Heartbeat, clock: &Clock) {
         let start = clock.start_by(heartbeat.wall_clock_ms.saturating_mul(1_000));
         self.start_by_its_clock.store(start, Ordering::Relaxed);
@@ -247,8 +245,8 @@ impl Peer {
         dead_after_ms: u64,
     ) -> Option<Identity> {
         let state = lock(&self.state);
-        let heard_ms = self.heard_ms.load(Ordering::Acquire);
-        let fresh = heard_ms > 0 && now_ms.saturating_sub(heard_ms) < dead_after_ms;
+        let received_ms = self.received_ms.load(Ordering::Acquire);
+        let fresh = received_ms > 0 && now_ms.saturating_sub(received_ms) < dead_after_ms;
         let connected = state.incoming.as_ref().filter(|_| fresh);
         connected
             .map(|link| link.identity)
@@ -292,10 +290,10 @@ impl Peer {
             self.epoch.fetch_add(1, Ordering::AcqRel);
             self.close_links(state);
             state.identity = Some(identity);
-            state.met_ms = now_ms;
+            state.first_handshake_ms = now_ms;
         }
         self.refused.store(0, Ordering::Release);
-        self.heard_ms.store(now_ms, Ordering::Release);
+        self.received_ms.store(now_ms, Ordering::Release);
     }
 
     pub(crate) fn detach_outgoing(&self, link: &Arc<Outgoing>) {
@@ -326,14 +324,14 @@ impl Peer {
         lock(&self.state).incoming.clone()
     }
 
-    pub(crate) fn vitals(&self) -> Option<LivenessState> {
+    pub(crate) fn liveness_state(&self) -> Option<LivenessState> {
         let state = lock(&self.state);
         let can_send = self.outgoing.load().is_some();
         let refused = self.refused.load(Ordering::Acquire) >= 2;
         Some(LivenessState {
             identity: state.identity?,
-            heard_ms: self.heard_ms.load(Ordering::Acquire),
-            met_ms: state.met_ms,
+            received_ms: self.received_ms.load(Ordering::Acquire),
+            first_handshake_ms: state.first_handshake_ms,
             can_send,
             has_exited: refused && !can_send && state.incoming.is_none(),
         })
@@ -346,21 +344,21 @@ impl Peer {
         self.set_alive(false);
         self.reaches.store(Arc::default());
         self.epoch.fetch_add(1, Ordering::AcqRel);
-        self.heard_ms.store(0, Ordering::Release);
+        self.received_ms.store(0, Ordering::Release);
         self.close_links(&mut state);
     }
 
     /// Closes each connection on which nothing has arrived since `since_ms`, so that it is dialed
     /// again. Returns whether there was one.
     pub(crate) fn close_silent_links(&self, since_ms: u64) -> bool {
-        let is_silent = |heard_ms: &AtomicU64| heard_ms.load(Ordering::Relaxed) < since_ms;
+        let is_silent = |received_ms: &AtomicU64| received_ms.load(Ordering::Relaxed) < since_ms;
         let expects_beats = self.beats_on_both.load(Ordering::Relaxed);
         let outgoing = self.outgoing.load_full();
-        let outgoing = outgoing.filter(|link| expects_beats && is_silent(&link.heard_ms));
+        let outgoing = outgoing.filter(|link| expects_beats && is_silent(&link.received_ms));
         // This node stops reading while its replies fill half of the outbox.
         let is_read = |link: &Incoming| link.outbox.bytes() < OUTBOX_BYTES_MAX / 2;
         let incoming = self.incoming();
-        let incoming = incoming.filter(|link| is_silent(&link.heard_ms) && is_read(link));
+        let incoming = incoming.filter(|link| is_silent(&link.received_ms) && is_read(link));
         let has_outgoing = outgoing.inspect(|link| link.close()).is_some();
         incoming.inspect(|link| link.outbox.close()).is_some() || has_outgoing
     }

@@ -47,7 +47,6 @@ struct Table {
     closed: bool,
 }
 
-/// The pending requests of one connection.
 pub(crate) struct Pending {
     started: Instant,
     table: Mutex<Table>,
@@ -126,7 +125,6 @@ impl Pending {
         }
     }
 
-    /// The timer task.
     pub(crate) async fn run_timer(&self) {
         loop {
             let (expired, next) = self.expire();
@@ -182,20 +180,20 @@ mod tests {
         let started = Instant::now();
         let (_, late) = pending.add(Duration::from_secs(3), None).expect("added");
         let (_, early) = pending.add(Duration::from_millis(50), None).expect("added");
-        let (answered, reply) = pending.add(Duration::from_millis(20), None).expect("added");
+        let (resolved_id, reply) = pending.add(Duration::from_millis(20), None).expect("added");
         pending.resolve(
-            answered,
+            resolved_id,
             Ok(Message {
                 kind: 9,
                 ..Message::default()
             }),
         );
-        assert_eq!(reply.await.expect("resolved").expect("answered").kind, 9);
+        assert_eq!(reply.await.expect("resolved").expect("a reply").kind, 9);
         assert!(matches!(early.await, Ok(Err(TransportError::TimedOut))));
         assert!(started.elapsed() >= Duration::from_millis(50));
         assert!(
             lock(&pending.table).waiting.len() == 1,
-            "only the late one waits"
+            "only the last request is pending"
         );
         assert!(matches!(late.await, Ok(Err(TransportError::TimedOut))));
         assert!(started.elapsed() >= Duration::from_secs(3));

@@ -14,7 +14,6 @@ use crate::limits::{
     SHARED_FRAME_BYTES_MAX,
 };
 
-/// Reads frames from one socket.
 pub(crate) struct FrameReader<R> {
     socket: R,
     shared: BytesMut,
@@ -29,7 +28,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Reads the next frame; `None` after a clean close. Calls `on_bytes` whenever bytes arrive.
-    pub(crate) async fn next(&mut self, heard: &impl Fn()) -> Result<Option<Frame>, WireError> {
+    pub(crate) async fn next(&mut self, on_bytes: &impl Fn()) -> Result<Option<Frame>, WireError> {
         loop {
             if self.shared.len() >= LENGTH_BYTES {
                 let length = check_length((&self.shared[..]).get_u32() as usize)?;
@@ -41,7 +40,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 }
                 if length > SHARED_FRAME_BYTES_MAX {
                     self.shared.advance(LENGTH_BYTES);
-                    return Frame::decode(self.read_large(length, heard).await?).map(Some);
+                    return Frame::decode(self.read_large(length, on_bytes).await?).map(Some);
                 }
             }
             if self.shared.capacity() - self.shared.len() < READ_BUFFER_FREE_BYTES_MIN {
@@ -54,11 +53,15 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                     Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into())
                 };
             }
-            heard();
+            on_bytes();
         }
     }
 
-    async fn read_large(&mut self, length: usize, heard: &impl Fn()) -> Result<Bytes, WireError> {
+    async fn read_large(
+        &mut self,
+        length: usize,
+        on_bytes: &impl Fn(),
+    ) -> Result<Bytes, WireError> {
         let mut frame = BytesMut::with_capacity(
             length.min(FRAME_PREALLOCATED_BYTES_MAX.max(self.shared.len())),
         );
@@ -74,7 +77,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             if read == 0 {
                 return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
             }
-            heard();
+            on_bytes();
         }
         Ok(frame.freeze())
     }

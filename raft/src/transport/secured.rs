@@ -94,9 +94,9 @@ impl Channel {
             Err(error) if !is_closed(&error) => Err(error),
             Err(_) if security.is_optional() => Ok(Channel::Plain(dial_tcp(address).await?)),
             Err(error) => {
-                let why = "the peer closed the connection during the TLS handshake; \
+                let reason = "the peer closed the connection during the TLS handshake; \
                            check that it has TLS enabled";
-                Err(io::Error::new(error.kind(), why))
+                Err(io::Error::new(error.kind(), reason))
             }
         }
     }
@@ -116,8 +116,8 @@ impl Channel {
         if security.is_optional() {
             return Ok(Channel::Plain(stream));
         }
-        let why = "the peer uses plaintext, but TLS is required";
-        Err(io::Error::new(io::ErrorKind::InvalidData, why))
+        let reason = "the peer uses plaintext, but TLS is required";
+        Err(io::Error::new(io::ErrorKind::InvalidData, reason))
     }
 
     /// The stream that both sides use until the hellos are exchanged.

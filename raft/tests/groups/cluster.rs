@@ -19,7 +19,6 @@ pub(crate) const LONG: Duration = Duration::from_secs(20);
 /// The group whose state is stored in parts.
 pub(crate) const IN_PARTS: u64 = 8;
 
-/// A command that consists of raw bytes.
 pub(crate) struct Payload(pub Bytes);
 
 impl Command for Payload {
@@ -201,11 +200,11 @@ impl Cluster {
 
     /// The replicas before any disk was lost.
     pub(crate) fn initial_voters(&self) -> Vec<ReplicaId> {
-        let founder = |at| ReplicaId {
+        let initial_voter = |at| ReplicaId {
             broker: at as u32 + 1,
             directory: 100 + at as u128,
         };
-        (0..self.nodes.len()).map(founder).collect()
+        (0..self.nodes.len()).map(initial_voter).collect()
     }
 
     /// Stops a node and gives it an empty disk.

@@ -101,7 +101,7 @@ pub(crate) struct Cluster {
     pub(crate) moving: AtomicBool,
     pub(crate) placements: Placements,
     /// Entries of the placements that each node has seen.
-    pub(crate) node_knows: Vec<AtomicUsize>,
+    pub(crate) seen_placements: Vec<AtomicUsize>,
     /// The open replicas.
     replicas: Mutex<BTreeMap<(usize, u64), Group<Machine>>>,
     oracle: Mutex<Oracle>,
@@ -137,7 +137,7 @@ impl Cluster {
             writing: AtomicBool::new(true),
             moving: AtomicBool::new(true),
             placements,
-            node_knows: (0..shape.nodes).map(|_| AtomicUsize::new(0)).collect(),
+            seen_placements: (0..shape.nodes).map(|_| AtomicUsize::new(0)).collect(),
             replicas: Mutex::default(),
             oracle: Mutex::default(),
             commands: AtomicU64::new(0),
@@ -256,7 +256,7 @@ pub(crate) async fn run_node(
         directory: None,
         cluster_id: Some(7),
         peers: (1..)
-            .zip(cluster.addresses.get().expect("all are named"))
+            .zip(cluster.addresses.get().expect("addresses are set"))
             .map(|(id, at)| (id, SocketAddr::new(*at, PORT).into()))
             .collect(),
         listener: TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)).await?,

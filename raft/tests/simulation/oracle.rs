@@ -52,7 +52,6 @@ impl Oracle {
         self.violation.get_or_insert(what);
     }
 
-    /// The first violation.
     pub(crate) fn violation(&self) -> Option<&str> {
         self.violation.as_deref()
     }
@@ -177,7 +176,7 @@ impl Oracle {
         let next = replica.next;
         if before.acknowledged.is_some_and(|newest| newest >= next) {
             self.violated(format!(
-                "node {node} may answer reads of group {group} having applied up to {next}, but \
+                "node {node} may serve reads of group {group} having applied up to {next}, but \
                  {:?} was acknowledged before the read",
                 before.acknowledged
             ));

@@ -58,7 +58,7 @@ pub(crate) fn host(cluster: &Arc<Cluster>, raft: &Arc<RaftNode>, node: usize) ->
 
 impl Cluster {
     fn image_at_start(&self, node: usize) -> Image {
-        let known = self.node_knows[node].load(Ordering::Relaxed);
+        let known = self.seen_placements[node].load(Ordering::Relaxed);
         let forgotten = self.random(0..FORGOTTEN_ENTRIES_MAX + 1) as usize;
         let entries = (known.saturating_sub(forgotten)).max(self.groups.placed().count());
         Image {
@@ -83,7 +83,7 @@ async fn learn(
         sleep(cluster.random_ms(5, 200)).await;
         let (known, end) = (published.borrow().entries, cluster.placements.end());
         let entries = cluster.random(known as u64..end as u64 + 1) as usize;
-        cluster.node_knows[node].fetch_max(entries, Ordering::Relaxed);
+        cluster.seen_placements[node].fetch_max(entries, Ordering::Relaxed);
         published.send_replace(Image {
             entries,
             caught_up: entries >= before_start,

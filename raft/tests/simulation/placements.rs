@@ -91,7 +91,6 @@ impl Placements {
         self.entries.lock().unwrap()
     }
 
-    /// Number of entries.
     pub(crate) fn end(&self) -> usize {
         self.entries().len()
     }
@@ -101,7 +100,7 @@ impl Placements {
         let entries = self.entries();
         let mut entries = entries[..end].iter().rev();
         let found = entries.find(|(placed, _)| *placed == group);
-        found.expect("it is placed from the start").1.clone()
+        found.expect("an initial placement").1.clone()
     }
 
     /// Whether all reassignments of these groups are complete.

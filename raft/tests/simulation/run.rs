@@ -22,7 +22,6 @@ const PROGRESS_MS_MAX: u64 = 6_000;
 /// Every replica has applied everything this long after the last write.
 const CATCH_UP_MS_MAX: u64 = 10_000;
 
-/// Outcome of a run.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) seed: u64,
@@ -105,7 +104,7 @@ fn drive(
         if let Some((node, end)) = director.step(trace::now_ms()) {
             faults.crash(sim, node, end);
         }
-        go_on(sim, cluster)?;
+        advance(sim, cluster)?;
     }
     // The commit index has to reach every replica without another write.
     cluster.writing.store(false, Ordering::Relaxed);
@@ -121,7 +120,7 @@ fn drive(
                 "no progress: a group took no write for {PROGRESS_MS_MAX} ms after all faults had ended"
             ));
         }
-        go_on(sim, cluster)?;
+        advance(sim, cluster)?;
     }
     *recovered_ms = trace::now_ms() - ended;
     cluster.writing.store(false, Ordering::Relaxed);
@@ -149,12 +148,12 @@ fn catch_up(
                  (node, group; None: no leader, or a move that does not end): {behind:?}"
             ));
         }
-        go_on(sim, cluster)?;
+        advance(sim, cluster)?;
     }
 }
 
 /// Runs every node for a millisecond. Fails at the first violation.
-fn go_on(sim: &mut Sim<'_>, cluster: &Cluster) -> Result<(), String> {
+fn advance(sim: &mut Sim<'_>, cluster: &Cluster) -> Result<(), String> {
     step(sim)?;
     match cluster.oracle().violation() {
         Some(violation) => Err(violation.into()),

@@ -16,7 +16,6 @@ const BUSY_BYTES: u64 = 128 << 10;
 /// Steps between two pauses while producers write at that rate.
 const BUSY_STEPS: usize = 64;
 
-/// The thread's main loop.
 pub(crate) fn run(shared: &Shared) {
     let _guard = AbortOnPanic;
     let (segments, housekeeper) = (&shared.index.segments, &shared.housekeeper);

@@ -113,7 +113,6 @@ impl Evacuation {
         }
     }
 
-    /// Reads the next chunk.
     fn read(&mut self, shared: &Shared, is_urgent: bool) -> Result<Progress, StorageError> {
         let first = self.live.last().map_or(0, Live::cost);
         let space = shared.working_space(first).map_err(freeing)?;
@@ -204,7 +203,7 @@ impl Evacuation {
                 Err((index, reason)) => {
                     self.live_bytes += found.cost();
                     self.corrupt.push(found);
-                    shared.report_corrupt(reader.damaged(found.group, index, reason));
+                    shared.report_corrupt(reader.entry_error(found.group, index, reason));
                 }
             }
         }

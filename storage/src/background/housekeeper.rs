@@ -41,7 +41,6 @@ struct Mailbox {
     closing: bool,
 }
 
-/// Mailbox of the background threads.
 pub(crate) struct Housekeeper {
     mailbox: Mutex<Mailbox>,
     wake: Condvar,

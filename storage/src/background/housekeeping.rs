@@ -73,7 +73,7 @@ impl Shared {
     /// A flush that runs out of space would abort the process. Deletes the ballast if necessary.
     fn has_space_to_flush(&self) -> io::Result<bool> {
         let needed = self.index.unflushed_changes() + self.sizes.ballast_bytes / 8;
-        Ok(self.ballast.make_room(needed)? >= needed)
+        Ok(self.ballast.free_up(needed)? >= needed)
     }
 
     /// Frees some segments that have no live payload. Returns whether there were any.
@@ -96,7 +96,6 @@ fn io(doing: &'static str) -> impl FnOnce(io::Error) -> StorageError {
     move |source| StorageError::Io { doing, source }
 }
 
-/// The thread's main loop.
 pub(crate) fn run(shared: &Shared) {
     let _guard = AbortOnPanic;
     let (index, housekeeper) = (&shared.index, &shared.housekeeper);

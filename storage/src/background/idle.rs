@@ -9,7 +9,6 @@ const WRITTEN_MAX: u64 = 4 << 20;
 /// With fewer bytes written since the last release, a flush would free too little.
 const SPARE_MIN: u64 = 32 << 20;
 
-/// Detects when a store becomes idle.
 pub(crate) struct Idle {
     since: Instant,
     /// Bytes written in the current window.
@@ -56,7 +55,7 @@ mod tests {
     fn a_store_becomes_idle_once_after_each_burst_of_writes() {
         let start = Instant::now();
         let mut idle = Idle::new(start);
-        assert!(!idle.has_begun(start + WINDOW, SPARE_MIN), "it was loaded");
+        assert!(!idle.has_begun(start + WINDOW, SPARE_MIN), "still busy");
         assert_eq!(idle.due_at(), Some(start + 2 * WINDOW));
         assert!(
             !idle.has_begun(start + WINDOW * 3 / 2, 1),

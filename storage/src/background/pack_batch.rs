@@ -100,7 +100,7 @@ fn read_log(
         let Some((key, value)) = iterator.item() else {
             stop = Stop::EndOfIndex;
             if let Err(error) = iterator.status() {
-                match reader.damaged(group, next, error.into()) {
+                match reader.entry_error(group, next, error.into()) {
                     corrupt @ StorageError::Corrupt { .. } => shared.report_corrupt(corrupt),
                     error => return Err(error),
                 }
@@ -168,7 +168,7 @@ impl Batch {
         let first = pieces[0].first().max(self.rewrite.state.first_index());
         let (mut out, mut corrupt) = (Collected::new(usize::MAX), None);
         if let Err(failure) = reader.read_pieces(pieces, first..u64::MAX, &mut out) {
-            shared.report_corrupt(reader.damaged(group, failure.index, failure.reason));
+            shared.report_corrupt(reader.entry_error(group, failure.index, failure.reason));
             (corrupt, pieces) = (Some(&pieces[failure.at]), &pieces[..failure.at]);
         }
         let [_, .., last] = pieces else {

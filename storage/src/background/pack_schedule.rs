@@ -13,7 +13,6 @@ const SLICE_WRITE_BOUND: Duration = Duration::from_millis(10);
 /// would be adjacent.
 const EARLY_PASS_BYTES_MIN: u64 = 16 << 20;
 
-/// The packer and its schedule.
 #[derive(Default)]
 pub(super) struct Packing {
     packer: Packer,

@@ -181,7 +181,6 @@ impl Packer {
         self.needs_pass = true;
     }
 
-    /// Reads the next chunk.
     fn read(&mut self, shared: &Shared, is_urgent: bool) -> Result<Progress, StorageError> {
         let packs = if is_urgent {
             CHUNK_PACKS_URGENT

@@ -94,7 +94,6 @@ impl Reclaimer {
         self.compacts
     }
 
-    /// The thread's main loop.
     pub(crate) fn run(mut self, shared: &Shared) {
         let _guard = AbortOnPanic;
         let (mut deadline, mut pause) = (Some(Instant::now()), PAUSE);

@@ -9,7 +9,6 @@ pub(super) const PAUSE: Duration = Duration::from_secs(1);
 /// Time in each round for each job.
 pub(super) const SLICE: Duration = Duration::from_millis(200);
 
-/// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
     /// The job has no work.

@@ -63,7 +63,6 @@ pub(super) enum Mode {
     PunchHoles,
 }
 
-/// The result of a step.
 pub(super) enum Outcome {
     Unfinished,
     AwaitsPacker,

@@ -68,7 +68,6 @@ fn is_false(value: &bool) -> bool {
 }
 
 impl Identity {
-    /// Identity of a new directory.
     pub(crate) fn new(broker_id: u32) -> Identity {
         let identity = Identity {
             format_version: FORMAT_VERSION,
@@ -92,13 +91,13 @@ impl Identity {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(refused(path, format!("{IDENTITY} can't be read: {error}"))),
         };
-        let damaged = |reason: String| {
+        let corrupt = |reason: String| {
             lost(
                 path,
                 format!("cannot be identified: {IDENTITY} is corrupt ({reason})"),
             )
         };
-        let unreadable = |error: serde_json::Error| damaged(error.to_string());
+        let unreadable = |error: serde_json::Error| corrupt(error.to_string());
         let Version { format_version } = serde_json::from_slice(&bytes).map_err(unreadable)?;
         if format_version > NEWEST_VERSION {
             return Err(refused(
@@ -113,7 +112,7 @@ impl Identity {
         if identity.has_valid_checksum() {
             Ok(Some(identity))
         } else {
-            Err(damaged("its checksum is wrong".to_owned()))
+            Err(corrupt("its checksum is wrong".to_owned()))
         }
     }
 

@@ -115,8 +115,8 @@ mod tests {
         for known in original.as_slice() {
             assert!(again.may_include(*known));
         }
-        assert!(!restored.may_include(original.current()), "it parted then");
-        assert!(!restored.may_include(again.current()), "it is older");
+        assert!(!restored.may_include(original.current()), "diverged");
+        assert!(!restored.may_include(again.current()), "the copy is older");
         assert!(!again.may_include(restored.current()));
         assert!(restored.may_include(copy.current()));
     }

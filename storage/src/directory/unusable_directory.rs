@@ -134,16 +134,16 @@ mod tests {
             assert!(held.bytes().unwrap() >= 10_000);
             let in_use = DataDirectory::open_or_format(&path, 3).unwrap_err();
             assert!(in_use.to_string().contains("in use"), "{in_use}");
-            let aside = if inside {
-                let aside = held.move_inside(5).unwrap();
+            let quarantined = if inside {
+                let quarantined = held.move_inside(5).unwrap();
                 drop(held);
-                aside
+                quarantined
             } else {
                 held.set_aside(4).unwrap()
             };
             let expected = ["data.damaged-4", "data/damaged-5"][usize::from(inside)];
             assert_eq!(
-                aside,
+                quarantined,
                 fs::canonicalize(folder.path().join(expected)).unwrap()
             );
             let new = DataDirectory::open_or_format(&path, 3).unwrap();
@@ -151,12 +151,12 @@ mod tests {
             assert_eq!(
                 path.join(".snapshot").exists(),
                 inside,
-                "nobody can move it"
+                "`.snapshot` is never moved"
             );
             assert_eq!(new.cluster_id(), None);
             assert!(!new.store_path().exists());
             drop(new);
-            let kept = DataDirectory::open_or_format(&aside, 3).unwrap();
+            let kept = DataDirectory::open_or_format(&quarantined, 3).unwrap();
             assert_eq!(kept.directory_id(), before);
             assert!(kept.store_path().join("synced").exists());
         }

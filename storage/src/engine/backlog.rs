@@ -41,7 +41,6 @@ struct State {
     closing: bool,
 }
 
-/// The queue between the committer and the indexer.
 pub(crate) struct Backlog {
     state: Mutex<State>,
     changed: Condvar,

@@ -82,7 +82,6 @@ impl Committer {
         }
     }
 
-    /// The thread's main loop.
     pub(crate) fn run(mut self, shared: &Shared) {
         let _guard = AbortOnPanic;
         let mut probe = SyncProbe::default();

@@ -17,7 +17,6 @@ const IDLE_BYTES: usize = 1 << 20;
 /// An idle store shrinks its cache to 1/N of the limit.
 const IDLE_FRACTION: usize = 8;
 
-/// A written append.
 struct WrittenAppend {
     group: Arc<GroupLog>,
     submission: u64,

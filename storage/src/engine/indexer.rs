@@ -27,7 +27,6 @@ impl Indexer {
         }
     }
 
-    /// The thread's main loop.
     pub(crate) fn run(mut self, shared: &Shared, on_corruption: fn(&StorageError)) {
         let _guard = AbortOnPanic;
         let mut window_start = Instant::now();

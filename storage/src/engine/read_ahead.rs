@@ -96,7 +96,6 @@ impl ReadAhead {
     }
 }
 
-/// The thread's main loop.
 pub(crate) fn run(read_ahead: &ReadAhead, index: &Index) {
     let _guard = AbortOnPanic;
     while let Some(request) = read_ahead.next(&index.segments) {

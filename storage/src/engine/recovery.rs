@@ -17,7 +17,6 @@ use crate::journal::{
 };
 use crate::planted_bugs::{REUSE_UNRECOGNIZED_FILES, SKIP_RECORDS};
 
-/// Why a store cannot be opened.
 pub(crate) enum Refusal {
     /// A newer release wrote the store, in this format version.
     Newer(u32),

@@ -161,7 +161,7 @@ fn ingested_tables_are_ordered_with_other_writes() {
     write_table(&log, 2, 0..1_000, 9);
     drop(log);
     let log = engine.log(G).unwrap();
-    assert_eq!(log.runs().unwrap(), [0_u64; 0], "nothing comes back");
+    assert_eq!(log.runs().unwrap(), [0_u64; 0], "no run reappears");
 }
 
 #[test]

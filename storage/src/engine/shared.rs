@@ -441,7 +441,7 @@ impl Shared {
                 if !out.entries.is_empty() {
                     return Ok(out.entries);
                 }
-                return Err(reader.damaged(group.id, index, EntryError::Truncated(term)));
+                return Err(reader.entry_error(group.id, index, EntryError::Truncated(term)));
             }
             let is_purged = next < inner.state.first_index();
             drop(inner);

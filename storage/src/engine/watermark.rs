@@ -63,8 +63,8 @@ fn decode(record: &[u8; RECORD_BYTES]) -> Option<Watermark> {
     let number = |at: usize| Some(u64::from_be_bytes(record[at..at + 8].try_into().ok()?));
     let sum = |at: usize| Some(u32::from_be_bytes(record[at..at + 4].try_into().ok()?));
     if record[..8] == MAGIC_1 {
-        let sound = crc_fast::crc32_iscsi(&record[..16]) == sum(RECORD_1_BYTES - 4)?;
-        return sound.then_some(Watermark {
+        let is_intact = crc_fast::crc32_iscsi(&record[..16]) == sum(RECORD_1_BYTES - 4)?;
+        return is_intact.then_some(Watermark {
             synced: Synced::Sequence(number(8)?),
             manifest: Manifest::default(),
         });
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(read(&path).unwrap(), Some(mark(9)));
         assert_eq!(file.metadata().unwrap().len(), 2 * SLOT_BYTES);
         file.write_all_at(b"torn", SLOT_BYTES + 10).unwrap();
-        assert!(read(&path).is_err(), "nobody knows what was synced");
+        assert!(read(&path).is_err(), "both slots are corrupt");
     }
 
     #[test]

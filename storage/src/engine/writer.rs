@@ -54,7 +54,6 @@ struct Written {
     waiting: usize,
 }
 
-/// The queue between the submitting threads and the committer.
 pub(crate) struct Writer {
     queue: Mutex<Queue>,
     queue_work: Condvar,
@@ -264,7 +263,6 @@ impl Writer {
         self.unsynced_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Notes a completed sync.
     pub(crate) fn synced(&self, duration: Duration) {
         self.syncs.observe(duration);
         self.synced_at_ms.store(self.now_ms(), Ordering::Relaxed);

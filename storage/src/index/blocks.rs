@@ -16,7 +16,6 @@ use crate::planted_bugs::SKIP_BLOCK_CHECKSUM;
 /// The expected number of packs in a slab.
 const PIECES_EXPECTED: usize = 16;
 
-/// The pieces of a block.
 #[derive(Default)]
 struct Plan {
     pieces: Vec<Piece>,

@@ -182,7 +182,7 @@ impl Reader<'_> {
             (range.start, out.is_full) = (failure.index, false);
         };
         if out.entries.is_empty() {
-            return Err(self.damaged(group, index, reason));
+            return Err(self.entry_error(group, index, reason));
         }
         out.is_full = true;
         Ok(())

@@ -79,7 +79,6 @@ pub(crate) enum Kind {
     CheckpointMarker = 7,
 }
 
-/// Decoded key of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryKey {
     pub(crate) group: GroupId,

@@ -134,9 +134,9 @@ mod tests {
         let second = sync(path, first).unwrap();
         assert_eq!(second.checksum, crc_fast::crc32_iscsi(b"first, second"));
         assert_eq!(check(path, second), Ok(()));
-        for damaged in [&b"first, secon"[..], b"fIrst, second", b""] {
-            write("MANIFEST-000012", damaged);
-            assert!(check(path, second).is_err(), "{damaged:?}");
+        for corrupt in [&b"first, secon"[..], b"fIrst, second", b""] {
+            write("MANIFEST-000012", corrupt);
+            assert!(check(path, second).is_err(), "{corrupt:?}");
         }
         write("CURRENT", b"MANIFEST-000013\n");
         write("MANIFEST-000013", b"new");

@@ -58,7 +58,6 @@ impl Default for EngineOptions {
     }
 }
 
-/// Options of the whole database.
 pub(crate) fn database(options: &EngineOptions, sizes: &Sizes) -> Options {
     let mut db = Options::default();
     db.create_missing_column_families(true);

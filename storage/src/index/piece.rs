@@ -42,7 +42,6 @@ impl Piece {
         }
     }
 
-    /// Index of the last entry.
     pub(crate) fn last(&self) -> u64 {
         match self {
             Piece::Inline(key, _) | Piece::Placed(key, _) => key.index,

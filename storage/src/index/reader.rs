@@ -24,7 +24,7 @@ use crate::planted_bugs::RESUME_AT_NEXT_KEY;
 pub(crate) enum StoredEntry {
     Missing,
     /// An entry with an intact payload of `bytes`.
-    Sound {
+    Intact {
         header: EntryKey,
         bytes: u64,
     },
@@ -74,7 +74,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Describes an entry that can't be served.
-    pub(crate) fn damaged(&self, group: GroupId, index: u64, cause: EntryError) -> StorageError {
+    pub(crate) fn entry_error(
+        &self,
+        group: GroupId,
+        index: u64,
+        cause: EntryError,
+    ) -> StorageError {
         let file = self.db.path().display().to_string();
         match cause {
             EntryError::Database(error) if is_table_error(&error) => {
@@ -105,7 +110,7 @@ impl<'a> Reader<'a> {
     /// entry with an unreadable payload in a blob file.
     pub(crate) fn piece(&self, group: GroupId, index: u64) -> Result<Option<Piece>, StorageError> {
         let iterator = self.pieces_from(group, index);
-        (iterator.status()).map_err(|error| self.damaged(group, index, error.into()))?;
+        (iterator.status()).map_err(|error| self.entry_error(group, index, error.into()))?;
         let piece = (iterator.item()).map(|(key, value)| Piece::decode(group, key, value));
         Ok(piece.transpose()?.filter(|piece| piece.first() <= index))
     }
@@ -155,7 +160,7 @@ impl<'a> Reader<'a> {
             }
         };
         match payload.map(|payload| check(&header, &payload)) {
-            Some(Ok(bytes)) => StoredEntry::Sound { header, bytes },
+            Some(Ok(bytes)) => StoredEntry::Intact { header, bytes },
             _ => StoredEntry::WrongChecksum { header },
         }
     }
@@ -259,7 +264,8 @@ impl<'a> Reader<'a> {
                 Piece::Pack(pack) if pack.may_have_tag(tag) => {
                     let from = next.max(pack.first);
                     if let Some((pack, table)) = self.current_table(pack, from)? {
-                        let table = table.map_err(|reason| self.damaged(group, from, reason))?;
+                        let table =
+                            table.map_err(|reason| self.entry_error(group, from, reason))?;
                         let rows = (from..).zip(table.rows_from(from));
                         tagged.extend(rows.filter(|(_, it)| it.tag == tag).map(|(at, _)| at));
                         next = pack.last + 1;
@@ -293,7 +299,10 @@ impl<'a> Reader<'a> {
             Some(Piece::Placed(header, place)) => (header, u64::from(place.bytes)),
             Some(Piece::Inline(header, payload)) => {
                 let bytes = check(&header, &payload);
-                (header, bytes.map_err(|it| self.damaged(group, index, it))?)
+                (
+                    header,
+                    bytes.map_err(|it| self.entry_error(group, index, it))?,
+                )
             }
             Some(Piece::Pack(pack)) => {
                 let positions = match self.current_table(pack, index)? {
@@ -373,7 +382,7 @@ impl<'a> Reader<'a> {
             (None, Ok(())) => Ok(None),
             (None, Err(error)) => {
                 if is_table_error(&error) {
-                    return Err(self.damaged(group, 0, error.into()));
+                    return Err(self.entry_error(group, 0, error.into()));
                 }
                 let (index, term) = self.last_unreadable(group, state)?;
                 let end = self.estimated_end(group, index, state.first_index());

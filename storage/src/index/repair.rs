@@ -75,13 +75,13 @@ impl Reader<'_> {
     /// Byte position where an entry ends. If the entry is corrupt, the result may be too low by the
     /// size of the corrupt entries before it.
     pub(crate) fn estimated_end(&self, group: GroupId, index: u64, first: u64) -> u64 {
-        if let StoredEntry::Sound { header, bytes } = self.entry(group, index + 1) {
+        if let StoredEntry::Intact { header, bytes } = self.entry(group, index + 1) {
             return header.end.saturating_sub(bytes);
         }
         let ends = (first..=index)
             .rev()
             .find_map(|index| match self.entry(group, index) {
-                StoredEntry::Sound { header, .. } | StoredEntry::WrongChecksum { header, .. } => {
+                StoredEntry::Intact { header, .. } | StoredEntry::WrongChecksum { header, .. } => {
                     Some(header.end)
                 }
                 StoredEntry::Missing | StoredEntry::Unreadable => None,
@@ -137,8 +137,8 @@ impl Reader<'_> {
         // Index and end of the entry before the next one, if known.
         let mut before: Option<(u64, u64)> = None;
         for (place, entry) in entries.iter().enumerate() {
-            let sound = crc_fast::crc32_iscsi(&entry.payload) == entry.checksum;
-            if !sound
+            let is_intact = crc_fast::crc32_iscsi(&entry.payload) == entry.checksum;
+            if !is_intact
                 || state.term_at(entry.index) != Some(entry.term)
                 || entry.index < state.first_index()
             {
@@ -146,7 +146,7 @@ impl Reader<'_> {
             }
             let key = match self.entry(group, entry.index) {
                 StoredEntry::Missing => continue,
-                StoredEntry::Sound { header, .. } if header.term == entry.term => {
+                StoredEntry::Intact { header, .. } if header.term == entry.term => {
                     before = Some((header.index, header.end));
                     continue;
                 }
@@ -191,7 +191,7 @@ impl Reader<'_> {
             return Some(0);
         }
         if first > state.first_index()
-            && let StoredEntry::Sound { header, .. } | StoredEntry::WrongChecksum { header, .. } =
+            && let StoredEntry::Intact { header, .. } | StoredEntry::WrongChecksum { header, .. } =
                 self.entry(group, first - 1)
         {
             return Some(header.end);
@@ -202,7 +202,7 @@ impl Reader<'_> {
                 return None;
             }
             between += entry.payload.len() as u64;
-            if let StoredEntry::Sound { header, bytes } = self.entry(group, index + 1) {
+            if let StoredEntry::Intact { header, bytes } = self.entry(group, index + 1) {
                 return header.end.checked_sub(bytes)?.checked_sub(between);
             }
         }

@@ -31,7 +31,6 @@ enum State {
     Unwanted,
 }
 
-/// The ballast file of a store.
 pub(crate) struct Ballast {
     device: Arc<dyn Device>,
     path: PathBuf,
@@ -65,7 +64,7 @@ impl Ballast {
             bytes,
             state: Mutex::new(state),
         };
-        ballast.make_room(bytes)?;
+        ballast.free_up(bytes)?;
         Ok(ballast)
     }
 
@@ -129,7 +128,7 @@ impl Ballast {
     }
 
     /// Deletes the ballast if fewer than `bytes` are free. Returns the free bytes afterwards.
-    pub(crate) fn make_room(&self, bytes: u64) -> io::Result<u64> {
+    pub(crate) fn free_up(&self, bytes: u64) -> io::Result<u64> {
         let free = self.device.space()?.free;
         if free < bytes && self.delete() {
             return Ok(self.device.space()?.free);

@@ -63,7 +63,6 @@ impl Pool {
         self.state.lock().unpoisoned()
     }
 
-    /// The main loop of a pool thread.
     fn run(&self) {
         let _guard = AbortOnPanic;
         let mut idle_periods = 0;

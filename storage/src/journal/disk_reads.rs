@@ -63,11 +63,11 @@ impl State {
     /// The bytes of a request that may be read now. A request is not split into small pieces.
     fn grant(&self, wanted: usize) -> Option<usize> {
         let depth = self.depth.bytes(self.has_writes(Instant::now()));
-        let (wanted, room) = (
+        let (wanted, available) = (
             wanted.max(DISK_READ_BYTES_MIN),
             depth.saturating_sub(self.bytes),
         );
-        (room >= wanted.min(DISK_DEPTH_BYTES_MIN)).then_some(wanted.min(room))
+        (available >= wanted.min(DISK_DEPTH_BYTES_MIN)).then_some(wanted.min(available))
     }
 }
 
@@ -264,7 +264,7 @@ mod tests {
         assert_eq!(
             reads.state.lock().unpoisoned().pause_end,
             None,
-            "nobody writes"
+            "no writes are active"
         );
         write(2 * DISK_DEPTH_BYTES_MIN);
         read();

@@ -80,7 +80,6 @@ impl Gather {
 }
 
 impl Segments {
-    /// Reads the places.
     pub(crate) fn gather(&self, gather: &Gather) -> io::Result<Gathered> {
         let suits_slab = (SLAB_FILL_BYTES_MIN..=SLAB_BYTES).contains(&gather.bytes);
         let slab = suits_slab.then(|| self.slabs.take()).flatten();

@@ -95,7 +95,6 @@ pub(crate) use segments::Segments;
 /// A position between two records. Later positions compare greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
-    /// Number of the segment.
     pub(crate) segment: u32,
     /// Byte offset in the segment.
     pub(crate) offset: u32,
@@ -170,13 +169,13 @@ impl Journal {
     /// The size limit of the next record. A large record ends with its segment, so that it does not
     /// leave much of the segment unused.
     pub(crate) fn record_bytes_max(&self) -> usize {
-        let room = self.segment_bytes.saturating_sub(self.end.offset) as usize;
-        let room = if self.current.is_some() && room >= WRITE_BATCH_BYTES_MAX {
-            room
+        let available = self.segment_bytes.saturating_sub(self.end.offset) as usize;
+        let available = if self.current.is_some() && available >= WRITE_BATCH_BYTES_MAX {
+            available
         } else {
             self.segment_bytes.saturating_sub(RECORDS_START) as usize
         };
-        room.clamp(WRITE_BATCH_BYTES_MAX, RECORD_BYTES_MAX)
+        available.clamp(WRITE_BATCH_BYTES_MAX, RECORD_BYTES_MAX)
     }
 
     /// Begins a record of about `bytes`, in a new segment if the current one is too full.

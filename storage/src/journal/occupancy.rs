@@ -359,7 +359,7 @@ impl Occupancy {
     }
 
     /// Records a purge point from the database: the group's entries before `index` are deleted.
-    pub(crate) fn know(&mut self, group: GroupId, index: u64) {
+    pub(crate) fn set_purge_point(&mut self, group: GroupId, index: u64) {
         // A value that was set meanwhile is newer: the group may even have been recreated.
         (self.deleted.entry(group).or_default().before).get_or_insert(index);
     }
@@ -396,7 +396,6 @@ impl Occupancy {
         empty.map(|(number, _)| *number).collect()
     }
 
-    /// Forgets a segment.
     pub(crate) fn forget(&mut self, segment: u32) {
         self.segments.remove(&segment);
         self.written.remove(&segment);

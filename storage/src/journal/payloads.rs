@@ -9,7 +9,6 @@ use super::{Place, Segments};
 use crate::limits::READ_AHEAD_BYTES;
 
 impl Segments {
-    /// Reads one payload.
     pub(crate) fn payload(&self, place: Place) -> io::Result<Bytes> {
         let Some(segment) = self.get(place.segment) else {
             let missing = format!("segment {} of the journal is missing", place.segment);

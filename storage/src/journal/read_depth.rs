@@ -21,7 +21,6 @@ const SAMPLES: u32 = 32;
 /// The level rises if those syncs took at most this multiple of the usual time.
 const SLOWDOWN_MAX: f64 = 1.15;
 
-/// The current limits.
 #[derive(Debug)]
 pub(super) struct ReadDepth {
     depth: usize,
@@ -68,7 +67,6 @@ impl ReadDepth {
         }
     }
 
-    /// Notes a sync of the journal.
     pub(super) fn synced(&mut self, took: Duration, was_beside_reads: bool) {
         if !was_beside_reads {
             let usual = self.usual_sync.unwrap_or(took);

@@ -259,14 +259,14 @@ pub(super) fn search(segment: &Segment, from: u32) -> io::Result<Option<u32>> {
 
 /// Bytes of contents and changes, if `header` could begin a record of at most `bytes_max`. Records
 /// with very large changes are skipped, because random bytes would often match them.
-fn frame_bytes(header: &[u8], room: usize) -> Option<usize> {
+fn frame_bytes(header: &[u8], bytes_max: usize) -> Option<usize> {
     let length = |at: usize| Some(u32::from_be_bytes(*header[at..].first_chunk()?) as usize);
     let (payloads, contents, changes) = (length(4)?, length(8)?, length(12)?);
     let is_plausible = changes > 0
         && contents % content::CONTENT_BYTES == 0
         && contents + changes <= SEARCHED_FRAME_BYTES_MAX
         && (payloads == 0 || contents > 0)
-        && HEADER_BYTES + payloads + contents + changes <= room;
+        && HEADER_BYTES + payloads + contents + changes <= bytes_max;
     is_plausible.then_some(contents + changes)
 }
 

@@ -6,7 +6,6 @@ use super::segment::{RECORDS_START, Segment};
 use super::{Content, Position, ReadRecord, Segments, record};
 use crate::planted_bugs::{CORRUPTION_AS_TORN, STOP_REPLAY_EARLY, TRUST_PAGE_CACHE};
 
-/// How a replay ended.
 #[derive(Debug)]
 pub(crate) enum Replayed {
     /// The replay ended after the last complete record.
@@ -15,7 +14,6 @@ pub(crate) enum Replayed {
     Damaged(String),
 }
 
-/// Receives the records.
 pub(crate) trait Applier {
     /// Applies a durable record that ends at `end`.
     fn apply(&mut self, record: ReadRecord, end: Position) -> io::Result<()>;
@@ -119,8 +117,8 @@ fn read_last(
 /// `later` proves that they are corrupt rather than torn.
 fn ended(segment: &Segment, end: Position, later: u32) -> io::Result<Replayed> {
     match record::search(segment, later)? {
-        Some(sound) if !CORRUPTION_AS_TORN.is_planted() => Ok(Replayed::Damaged(format!(
-            "the record at byte {} of {} is corrupt, and a valid record follows at byte {sound}",
+        Some(valid_at) if !CORRUPTION_AS_TORN.is_planted() => Ok(Replayed::Damaged(format!(
+            "the record at byte {} of {} is corrupt, and a valid record follows at byte {valid_at}",
             end.offset,
             segment.path.display()
         ))),

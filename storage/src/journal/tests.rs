@@ -149,7 +149,7 @@ fn a_restart_continues_at_the_end_of_the_journal() {
         let mut journal = journal_at(segments, replayed_end);
         write(&mut journal, process * 40..(process + 1) * 40);
         end = journal.end();
-        assert!(end.segment > 1, "a segment holds some thirty records");
+        assert!(end.segment > 1, "a segment holds about 30 records");
     }
 }
 
@@ -213,7 +213,7 @@ fn stale_records_of_a_reused_file_are_never_replayed() {
     let mut journal = journal_at(segments.clone(), START);
     write(&mut journal, 0..300);
     let last = journal.end().segment;
-    assert!(last > 9, "a file is kept for so many in use");
+    assert!(last > 9, "enough segments to keep a spare file");
     segments.free(1);
     let files = || fs::read_dir(folder.path()).unwrap().count();
     let before = files();

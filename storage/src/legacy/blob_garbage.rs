@@ -15,7 +15,6 @@ const GARBAGE_BYTES_MIN: u64 = 8 << 20;
 /// A move must also free 1/5 of all blob files, so that at most 4 bytes are moved per byte freed.
 const GARBAGE_FRACTION: u64 = 5;
 
-/// Bytes of all blob files.
 pub(crate) fn blob_bytes(db: &DB) -> u64 {
     property(db, &family(db, keys::LOG), "rocksdb.live-blob-file-size")
 }
@@ -127,7 +126,7 @@ mod tests {
         db.delete_range_cf(&log, from, to).unwrap();
         db.compact_range_cf(&log, Some(from), Some(to));
         collect(&db, u64::MAX).unwrap();
-        assert!(shared.exists(), "what is sound in it is still there");
+        assert!(shared.exists(), "the file with intact payloads is kept");
         // The same entry from another replica.
         put(kept, 0).expect("the database takes writes");
         db.flush_cf(&log).unwrap();

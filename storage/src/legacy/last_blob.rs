@@ -47,7 +47,7 @@ pub(crate) fn search(
     let Err(error) = iterator.status() else {
         return Ok(Search::NoneFrom(indexes.start));
     };
-    match reader.damaged(group, index.saturating_sub(1), error.into()) {
+    match reader.entry_error(group, index.saturating_sub(1), error.into()) {
         // The iterator has stopped at an unreadable blob.
         StorageError::Corrupt { .. } => Ok(Search::Found(PackCursor { index, position: 0 })),
         error => Err(error),

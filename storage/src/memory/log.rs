@@ -69,9 +69,9 @@ impl Log for MemoryLog {
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         let mut entries = self.with(|group| read(group, from, to, bytes_max));
-        let sound = |entry: &Entry| crc_fast::crc32_iscsi(&entry.payload) == entry.checksum;
-        let first_damaged = entries.iter().position(|entry| !sound(entry));
-        if let Some(place) = first_damaged {
+        let is_intact = |entry: &Entry| crc_fast::crc32_iscsi(&entry.payload) == entry.checksum;
+        let first_corrupt = entries.iter().position(|entry| !is_intact(entry));
+        if let Some(place) = first_corrupt {
             if place == 0 {
                 let (entry, found) = (&entries[0], crc_fast::crc32_iscsi(&entries[0].payload));
                 return Err(StorageError::Corrupt {

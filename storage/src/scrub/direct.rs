@@ -19,7 +19,6 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
     Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
 }
 
-/// Reads a place.
 pub(super) fn read(file: &File, place: Place) -> io::Result<Bytes> {
     let skipped = place.offset as usize % ALIGNMENT;
     let start = u64::from(place.offset) - skipped as u64;

@@ -167,7 +167,7 @@ impl Shared {
             iterator.next();
         }
         // The iterator also stops at an unreadable payload in a blob file of an earlier version.
-        match (iterator.status()).map_err(|error| reader.damaged(group, next, error.into())) {
+        match (iterator.status()).map_err(|error| reader.entry_error(group, next, error.into())) {
             Ok(()) => Ok(range.end),
             Err(corrupt @ StorageError::Corrupt { .. }) => {
                 step.corrupt.push(corrupt);

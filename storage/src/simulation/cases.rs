@@ -164,7 +164,7 @@ fn hole_punching_frees_space_although_a_move_is_blocked() {
         let mut state = world.device.state();
         state.foreign_bytes += state.free().saturating_sub(left);
     };
-    process.shared.ballast.make_room(u64::MAX).unwrap();
+    process.shared.ballast.free_up(u64::MAX).unwrap();
     while process.step(Job::Estimate).unwrap() {}
     take_all(8_192);
     while process.step(Job::Collect).unwrap() {

@@ -15,7 +15,7 @@ use crate::store::LogStore;
 
 impl World {
     /// Reads a group while the jobs run between the look-up in the index and the read of a payload.
-    pub(super) fn read_beside_jobs(&mut self, group: GroupId) -> Result<(), Violation> {
+    pub(super) fn read_during_jobs(&mut self, group: GroupId) -> Result<(), Violation> {
         let (process, rounds) = (self.process(), 1 + self.random.below(20));
         // Loads the group first: loading holds no payload location that could become stale.
         process.engine.log(group)?;
@@ -35,7 +35,7 @@ impl World {
     }
 
     /// Queues a truncation and new entries, and lets garbage collection run ahead of the committer.
-    pub(super) fn truncate_beside_collection(&mut self, group: GroupId) -> Result<(), Violation> {
+    pub(super) fn truncate_during_collection(&mut self, group: GroupId) -> Result<(), Violation> {
         self.submit(group, Write::Truncate { last: None })?;
         self.append(group)?;
         self.collect()
@@ -139,7 +139,7 @@ impl World {
     }
 
     /// Submits writes between the steps of the packer, ahead of the committer.
-    pub(super) fn write_beside_packing(&mut self, group: GroupId) -> Result<(), Violation> {
+    pub(super) fn write_during_packing(&mut self, group: GroupId) -> Result<(), Violation> {
         let process = self.process();
         self.append(group)?;
         process.drain()?;
@@ -160,7 +160,7 @@ impl World {
     }
 
     /// Drops a group while a pack segment is open, and packs its new entries.
-    pub(super) fn recreate_beside_packing(&mut self, group: GroupId) -> Result<(), Violation> {
+    pub(super) fn recreate_during_packing(&mut self, group: GroupId) -> Result<(), Violation> {
         self.process().pack()?;
         self.submit(group, Write::Drop)?;
         self.append(group)?;

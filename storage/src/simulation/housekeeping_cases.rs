@@ -355,7 +355,7 @@ fn the_store_starts_after_another_program_has_taken_the_released_ballast() {
     let mut world = World::new(0, 2 << 20).unwrap();
     append(&mut world, KEPT, 1, 600);
     for _ in 0..2 {
-        world.process().shared.ballast.make_room(u64::MAX).unwrap();
+        world.process().shared.ballast.free_up(u64::MAX).unwrap();
         world.crash(true);
         let free = world.device.state().free();
         world.device.state().foreign_bytes += free;

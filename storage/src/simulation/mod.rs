@@ -62,7 +62,7 @@ fn assert_found(bug: PlantedBug) {
     let violation = |seed| Some((seed, bug.planted_in(|| World::run(seed)).err()?));
     let (seed, violation) = (0..PLANTED_SEEDS_MAX)
         .find_map(violation)
-        .expect("not found");
+        .expect("no seed finds the bug");
     println!("{}: seed {seed}: {violation}", bug.name());
     assert_eq!(
         World::run(seed).err(),
@@ -84,11 +84,11 @@ planted! {
     finds_a_trim_that_includes_its_end: TRIM_INCLUDES_END,
     finds_moves_of_truncated_entries: MOVE_TRUNCATED,
     finds_the_reuse_of_a_segment_with_a_corrupt_header: REUSE_UNRECOGNIZED_FILES,
-    finds_corruption_that_passes_for_a_torn_tail: CORRUPTION_AS_TORN,
+    finds_corruption_mistaken_for_a_torn_write: CORRUPTION_AS_TORN,
     finds_trust_in_the_page_cache_after_a_failed_sync: TRUST_PAGE_CACHE,
     finds_an_unsynced_segment_header: SKIP_HEADER_SYNC,
-    finds_false_corruption_beside_garbage_collection: READ_STALE_PLACE,
-    finds_a_ledger_that_overlooks_rocksdb: SPARE_FILES_COUNT_AS_FREE,
+    finds_false_corruption_during_garbage_collection: READ_STALE_PLACE,
+    finds_a_ledger_that_reserves_no_space_for_rocksdb: SPARE_FILES_COUNT_AS_FREE,
     finds_a_startup_that_fails_on_a_full_disk: KEEP_BALLAST,
     finds_a_disk_that_stays_full: IGNORE_PRESSURE,
     finds_the_early_reuse_of_segments: REUSE_SEGMENTS_EARLY,
@@ -105,12 +105,12 @@ planted! {
     finds_an_unsynced_pack: SKIP_PACK_SYNC,
     finds_a_rewrite_of_outdated_entries: IGNORE_REWRITES,
     finds_a_truncation_that_overlooks_a_queued_pack: TRUNCATE_BEFORE_PACK,
-    finds_a_segment_that_forgets_its_slices: HOLD_ONLY_LAST_ENTRY,
+    finds_slices_missing_from_the_segment_occupancy: HOLD_ONLY_LAST_ENTRY,
     finds_packs_in_a_segment_from_before_a_drop: PACK_INTO_OLD_SEGMENT,
     finds_a_flush_that_forgets_the_open_pack_segment: FORGET_OPEN_PACKS,
     finds_a_gap_that_includes_its_end: GAP_INCLUDES_END,
     finds_a_hole_in_a_payload_of_an_earlier_window: PUNCH_ACROSS_WINDOWS,
-    finds_a_segment_that_forgets_its_survivors: FORGET_SURVIVORS,
+    finds_moved_payloads_missing_from_the_segment_occupancy: FORGET_SURVIVORS,
     finds_a_key_deletion_that_includes_its_end: DELETE_KEYS_INCLUDES_END,
     finds_a_purge_of_the_boundary_checkpoint: PURGE_BOUNDARY_CHECKPOINT,
 }

@@ -21,7 +21,6 @@ use crate::journal::simulated_device::SimulatedDevice;
 use crate::space::ledger::Pressure;
 use crate::space::sizes::Sizes;
 
-/// The background jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Job {
     Commit,

@@ -13,7 +13,6 @@ static NOISE: LazyLock<Bytes> = LazyLock::new(|| {
     (0..256 << 10).map(|_| random.below(256) as u8).collect()
 });
 
-/// The writes of one seed.
 pub(super) struct Workload {
     /// The largest payload of each kind of append. Payloads below 512 bytes live in RocksDB.
     payload_limits: &'static [u64],

@@ -130,8 +130,8 @@ impl World {
             // A flush that RocksDB starts, which leaves the tables ahead of the journal's position.
             179..181 => flush_files(&self.process().shared.index.db).unwrap(),
             181..185 => self.compact()?,
-            185..189 => return self.read_beside_jobs(group),
-            189..193 => self.truncate_beside_collection(group)?,
+            185..189 => return self.read_during_jobs(group),
+            189..193 => self.truncate_during_collection(group)?,
             193..195 => self.flip_payload(group)?,
             195 => self.repair(group)?,
             196 | 197 => return self.fail_in_commit(group),
@@ -140,10 +140,10 @@ impl World {
             200..205 => self.process().begin_pass(),
             205..207 => self.process().begin_early_pass(),
             207 => self.pack_after_an_early_pass()?,
-            208 => self.recreate_beside_packing(group)?,
+            208 => self.recreate_during_packing(group)?,
             209..230 => drop(self.process().step(Job::Pack)?),
             230..238 => self.process().pack()?,
-            238..246 => self.write_beside_packing(group)?,
+            238..246 => self.write_during_packing(group)?,
             246..249 => self.flip_pack(group)?,
             _ => return self.fail_in_pack(group),
         }
@@ -295,7 +295,7 @@ impl World {
             let cuts_power = self.random.one_in(2);
             if self.random.one_in(2) {
                 // The other program also takes the ballast.
-                self.process().shared.ballast.make_room(u64::MAX).unwrap();
+                self.process().shared.ballast.free_up(u64::MAX).unwrap();
             }
             self.crash(cuts_power);
             let mut state = self.device.state();

@@ -46,7 +46,7 @@ impl Shared {
         // 25% of the emergency space stays free for votes, metadata and deletions.
         let kept =
             self.startup_reserve.emergency_bytes() / 4 + self.writer.activity().queued_bytes as u64;
-        Ok(self.ballast.make_room(kept + needed)?.saturating_sub(kept))
+        Ok(self.ballast.free_up(kept + needed)?.saturating_sub(kept))
     }
 
     /// Creates the startup reserve and the ballast if they are missing and the disk has space.

@@ -19,7 +19,6 @@ const DIRECT_THREADS: usize = 4;
 /// A compaction of RocksDB reads and writes at most about this many tables.
 const TABLES_OF_A_COMPACTION: u64 = 24;
 
-/// Sizes for one disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sizes {
     /// Bytes of a segment, unless a single record is larger.

@@ -56,7 +56,7 @@ impl Record {
             return vec![Action::CheckAt(now + CAMPAIGN_RETRY)];
         }
         // A new campaign would void the votes that are still being synced.
-        if (self.granted.max(view.voted)).is_some_and(|at| now < at + view.patience) {
+        if (self.granted.max(view.voted)).is_some_and(|at| now < at + view.step_timeout) {
             return vec![Action::CheckAt(now + RANK_DELAY + jitter)];
         }
         let lease_end = view.lease_end(now);
@@ -80,7 +80,7 @@ impl Record {
     /// The leader of the group, if the process that was elected is still alive and fit to lead.
     pub(super) fn live_leader(&self, view: &GroupView) -> Option<Leadership> {
         let here = view.leadership().filter(|_| !self.suspect);
-        let known = here.into_iter().chain(view.heard);
+        let known = here.into_iter().chain(view.announced);
         let newest = known.max_by_key(|known| known.term)?;
         // This replica has voted in a later term, and rejects that leader's requests.
         if newest.term < view.raft.term {

@@ -32,7 +32,7 @@ pub(crate) enum Event {
     /// The disk of the leader's broker is stalled.
     LeaderStalled,
     /// A quorum check of this replica's leadership has finished, with any outcome.
-    QuorumAsked,
+    QuorumChecked,
     /// It is time to check whether the group has a leader.
     CheckDue {
         /// The outcome of this replica's last campaign is still open.
@@ -54,7 +54,7 @@ pub(crate) enum Event {
     /// The given replica could lead: it has been alive for a while, and its log is almost complete.
     CaughtUp(ReplicaId),
     /// A leadership transfer to the given replica was requested.
-    HandOver(ReplicaId),
+    Transfer(ReplicaId),
     /// The transfer target did not take over in time. Holds the next target, if any is alive.
     TransferTimedOut(Option<ReplicaId>),
 }
@@ -80,7 +80,7 @@ pub(crate) enum Action {
     /// Fail every wait for a commit, so that the clients look for another leader.
     EndCommitWaits,
     /// Check with a quorum that this replica still leads.
-    AskQuorum,
+    CheckQuorum,
     /// Refuse the write, because this replica is not the leader.
     RefuseWrite,
     /// Deny the pre-vote, since this leader is alive.
@@ -88,7 +88,7 @@ pub(crate) enum Action {
     /// Deny the pre-vote, since a leader has sent an append within the lease.
     AwaitLease,
     /// Transfer leadership back to the preferred leader.
-    HandBack(ReplicaId),
+    TransferToPreferred(ReplicaId),
     /// Transfer leadership to the given replica.
     TransferTo(ReplicaId),
     /// Wait until there is a replica that can take over.

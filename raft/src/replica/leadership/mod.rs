@@ -50,7 +50,7 @@ pub(crate) struct Record {
     /// Term that this replica leads without being able to reach a quorum.
     without_quorum: Option<u64>,
     /// Term in which this leader is transferring its leadership.
-    handing_over: Option<u64>,
+    transfer_term: Option<u64>,
     /// Campaigns since the group last had a leader or a peer came up.
     campaigns: u32,
     /// When this replica last supported a candidate, unless a leader is known since.
@@ -73,7 +73,7 @@ impl Record {
             published: None,
             suspect: stored.is_some(),
             without_quorum: None,
-            handing_over: None,
+            transfer_term: None,
             campaigns: 0,
             granted: None,
         }
@@ -123,7 +123,7 @@ impl Record {
             } => self.node_down(broker, restarted, orphans, view, now),
             Event::PeerUp => self.peer_up(view, now),
             Event::LeaderStalled => vec![Action::CheckAt(now + RANK_DELAY * self.rank(view))],
-            Event::QuorumAsked => {
+            Event::QuorumChecked => {
                 self.without_quorum = self.without_quorum.filter(|_| !view.reaches_quorum(None));
                 Vec::new()
             }
@@ -134,7 +134,7 @@ impl Record {
             Event::Candidacy { term } => match view.leading_term() {
                 // The candidate has voted in a later term, so this leader may have been deposed
                 // unnoticed.
-                Some(own) if term > own + 1 => vec![Action::AskQuorum],
+                Some(own) if term > own + 1 => vec![Action::CheckQuorum],
                 _ => Vec::new(),
             },
             Event::PreVote(candidate) => {
@@ -143,7 +143,7 @@ impl Record {
                 // A leader sends nothing during a transfer, so it would never learn that the
                 // candidate has voted in a later term.
                 let live =
-                    live.filter(|live| live.leader != candidate && self.handing_over.is_none());
+                    live.filter(|live| live.leader != candidate && self.transfer_term.is_none());
                 let leased =
                     (view.lease_end(now) > now + LEASE_MARGIN).then_some(Action::AwaitLease);
                 Vec::from_iter(live.map(Action::DenyPreVote).or(leased))
@@ -162,15 +162,15 @@ impl Record {
                 vec![Action::CheckAt(now + RANK_DELAY / 3 * self.rank(view))]
             }
             Event::Write => self.write(view),
-            Event::CaughtUp(replica) => self.hand_back(replica, view),
-            Event::HandOver(to) => match (self.handing_over, view.leading_term()) {
+            Event::CaughtUp(replica) => self.transfer_to_preferred(replica, view),
+            Event::Transfer(to) => match (self.transfer_term, view.leading_term()) {
                 (None, Some(term)) => {
-                    self.handing_over = Some(term);
+                    self.transfer_term = Some(term);
                     vec![Action::TransferTo(to)]
                 }
                 _ => Vec::new(),
             },
-            Event::TransferTimedOut(successor) => match (self.handing_over, successor) {
+            Event::TransferTimedOut(successor) => match (self.transfer_term, successor) {
                 (None, _) => Vec::new(),
                 (Some(_), Some(successor)) => vec![Action::TransferTo(successor)],
                 (Some(_), None) => vec![Action::AwaitSuccessor],
@@ -183,7 +183,7 @@ impl Record {
     /// Publishes the leadership if it has changed, or if this replica begins or ceases to serve.
     fn publish(&mut self, view: &GroupView, now: Instant) -> Vec<Action> {
         let leading = view.leading_term();
-        for term in [&mut self.without_quorum, &mut self.handing_over] {
+        for term in [&mut self.without_quorum, &mut self.transfer_term] {
             *term = term.filter(|term| Some(*term) == leading);
         }
         let serves = view.applied_term == view.raft.term && self.without_quorum.is_none();
@@ -251,7 +251,7 @@ impl Record {
             actions.push(Action::CheckAt(now + grace + RANK_DELAY * self.rank(view)));
         }
         if self.without_quorum.is_some() && view.reaches_quorum(None) {
-            actions.push(Action::AskQuorum);
+            actions.push(Action::CheckQuorum);
         }
         actions
     }
@@ -264,16 +264,16 @@ impl Record {
             Vec::new()
         } else {
             // openraft rejects writes until a quorum has responded to the new leader.
-            vec![Action::AskQuorum]
+            vec![Action::CheckQuorum]
         }
     }
 
     /// Transfers leadership back to the preferred leader once it has caught up.
-    fn hand_back(&self, replica: ReplicaId, view: &GroupView) -> Vec<Action> {
+    fn transfer_to_preferred(&self, replica: ReplicaId, view: &GroupView) -> Vec<Action> {
         let is_preferred = replica != self.replica && self.placement.first() == Some(&replica);
-        let leads = self.ready_term().is_some() && self.handing_over.is_none();
+        let leads = self.ready_term().is_some() && self.transfer_term.is_none();
         if is_preferred && leads && view.raft.voters.contains(&replica) {
-            vec![Action::HandBack(replica)]
+            vec![Action::TransferToPreferred(replica)]
         } else {
             Vec::new()
         }

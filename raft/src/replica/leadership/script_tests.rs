@@ -88,7 +88,7 @@ impl Script {
                 let record = Record::new(itself, replicas(placement), 0, stored);
                 self.replicas.insert(itself.broker, (record, view));
             }
-            let (record, view) = self.replicas.get_mut(&itself.broker).expect("it is open");
+            let (record, view) = self.replicas.get_mut(&itself.broker).expect("opened");
             if let Some(event) = apply(&words, itself, view, self.now) {
                 let actions = record.step(event, view, self.now);
                 for action in actions {
@@ -137,7 +137,7 @@ fn apply(words: &[&str], itself: ReplicaId, view: &mut GroupView, now: Instant) 
             return None;
         }
         ["has", "a", "patience", "of", ms] => {
-            view.patience = Duration::from_millis(ms.parse().expect("milliseconds"));
+            view.step_timeout = Duration::from_millis(ms.parse().expect("milliseconds"));
             return None;
         }
         ["finds", "the", "disk", "of", stalled, "stalled"] => {
@@ -149,16 +149,16 @@ fn apply(words: &[&str], itself: ReplicaId, view: &mut GroupView, now: Instant) 
             Event::Changed
         }
         ["hears", "that", leader, "leads", term] => {
-            view.heard = Some(leadership(leader, term));
+            view.announced = Some(leadership(leader, term));
             return None;
         }
-        ["a", "quorum", "was", "asked"] => Event::QuorumAsked,
+        ["a", "quorum", "was", "asked"] => Event::QuorumChecked,
         ["is", "placed", "on", placement @ ..] => Event::Placed(replicas(placement)),
         [what @ ("loses" | "sees"), broker, rest @ ..] => {
             let gone = replica(broker);
             let restarted = *what == "sees";
             view.alive.retain(|other| restarted || *other != gone);
-            view.heard = view.heard.filter(|heard| heard.leader != gone);
+            view.announced = view.announced.filter(|announced| announced.leader != gone);
             Event::NodeDown {
                 broker: gone.broker,
                 restarted,
@@ -186,7 +186,7 @@ fn apply(words: &[&str], itself: ReplicaId, view: &mut GroupView, now: Instant) 
         ["refuses", "its", "vote"] => Event::CandidateLacksEntries,
         ["a", "write"] => Event::Write,
         ["finds", other, "fit"] => Event::CaughtUp(replica(other)),
-        ["hands", "over", "to", successor] => Event::HandOver(replica(successor)),
+        ["hands", "over", "to", successor] => Event::Transfer(replica(successor)),
         ["waits", "in", "vain"] => Event::TransferTimedOut(None),
         ["waits", "in", "vain,", "next", successor] => {
             Event::TransferTimedOut(Some(replica(successor)))
@@ -203,7 +203,7 @@ fn state_of(record: &Record) -> String {
     let flags = [
         (record.suspect, "suspect"),
         (record.without_quorum.is_some(), "without quorum"),
-        (record.handing_over.is_some(), "handing over"),
+        (record.transfer_term.is_some(), "handing over"),
     ];
     for (_, flag) in flags.iter().filter(|(is_set, _)| *is_set) {
         write!(known, ", {flag}").expect("memory");
@@ -230,11 +230,11 @@ fn describe(action: Action, began: Instant) -> String {
             refusals_max: Some(refusals),
         } => format!("campaign, lost after {refusals} refusals"),
         Action::EndCommitWaits => "end all waits for a commit".to_owned(),
-        Action::AskQuorum => "ask a quorum whether it still leads".to_owned(),
+        Action::CheckQuorum => "ask a quorum whether it still leads".to_owned(),
         Action::RefuseWrite => "refuse the write".to_owned(),
         Action::DenyPreVote(live) => format!("deny the pre-vote: {}", who(live)),
         Action::AwaitLease => "deny the pre-vote: the lease has not expired".to_owned(),
-        Action::HandBack(successor) => format!("hand back to {}", successor.broker),
+        Action::TransferToPreferred(successor) => format!("hand back to {}", successor.broker),
         Action::TransferTo(successor) => format!("ask {} to take over", successor.broker),
         Action::AwaitSuccessor => "wait for somebody to take over".to_owned(),
     }

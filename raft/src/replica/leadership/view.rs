@@ -27,7 +27,7 @@ pub(crate) struct GroupView {
     /// Term of the last applied entry.
     pub(crate) applied_term: u64,
     /// Newest leadership that was announced by a process that is still alive.
-    pub(crate) heard: Option<Leadership>,
+    pub(crate) announced: Option<Leadership>,
     /// Live replicas of the group, this one included.
     pub(crate) alive: Vec<ReplicaId>,
     /// When the last append of a leader arrived.
@@ -39,7 +39,7 @@ pub(crate) struct GroupView {
     /// When this replica last voted in an election that has no known winner.
     pub(crate) voted: Option<Instant>,
     /// How long one step of an election may take, at the measured latency of the voters.
-    pub(crate) patience: Duration,
+    pub(crate) step_timeout: Duration,
 }
 
 impl GroupView {

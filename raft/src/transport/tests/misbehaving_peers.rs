@@ -121,14 +121,14 @@ async fn incompatible_peers_are_refused_with_a_reason() {
         .await
         .expect("written");
     stream.write_all(&[7; 300]).await.expect("written");
-    let mut answer = [0; 60];
-    stream.read_exact(&mut answer).await.expect("an answer");
-    assert_eq!(&answer[..10], b"dravpeer\x00\x02");
+    let mut response = [0; 60];
+    stream.read_exact(&mut response).await.expect("a response");
+    assert_eq!(&response[..10], b"dravpeer\x00\x02");
     assert_eq!(
-        answer[56..],
+        response[56..],
         (HandshakeRefusal::UnknownVersion as u32).to_be_bytes()
     );
-    assert!(one.events.try_recv().is_err(), "nobody was let in");
+    assert!(one.events.try_recv().is_err(), "a peer was accepted");
     // A node without a cluster id is accepted, and so is a node of the same cluster.
     let stream = dial(
         address,
@@ -138,7 +138,7 @@ async fn incompatible_peers_are_refused_with_a_reason() {
         },
     )
     .await
-    .expect("welcome");
+    .expect("accepted");
     assert_eq!(
         one.next_event().await,
         PeerEvent::Up {
@@ -165,23 +165,23 @@ async fn incompatible_peers_are_refused_with_a_reason() {
 async fn silent_connections_are_limited_and_do_not_lock_out_peers() {
     let (mut one, address, _two) = node_one(Duration::from_secs(5)).await;
     let began = Instant::now();
-    let mut strangers = Vec::new();
+    let mut silent_peers = Vec::new();
     for broker in 0..40 {
         // Every second connection completes the handshake, and then sends nothing.
-        let stranger = match broker % 2 {
-            0 => greet(address, &hello(2, 9, 1)).await.expect("welcome"),
+        let silent_peer = match broker % 2 {
+            0 => greet(address, &hello(2, 9, 1)).await.expect("accepted"),
             _ => TcpStream::connect(address).await.expect("connects"),
         };
-        strangers.push(stranger);
+        silent_peers.push(silent_peer);
     }
-    let peer = dial(address, hello(2, 5, 1)).await.expect("welcome");
+    let peer = dial(address, hello(2, 5, 1)).await.expect("accepted");
     let up = PeerEvent::Up {
         peer: replica(2),
         incarnation: 5,
     };
     assert_eq!(one.next_event().await, up);
-    for stranger in &mut strangers[..20] {
-        assert!(is_closed(stranger).await);
+    for silent_peer in &mut silent_peers[..20] {
+        assert!(is_closed(silent_peer).await);
     }
     let took = began.elapsed();
     // Only eviction closes them before the handshake timeout, which a loaded machine can exceed.
@@ -196,7 +196,7 @@ async fn silent_connections_are_limited_and_do_not_lock_out_peers() {
 async fn a_dialed_peer_with_the_wrong_cluster_or_broker_id_is_rejected() {
     let (mut one, _, listener) = node_one(DEAD_AFTER).await;
     let (other_cluster, other_broker) = (Some(9), 3);
-    for answer in [
+    for response in [
         Hello {
             cluster_id: other_cluster,
             ..hello(2, 5, 0)
@@ -210,10 +210,10 @@ async fn a_dialed_peer_with_the_wrong_cluster_or_broker_id_is_rejected() {
         let (mut stream, _) = listener.accept().await.expect("dialed");
         let mut hello = [0; 60];
         stream.read_exact(&mut hello).await.expect("a hello");
-        stream.write_all(&answer.encode()).await.expect("written");
+        stream.write_all(&response.encode()).await.expect("written");
         assert!(is_closed(&mut stream).await);
     }
-    assert!(one.events.try_recv().is_err(), "nobody was let in");
+    assert!(one.events.try_recv().is_err(), "a peer was accepted");
     let stream = accept(&listener, 5).await;
     assert!(matches!(one.next_event().await, PeerEvent::Up { .. }));
     drop(stream);
@@ -258,13 +258,13 @@ async fn a_peer_rejects_an_outdated_copy_of_a_known_data_directory() {
     assert!(matches!(node.next_event().await, PeerEvent::Down { .. }));
 
     drop((original, two));
-    std::fs::write(&identity, copy).expect("put back");
+    std::fs::write(&identity, copy).expect("restored");
     let two = open(theirs.path(), 2);
     let other = TcpListener::bind(at_two).await.expect("binds again");
     let copy = Node::start(on(&two, 2), other).await;
     let mut outdated = copy.transport.watch_outdated();
-    let told = timeout(SOON, outdated.wait_for(|outdated| *outdated)).await;
-    assert!(told.expect("in time").is_ok());
+    let notified = timeout(SOON, outdated.wait_for(|outdated| *outdated)).await;
+    assert!(notified.expect("in time").is_ok());
     assert!(node.events.try_recv().is_err() && !node.transport.is_alive(2));
 }
 
@@ -285,7 +285,7 @@ async fn malformed_frames_close_only_their_own_connection() {
     for (broker, length) in lengths.into_iter().enumerate() {
         let mut stream = dial(address, hello(10 + broker as u32, 5, 1))
             .await
-            .expect("welcome");
+            .expect("accepted");
         stream
             .write_all(&length.to_be_bytes())
             .await
@@ -294,13 +294,13 @@ async fn malformed_frames_close_only_their_own_connection() {
         assert!(is_closed(&mut stream).await, "length {length}");
     }
     // A frame of a type that a dialer never sends, and a heartbeat of another process.
-    let mut stream = dial(address, hello(20, 5, 1)).await.expect("welcome");
+    let mut stream = dial(address, hello(20, 5, 1)).await.expect("accepted");
     stream
         .write_all(&[&[0, 0, 0, 24, 2][..], &[0; 23]].concat())
         .await
         .expect("written");
     assert!(is_closed(&mut stream).await);
-    let mut stream = dial(address, hello(20, 5, 1)).await.expect("welcome");
+    let mut stream = dial(address, hello(20, 5, 1)).await.expect("accepted");
     beat(&mut stream, 6).await;
     assert!(is_closed(&mut stream).await);
     let reply = two
@@ -308,7 +308,7 @@ async fn malformed_frames_close_only_their_own_connection() {
         .request(1, message(KIND_ECHO, 1, "fine"), SOON)
         .await;
     assert_eq!(
-        reply.expect("answered").payload,
+        reply.expect("a reply").payload,
         vec![Bytes::from_static(b"fine")]
     );
     assert!(one.transport.is_alive(2) && two.transport.is_alive(1));
@@ -404,19 +404,19 @@ async fn a_full_queue_refuses_bulk_frames_and_control_frames_overtake_them() {
         timeout(Duration::from_millis(300), ready.as_mut())
             .await
             .is_err(),
-        "no room yet"
+        "the queue is still full"
     );
     let (read, _write) = stream.into_split();
     let mut reader = FrameReader::new(read);
     let mut groups = Vec::new();
     while groups.len() < bulk as usize + 3 {
         let frame = timeout(SOON, reader.next(&|| ())).await.expect("in time");
-        let frame = frame.expect("a frame").expect("no end");
+        let frame = frame.expect("a frame").expect("no EOF");
         if frame.frame_type == FrameType::Notify {
             groups.push(frame.message.group);
         }
     }
-    drop(timeout(SOON, ready).await.expect("there is room"));
+    drop(timeout(SOON, ready).await.expect("the queue has space"));
     let (control, rest): (Vec<u64>, Vec<u64>) = groups.iter().partition(|group| **group >= 5000);
     assert_eq!(control, [5000, 5001, 5002]);
     assert!(rest.is_sorted() && rest.len() == bulk as usize);
@@ -441,19 +441,19 @@ async fn a_guest_gets_a_response_and_is_not_considered_alive() {
         security: None,
     };
     let one_at = (1, address.into());
-    let ask = || guest.call(&one_at, 7, Bytes::from_static(b"?"));
-    assert_eq!(ask().await.expect("answered"), "?");
+    let call = || guest.call(&one_at, 7, Bytes::from_static(b"?"));
+    assert_eq!(call().await.expect("a reply"), "?");
     assert_eq!(*lock(&one.recorder.seen), [7]);
     assert!(!one.transport.is_alive(2));
     assert_eq!(one.transport.replica_of(2), None);
     one.transport.set_level(2);
-    assert_eq!(ask().await.expect("answered"), "?");
+    assert_eq!(call().await.expect("a reply"), "?");
     let old = crate::Guest {
         levels: Levels::default(),
         ..guest.clone()
     };
     let refused = old.call(&one_at, 7, Bytes::new()).await;
-    let refused = refused.expect_err("of another level").to_string();
+    let refused = refused.expect_err("unsupported level").to_string();
     assert!(refused.contains("feature level"), "{refused}");
     one.transport.set_level(1);
     // A guest is refused while another process runs with its broker id.
@@ -463,7 +463,7 @@ async fn a_guest_gets_a_response_and_is_not_considered_alive() {
     );
     let refused = timeout(SOON, async {
         loop {
-            match ask().await {
+            match call().await {
                 Ok(_) => sleep(Duration::from_millis(10)).await,
                 Err(error) => return error.to_string(),
             }

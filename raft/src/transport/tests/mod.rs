@@ -76,9 +76,7 @@ impl Node {
     }
 
     async fn next_event(&mut self) -> PeerEvent {
-        let event = timeout(SOON, self.events.recv())
-            .await
-            .expect("an event comes");
+        let event = timeout(SOON, self.events.recv()).await.expect("an event");
         event.expect("the transport runs")
     }
 }
@@ -178,7 +176,7 @@ async fn requests_arrive_in_order_and_replies_are_matched_in_any_order() {
         replies.push((request.clone(), one.transport.request(2, request, SOON)));
     }
     for (request, reply) in replies {
-        assert_eq!(reply.await.expect("answered"), request);
+        assert_eq!(reply.await.expect("a reply"), request);
     }
     assert_eq!(*lock(&two.recorder.seen), (0..20_000).collect::<Vec<_>>());
     one.transport.shutdown().await;
@@ -201,7 +199,7 @@ async fn writers_queued_behind_a_stuck_driver_still_send() {
         link.outbox.push_heartbeat(heartbeat);
     }
     let reply = one.transport.request(2, message(KIND_ECHO, 1, ""), SOON);
-    reply.await.expect("answered");
+    reply.await.expect("a reply");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -217,7 +215,7 @@ async fn concurrent_senders_keep_their_own_order() {
                 replies.push(transport.request(2, request, SOON));
             }
             for reply in replies {
-                reply.await.expect("answered");
+                reply.await.expect("a reply");
             }
         });
     }
@@ -244,19 +242,12 @@ async fn a_large_payload_of_many_slices_arrives_intact() {
         payload: pieces.clone(),
         ..message(KIND_ECHO, 5, "")
     };
-    let reply = one
-        .transport
-        .request(2, sent, SOON)
-        .await
-        .expect("answered");
+    let reply = one.transport.request(2, sent, SOON).await.expect("a reply");
     assert_eq!(reply.payload.len(), 1);
     assert!(reply.payload[0] == pieces.concat(), "bytes differ");
     assert!(one.transport.notify(2, message(KIND_ECHO, 6, "one way")));
     let barrier = one.transport.request(2, message(KIND_ECHO, 7, ""), SOON);
-    assert_eq!(
-        barrier.await.expect("answered").payload,
-        Vec::<Bytes>::new()
-    );
+    assert_eq!(barrier.await.expect("a reply").payload, Vec::<Bytes>::new());
     assert_eq!(*lock(&two.recorder.seen), vec![5, 6, 7]);
 }
 
@@ -328,7 +319,7 @@ async fn an_exited_peer_is_down_at_once_and_up_again_after_a_restart() {
     assert!(!one.transport.is_alive(2));
     timeout(SOON, watch.changed())
         .await
-        .expect("told")
+        .expect("notified")
         .expect("open");
     let listener = TcpListener::bind(peers[1].1).await.expect("binds again");
     let again = TransportConfig {
@@ -403,7 +394,7 @@ async fn a_moved_peer_is_dialed_at_the_address_from_its_handshake() {
     one.transport.set_registered(registered);
     let reply = (one.transport).request(2, message(KIND_ECHO, 1, "x"), SOON);
     assert!(reply.await.is_ok());
-    assert!(!one.transport.forget(2), "it is alive");
+    assert!(!one.transport.forget(2), "the peer is alive");
     two.transport.shutdown().await;
     assert!(matches!(one.next_event().await, PeerEvent::Down { .. }));
     assert!(one.transport.forget(2));

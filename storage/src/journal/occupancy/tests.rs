@@ -37,7 +37,7 @@ fn a_segment_is_empty_when_its_last_entry_is_purged() {
     let mut occupancy = Occupancy::default();
     apply(&mut occupancy, 1, &[payload(4), payload(5)]);
     apply(&mut occupancy, 2, &[payload(6)]);
-    let stored = occupancy.unstored(1).expect("it was written");
+    let stored = occupancy.unstored(1).expect("unstored holdings");
     assert_eq!(occupancy.next_outdated(), None, "nothing was deleted");
     apply(&mut occupancy, 2, &[Content::Purged(GROUP, 4)]);
     assert_eq!(occupancy.next_outdated(), Some(1));
@@ -58,7 +58,7 @@ fn a_segment_is_examined_again_after_a_small_deletion_on_a_full_disk() {
     let mut occupancy = Occupancy::default();
     let payloads: Vec<Content> = (0..200).map(payload).collect();
     apply(&mut occupancy, 1, &payloads);
-    let stored = occupancy.unstored(1).expect("it was written");
+    let stored = occupancy.unstored(1).expect("unstored holdings");
     occupancy.examined(1, 200 * ENTRY_BYTES);
     assert_eq!(victim(&occupancy, Pressure::Critical), None);
 
@@ -79,7 +79,7 @@ fn a_segment_is_examined_again_after_a_small_deletion_on_a_full_disk() {
 fn purges_of_a_previous_process_are_read_from_the_database() {
     let mut written = Occupancy::default();
     apply(&mut written, 1, &[payload(4), payload(5)]);
-    let stored = written.unstored(1).expect("it was written");
+    let stored = written.unstored(1).expect("unstored holdings");
     let mut occupancy = Occupancy::default();
     occupancy.add(1);
     occupancy.set_position(Position {
@@ -87,8 +87,8 @@ fn purges_of_a_previous_process_are_read_from_the_database() {
         offset: 1,
     });
     assert_eq!(occupancy.unknown(&stored), [GROUP]);
-    assert!(occupancy.empty_before(2).is_empty(), "nobody has looked");
-    occupancy.know(GROUP, 6);
+    assert!(occupancy.empty_before(2).is_empty(), "not estimated yet");
+    occupancy.set_purge_point(GROUP, 6);
     assert!(occupancy.unknown(&stored).is_empty());
     assert!(!is_live(&mut occupancy, 1, &stored));
 }
@@ -97,15 +97,15 @@ fn purges_of_a_previous_process_are_read_from_the_database() {
 fn a_segment_that_is_replayed_from_its_middle_keeps_its_earlier_payloads() {
     let mut written = Occupancy::default();
     apply(&mut written, 1, &[payload(4)]);
-    let stored = written.unstored(1).expect("it was written");
+    let stored = written.unstored(1).expect("unstored holdings");
     let mut occupancy = Occupancy::default();
     occupancy.add(1);
     occupancy.resume(1, &stored);
     apply(&mut occupancy, 1, &[]);
     apply(&mut occupancy, 2, &[]);
-    assert!(occupancy.empty_before(2).is_empty(), "nobody has looked");
+    assert!(occupancy.empty_before(2).is_empty(), "not estimated yet");
     assert_eq!(occupancy.next_outdated(), Some(1));
-    let stored = occupancy.unstored(1).expect("it was written");
+    let stored = occupancy.unstored(1).expect("unstored holdings");
     assert!(is_live(&mut occupancy, 1, &stored));
     assert!(occupancy.empty_before(2).is_empty());
 }
@@ -114,15 +114,15 @@ fn a_segment_that_is_replayed_from_its_middle_keeps_its_earlier_payloads() {
 fn a_recreated_group_keeps_its_new_payloads() {
     let mut occupancy = Occupancy::default();
     apply(&mut occupancy, 1, &[payload(1_000)]);
-    let former = occupancy.unstored(1).expect("it was written");
+    let former = occupancy.unstored(1).expect("unstored holdings");
     apply(
         &mut occupancy,
         2,
         &[payload(1_001), Content::Dropped(GROUP), payload(1)],
     );
-    let both = occupancy.unstored(2).expect("it was written");
+    let both = occupancy.unstored(2).expect("unstored holdings");
     // A stale purge point, read before the group was dropped.
-    occupancy.know(GROUP, 1_002);
+    occupancy.set_purge_point(GROUP, 1_002);
     apply(&mut occupancy, 3, &[]);
     assert!(!is_live(&mut occupancy, 1, &former));
     assert!(is_live(&mut occupancy, 2, &both));
@@ -134,7 +134,7 @@ fn a_recreated_group_keeps_its_new_payloads() {
     occupancy.add(1);
     occupancy.add(2);
     assert_eq!(occupancy.unknown(&former), [GROUP]);
-    occupancy.know(GROUP, 0);
+    occupancy.set_purge_point(GROUP, 0);
     assert!(!is_live(&mut occupancy, 1, &former));
     assert!(is_live(&mut occupancy, 2, &both));
     assert!(occupancy.take_obsolete().is_empty(), "segment 1 is in use");
