@@ -68,7 +68,7 @@ fn a_stalled_connection_is_replaced() {
 }
 
 #[test]
-fn a_rebuild_uses_the_spare_bandwidth_of_a_distant_link() {
+fn a_rebuild_uses_the_spare_bandwidth_of_a_high_latency_link() {
     assert_recovers(
         Scenario::DistantRebuild,
         &["rebuild", "p99 produce latency"],

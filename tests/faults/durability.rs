@@ -32,7 +32,7 @@ const CALM_BATCHES: usize = 50;
 const CALM: Duration = Duration::from_millis(1_500);
 
 #[test]
-fn acknowledged_records_survive_every_kill_at_their_offsets() {
+fn acknowledged_records_keep_their_offsets_after_broker_kills() {
     let _alone = crate::alone();
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();

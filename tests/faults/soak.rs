@@ -94,7 +94,7 @@ fn acknowledged_records_survive_random_faults() {
     assert!(records > 0, "nothing was acknowledged");
 }
 
-/// Causes one fault and repairs it; returns its description.
+/// Injects and repairs one fault. Returns its description.
 fn fault(cluster: &mut Cluster, network: Option<&Network>, draw: &mut Draw) -> String {
     let (id, lasts) = (draw.broker(), draw.fault_duration());
     match (draw.below(6), network) {

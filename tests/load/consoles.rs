@@ -56,7 +56,7 @@ fn cores(cluster: &Cluster, work: impl FnOnce()) -> f64 {
 }
 
 #[test]
-fn ten_consoles_and_a_scrape_use_little_cpu_with_10000_partitions() {
+fn ten_console_users_and_a_scrape_use_little_cpu_with_10000_partitions() {
     let _alone = crate::alone();
     let cluster = Cluster::start();
     let (kafka, node) = (cluster.kafka(), cluster.node(1));

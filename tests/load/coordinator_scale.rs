@@ -166,7 +166,7 @@ fn run(cluster: &Cluster, ids: Range<usize>, operation: Operation) -> f64 {
 }
 
 #[test]
-fn an_operation_costs_the_same_among_10000_and_100000_groups_and_transactional_ids() {
+fn cpu_per_operation_is_flat_from_10000_to_100000_groups_and_transactional_ids() {
     let _alone = alone();
     let flags = ["--coordinator-groups=1"];
     let cluster = Cluster::start_with(1, &flags);

@@ -22,27 +22,27 @@ fn check(disk_bytes: u64, free_bytes: u64) {
 }
 
 #[test]
-fn writes_resume_after_a_deletion_on_256_mib() {
+fn writes_resume_after_a_topic_deletion_on_a_256_mib_disk() {
     check(256 * MIB, 256 * MIB);
 }
 
 #[test]
-fn writes_resume_after_a_deletion_on_512_mib() {
+fn writes_resume_after_a_topic_deletion_on_a_512_mib_disk() {
     check(512 * MIB, 512 * MIB);
 }
 
 #[test]
-fn writes_resume_after_a_deletion_on_1_gb() {
+fn writes_resume_after_a_topic_deletion_on_a_1_gb_disk() {
     check(1_000_000_000, GIB);
 }
 
 #[test]
-fn writes_resume_after_a_deletion_on_1_5_tib() {
+fn writes_resume_after_a_topic_deletion_on_a_1_5_tib_disk() {
     check(3 * TIB / 2, 6 * GIB);
 }
 
-/// The largest file of an ext4 that holds the image is a little below 16 TiB.
+/// The image is a file on ext4, whose file size limit is slightly below 16 TiB.
 #[test]
-fn writes_resume_after_a_deletion_on_16_tib() {
+fn writes_resume_after_a_topic_deletion_on_a_16_tib_disk() {
     check(16 * TIB - GIB, 6 * GIB);
 }

@@ -26,37 +26,37 @@ const CROWD: usize = 2_000;
 const CROWD_SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[test]
-fn a_storm_of_classic_members_leaves_every_partition_with_one_owner() {
+fn classic_group_churn_leaves_every_partition_with_one_owner() {
     storm(Kind::Classic, 0);
 }
 
 #[test]
-fn a_storm_of_consumers_leaves_every_partition_with_one_owner() {
+fn consumer_group_churn_leaves_every_partition_with_one_owner() {
     storm(Kind::Consumer, 0);
 }
 
 #[test]
-fn a_storm_in_a_share_group_leaves_every_partition_with_a_member() {
+fn share_group_churn_leaves_every_partition_assigned() {
     storm(Kind::Share, 0);
 }
 
 #[test]
-fn a_storm_in_a_streams_group_leaves_every_task_with_one_owner() {
+fn streams_group_churn_leaves_every_task_with_one_owner() {
     storm(Kind::Streams, 0);
 }
 
 #[test]
-fn no_streams_task_has_two_owners_in_a_storm_with_coordinator_kills() {
+fn no_streams_task_has_two_owners_during_churn_and_coordinator_kills() {
     storm(Kind::Streams, 2);
 }
 
 #[test]
-fn no_partition_has_two_owners_in_a_classic_storm_with_coordinator_kills() {
+fn no_classic_group_partition_has_two_owners_during_churn_and_coordinator_kills() {
     storm(Kind::Classic, 2);
 }
 
 #[test]
-fn no_partition_has_two_owners_in_a_consumer_storm_with_coordinator_kills() {
+fn no_consumer_group_partition_has_two_owners_during_churn_and_coordinator_kills() {
     storm(Kind::Consumer, 2);
 }
 

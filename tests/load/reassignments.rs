@@ -38,7 +38,7 @@ enum Victim {
 }
 
 #[test]
-fn busy_partitions_are_reassigned_and_return_while_brokers_are_killed() {
+fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
     let _alone = crate::alone();
     let mut cluster = Cluster::start_with(6, &[]);
     let kafka = cluster.kafka();

@@ -189,8 +189,8 @@ fn value(partition: i32, offset: i64) -> String {
     value
 }
 
-/// Reads a little every second; returns how often its next offset was deleted, so that it continued at the
-/// log start offset.
+/// Reads a few records per second. Returns how often retention overtook the reader, which then
+/// continued at the log start offset.
 fn read_slowly(kafka: &Kafka, stop: &AtomicBool) -> usize {
     let (mut next, mut resets) = (0, 0);
     while !stop.load(Ordering::Relaxed) {

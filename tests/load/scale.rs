@@ -16,7 +16,7 @@ use crate::cluster::{self, Cluster};
 const TOPIC: &str = "many";
 /// Partitions that one request writes to.
 const PARTITIONS_PER_REQUEST: usize = 50;
-/// Time-out for a partition that accepts no write.
+/// Timeout for a partition that accepts no write.
 const GIVE_UP: Duration = Duration::from_secs(60);
 
 /// Time limit from CreateTopics of 1,000 partitions with 3 replicas until all have accepted a

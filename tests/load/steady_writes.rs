@@ -1,5 +1,5 @@
-//! Steady writes under retention: garbage collection keeps up on a small disk, and a large index
-//! is not rewritten again and again.
+//! Steady writes under retention: garbage collection keeps up on a small disk, and a large index is
+//! not rewritten repeatedly.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -37,7 +37,7 @@ fn on_a_busy_machine<T>(work: impl FnOnce() -> T) -> T {
 }
 
 #[test]
-fn producers_are_not_refused_for_long_with_100_mib_live_on_600_mib() {
+fn producers_stall_only_briefly_with_100_mib_of_live_data_on_a_600_mib_disk() {
     let _alone = crate::alone();
     let Some((cluster, _disk)) = small_disk::start(FileSystem::Tmpfs(600 * MIB), &[]) else {
         return;
@@ -83,7 +83,7 @@ fn bytes_written(cluster: &Cluster) -> u64 {
 }
 
 #[test]
-fn retention_beside_250_mb_of_index_tables_writes_at_most_1_5_bytes_per_byte() {
+fn write_amplification_is_at_most_1_5_with_retention_and_a_250_mb_index() {
     const BYTES_PER_SECOND: f64 = 10e6;
     let _alone = crate::alone();
     let cluster = Cluster::start_with(1, &[]);

@@ -25,7 +25,6 @@ const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 /// Number of consecutive responses that must be denials.
 const DENIALS: usize = 20;
 
-/// How a user loses the permission to read.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Way {
     AclRemoved,

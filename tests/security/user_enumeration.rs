@@ -99,8 +99,7 @@ fn watch(address: &str, mechanism: &str, known: &str, from: usize) -> [Vec<Seen>
                     if number >= 2 * LOGINS {
                         return;
                     }
-                    // The order within each pair alternates, so that neither kind always comes
-                    // first.
+                    // The order in each pair alternates, so that neither kind always comes first.
                     let kind = (number + number / 2) % 2;
                     let user = format!("{}-{:03}", [known, "nobody"][kind], number / 2 % USERS);
                     let wire = connect_from(source(from + number), address).and_then(Wire::over);

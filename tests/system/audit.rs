@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::security::{Secured, fails, run, succeeds};
 
-/// Reads the whole audit log with `drave consume`. `None` if the command timed out while connecting.
+/// Reads the whole audit log with `drave consume`. `None` if connecting timed out.
 fn read(cluster: &Secured) -> Option<Vec<Value>> {
     let all = [
         "consume",

@@ -1,8 +1,8 @@
 //! Authorization: each API succeeds with exactly the ACLs that it needs, and returns Apache Kafka's
 //! error if any is missing. Responses do not reveal whether an unauthorized resource exists.
 //!
-//! `tests/system/authorization/at-kafka` runs the same cases against Kafka; `DRAVE_RIGHTS_OUTCOMES` names
-//! a file for the outcomes of all cases.
+//! `tests/system/authorization/at-kafka` runs the same cases against Kafka. `DRAVE_RIGHTS_OUTCOMES`
+//! names a file for the outcomes of all cases.
 
 mod acls;
 mod authentication;

@@ -190,7 +190,7 @@ const CASES: &[Case] = &[
     ("nothing", code::INVALID_RECORD, |_| Vec::new()),
 ];
 
-/// Cases in which drave differs from Kafka, which returns an internal error (-1) or accepts the batch (0).
+/// Cases in which Kafka, unlike drave, returns an internal error (-1) or accepts the batch (0).
 const KAFKA_DIFFERS: &[(&str, i16)] = &[
     ("length of 2 GiB", -1),
     ("an unknown compression kind", -1),
@@ -249,7 +249,8 @@ fn announcing(count: i32, compression: u8, records: &[u8]) -> Vec<u8> {
     patched(batch, at::COUNT, &count.to_be_bytes())
 }
 
-/// Name, expected error code, and a function from three valid records and a compression to a corrupt batch.
+/// Name, expected error code, and a function that builds a corrupt batch from 3 records and a
+/// codec.
 type CompressedCase = (&'static str, i16, fn(&[u8], &Codec) -> Vec<u8>);
 
 const PACKED_CASES: &[CompressedCase] = &[

@@ -221,7 +221,7 @@ fn the_broker_survives_requests_of_random_bytes() {
 }
 
 #[test]
-fn an_unsupported_api_versions_version_gets_error_35_in_version_0() {
+fn an_unsupported_api_versions_request_gets_unsupported_version_in_a_v0_response() {
     let target = VICTIM.target();
     let kafka = target.kafka();
     let address = target.address();
@@ -306,7 +306,7 @@ fn incomplete_frames_do_not_block_other_requests_and_time_out() {
     kafka.create("bystander", 1, &[]);
     let mut bystander = kafka.leader("bystander", 0).expect("a leader");
     let records = Batch::of(&[("k", &"v".repeat(500_000))]).encode();
-    // Together they announce a hundred times `request_bytes_in_flight_max`.
+    // Together they announce 100 times `request_bytes_in_flight_max`.
     let mut slow: Vec<_> = (0..200)
         .map(|_| {
             let mut wire = Wire::connect(&cluster.address(1)).expect("the broker accepts");
@@ -401,8 +401,7 @@ fn ids(cluster: &Cluster) -> impl Iterator<Item = i32> {
     1..=cluster.bootstrap().split(',').count() as i32
 }
 
-/// Checks that the brokers run, that their memory grew by at most [`GROWTH_BYTES_MAX`], and that none has
-/// logged a panic.
+/// Checks that the brokers run, grew by at most [`GROWTH_BYTES_MAX`], and logged no panic.
 fn assert_no_growth(target: &Target, before: &[u64]) {
     let Target::Own(cluster) = target else { return };
     for (id, (before, after)) in ids(cluster).zip(before.iter().zip(resident(target))) {

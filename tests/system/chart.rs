@@ -131,7 +131,7 @@ impl Release {
 }
 
 #[test]
-fn commands_about_the_whole_cluster_fail_on_a_filtered_view() {
+fn cluster_wide_commands_fail_on_a_view_filtered_by_acls() {
     let release = Release::start(1, &[]);
     let anonymous = |arguments: &str| release.drave(Principal::Anonymous, arguments);
     let all_fail = |reason: &str| {
@@ -165,7 +165,7 @@ fn commands_about_the_whole_cluster_fail_on_a_filtered_view() {
 }
 
 #[test]
-fn a_scale_down_passes_only_after_a_drain() {
+fn the_scale_down_check_passes_only_after_a_drain() {
     use Principal::Anonymous;
     // The audit topic would need all three brokers.
     let mut release = Release::start(3, &["--audit-topic-enable=false"]);

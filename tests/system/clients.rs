@@ -27,7 +27,7 @@ const CLIENTS: [(&str, &str); 6] = [
 const COMPRESSIONS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 /// Exit code of a client that does not support the requested compression.
 const CANNOT: i32 = 77;
-/// Time-out of one round trip.
+/// Timeout of one round trip.
 const ROUND_TRIP_SECONDS: &str = "300";
 
 /// Result of a round trip.
@@ -38,12 +38,12 @@ enum Outcome {
 }
 
 #[test]
-fn every_client_reads_back_what_it_wrote_under_every_compression() {
+fn every_client_round_trips_records_with_every_codec() {
     let missing = install();
     let target = cluster::shared();
     let mut table = BTreeMap::new();
     for (client, toolchain) in CLIENTS {
-        // Strict order over all records needs one partition; the sixth round trip spreads them by key.
+        // A total order needs one partition. The sixth round trip spreads records by key.
         let round_trips = COMPRESSIONS
             .iter()
             .map(|compression| (*compression, 1))

@@ -41,7 +41,7 @@ fn check<R: Request>(address: &str, request: R, code: fn(R::Response) -> i16) {
 }
 
 #[test]
-fn clients_that_wait_for_a_new_cluster_get_only_retriable_errors() {
+fn clients_get_only_retriable_errors_while_a_cluster_forms() {
     let mut cluster = Cluster::prepared(3, &[]);
     let addresses = cluster.addresses();
     thread::scope(|scope| {

@@ -129,7 +129,7 @@ fn a_broker_with_fewer_configured_peers_does_not_change_the_voters() {
 }
 
 #[test]
-fn a_fourth_broker_joins_votes_and_is_removed_and_forgotten() {
+fn a_fourth_broker_joins_becomes_a_voter_and_is_removed_and_unregistered() {
     let mut cluster = Cluster::start();
     let command = |cluster: &Cluster, command: &str, id: i32| cluster_command(cluster, command, id);
     let refused = |cluster: &Cluster, name: &str, id: i32, why: &str| {
@@ -238,7 +238,7 @@ fn initial_voters_wait_for_each_other_and_report_the_missing_brokers() {
 }
 
 #[test]
-fn every_advertised_version_of_the_member_apis_works() {
+fn every_advertised_version_of_the_membership_apis_works() {
     let cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     let apis = kafka.any(0, &ApiVersionsRequest::default());
@@ -325,7 +325,7 @@ fn brokers_with_new_addresses_are_found_without_restarting_the_others() {
 }
 
 #[test]
-fn brokers_that_moved_one_after_the_other_find_each_other_after_a_power_cut() {
+fn brokers_whose_addresses_changed_in_turn_reconnect_after_a_power_cut() {
     let mut cluster = Cluster::start();
     for id in [3, 1] {
         cluster.node_mut(id).kill();

@@ -125,7 +125,7 @@ impl Drop for Reader {
 }
 
 #[test]
-fn members_of_a_group_share_the_partitions_and_take_over_from_one_that_leaves() {
+fn group_members_share_partitions_and_rebalance_when_a_member_leaves() {
     let (topic, group) = (unique("shared"), unique("readers"));
     stdout_of(&["topic", "create", &topic, "--partitions", "4"], b"");
     let consume = [
@@ -374,7 +374,7 @@ fn group_offsets_can_be_reset_and_deleted() {
 }
 
 #[test]
-fn the_features_of_the_cluster_are_shown_with_their_levels() {
+fn cluster_features_are_listed_with_their_levels() {
     let features = json(&["cluster", "features"]);
     let features = features.as_array().unwrap();
     let level = |name: &str| {

@@ -16,7 +16,7 @@ const TOPIC_RESOURCE: i8 = 2;
 const APPEND: i8 = 2;
 
 #[test]
-fn every_acknowledged_append_is_in_the_list() {
+fn concurrent_appends_to_a_list_config_are_all_applied() {
     let cluster = Cluster::start();
     cluster.kafka().create("t", 1, &[]);
     thread::scope(|scope| {

@@ -45,7 +45,7 @@ fn a_broker_honours_a_properties_file() {
 }
 
 #[test]
-fn the_server_and_the_conversion_print_one_line_for_each_problem() {
+fn server_startup_and_config_conversion_print_one_line_per_problem() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("server.properties");
     let settings = "replica.selector.class=a.B\nsasl.jaas.config=a.B required password=hunter2;\n\

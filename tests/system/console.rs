@@ -184,8 +184,7 @@ fn the_console_shows_a_user_only_the_resources_that_acls_allow() {
     assert_eq!(as_alice("lag").0["groups"], Value::Array(Vec::new()));
     assert_eq!(as_alice("groups/spies/lag").1, "403");
 
-    // While one topic is hidden from alice, she shares no cached response with an unrestricted
-    // user.
+    // While a topic is hidden from alice, she shares no cached response with other users.
     for rule in [
         ["deny", "alice", "describe", "topic:secrets"],
         ["allow", "alice", "describe", "topic:*"],

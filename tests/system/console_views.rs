@@ -120,7 +120,7 @@ fn open_transactions_are_listed_and_records_show_their_outcome() {
 }
 
 #[test]
-fn acls_users_and_a_topics_groups_follow_the_viewers_permissions() {
+fn acls_users_and_topic_groups_are_filtered_by_the_viewers_permissions() {
     let cluster = Secured::up();
     let drave = |command: &str, input: &str| {
         let arguments: Vec<&str> = command.split(' ').collect();

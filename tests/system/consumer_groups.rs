@@ -179,7 +179,7 @@ fn invalid_heartbeats_get_kafkas_errors() {
 }
 
 #[test]
-fn other_requests_about_consumer_groups_get_kafkas_errors() {
+fn other_consumer_group_apis_return_kafkas_errors() {
     let kafka = cluster::shared().kafka();
     wait_for_protocol(&kafka);
     let topic = unique("epochs");
@@ -339,7 +339,7 @@ fn has(toolchain: &str, test: &str) -> bool {
 }
 
 #[test]
-fn clients_read_everything_once_with_the_consumer_protocol() {
+fn clients_read_each_record_once_with_the_consumer_protocol() {
     let bootstrap = cluster::shared().bootstrap();
     wait_for_protocol(&cluster::shared().kafka());
     for (client, toolchain) in [("java", "java"), ("librdkafka", "python")] {
@@ -436,9 +436,9 @@ fn members_continue_without_a_rebalance_when_their_coordinator_is_killed() {
     assert_eq!(members.seen().read_twice, 0, "{:?}", members.seen());
 }
 
-/// Members are restarted one by one with another protocol, as in an upgrade of an application, and back.
+/// Members restart one by one with the other protocol, as in an application upgrade, and back.
 #[test]
-fn a_group_changes_its_protocol_while_it_reads() {
+fn a_group_migrates_between_protocols_while_it_consumes() {
     if !has("java", "a group that changes its protocol") {
         return;
     }
@@ -482,7 +482,7 @@ fn a_group_changes_its_protocol_while_it_reads() {
 }
 
 #[test]
-fn a_pattern_follows_topics_that_are_created_and_deleted() {
+fn a_pattern_subscription_tracks_created_and_deleted_topics() {
     if !has("java", "members with a pattern") {
         return;
     }

@@ -1,8 +1,8 @@
 //! Truncates or corrupts one file of a stopped broker at a time. After a restart, the broker either
 //! repairs the file or exits with a one-line remedy. Clients always read the written records.
 //!
-//! `storage/tests/corruption.rs` corrupts every file at many positions; this test uses real brokers and
-//! one file of each kind.
+//! `storage/tests/corruption.rs` corrupts every file at many positions. This test uses real brokers
+//! and one file of each kind.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,7 +34,6 @@ fn check(kafka: &Kafka) {
     }
 }
 
-/// Type of a file.
 fn kind_of(path: &Path) -> String {
     let name = path.file_name().expect("a name").to_string_lossy();
     match path.extension() {
@@ -143,8 +142,8 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
                 );
                 refused.push(what);
                 check(&kafka);
-                // The broker has served nothing, so the copy may replace its directory, but only with the
-                // newest incarnations, which the other brokers may know.
+                // The broker has served nothing, so the copy may replace its directory. It needs
+                // the newest incarnations, which the other brokers may know.
                 if kind != ".json" {
                     let identity = data.join("identity.json");
                     fs::copy(identity, kept.path().join("identity.json")).expect("a copy");

@@ -132,7 +132,7 @@ fn a_leader_serves_no_corrupt_data_and_repairs_it_from_other_replicas() {
 }
 
 #[test]
-fn an_entry_without_an_intact_replica_fails_and_the_rest_is_served() {
+fn an_entry_without_an_intact_replica_is_unreadable_and_other_entries_are_served() {
     let mut cluster = Cluster::start_with(1, &[]);
     let topic = "alone";
     let kafka = cluster.kafka();
@@ -243,7 +243,7 @@ fn a_lost_entry_shows_in_health_until_it_is_deleted_and_purged() {
 }
 
 #[test]
-fn a_reassignment_that_waits_for_a_lost_entry_continues_when_it_is_deleted() {
+fn a_reassignment_blocked_by_a_lost_entry_resumes_when_the_entry_is_deleted() {
     let cluster = lose_a_record("lost");
     let kafka = cluster.kafka();
     start_move(&kafka, "lost", 1, &[2]);

@@ -196,7 +196,7 @@ fn neither_a_lossy_nor_a_slow_network_loses_a_record() {
 }
 
 #[test]
-fn an_interrupt_stops_all_started_processes() {
+fn sigint_stops_all_processes_of_the_benchmark() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut process = command(folder.path(), &["--scenario=calm"])
         .spawn()

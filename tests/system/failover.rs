@@ -1,4 +1,4 @@
-//! Service while a broker is down: committed offsets, and clients that look for the new coordinator.
+//! Availability while a broker is down: committed offsets, and discovery of the new coordinator.
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
@@ -19,7 +19,7 @@ use crate::cluster::{self, Cluster};
 const TOPIC: &str = "consumed";
 
 #[test]
-fn committed_offsets_outlive_their_coordinator() {
+fn committed_offsets_survive_a_coordinator_failover() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 1, &[]);
@@ -135,7 +135,7 @@ fn writes_succeed_with_two_of_three_brokers_but_not_with_one() {
 }
 
 #[test]
-fn a_consumer_starts_with_a_broker_that_has_not_found_the_others_yet() {
+fn a_consumer_can_bootstrap_from_a_broker_that_has_not_reached_its_peers() {
     let mut cluster = Cluster::start();
     cluster.kafka().create(TOPIC, 1, &[]);
     cluster.nodes_mut().iter_mut().for_each(cluster::Node::kill);
@@ -184,7 +184,7 @@ fn a_topic_created_while_a_broker_is_down_survives_the_next_broker_failure() {
 }
 
 #[test]
-fn a_preferred_leader_is_elected_when_its_broker_is_back() {
+fn the_preferred_leader_is_elected_after_its_broker_restarts() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 1, &[]);

@@ -101,7 +101,7 @@ fn health_and_metrics_report_a_hung_disk() {
 }
 
 #[test]
-fn consumers_continue_on_another_broker_and_the_directory_is_replaced() {
+fn an_unreadable_table_causes_a_failover_and_a_new_data_directory() {
     let mut cluster = Cluster::start_with(3, &["--pack-interval-ms=0"]);
     let (broken, fault) = break_leader(&mut cluster);
     let (kafka, node) = (cluster.kafka(), cluster.node(broken));
@@ -127,7 +127,7 @@ fn consumers_continue_on_another_broker_and_the_directory_is_replaced() {
 }
 
 #[test]
-fn a_single_broker_reports_the_table_and_completes_its_scrub_passes() {
+fn a_single_broker_reports_an_unreadable_table_and_completes_its_scrub_passes() {
     let mut cluster = Cluster::start_with(1, &["--pack-interval-ms=0", "--scrub-interval-ms=1000"]);
     let (_, fault) = break_leader(&mut cluster);
     let node = cluster.node(1);

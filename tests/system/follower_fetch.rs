@@ -207,7 +207,7 @@ fn consumers_return_to_the_leader_when_min_insync_replicas_rises_or_the_replica_
 }
 
 #[test]
-fn a_follower_that_restarts_without_the_selector_sends_its_consumers_back() {
+fn a_follower_restarted_without_the_replica_selector_redirects_to_the_leader() {
     let mut cluster = start();
     let follower = cluster.node_mut(FOLLOWER);
     follower.kill();
@@ -228,7 +228,7 @@ fn a_follower_that_restarts_without_the_selector_sends_its_consumers_back() {
 }
 
 #[test]
-fn an_isolated_follower_sends_its_consumers_back_until_it_has_caught_up() {
+fn an_isolated_follower_redirects_to_the_leader_until_it_has_caught_up() {
     let network = match Network::new(3, 0) {
         Ok(network) => network,
         Err(why) => return skipped("an isolated follower", &why.to_string()),
@@ -248,7 +248,7 @@ fn an_isolated_follower_sends_its_consumers_back_until_it_has_caught_up() {
 }
 
 #[test]
-fn a_follower_that_shuts_down_sends_its_consumers_back_first() {
+fn a_follower_redirects_consumers_to_the_leader_before_it_shuts_down() {
     let mut cluster = start();
     read_from_follower(&cluster, &request(0), |data| count(data) == 1);
     let mut follower = connect(&cluster, FOLLOWER);

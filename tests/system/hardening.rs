@@ -37,7 +37,7 @@ fn started(flags: &[&str]) -> Cluster {
 }
 
 #[test]
-fn new_data_is_closed_to_other_users_and_doctor_reports_open_directories() {
+fn new_data_is_private_to_its_owner_and_doctor_reports_accessible_directories() {
     let bucket = tempfile::tempdir().unwrap();
     let cluster = started(&[&format!(
         "--remote-log-storage-url=file://{}",
@@ -113,7 +113,7 @@ fn a_starting_broker_applies_the_acls_that_it_has_missed() {
 }
 
 #[test]
-fn a_wrong_password_is_reported_however_long_the_broker_delays_its_refusal() {
+fn a_wrong_password_is_reported_even_with_the_longest_failure_delay() {
     let [password, config] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
     fs::write(&password, "the-right-password").unwrap();
     let wrong = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=admin\nsasl.password=x";

@@ -71,7 +71,6 @@ impl<S: Seen> Members<S> {
         }
     }
 
-    /// The process id.
     pub(crate) fn pid(&self) -> u32 {
         self.process.id()
     }

@@ -1,5 +1,4 @@
-//! The README's commands, as a newcomer types them: a local cluster of real
-//! brokers, and the client commands against it.
+//! The README's commands: a local cluster of real brokers, and the client commands against it.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -231,7 +230,7 @@ fn supervised(local: &Local) -> Child {
 }
 
 #[test]
-fn ctrl_c_stops_every_broker_and_a_killed_supervisor_leaves_none_behind() {
+fn ctrl_c_or_killing_the_supervisor_stops_every_broker() {
     let local = Local::new();
     for (kill, code) in [(Signal::INT, Some(0)), (Signal::KILL, None)] {
         let mut supervisor = supervised(&local);
@@ -267,7 +266,7 @@ fn a_killed_broker_is_restarted() {
 }
 
 #[test]
-fn up_starts_the_brokers_that_have_died_and_leaves_the_others_alone() {
+fn up_restarts_only_the_dead_brokers() {
     let local = Local::new();
     local.up();
     let before = local.pids();
@@ -301,7 +300,7 @@ fn up_makes_a_running_supervisor_restart_a_dead_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn our_producer_sends_every_record_once_and_in_order_while_a_leader_dies() {
+async fn drave_produce_writes_each_record_once_and_in_order_across_a_leader_kill() {
     const RECORDS: usize = 30_000;
     let local = Local::new();
     local.up();

@@ -74,7 +74,7 @@ impl Writer {
         self.values.push(value);
     }
 
-    /// Reads the partition from the start of its log, which must be at `start`, and compares every record.
+    /// Reads the partition, whose log start offset must be `start`, and compares every record.
     fn check(&self, kafka: &Kafka, start: usize) {
         let records = kafka.read_all(self.topic, self.partition);
         let what = format!("{} {}", self.topic, self.partition);
@@ -163,7 +163,7 @@ fn brokers_that_lose_their_disks_in_turn_are_fully_rebuilt() {
     let first = lose_disk(&mut cluster, 1);
     write(&kafka, 10);
     (0..40).for_each(|_| trimmed.write(&kafka, TRIMMED_BYTES));
-    // There is a checkpoint every 16 MiB, so the beginning of the log is purged while the broker is down.
+    // With a checkpoint every 16 MiB, the log's start is purged while the broker is down.
     const START: i64 = 50;
     assert_eq!(kafka.delete_before(TRIMMED, START), (code::NONE, START));
     cluster.node_mut(1).start();

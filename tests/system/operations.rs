@@ -1,5 +1,6 @@
-//! Checks the manual: its three-machine example starts, its tables have every setting, topic config
-//! and metric, a broker that can't start explains why, and `/metrics` and all commands describe an outage.
+//! Checks the manual: its three-machine example starts, and its tables have every setting, topic
+//! config and metric. A broker that can't start explains why, and `/metrics` and all commands
+//! report an outage.
 
 mod outage;
 
@@ -138,7 +139,7 @@ fn a_broker_that_cannot_start_prints_a_one_line_error_and_changes_nothing() {
 
 /// The manual's tables are generated from the code. `DRAVE_UPDATE_DOCS=1` rewrites them.
 #[test]
-fn the_manual_lists_every_setting_topic_config_and_series() {
+fn the_manual_lists_every_setting_topic_config_and_metric() {
     let tables = [
         ("CONFIGURATION", "settings", settings_table()),
         ("CONFIGURATION", "Kafka's settings", kafka_settings_table()),

@@ -56,7 +56,7 @@ fn existing_records_are_packed_and_survive_kills_and_deletions() {
 }
 
 #[test]
-fn a_disk_that_is_full_of_packs_accepts_records_again_after_a_deletion() {
+fn a_disk_filled_with_packs_accepts_records_again_after_a_deletion() {
     let Some((cluster, _disk)) = small_disk::start(FileSystem::Tmpfs(128 * MIB), &FLAGS) else {
         return;
     };

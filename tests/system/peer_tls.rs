@@ -143,7 +143,7 @@ fn certificate_files_are_private_and_never_overwritten() {
 }
 
 #[test]
-fn a_renewed_certificate_keeps_its_names() {
+fn a_renewed_certificate_keeps_its_subject_and_alternative_names() {
     let folder = tempfile::tempdir().expect("a folder");
     let directory = folder.path().display().to_string();
     made(&["ca", "--out", &directory]);

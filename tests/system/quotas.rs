@@ -101,7 +101,7 @@ fn a_producer_is_throttled_to_its_quota_without_slowing_other_clients() {
 }
 
 #[test]
-fn a_consumer_above_its_quota_gets_no_records_until_it_has_waited() {
+fn a_consumer_above_its_quota_gets_no_records_until_its_throttle_time_has_passed() {
     let kafka = cluster::shared().kafka();
     let topic = format!("quota-to-read-{}", batch::now_ms());
     kafka.create(&topic, 1, &[]);

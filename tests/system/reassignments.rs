@@ -41,7 +41,7 @@ fn check_placed(kafka: &Kafka, on: &[i32]) {
 }
 
 #[test]
-fn partitions_are_reassigned_and_return_while_producers_write() {
+fn partitions_are_reassigned_and_moved_back_while_producers_write() {
     let (cluster, kafka) = cluster();
     let mut writers = Writers::with_pauses(TOPIC, Duration::from_millis(2));
     (0..PARTITIONS).for_each(|partition| writers.follow(&cluster.bootstrap(), partition));
@@ -298,7 +298,7 @@ fn fill_small(kafka: &Kafka) {
 }
 
 #[test]
-fn a_broker_that_is_drained_can_be_forgotten() {
+fn a_drained_broker_can_be_unregistered() {
     let mut cluster = Cluster::start_with(4, &[]);
     let kafka = cluster.kafka();
     kafka.create(TOPIC, PARTITIONS, &[]);

@@ -1,4 +1,4 @@
-//! Retention by time, by size and by DeleteRecords, on every replica, and the disk space that it frees.
+//! Retention by time, by size and by DeleteRecords on every replica, and the space that it frees.
 
 use std::path::Path;
 use std::time::Duration;
@@ -166,8 +166,7 @@ fn a_leader_whose_clock_is_days_ahead_deletes_no_recent_records() {
     assert_eq!(warnings, 1, "it is said once");
 }
 
-/// A replica that was down while the log's beginning was purged starts from a checkpoint, and serves as
-/// leader.
+/// A replica that missed the purge of the log's start resumes from a checkpoint, and can lead.
 #[test]
 fn retention_limits_the_log_size_and_a_replica_that_was_down_catches_up() {
     const KEPT_BYTES: u64 = 16 << 20;

@@ -47,7 +47,7 @@ fn corrupt(cluster: &mut Cluster, id: i32, extension: &str, value: &str) {
 }
 
 #[test]
-fn a_flipped_bit_in_old_data_is_repaired_from_another_replica_without_any_read() {
+fn the_scrubber_repairs_a_flipped_bit_in_old_data_from_another_replica() {
     let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY, UNPACKED]);
     fill(&cluster, 20, 20_000);
     wait_fully_replicated(&cluster, 3);
@@ -65,7 +65,7 @@ fn a_flipped_bit_in_old_data_is_repaired_from_another_replica_without_any_read()
 }
 
 #[test]
-fn a_flipped_bit_in_a_pack_is_repaired_from_another_replica_without_any_read() {
+fn the_scrubber_repairs_a_flipped_bit_in_a_pack_from_another_replica() {
     let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY, UNPACKED]);
     fill(&cluster, 20, 20_000);
     wait_fully_replicated(&cluster, 3);
@@ -122,7 +122,7 @@ fn a_broker_with_a_corrupt_table_is_rebuilt_from_the_other_replicas() {
 }
 
 #[test]
-fn a_broker_that_restarts_during_every_pass_still_completes_one() {
+fn a_scrub_pass_completes_across_broker_restarts() {
     let flags = [
         "--scrub-interval-ms=0",
         "--scrub-io-max-bytes-per-second=3000000",

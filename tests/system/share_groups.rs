@@ -125,7 +125,7 @@ fn invalid_share_group_heartbeats_get_kafkas_errors() {
 }
 
 #[test]
-fn members_get_partitions_that_are_added_and_lose_those_of_deleted_topics() {
+fn assignments_track_added_partitions_and_deleted_topics() {
     let kafka = shared();
     let topic = unique("share-topics");
     kafka.create(&topic, 1, &[]);
@@ -198,7 +198,7 @@ const ACKNOWLEDGEMENTS: [(&str, &[Acknowledgement<'_>], i16); 14] = [
 ];
 
 #[test]
-fn records_are_acquired_by_batches_and_acknowledged_one_by_one() {
+fn records_are_acquired_in_batches_and_acknowledged_individually() {
     let kafka = shared();
     let (topic, mut member) = member(&kafka, "acknowledge");
     member.epoch = 1;
@@ -229,8 +229,7 @@ fn records_are_acquired_by_batches_and_acknowledged_one_by_one() {
     for (what, batches, expected) in ACKNOWLEDGEMENTS {
         assert_eq!(member.acknowledge(batches), expected, "{what}");
     }
-    // A released record is delivered up to 5 times. The records of a closed session are redelivered
-    // too.
+    // A released record is delivered up to 5 times. Closing a session also releases its records.
     for delivery in 2..=5 {
         assert_eq!(other.acquire(5_000), [(1, 1, delivery)]);
         assert_eq!(other.acknowledge(&[(1, 1, &[RELEASE])]), code::NONE);
@@ -246,7 +245,7 @@ fn records_are_acquired_by_batches_and_acknowledged_one_by_one() {
 }
 
 #[test]
-fn offsets_of_a_share_group_can_be_set_before_and_after_its_members() {
+fn the_offsets_of_an_empty_share_group_can_be_altered_and_deleted() {
     let kafka = shared();
     let topic = unique("share-offsets");
     kafka.create(&topic, 1, &[]);

@@ -65,7 +65,7 @@ fn many_small_partitions_do_not_fill_a_disk_with_deleted_records() {
     wait_held_at_most(&cluster, 1, topic, one_batch_each + 6 * MIB);
 }
 
-/// With an eighth of its reserve free, a broker refuses records from producers and from leaders.
+/// With 1/8 of its reserve free, a broker refuses records from producers and from leaders.
 #[test]
 fn delete_records_and_retention_free_space_while_producers_are_refused() {
     const RECORDS: i64 = 20;

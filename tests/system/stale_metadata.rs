@@ -106,7 +106,7 @@ fn a_stale_broker_does_not_complete_a_cancelled_reassignment() {
 }
 
 #[test]
-fn a_restarted_broker_deletes_no_records_by_a_stale_retention_config() {
+fn a_restarted_broker_does_not_apply_a_stale_retention_config() {
     const TOPIC: &str = "kept";
     let mut cluster = Cluster::start();
     let kafka = Kafka::new(&cluster.address(1));
@@ -195,7 +195,7 @@ fn wait_for_retention(kafka: &Kafka) {
 }
 
 #[test]
-fn a_paused_broker_deletes_no_records_by_a_stale_retention_config() {
+fn a_paused_broker_does_not_apply_a_stale_retention_config() {
     const TOPIC: &str = "kept";
     const RETENTION: Duration = Duration::from_secs(8);
     let cluster = Cluster::start_with(3, &["--log-retention-check-interval-ms=200"]);

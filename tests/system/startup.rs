@@ -90,7 +90,7 @@ fn alone(dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn systemd_retries_a_port_in_use_but_not_an_invalid_setting() {
+fn systemd_restarts_a_broker_after_a_port_conflict_but_not_an_invalid_setting() {
     let unit = include_str!("../../packages/system/drave.service");
     let directive = |name: &str| {
         let value = unit.lines().find_map(|line| line.strip_prefix(name));

@@ -106,7 +106,6 @@ impl Caller {
         self.ask(1, request, |answer| answer.error_code)
     }
 
-    /// Sends the next heartbeat.
     fn beat(&mut self) -> StreamsGroupHeartbeatResponse {
         let answer = self.send(&self.request);
         assert_eq!(answer.error_code, code::NONE, "{answer:?}");

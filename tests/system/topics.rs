@@ -231,7 +231,7 @@ fn a_topic_with_fewer_replicas_than_min_insync_replicas_accepts_records() {
     assert_eq!(kafka.produce(&topic, 0, one("v")).error_code, code::NONE);
 }
 
-/// As with Kafka: aiokafka's `describe_topics` creates a deleted topic again, its `list_topics` does not.
+/// As with Kafka, aiokafka's `describe_topics` recreates a deleted topic; `list_topics` does not.
 #[test]
 fn a_deleted_topic_is_recreated_only_by_a_request_that_allows_auto_creation() {
     let kafka = shared();

@@ -103,7 +103,7 @@ fn read_committed_consumers_get_no_aborted_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn read_committed_consumers_stop_at_an_open_transaction_of_our_producer() {
+async fn read_committed_consumers_stop_at_an_open_transaction_of_the_drave_client() {
     let bootstrap = cluster::shared().bootstrap();
     let client = drave_client::Cluster::new(&bootstrap, "test");
     let topic = unique("open");
@@ -152,7 +152,7 @@ fn a_fenced_producer_can_neither_write_nor_commit() {
 }
 
 #[test]
-fn a_transaction_that_is_open_for_too_long_is_aborted() {
+fn a_transaction_is_aborted_after_its_timeout() {
     let target = cluster::shared();
     let (kafka, bootstrap) = (target.kafka(), target.bootstrap());
     let topic = unique("slow");
@@ -281,7 +281,7 @@ fn json(arguments: &[&str]) -> Value {
 }
 
 #[test]
-fn an_operator_finds_an_open_transaction_and_aborts_it() {
+fn the_cli_lists_and_aborts_an_open_transaction() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let topic = unique("stuck");
@@ -369,7 +369,7 @@ fn a_member_waits_for_an_open_transaction_and_starts_at_its_offset() {
 }
 
 #[test]
-fn an_operator_sees_that_a_transaction_blocks_a_group() {
+fn the_cli_shows_that_a_transaction_blocks_a_group() {
     let kafka = cluster::shared().kafka();
     let topic = unique("offsets");
     kafka.create(&topic, 1, &[]);

@@ -278,7 +278,7 @@ pub(crate) fn newest_level() -> i64 {
 }
 
 #[test]
-fn directories_of_every_level_are_opened() {
+fn data_directories_of_every_feature_level_can_be_opened() {
     if std::env::var_os(UPDATE).is_some() {
         earlier()
             .as_deref()

@@ -175,7 +175,7 @@ fn nothing_is_repaired_without_a_majority_that_agrees() {
 }
 
 #[test]
-fn a_lost_compacted_batch_is_found_even_if_every_replica_has_lost_it() {
+fn a_lost_compacted_batch_is_detected_even_if_every_replica_has_lost_it() {
     let mut cluster = Cluster::start_with(3, &[FAST_CLEANER]);
     let kafka = fill(&cluster, &COMPACTED);
     for id in 1..=3 {
@@ -239,7 +239,7 @@ fn a_corrupt_entry_is_repaired_by_its_broker_and_reported() {
 }
 
 #[test]
-fn offsets_that_the_only_replica_cannot_serve_are_reported() {
+fn unreadable_offsets_of_the_only_replica_are_reported() {
     let report = verify(&with_corrupt_entry(1), &["--repair"], 3);
     assert_eq!(differences(&report), json!([[1, "unreadable", 4, 4]]));
 }

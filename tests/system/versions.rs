@@ -542,7 +542,7 @@ fn every_advertised_version_of_the_group_apis_works() {
     }
 }
 
-/// Joins, syncs, sends a heartbeat and leaves, with each API's newest version up to that of JoinGroup.
+/// Joins, syncs, heartbeats and leaves, with each API's newest version up to JoinGroup's.
 fn join_sync_beat_and_leave(
     advertised: &Advertised,
     wire: &mut Wire,

@@ -17,7 +17,7 @@ fn a_panel_without_data_does_not_look_healthy() {
         let (title, defaults) = (&panel["title"], &panel["fieldConfig"]["defaults"]);
         let text = defaults["noValue"].as_str().unwrap_or("No data");
         assert!(text.starts_with("No data"), "{title}: {text}");
-        // Grafana gives a missing value the color of the first threshold, which is green by default.
+        // Grafana gives a missing value the first threshold's color, which is green by default.
         let base = defaults["thresholds"]["steps"][0]["color"].as_str();
         let is_chart = panel["type"] == "timeseries";
         assert!(

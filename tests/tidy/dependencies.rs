@@ -33,7 +33,7 @@ fn reached(graph: &Graph, from: &str) -> BTreeSet<&'static str> {
 }
 
 #[test]
-fn a_storage_edit_does_not_recompile_the_low_crates() {
+fn the_lowest_crates_do_not_depend_on_raft_or_storage() {
     let graph = graph();
     assert!(reached(&graph, "drave-raft").contains("rocksdb"));
     for name in [
@@ -62,7 +62,7 @@ fn raft_and_storage_do_not_depend_on_kafka_through_other_crates() {
 /// Locks come from the standard library, or from tokio if a guard lives across an `await`.
 /// Checksums come from crc-fast.
 #[test]
-fn there_is_no_second_crate_for_locks_or_checksums() {
+fn locks_and_checksums_each_come_from_one_crate() {
     for (name, dependencies) in graph() {
         for second in ["parking_lot", "spin", "crc", "crc32c", "crc32fast"] {
             assert!(!dependencies.contains(&second), "{name} uses {second}");

@@ -192,9 +192,9 @@ fn state_machines_use_no_clock_and_no_randomness() {
     assert_absent_in_broker(machine, &words);
 }
 
-/// The functions in these files take a `Confirmed`, so that their callers don't compile without one.
+/// The functions in these files take a `Confirmed`, so callers don't compile without one.
 #[test]
-fn irreversible_commands_are_made_only_where_a_confirmation_is_required() {
+fn irreversible_commands_are_built_only_by_functions_that_require_a_confirmation() {
     let partition = ["irreversible.rs", "command.rs", "machine.rs"];
     let commands = [
         ("Command::TrimPrefix", &partition[..]),
@@ -287,7 +287,7 @@ fn raft_and_storage_errors_are_typed() {
 
 /// Each crate keeps its limits in one file, so that they are easy to find.
 #[test]
-fn limits_on_bytes_are_in_limits_rs() {
+fn byte_limits_are_defined_in_limits_rs() {
     let is_elsewhere = |path: &Path| {
         let is_test = path.to_string_lossy().ends_with("_tests.rs");
         !is_test && !path.ends_with("limits.rs") && !path.iter().any(|name| name == "cli")
@@ -299,7 +299,7 @@ fn limits_on_bytes_are_in_limits_rs() {
 }
 
 #[test]
-fn every_path_in_the_documents_exists() {
+fn every_path_in_the_docs_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     for document in fs::read_dir(root.join("docs")).expect("docs") {
         let document = document.expect("an entry").path();
@@ -329,7 +329,7 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn every_link_between_the_documents_resolves() {
+fn every_link_in_the_docs_resolves() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut documents = Vec::new();
     for folder in ["", "docs", "docs/decisions"] {

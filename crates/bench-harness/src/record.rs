@@ -22,8 +22,7 @@ pub fn encode(id: RecordId, bytes: usize) -> Vec<u8> {
     value.extend(id.sequence.to_be_bytes());
     let mut state = (u64::from(id.producer) << 40) ^ id.sequence;
     while value.len() + 4 < bytes {
-        // SplitMix64 (Steele, Lea, Flood 2014), so that values of different ids differ
-        // everywhere.
+        // SplitMix64 (Steele, Lea, Flood 2014) makes values of different ids differ throughout.
         state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut word = state;
         word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -68,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_encodes_its_id_and_any_flipped_bit_is_detected() {
+    fn a_value_round_trips_its_id_and_detects_any_bit_flip() {
         for bytes in [0, 16, 17, 24, 100] {
             let id = RecordId {
                 producer: 7,

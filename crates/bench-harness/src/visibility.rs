@@ -21,7 +21,7 @@ pub struct Visible<'a> {
     pub seen_us: Option<u64>,
 }
 
-/// All records that consumers have to read: acknowledged, and in no transaction that may have been aborted.
+/// The acknowledged records, except those of transactions that may have been aborted.
 pub fn visible(history: &History) -> impl Iterator<Item = Visible<'_>> {
     let mut first: HashMap<RecordId, u64> = HashMap::new();
     for (at_us, seen) in history.live.iter().flat_map(|live| &live.seen) {

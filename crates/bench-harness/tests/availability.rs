@@ -87,7 +87,7 @@ fn measured(history: &History) -> Availability {
 }
 
 #[test]
-fn the_longest_gap_is_between_the_first_send_and_the_stop() {
+fn gaps_are_measured_from_the_first_send_to_the_producer_stop() {
     let mut history = run(4, 1000);
     for (partition, sent, answered) in [(0, 100, 150), (0, 100, 500), (0, 500, 900)] {
         acknowledge(&mut history, partition, sent, answered);
@@ -126,7 +126,7 @@ fn the_first_of_equally_long_gaps_is_reported() {
 }
 
 #[test]
-fn an_acknowledgement_after_the_stop_ends_a_gap_but_begins_none() {
+fn an_ack_after_the_producers_stop_closes_a_gap_and_opens_none() {
     let mut history = run(1, 1000);
     for (sent, answered) in [(0, 100), (900, 1500), (900, 9000)] {
         acknowledge(&mut history, 0, sent, answered);

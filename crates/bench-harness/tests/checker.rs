@@ -188,7 +188,7 @@ fn a_record_acknowledged_without_an_offset_must_be_in_the_log() {
 }
 
 #[test]
-fn a_record_at_another_offset_than_acknowledged_is_detected() {
+fn a_record_that_is_not_at_its_acknowledged_offset_is_detected() {
     let history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (4, 3)]);
     assert_only(
         &history,
@@ -285,7 +285,7 @@ fn a_corrupted_record_is_reported_as_corrupted_and_not_as_lost() {
 }
 
 #[test]
-fn corruption_that_only_a_consumer_saw_does_not_hide_a_lost_record() {
+fn corruption_seen_only_by_a_consumer_does_not_hide_a_lost_record() {
     let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (3, 3)]);
     let mut seen = log(&[(0, 0), (1, 1)]);
     seen[1].record = Err("a value of 3 bytes".to_owned());
@@ -364,7 +364,7 @@ fn an_offset_gap_is_reported_only_if_it_skips_a_record() {
 }
 
 #[test]
-fn a_record_missing_on_one_replica_is_a_disagreement_and_not_a_loss() {
+fn a_record_missing_on_one_replica_is_reported_as_divergence_not_loss() {
     for lacking in [0, 1] {
         let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
         history.finals.push(FinalRead {

@@ -120,7 +120,7 @@ fn assert_found(history: &History, expected: &[FindingKind]) {
 }
 
 #[test]
-fn a_group_that_finishes_each_record_once_has_no_violations() {
+fn a_share_group_that_settles_each_record_once_has_no_violations() {
     assert_found(&history(), &[]);
 }
 
@@ -236,7 +236,7 @@ fn a_delivery_count_that_falls_skips_or_exceeds_the_limit_is_detected() {
 }
 
 #[test]
-fn an_unacknowledged_delivery_may_be_forgotten() {
+fn an_unacknowledged_delivery_may_be_missing_from_the_delivery_count() {
     let mut history = history();
     history.shares.deliveries[1].acknowledgement = None;
     history.shares.deliveries[2].records[0].delivery_count = 1;

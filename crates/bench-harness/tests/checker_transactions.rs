@@ -90,7 +90,7 @@ fn assert_only(history: &History, kind: FindingKind, sample: &str) {
 }
 
 #[test]
-fn committed_records_must_exist_aborted_must_not_and_unknown_may() {
+fn the_transaction_outcome_determines_which_records_must_exist() {
     let (all, none) = (&[0, 1, 2, 3][..], &[][..]);
     for (ending, found) in [
         (COMMITTED, all),
@@ -120,7 +120,7 @@ fn a_partial_transaction_with_an_unconfirmed_commit_is_detected() {
 }
 
 #[test]
-fn a_committed_transaction_with_missing_records_is_lost_or_also_torn() {
+fn missing_records_of_a_committed_transaction_are_reported_as_lost_or_torn() {
     let lost = FindingKind::AcknowledgedAndLost;
     assert_found(&history(COMMITTED, &[]), &[(lost, 4)]);
     let torn = history(COMMITTED, &[0, 1, 3]);

@@ -128,7 +128,7 @@ fn any_calls<S: std::fmt::Debug + Clone>(
 
 proptest! {
     #[test]
-    fn the_result_for_a_register_matches_an_exhaustive_search(
+    fn the_register_model_check_matches_an_exhaustive_search(
         calls in any_calls(
             prop_oneof![
                 (0..4_u64).prop_map(Did::Wrote),
@@ -141,7 +141,7 @@ proptest! {
     }
 
     #[test]
-    fn the_result_for_a_name_matches_an_exhaustive_search(
+    fn the_name_model_check_matches_an_exhaustive_search(
         calls in any_calls(
             prop_oneof![
                 Just(Made::Taken),
@@ -172,7 +172,7 @@ fn read(value: Option<u64>, called_us: u64, answered_us: u64) -> Call<Did> {
 }
 
 #[test]
-fn a_long_history_takes_a_few_steps_for_each_operation() {
+fn a_long_history_is_checked_in_a_few_steps_per_operation() {
     let count = 100_000_u64;
     let calls: Vec<_> = (0..count)
         .flat_map(|n| {
@@ -194,7 +194,7 @@ fn a_search_that_exceeds_the_step_limit_is_undecided() {
 }
 
 #[test]
-fn equal_operations_without_a_result_do_not_blow_up_the_search() {
+fn identical_operations_without_a_result_keep_the_search_small() {
     let lost = |step, called_us| Call {
         called_us,
         answered_us: None,

@@ -492,7 +492,7 @@ fn each_stale_metadata_response_is_reported_as_tolerated() {
 }
 
 #[test]
-fn contradictory_metadata_is_reported_even_if_either_broker_may_be_right() {
+fn contradictory_metadata_responses_are_reported_even_if_neither_is_provably_stale() {
     let history = about(
         &topic("t"),
         &[

@@ -155,7 +155,7 @@ fn assert_not_linearizable(history: &History) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn an_impossible_offset_is_the_only_finding(
+    fn an_impossible_fetched_offset_is_reported_as_not_linearizable(
         plans in plans(),
         pick in any::<prop::sample::Index>(),
         wrong in any::<prop::sample::Index>(),
@@ -173,7 +173,7 @@ proptest! {
     }
 
     #[test]
-    fn a_topic_that_is_created_too_often_is_the_only_finding(plans in plans()) {
+    fn more_creates_than_deletes_allow_are_reported_as_not_linearizable(plans in plans()) {
         let mut history = topic_history(&plans);
         assert_clean(&history)?;
         // Each delete with a lost response allows one more successful create.

@@ -1,4 +1,4 @@
-//! A node's disk: the store's in-memory model behind a queue, with the bugs of a broken build.
+//! A node's disk: the store's in-memory model behind a queue, with optional planted bugs.
 //!
 //! As in the real store, all groups share one FIFO queue. A sync covers the oldest writes that were
 //! submitted before it began, and takes the disk's latency plus the time to write their bytes.
@@ -111,7 +111,7 @@ impl Disk {
     /// Syncs the queued writes for as long as the node runs. `random_ms` draws a latency.
     pub async fn run(&self, speed: &Mutex<Speed>, random_ms: impl Fn(u64, u64) -> Duration) {
         let speed = || *speed.lock().unwrap();
-        // Timers count milliseconds, so the rest is carried over to the next sync.
+        // Timers have millisecond resolution, so the remainder carries over to the next sync.
         let mut write_us = 0;
         loop {
             let Some((end, bytes)) = self.next_commit() else {

@@ -16,7 +16,7 @@ use turmoil::Sim;
 
 use super::nodes::{Nodes, name};
 
-/// A node is down, or a disk slow, for this long at most.
+/// Maximum time for which a node is down or a disk is slow.
 const DOWN_MS_MAX: u64 = 2_500;
 const HELD_MS_MAX: u64 = 3_000;
 /// Peers time out after 1 s of silence, or 1.5 s after a stall.
@@ -32,13 +32,13 @@ const HUNG_MS: std::ops::RangeInclusive<u64> = 4_000..=10_000;
 enum Cut {
     /// Messages are delayed.
     Held,
-    /// Messages both ways are lost.
+    /// Messages are lost in both directions.
     Dropped,
     /// Messages from this node to the other are lost.
     DroppedFrom(usize),
 }
 
-/// Causes and ends the faults of a cluster.
+/// Injects and repairs the faults of a cluster.
 pub struct Faults {
     nodes: Arc<Nodes>,
     rng: StdRng,

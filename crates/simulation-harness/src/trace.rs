@@ -1,5 +1,5 @@
-//! The trace of a run: every log line, with the simulated time, hashed. Two runs
-//! are the same when their hashes are. `SIM_LOG` also prints the lines.
+//! The trace of a run: a hash of every log line with its simulated time. Two runs are identical if
+//! their hashes are equal. `SIM_LOG` also prints the lines.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hasher};

@@ -1,4 +1,4 @@
-//! Delays and duplicates single inter-broker RPCs, while the rest of their connection flows.
+//! Delays and duplicates individual inter-broker RPCs without blocking their connection.
 
 use std::cell::OnceCell;
 use std::time::Duration;

@@ -178,7 +178,7 @@ impl Filler {
     }
 }
 
-/// Lets the fillers write in turn, each its number of requests, until the disk is full.
+/// Runs the fillers in turn, each for its number of requests, until the disk is full.
 pub fn fill(fillers: &mut [(&mut Filler, u32)]) {
     loop {
         for (filler, requests) in fillers.iter_mut() {

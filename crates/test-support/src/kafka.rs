@@ -407,7 +407,7 @@ impl Kafka {
         self.fetch_from_leader(topic, partition, offset, 1 << 20)
     }
 
-    /// Follows a change of leader, as a consumer does.
+    /// Fetches from the leader and follows leader changes, as a consumer does.
     fn fetch_from_leader(
         &self,
         topic: &str,

@@ -94,7 +94,7 @@ impl Cluster {
         Cluster::at(Cluster::loopback(count), flags, |_| ())
     }
 
-    /// Starts brokers on loopback, each on a copy of the data directory that `disks` has under its id.
+    /// Starts brokers on loopback, each on a copy of its data directory in `disks`.
     pub fn start_on_copies(count: u16, disks: &Path) -> Cluster {
         Cluster::on_copies(count, disks).start_all()
     }

@@ -120,7 +120,7 @@ pub fn partitions(kafka: &Kafka, topic: &str) -> BTreeMap<i32, MetadataResponseP
         .collect()
 }
 
-/// Sets the rates of Kafka's throttle on all brokers, in bytes per second, and throttles all replicas of a topic.
+/// Throttles all replicas of a topic, and sets the rate on all brokers in bytes per second.
 pub fn throttle(kafka: &Kafka, topic: &str, rate: u64) {
     let set = |kind: i8, name: &str, configs: [(&str, &str); 2]| {
         let configs = configs.map(|(name, value)| {

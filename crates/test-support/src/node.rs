@@ -176,8 +176,7 @@ impl Node {
             .open(self.log())
             .expect("the broker's log");
         let mut command = match &self.place.namespace {
-            // `ip netns exec` replaces itself with the broker, so the process id stays the
-            // same.
+            // `ip netns exec` replaces itself with the broker, so the pid stays the same.
             Some(namespace) => {
                 let mut command = Command::new("ip");
                 command
@@ -205,7 +204,7 @@ impl Node {
         if suite() == "faults" && self.program == drave() {
             command.env("DRAVE_PACK_INTERVAL_MS", "2000");
         }
-        // Many brokers share the machine, and the tests' limits on memory growth assume this budget.
+        // Many brokers share the machine, and the tests' memory limits assume this budget.
         if self.program == drave() {
             let bytes = drave_config::memory::default_bytes(1).min(1 << 30);
             command.env("DRAVE_MEMORY_MAX_BYTES", bytes.to_string());

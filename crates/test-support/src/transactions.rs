@@ -57,7 +57,6 @@ pub fn coordinator(kafka: &Kafka, id: &str) -> Option<(i32, String)> {
     (response.error_code == code::NONE).then_some((response.node_id.0, address))
 }
 
-/// Whether the request may succeed when it is repeated.
 fn is_retriable(error: i16) -> bool {
     code::RETRIABLE.contains(&error)
         || [
@@ -161,7 +160,7 @@ impl<'a> Producer<'a> {
         })
     }
 
-    /// Appends a batch of `count` records; `encode` gets the producer's id, its epoch and the first sequence number.
+    /// Appends `count` records. `encode` gets the producer id, epoch and base sequence.
     fn append(
         &mut self,
         topic: &str,
@@ -190,7 +189,7 @@ impl<'a> Producer<'a> {
         error
     }
 
-    /// Commits an offset of partition 0 for a consumer group in the transaction. Returns the error code.
+    /// Commits a group's offset of partition 0 in the transaction. Returns the error code.
     pub fn commit_offset(&self, group: &str, topic: &str, offset: i64) -> i16 {
         let group_id = GroupId(text(group));
         if self.protocol == Protocol::One {

@@ -108,8 +108,7 @@ impl Wire {
         self.stream.shutdown(std::net::Shutdown::Write)
     }
 
-    /// Reads the next frame without its length prefix. `None`: the broker has closed the
-    /// connection.
+    /// Reads the next frame without its length prefix; `None` if the broker has disconnected.
     pub fn read_frame(&mut self) -> io::Result<Option<Bytes>> {
         let mut length = [0; 4];
         match self.stream.read_exact(&mut length) {

@@ -8,7 +8,6 @@ use drave_client::{ByTopic, ClientError, Cluster, GroupMember, Member, MemberSta
 use super::TOPIC;
 use super::streams::StreamsMember;
 
-/// Kind of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// The group leader assigns partitions.
@@ -21,7 +20,6 @@ pub(super) enum Kind {
     Streams,
 }
 
-/// A member of a group of any kind.
 pub(super) enum AnyMember {
     Classic(Box<Member>),
     Consumer(Box<GroupMember>),
@@ -94,7 +92,6 @@ impl AnyMember {
         }
     }
 
-    /// Leaves the group.
     pub(super) async fn leave(self) -> Result<(), ClientError> {
         match self {
             AnyMember::Classic(member) => member.leave().await,

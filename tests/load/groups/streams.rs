@@ -1,4 +1,4 @@
-//! A member of a streams group (KIP-1071): an instance of an application with a task for each partition of a topic.
+//! A streams group member (KIP-1071): an application instance with one task per partition.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -180,7 +180,7 @@ pub(crate) struct Written {
 }
 
 impl Written {
-    /// Reads all partitions, which must have each record once and in order. Returns the bytes of the values.
+    /// Checks that every partition has each record once and in order. Returns the value bytes.
     pub(crate) fn check(&self, bootstrap: &str, topic: &str) -> u64 {
         let cluster = Cluster::new(bootstrap, "check");
         self.runtime.block_on(self.read(cluster, topic))

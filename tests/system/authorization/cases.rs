@@ -1,4 +1,5 @@
-//! Cases of Kafka's own tests that the table does not have: topics, groups and the cluster. `kafka-cases.tsv` lists them all.
+//! Kafka's test cases for topics, groups and the cluster that the table lacks. `kafka-cases.tsv`
+//! lists them all.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

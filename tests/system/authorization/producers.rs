@@ -1,4 +1,4 @@
-//! Cases of Kafka's own tests that the table does not have: idempotent and transactional producers.
+//! Kafka's test cases for idempotent and transactional producers that the table lacks.
 
 use std::collections::BTreeSet;
 

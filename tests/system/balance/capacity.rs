@@ -15,7 +15,7 @@ use crate::security::{run, succeeds};
 
 const DISK_BYTES: u64 = 256 * MIB;
 const RESERVE_FLAG: &str = "--disk-reserve-bytes=41943040";
-/// Less than a quarter of that reserve: the broker refuses producers and replicated records.
+/// Less than 25% of the reserve, so the broker refuses producers and replicated records.
 const FULL_FREE_BYTES: u64 = 8 * MIB;
 const BATCH_BYTES: usize = 900_000;
 
@@ -65,7 +65,7 @@ fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 #[test]
-fn a_lost_broker_does_not_fill_the_survivors_and_gets_replicas_when_it_returns() {
+fn replacing_a_lost_brokers_replicas_respects_disk_limits_and_it_is_refilled_later() {
     let flags = [
         "--balancer-dead-broker-ms=3000",
         "--balancer-new-broker-ms=1000",
@@ -161,7 +161,7 @@ fn fill(cluster: &Cluster, disks: &[SmallDisk], broker: i32) {
 }
 
 #[test]
-fn leadership_leaves_a_full_broker_and_stays_put_when_all_are_full() {
+fn leadership_moves_off_a_full_broker_unless_all_brokers_are_full() {
     let Some((cluster, disks)) = start(3, &[RESERVE_FLAG]) else {
         return;
     };

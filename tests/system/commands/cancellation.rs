@@ -1,4 +1,4 @@
-//! Signals end a command whatever it is waiting for, and a waiting command explains itself.
+//! Signals stop a command at any point, and a waiting command prints why it waits.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -19,7 +19,7 @@ fn exit_status(reader: &mut Reader) -> ExitStatus {
 }
 
 #[test]
-fn a_signal_ends_consume_while_it_waits_for_an_unknown_topic() {
+fn a_signal_stops_consume_while_it_waits_for_an_unknown_topic() {
     for group in [&[][..], &["--group", "mistyped"][..]] {
         let consume = ["consume", "no-such-topic", "--timeout", "3600"];
         let mut reader = Reader::start(&[&consume[..], group].concat());
@@ -30,7 +30,7 @@ fn a_signal_ends_consume_while_it_waits_for_an_unknown_topic() {
 }
 
 #[test]
-fn a_signal_ends_consume_while_its_output_is_blocked() {
+fn a_signal_stops_consume_while_its_output_is_blocked() {
     let topic = unique("blocked");
     stdout_of(&["topic", "create", &topic, "-p", "1"], b"");
     // The record is larger than a pipe's buffer.
@@ -47,7 +47,7 @@ fn a_signal_ends_consume_while_its_output_is_blocked() {
 }
 
 #[test]
-fn a_signal_ends_a_command_that_is_the_first_process_of_a_container() {
+fn a_signal_stops_a_command_that_runs_as_pid_1() {
     let namespace = ["--user", "--map-root-user", "--pid", "--kill-child"];
     let probe = Command::new("unshare").args(namespace).arg("true").output();
     if !probe.is_ok_and(|output| output.status.success()) {

@@ -42,7 +42,7 @@ fn starts(topic: &str) -> Vec<i64> {
 }
 
 #[test]
-fn a_pattern_needs_confirmation_on_a_terminal_before_it_deletes_data() {
+fn deleting_by_pattern_needs_confirmation_on_a_terminal() {
     let prefix = unique("confirmed");
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| format!("{prefix}-{name}"));
     stdout_of(&["topic", "create", &a, &b, &c, &d, "-p", "1"], b"");
@@ -98,7 +98,7 @@ fn trim_keeps_the_records_of_a_topic_that_is_recreated_during_the_prompt() {
 }
 
 #[test]
-fn a_closed_output_does_not_skip_the_remaining_topics() {
+fn a_closed_stdout_does_not_skip_the_remaining_topics() {
     let succeed_unread = |arguments: &[&str]| {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);

@@ -37,7 +37,7 @@ fn produce_strips_crlf_and_a_byte_order_mark_by_default() {
 }
 
 #[test]
-fn the_copy_in_the_help_omits_aborted_records_and_warns_of_open_transactions() {
+fn the_topic_copy_example_omits_aborted_records_and_warns_of_open_transactions() {
     let (source, copy) = (unique("copy-source"), unique("copy-target"));
     let kafka = cluster::shared().kafka();
     kafka.create(&source, 6, &[]);

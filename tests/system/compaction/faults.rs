@@ -151,7 +151,7 @@ fn wait_purged(cluster: &Cluster, id: i32) {
 }
 
 #[test]
-fn a_follower_of_a_once_compacted_topic_catches_up_after_records_were_deleted() {
+fn a_follower_of_a_formerly_compacted_topic_catches_up_after_records_are_deleted() {
     let mut cluster = Cluster::start_with(3, FLAGS);
     cluster.kafka().create(TOPIC, 1, &COMPACTED);
     write(&cluster.kafka(), TOPIC, &[pair("a", "1"), pair("a", "2")]);

@@ -19,7 +19,7 @@ fn consume(topic: &str, isolation: &str) -> Vec<String> {
 }
 
 #[test]
-fn aborted_records_supersede_nothing_and_are_removed() {
+fn compaction_removes_aborted_records_and_keeps_earlier_values_of_their_keys() {
     let kafka = shared().kafka();
     for (protocol, (codec, compression)) in [Protocol::One, Protocol::Two]
         .into_iter()

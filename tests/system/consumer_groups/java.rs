@@ -88,7 +88,6 @@ impl java_members::Seen for Seen {
     }
 }
 
-/// A process with members of one consumer group.
 pub(super) type Members = java_members::Members<Seen>;
 
 /// Starts a process without members.

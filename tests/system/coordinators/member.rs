@@ -20,7 +20,6 @@ use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
 const ASSIGNMENT: &[u8] = b"everything";
 const TIMEOUT_MS: i32 = 30_000;
 
-/// Kind of a group, and of its member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Classic,
@@ -60,7 +59,6 @@ pub(super) struct Member {
     epoch: i32,
 }
 
-/// Response to a heartbeat.
 struct HeartbeatResult {
     epoch: i32,
     /// Size of the member's new assignment; `None` if it is unchanged.

@@ -20,8 +20,8 @@ enum Expect {
 }
 use Expect::{Prints, Refuses, Skip, Then};
 
-/// Expected results by the start of the command; the longest match applies. The examples of `--help`
-/// run in this order.
+/// Expected results by command prefix; the longest match applies. The examples of `--help` run in
+/// this order.
 #[rustfmt::skip]
 const PLAN: &[(&str, Expect)] = &[
     // Builds, benchmarks, and commands that need stopped or additional brokers.

@@ -39,7 +39,7 @@ fn wait_for_cleaner(cluster: &mut Cluster, is_done: impl Fn(&Cluster) -> bool) {
 }
 
 #[test]
-fn a_round_that_needs_more_than_the_free_space_is_postponed_or_done_in_parts() {
+fn a_compaction_round_that_exceeds_the_free_space_is_postponed_or_split() {
     let Some((mut cluster, _disk)) = small_disk::start(DISK, &CLEANER_OFF) else {
         return;
     };
@@ -63,13 +63,13 @@ fn a_round_that_needs_more_than_the_free_space_is_postponed_or_done_in_parts() {
 }
 
 #[test]
-fn cleaning_frees_a_disk_that_a_topic_with_100_keys_has_filled() {
+fn compaction_frees_a_disk_filled_by_a_topic_with_100_keys() {
     check_cleaning_frees_a_full_disk(20_000);
 }
 
 /// 30 MB are live, and the reserve is 12.8 MiB.
 #[test]
-fn cleaning_frees_a_disk_whose_live_keys_are_larger_than_the_reserve() {
+fn compaction_frees_a_full_disk_whose_live_data_exceeds_the_reserve() {
     check_cleaning_frees_a_full_disk(300_000);
 }
 

@@ -32,12 +32,12 @@ fn writes_resume_after_one_of_eight_equal_topics_is_deleted() {
 }
 
 #[test]
-fn a_broker_starts_and_deletes_on_a_disk_that_another_program_has_filled() {
+fn a_broker_starts_and_deletes_topics_on_a_disk_filled_by_another_program() {
     check_startups_on_a_full_disk(1);
 }
 
 #[test]
-fn a_broker_starts_and_deletes_after_another_program_has_also_taken_the_ballast() {
+fn a_broker_starts_and_deletes_topics_after_another_program_uses_the_ballast_space() {
     check_startups_on_a_full_disk(2);
 }
 
@@ -99,7 +99,7 @@ fn deleting_a_corrupt_entry_frees_a_full_disk() {
 }
 
 #[test]
-fn the_commands_find_and_trim_the_topic_that_fills_the_disk() {
+fn the_cli_finds_and_trims_the_topic_that_fills_the_disk() {
     let Some((cluster, _disk)) = small_disk::start(DISK, &[]) else {
         return;
     };

@@ -107,7 +107,7 @@ fn a_full_follower_purges_compacted_records_to_copy_the_compacted_log() {
 }
 
 #[test]
-fn a_full_follower_gets_the_compacted_log_if_it_has_the_last_checkpoint_of_its_leader() {
+fn a_full_follower_at_the_leaders_last_checkpoint_receives_the_compacted_log() {
     let shape = Shape {
         keys: 100,
         ..Shape::LARGE
@@ -164,12 +164,12 @@ fn check_follower_that_fills_during_a_round(bytes: u64, free: impl FnOnce(&Kafka
 }
 
 #[test]
-fn a_full_follower_purges_the_input_of_a_round_before_the_confirmation_reaches_it() {
+fn a_full_follower_purges_the_input_of_a_compaction_before_its_confirmation_arrives() {
     check_follower_that_fills_during_a_round(55 * MIB, |_| {});
 }
 
 #[test]
-fn a_full_follower_trims_the_result_of_a_round_before_the_confirmation_reaches_it() {
+fn a_full_follower_trims_the_output_of_a_compaction_before_its_confirmation_arrives() {
     check_follower_that_fills_during_a_round(95 * MIB, |kafka| {
         assert_eq!(kafka.delete_before(TOPIC, 420).0, code::NONE);
     });

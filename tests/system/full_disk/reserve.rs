@@ -1,5 +1,4 @@
-//! Producers are refused before the disk has no free byte, whatever they write and however the
-//! disk's size changes.
+//! Producers are refused before the disk is completely full, for any batch size and after a resize.
 
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use crate::cluster::small_disk::{self, FileSystem, MIB};
 
 /// Small batches go into the index, which can't use the space of spare journal files.
 #[test]
-fn small_batches_are_refused_in_time_after_journal_files_became_spare() {
+fn small_batches_are_refused_before_the_disk_fills_despite_spare_journal_files() {
     let Some((mut cluster, disk)) = small_disk::start(FileSystem::Tmpfs(256 * MIB), &[]) else {
         return;
     };
@@ -42,7 +41,7 @@ fn small_batches_are_refused_in_time_after_journal_files_became_spare() {
 }
 
 #[test]
-fn the_reserve_follows_a_volume_that_grows() {
+fn the_reserve_grows_with_the_volume() {
     let Some((cluster, disk)) = small_disk::start(FileSystem::Tmpfs(200 * MIB), &[]) else {
         return;
     };

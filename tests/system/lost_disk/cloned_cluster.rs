@@ -61,7 +61,7 @@ fn assert_undisturbed(cluster: &mut Cluster, end: i64) {
 }
 
 #[test]
-fn copies_of_all_disks_form_a_separate_cluster() {
+fn cloned_disks_form_a_separate_cluster() {
     let (mut original, disks) = copied();
     let mut copies = Cluster::start_on_copies(3, &disks);
     assert_undisturbed(&mut copies, EACH);
@@ -78,7 +78,7 @@ fn copies_of_all_disks_form_a_separate_cluster() {
 }
 
 #[test]
-fn clients_of_copies_are_never_sent_to_the_original() {
+fn clients_of_a_clone_are_never_sent_to_the_original_cluster() {
     let (original, disks) = copied();
     let mut copies = Cluster::on_copies(3, &disks);
     let address = copies.address(1);
@@ -114,7 +114,7 @@ fn clients_of_copies_are_never_sent_to_the_original() {
 
 /// The copies replace the original, so the addresses in their registrations are now their own.
 #[test]
-fn copies_that_take_over_the_original_addresses_are_advertised_to_clients() {
+fn cloned_brokers_that_take_over_the_original_addresses_are_advertised() {
     let (mut original, disks) = copied();
     let mut copies = Cluster::start_on_copies(3, &disks);
     assert_undisturbed(&mut copies, EACH);
@@ -159,7 +159,7 @@ fn cluster_id(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn copies_with_a_new_cluster_id_are_refused_by_the_original_and_keep_their_data() {
+fn clones_with_a_new_cluster_id_are_rejected_by_the_original_and_keep_their_data() {
     let (mut original, disks) = copied();
     let disk = |id: i32| disks.join(id.to_string());
     // A copy is mistakenly configured with the original's brokers as peers.

@@ -67,7 +67,7 @@ fn assert_names(line: &str, data: &Path) {
     }
 }
 
-/// A cluster with some records whose broker 3 is stopped, broker 3's data directory, and a copy of it.
+/// Returns a cluster with records and broker 3 stopped, that broker's data directory, and a copy.
 fn stopped_and_copied() -> (Cluster, Kafka, PathBuf, PathBuf) {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
@@ -119,7 +119,7 @@ fn restoring_an_old_copy_of_a_disk_loses_no_acknowledged_record() {
 }
 
 #[test]
-fn a_broker_on_an_old_copy_is_rebuilt_once_the_others_have_all_records() {
+fn a_broker_restored_from_an_old_backup_is_rebuilt_once_its_peers_have_all_records() {
     let (mut cluster, kafka, data, kept) = stopped_and_copied();
     let before = directory_id(&data);
     cluster.node_mut(3).start();
@@ -141,7 +141,7 @@ fn a_broker_on_an_old_copy_is_rebuilt_once_the_others_have_all_records() {
 #[test]
 fn a_broker_keeps_committed_records_that_the_majority_has_lost() {
     let (mut cluster, kafka, data, kept) = stopped_and_copied();
-    // Broker 2 is down during the next start of broker 3, so it does not know the later incarnation.
+    // Broker 2 is down when broker 3 next starts, so it does not know the later incarnation.
     assert!(cluster.node_mut(2).terminate().success());
     cluster.node_mut(3).start();
     eventually("a leader", || kafka.leader(TOPIC, 0).ok());
@@ -175,8 +175,7 @@ fn a_broker_keeps_committed_records_that_the_majority_has_lost() {
     check(&kafka, RECORDS);
 }
 
-/// Starts a process on a copy of a broker's directory, as on another machine; returns the last line of its
-/// log.
+/// Starts a broker on a copied directory, as on another machine. Returns its last log line.
 pub(super) fn run_copy(cluster: &Cluster, id: i32, data: &Path) -> String {
     let ports = free_ports(3);
     let log = data.with_extension("log");
@@ -210,7 +209,7 @@ pub(super) fn run_copy(cluster: &Cluster, id: i32, data: &Path) -> String {
 }
 
 #[test]
-fn a_copy_of_a_disk_does_not_run_beside_the_original() {
+fn a_cloned_broker_cannot_run_alongside_the_original() {
     let (mut cluster, kafka, data, clone) = stopped_and_copied();
     let second = cluster.dir().join("second");
     copy(&data, &second);

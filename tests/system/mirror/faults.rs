@@ -14,7 +14,7 @@ use crate::cluster::kafka::eventually;
 use crate::cluster::small_disk::{self, FileSystem, MIB};
 
 #[test]
-fn a_deleted_or_recreated_source_topic_keeps_its_copy() {
+fn deleting_or_recreating_a_source_topic_keeps_the_mirrored_topic() {
     let ((source, theirs), (destination, ours)) = (start(1), start(1));
     let topics = ["deleted", "recreated", "healthy"];
     for topic in topics {
@@ -52,7 +52,7 @@ fn a_deleted_or_recreated_source_topic_keeps_its_copy() {
 }
 
 #[test]
-fn a_truncated_source_is_never_mixed_into_the_copy() {
+fn a_source_truncated_below_the_mirrored_offset_is_reported_as_diverged() {
     let (source, (mut destination, ours)) = (Mock::start(), start(1));
     let topics = ["shorter", "same-length", "longer", "elected"];
     for topic in topics {
@@ -113,7 +113,7 @@ fn a_corrupt_or_oversized_batch_is_reported_and_not_skipped() {
 }
 
 #[test]
-fn a_raised_or_removed_rate_leaves_no_debt() {
+fn raising_or_removing_the_rate_limit_takes_effect_immediately() {
     let (source, (destination, _)) = (Mock::start(), start(1));
     let value = noise(1, 50_000);
     source.log("orders").append(1, &value);
@@ -172,7 +172,7 @@ fn a_broker_starts_and_serves_while_the_source_is_unreachable() {
 }
 
 #[test]
-fn a_copy_continues_after_a_full_disk_is_freed() {
+fn mirroring_resumes_after_a_full_disk_is_freed() {
     let Some((destination, disk)) = small_disk::start(FileSystem::Tmpfs(300 * MIB), &[]) else {
         return;
     };
@@ -192,7 +192,7 @@ fn a_copy_continues_after_a_full_disk_is_freed() {
 }
 
 #[test]
-fn a_partition_stops_if_compaction_may_have_removed_the_marker_of_an_open_transaction() {
+fn mirroring_stops_if_compaction_may_have_removed_an_open_transactions_marker() {
     let (source, (destination, ours)) = (Mock::start(), start(1));
     let transactional = Batch {
         attributes: 1 << 4,

@@ -10,7 +10,7 @@ use super::{assert_mentions, assert_same, exists, produce_error, start, wait_log
 use crate::cluster::kafka::code;
 
 #[test]
-fn a_paused_mirror_copies_nothing_and_notices_deleted_records_when_it_resumes() {
+fn a_paused_mirror_copies_nothing_and_detects_deleted_records_when_it_resumes() {
     let ((source, theirs), (mut destination, ours)) = (start(1), start(1));
     // The log start offsets after the pause.
     let topics = [("kept", 0), ("trimmed", 13), ("lost", 14)];

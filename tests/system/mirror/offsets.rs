@@ -1,4 +1,4 @@
-//! The committed offsets of consumer groups follow the source until a group has moved.
+//! The committed offsets of a consumer group follow the source until the group has migrated.
 
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{
@@ -68,7 +68,7 @@ fn wait_committed(kafka: &Kafka, group: &str, offset: i64) {
 }
 
 #[test]
-fn group_offsets_are_clamped_and_follow_the_source_until_the_group_moves() {
+fn group_offsets_are_clamped_and_follow_the_source_until_the_group_migrates() {
     let ((source, theirs), (destination, ours)) = (start(1), start(1));
     theirs.create(TOPIC, 1, &[]);
     write(&theirs, TOPIC, 10);

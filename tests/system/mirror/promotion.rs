@@ -55,7 +55,7 @@ fn only_topics_that_are_no_longer_written_can_be_promoted() {
 }
 
 #[test]
-fn each_armed_topic_is_promoted_when_its_source_becomes_idle() {
+fn promote_arm_promotes_each_topic_when_its_source_becomes_idle() {
     let ((source, theirs), (mut destination, ours)) = (start(1), start(1));
     for topic in ["idle", "busy"] {
         theirs.create(topic, 1, &[]);
@@ -107,7 +107,7 @@ fn each_armed_topic_is_promoted_when_its_source_becomes_idle() {
 }
 
 #[test]
-fn new_producers_with_the_ids_of_source_producers_lose_nothing() {
+fn new_producers_that_reuse_source_producer_ids_lose_no_records() {
     let ((source, theirs), (mut destination, ours)) = (start(1), start(1));
     theirs.create("orders", 1, &[]);
     let ids = [(); 3].map(|()| ours.producer_id().unwrap().0);

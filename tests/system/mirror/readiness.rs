@@ -29,7 +29,7 @@ fn aged(days: i64) -> Batch {
 }
 
 #[test]
-fn retention_waits_for_the_promotion_which_waits_for_lagging_groups() {
+fn promotion_waits_for_lagging_groups_and_retention_waits_for_promotion() {
     let (source, (destination, ours)) = (Mock::start(), start(1));
     for (offset, days) in (0..).zip([10, 9, 8, 1]) {
         source.log("by-time").put(offset, &aged(days));
@@ -62,7 +62,7 @@ fn retention_waits_for_the_promotion_which_waits_for_lagging_groups() {
 }
 
 #[test]
-fn a_hanging_transaction_is_found_before_the_downtime() {
+fn a_hanging_transaction_is_reported_before_the_cutover() {
     let (source, (destination, _)) = (Mock::start(), start(1));
     source.log("orders").append(13, "value").put(
         13,
@@ -77,7 +77,7 @@ fn a_hanging_transaction_is_found_before_the_downtime() {
 }
 
 #[test]
-fn a_topic_that_is_left_out_or_an_unreadable_group_blocks_the_promotion() {
+fn an_unmirrored_topic_or_an_unreadable_group_blocks_the_promotion() {
     let (source, (destination, ours)) = (Mock::start(), start(1));
     ours.create("app-taken", 1, &[]);
     for topic in ["app-taken", "app-orders", "__named", "__other"] {
@@ -105,7 +105,7 @@ fn a_topic_that_is_left_out_or_an_unreadable_group_blocks_the_promotion() {
 }
 
 #[test]
-fn offsets_that_the_source_has_deleted_are_deleted_unless_the_group_has_moved() {
+fn offsets_deleted_in_the_source_are_deleted_unless_the_group_has_migrated() {
     let (source, (destination, ours)) = (Mock::start(), start(1));
     let groups = ["early", "late", "moved"];
     source
@@ -125,7 +125,7 @@ fn offsets_that_the_source_has_deleted_are_deleted_unless_the_group_has_moved() 
 }
 
 #[test]
-fn configs_come_from_the_partition_leader() {
+fn topic_configs_are_read_from_the_source_partition_leader() {
     let (other, leader, (destination, _)) = (Mock::start(), Mock::start(), start(1));
     other.log("ledger").configs.insert("retention.ms", "1");
     leader
@@ -156,7 +156,7 @@ fn verify_starts_at_the_log_start_of_the_source() {
 }
 
 #[test]
-fn an_old_source_that_may_hide_groups_needs_a_selection() {
+fn an_old_source_that_may_hide_groups_requires_an_explicit_group_selection() {
     let (source, (destination, _)) = (Mock::start(), start(1));
     source.log("orders").append(1, "value");
     source.deny_cluster();

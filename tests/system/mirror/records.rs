@@ -1,4 +1,4 @@
-//! A copy has the offsets, bytes and transaction outcomes of its source.
+//! A mirrored topic has the offsets, bytes and transaction outcomes of its source.
 
 use super::mock::Mock;
 use super::operator::{Mirror, drave};
@@ -20,7 +20,7 @@ fn wait_offsets(kafka: &Kafka, topic: &str, expected: &[i64]) {
 }
 
 #[test]
-fn a_copy_has_the_same_offsets_and_bytes_and_follows_the_source() {
+fn a_mirrored_topic_keeps_the_offsets_and_bytes_of_its_source() {
     let ((source, theirs), (destination, ours)) = (start(1), start(1));
     // Each topic has 10 records in batches of 2, and the given log start offset.
     let topics = [
@@ -256,7 +256,7 @@ fn read_committed_consumers_see_the_transaction_outcomes_of_the_source() {
 }
 
 #[test]
-fn verify_names_the_first_difference() {
+fn verify_reports_the_first_difference() {
     let (source, (destination, _)) = (Mock::start(), start(1));
     let mut batch = Batch::of(&[("key", "value"); 3]);
     let topics = ["changed", "missing", "retained", "compacted"];

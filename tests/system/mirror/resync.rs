@@ -1,4 +1,4 @@
-//! Durable stops, the restart of a first copy, and `mirror resync`.
+//! Persistent stops, the restart of an initial copy, and `mirror resync`.
 
 use drave_metadata::mirror_api::ProblemKind;
 use kafka_protocol::messages::MetadataRequest;
@@ -25,7 +25,7 @@ fn leader_epoch(kafka: &Kafka, topic: &str) -> i32 {
 }
 
 #[test]
-fn a_recreated_topic_without_ids_stays_stopped_with_its_configs_until_a_resync() {
+fn a_recreated_source_topic_without_an_id_stops_mirroring_until_a_resync() {
     let (source, (mut destination, ours)) = (Mock::start(), start(1));
     let configs = [
         ("cleanup.policy", "compact,delete"),
@@ -101,7 +101,7 @@ fn a_resync_replaces_only_the_stopped_partitions_and_never_the_only_copy() {
 }
 
 #[test]
-fn a_first_copy_restarts_when_retention_overtakes_it() {
+fn an_initial_copy_restarts_when_source_retention_overtakes_it() {
     let (source, (destination, ours)) = (Mock::start(), start(1));
     let topics = [("kept", 1), ("overtaken", 2)];
     for (topic, _) in topics {
@@ -141,7 +141,7 @@ fn a_resync_frees_a_full_disk() {
 }
 
 #[test]
-fn a_followed_name_is_never_auto_created() {
+fn a_topic_name_that_a_mirror_selects_is_never_auto_created() {
     let (source, (destination, ours)) = (Mock::start(), start(1));
     source.log("orders").append(3, "value");
     let mirror = Mirror::create(&destination, &source.address(), "--topics orders");
@@ -165,7 +165,7 @@ fn a_followed_name_is_never_auto_created() {
 }
 
 #[test]
-fn a_compacted_topic_without_ids_continues_only_with_a_common_record() {
+fn a_compacted_topic_without_an_id_resumes_only_if_a_record_matches_the_source() {
     let (source, (destination, ours)) = (Mock::start(), start(1));
     let topics = ["same", "recreated", "unknown"];
     let configs = [

@@ -211,7 +211,7 @@ fn mtls_works_after_a_restart_without_the_keystore_file() {
 }
 
 #[test]
-fn a_wrong_password_is_described_until_it_is_updated() {
+fn describe_reports_a_wrong_password_until_it_is_updated() {
     let (source, target) = (
         Broker::start("SASL_SSL", ""),
         Broker::start("PLAINTEXT", ""),
@@ -305,7 +305,7 @@ fn mirrors_and_commands_authenticate_with_oauthbearer() {
 }
 
 #[test]
-fn missing_permissions_are_described_and_acls_follow_the_source() {
+fn describe_reports_missing_permissions_and_acls_are_mirrored() {
     let [source, target] = [(); 2].map(|()| Broker::start("SASL_PLAINTEXT", ""));
     source.add_alice();
     source.run("acl allow alice describe topic:orders");
@@ -453,7 +453,7 @@ fn a_password_in_an_address_is_refused_and_not_audited() {
 }
 
 #[test]
-fn creation_needs_alter_on_the_cluster_and_is_audited_without_secrets() {
+fn creating_a_mirror_needs_alter_on_the_cluster_and_is_audited_without_secrets() {
     let source = Broker::start("SASL_SSL", "");
     let target = Broker::start("SASL_PLAINTEXT", "--http-security-protocol=SASL_PLAINTEXT");
     let keystore = source.file("alice.pem");

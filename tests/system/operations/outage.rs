@@ -1,4 +1,4 @@
-//! Transcripts of the command line, `/health` and `/metrics` after two of three brokers were killed.
+//! The output of commands, `/health` and `/metrics` after two of three brokers were killed.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -203,7 +203,7 @@ fn status_health_metrics_and_every_command_report_an_outage() {
     let explains = |line: &str| line.contains("no controller") && line.contains(MISSING);
     assert!(log.lines().any(explains), "{log}");
 
-    // A topic that this broker does not know may exist all the same.
+    // A topic that this broker does not know may still exist.
     let unknown = ["topic", "describe", "nothing", "--output", "json"];
     let unknown = drave(&survivor, &unknown, "");
     let error = unknown.stderr.lines().last().unwrap();

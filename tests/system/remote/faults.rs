@@ -39,7 +39,7 @@ fn wait_readable(topic: &Topic, offset: i64) {
 }
 
 #[test]
-fn an_unavailable_store_affects_only_remote_reads_also_after_a_restart() {
+fn an_unavailable_store_affects_only_remote_reads_even_after_a_restart() {
     let mut site = Site::start(&[]);
     let (topic, plain) = (site.tiered("orders", &[]), site.create("plain", &[]));
     let mut written = topic.write(1);
@@ -68,7 +68,7 @@ fn an_unavailable_store_affects_only_remote_reads_also_after_a_restart() {
 }
 
 #[test]
-fn a_read_that_hangs_blocks_nothing_else_and_has_a_deadline() {
+fn a_hung_remote_read_times_out_and_blocks_no_other_request() {
     let mut site = Site::start(&[NO_BACKUP, "--remote-log-storage-timeout-ms=600000"]);
     let (topic, plain) = (site.tiered("orders", &[]), site.create("plain", &[]));
     topic.write(1);
@@ -127,7 +127,7 @@ fn a_changed_or_deleted_object_fails_only_its_own_offsets() {
 }
 
 #[test]
-fn corruption_among_blocks_that_share_a_request_fails_only_its_own_offsets() {
+fn a_corrupt_block_in_a_coalesced_read_fails_only_its_own_offsets() {
     let mut site = Site::start(&[NO_BACKUP, "--memory-max-bytes=1073741824"]);
     let topic = site.create("orders", &[]);
     let written = topic.write_batches(40, 530_000);
@@ -189,7 +189,7 @@ fn an_object_that_is_deleted_while_its_records_are_local_is_uploaded_again() {
 }
 
 #[test]
-fn another_clusters_prefix_and_a_newer_format_are_refused_by_name() {
+fn a_foreign_prefix_or_a_newer_format_is_rejected_with_a_specific_error() {
     let mut owner = Site::start(&[]);
     let topic = owner.tiered("orders", &[]);
     topic.write(1);
@@ -215,7 +215,7 @@ fn another_clusters_prefix_and_a_newer_format_are_refused_by_name() {
 }
 
 #[test]
-fn uploaded_records_leave_a_nearly_full_disk_early() {
+fn uploaded_records_are_evicted_early_from_a_nearly_full_disk() {
     let mut site = Site::prepared(1, &[]);
     let Some(disk) = SmallDisk::under(site.cluster.node(1), FileSystem::Tmpfs(300 * MIB)) else {
         return;

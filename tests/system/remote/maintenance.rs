@@ -50,7 +50,7 @@ fn restore(mut site: Site) -> Site {
 }
 
 #[test]
-fn a_sparse_object_is_reported_and_repacked_also_on_a_nearly_full_disk() {
+fn a_sparse_object_is_reported_and_repacked_even_on_a_nearly_full_disk() {
     let mut site = Site::prepared(1, &[NO_BACKUP, "--remote-log-repack-enable=false"]);
     let disk = SmallDisk::under(site.cluster.node(1), FileSystem::Tmpfs(300 * MIB));
     site.restart();
@@ -88,7 +88,7 @@ fn a_deleted_record_is_erased_from_a_dense_object_at_the_deadline() {
 }
 
 #[test]
-fn a_compacted_value_leaves_the_bucket_within_the_compaction_lag() {
+fn a_superseded_value_is_removed_from_the_bucket_within_the_compaction_lag() {
     let site = Site::start(&[]);
     let configs = [COMPACT, ("max.compaction.lag.ms", "500")];
     let topics = [
@@ -115,7 +115,7 @@ fn a_compacted_value_leaves_the_bucket_within_the_compaction_lag() {
 }
 
 #[test]
-fn a_copy_that_outlasts_the_retention_of_tombstones_completes() {
+fn an_upload_that_outlasts_the_tombstone_retention_completes() {
     let site = Site::start(&[
         NO_BACKUP,
         "--remote-log-manager-copy-max-bytes-per-second=1000000",
@@ -147,7 +147,7 @@ fn a_copy_that_outlasts_the_retention_of_tombstones_completes() {
 }
 
 #[test]
-fn the_objects_that_an_older_copy_of_the_bucket_lacks_are_uploaded_again() {
+fn objects_missing_from_a_rolled_back_bucket_are_uploaded_again() {
     let mut site = Site::start(&[NO_COLLECTOR]);
     let topic = site.create("orders", &[]);
     let mut written = topic.write(1);

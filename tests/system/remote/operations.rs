@@ -51,7 +51,7 @@ fn check(site: &Site, flags: &str, exit_status: i32) -> CheckReport {
 }
 
 #[test]
-fn status_metrics_and_the_console_agree_on_the_tiers() {
+fn status_metrics_and_the_console_report_the_same_tier_state() {
     let site = Site::start(&[NO_BACKUP]);
     let topic = site.tiered("orders", &[]);
     site.create("plain", &[]).write(1);
@@ -162,7 +162,7 @@ fn an_outage_degrades_health_and_is_not_reported_as_missing_objects() {
 }
 
 #[test]
-fn a_check_names_the_offsets_of_missing_and_corrupt_objects() {
+fn a_check_reports_the_offsets_of_missing_and_corrupt_objects() {
     let site = Site::start(&[]);
     site.set("remote.log.collector.interval.ms", "3600000");
     let topic = site.tiered("orders", &[]);
@@ -213,7 +213,7 @@ fn a_check_names_the_offsets_of_missing_and_corrupt_objects() {
 }
 
 #[test]
-fn the_objects_below_a_lost_index_are_not_orphans() {
+fn objects_referenced_by_a_lost_index_are_not_reported_as_orphans() {
     let site = Site::start(&[]);
     let topic = site.tiered("orders", &[]);
     // Each batch is a block, and too large to be merged.
@@ -240,7 +240,7 @@ fn the_objects_below_a_lost_index_are_not_orphans() {
 }
 
 #[test]
-fn objects_that_are_collected_during_a_check_are_not_missing() {
+fn objects_garbage_collected_during_a_check_are_not_reported_as_missing() {
     const RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
     let site = Site::start(&[]);
     let topic = site.tiered("orders", &[]);

@@ -15,7 +15,7 @@ use crate::mirror::append;
 use crate::share_groups::{ACCEPT, Caller, REJECT};
 
 #[test]
-fn every_offset_returns_the_same_bytes_at_every_boundary() {
+fn every_offset_returns_the_same_bytes_wherever_the_tier_boundary_is() {
     let mut site = Site::start(&[]);
     let topic = site.tiered("orders", &[]);
     let mut batches: Vec<Vec<u8>> = Vec::new();
@@ -49,7 +49,7 @@ fn every_offset_returns_the_same_bytes_at_every_boundary() {
 }
 
 #[test]
-fn a_boundary_within_a_block_neither_repeats_nor_skips_records() {
+fn a_tier_boundary_within_a_block_neither_repeats_nor_skips_records() {
     let site = Site::start(&[NO_BACKUP]);
     let topic = site.create("orders", &[("max.message.bytes", "2000000")]);
     // The first batch is larger than a block.

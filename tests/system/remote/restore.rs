@@ -196,7 +196,7 @@ fn deleted_keys_stay_deleted_even_if_their_tombstones_were_never_uploaded() {
 }
 
 #[test]
-fn a_complete_catalog_has_the_output_of_all_input_that_was_deleted() {
+fn a_complete_catalog_has_the_output_records_of_all_deleted_input_records() {
     let site = Site::start(&["--remote-backup-interval-ms=8000"]);
     let (input, output) = (site.create("input", &[]), site.create("output", &[]));
     commit(&site.kafka, input.name, "application", 0, "");
@@ -233,7 +233,7 @@ fn a_complete_catalog_has_the_output_of_all_input_that_was_deleted() {
 }
 
 #[test]
-fn a_bucket_is_adopted_after_the_restore_unless_the_original_has_continued() {
+fn a_restored_cluster_adopts_the_bucket_unless_the_original_has_written_since() {
     for has_continued in [false, true] {
         let mut source = Site::start(&[]);
         let written = source.tiered("orders", &[]).write_large();
@@ -255,7 +255,7 @@ fn a_bucket_is_adopted_after_the_restore_unless_the_original_has_continued() {
 }
 
 #[test]
-fn a_lost_object_from_before_an_adoption_fails_the_health_check_until_it_is_replaced() {
+fn an_object_lost_before_adoption_fails_the_health_check_until_it_is_replaced() {
     const RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
     let mut source = Site::start(&[]);
     let topic = source.create("orders", &[]);
@@ -301,7 +301,7 @@ fn an_adopted_bucket_belongs_to_the_restored_cluster() {
 }
 
 #[test]
-fn a_restored_cluster_is_restored_again_and_a_download_ends_the_dependency() {
+fn a_restored_cluster_can_be_restored_again_and_is_independent_after_a_download() {
     let mut sites = vec![Site::start(&[])];
     let mut written = sites[0].tiered("orders", &[]).write_large();
     for flags in ["", "", "--download"] {
@@ -327,7 +327,7 @@ fn a_restored_cluster_is_restored_again_and_a_download_ends_the_dependency() {
 }
 
 #[test]
-fn a_restore_stalls_at_a_corrupt_object_and_can_be_cancelled_or_resumed_after_a_crash() {
+fn a_restore_stalled_at_a_corrupt_object_can_be_cancelled_or_resumed_after_a_crash() {
     let mut source = Site::start(&[]);
     let original = source.tiered("orders", &[]);
     let mut written = Vec::new();
@@ -394,7 +394,7 @@ fn a_restore_is_refused_for_a_used_cluster_an_empty_bucket_and_a_newer_format() 
 }
 
 #[test]
-fn an_adoption_names_the_deleted_topics_and_restarts_their_retention() {
+fn adoption_lists_the_deleted_topics_and_restarts_their_retention() {
     let mut source = Site::start(&[]);
     source.create("orders", &[]).write(1);
     source.wait_backup();
@@ -515,7 +515,7 @@ fn restored_users_and_acls_are_audited_without_their_credentials() {
 }
 
 #[test]
-fn a_source_is_read_in_the_region_of_its_url() {
+fn a_restore_source_is_read_from_the_region_in_its_url() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut site = Site::prepared(
         1,

@@ -137,7 +137,7 @@ fn a_point_in_time_restore_ignores_a_future_timestamp_and_reports_unordered_ones
 }
 
 #[test]
-fn the_history_undoes_a_mistaken_retention_and_its_expiry_is_reported() {
+fn backup_history_restores_records_deleted_by_retention_and_its_expiry_is_reported() {
     let mut site = Site::start(&["--remote-backup-history-ms=3600000"]);
     let topic = site.create("orders", &[]);
     let written = [topic.write(3), topic.write(3)].concat();
@@ -165,7 +165,7 @@ fn the_history_undoes_a_mistaken_retention_and_its_expiry_is_reported() {
 }
 
 #[test]
-fn an_unfinished_first_upload_is_not_complete_and_delays_no_group_offsets() {
+fn an_unfinished_initial_upload_is_reported_and_does_not_delay_group_offsets() {
     let mut source = Site::start(&[]);
     source.tiered("small", &[]).write(3);
     source.wait_backup();
@@ -196,7 +196,7 @@ fn an_unfinished_first_upload_is_not_complete_and_delays_no_group_offsets() {
 }
 
 #[test]
-fn a_repaired_object_is_no_longer_a_gap() {
+fn a_repaired_object_is_no_longer_reported_as_a_gap() {
     let mut source = Site::start(&[]);
     let topic = source.tiered("orders", &[]);
     (0..6).for_each(|_| drop(topic.write_large()));

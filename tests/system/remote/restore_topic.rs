@@ -19,7 +19,7 @@ const NEW_YEAR_MS: i64 = 1_577_836_800_000;
 const HOUR_MS: i64 = 3_600_000;
 
 #[test]
-fn a_topic_is_restored_under_another_name_up_to_a_time() {
+fn a_topic_is_restored_to_a_point_in_time_under_another_name() {
     let site = Site::start(&[]);
     let topic = site.tiered("orders", &[("retention.ms", "-1")]);
     let mut written = Vec::new();
@@ -83,7 +83,7 @@ fn a_transaction_that_was_open_at_the_chosen_time_is_aborted() {
 }
 
 #[test]
-fn a_deletion_is_undone_also_after_the_name_was_used_again() {
+fn a_deleted_topic_is_restored_even_after_its_name_was_reused() {
     let mut site = Site::start(&[]);
     let topic = site.tiered("orders", &[]);
     let first = topic.write_large();
@@ -134,7 +134,7 @@ fn a_deletion_is_undone_also_after_the_name_was_used_again() {
 }
 
 #[test]
-fn the_remote_tier_outlives_the_loss_of_all_replicas_also_without_a_backup() {
+fn the_remote_tier_survives_the_loss_of_all_replicas_even_without_a_backup() {
     let mut site = Site::prepared(3, &[NO_BACKUP]);
     site.restart();
     let topic = site.tiered("orders", &[("min.insync.replicas", "1")]);

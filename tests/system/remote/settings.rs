@@ -85,7 +85,7 @@ fn configs_that_break_kafkas_rules_are_refused() {
 }
 
 #[test]
-fn records_are_uploaded_when_they_reach_a_copy_lag() {
+fn records_are_uploaded_when_they_reach_the_copy_lag_in_time_or_bytes() {
     let site = Site::start(&[NO_BACKUP]);
     let by_time = site.tiered("time", &[("remote.copy.lag.ms", "3600000")]);
     let by_size = site.tiered(
@@ -108,7 +108,7 @@ fn records_are_uploaded_when_they_reach_a_copy_lag() {
 
 /// A slow machine only increases the measured times, so the lower bounds always hold.
 #[test]
-fn uploads_and_downloads_keep_to_their_rate_limits() {
+fn uploads_and_downloads_respect_their_rate_limits() {
     let site = Site::start(&[NO_BACKUP]);
     let topic = site.create("orders", &[]);
     let written = topic.write_batches(4, 600_000);

@@ -65,7 +65,7 @@ fn a_slow_store_is_not_mistaken_for_the_end_of_the_log() {
 }
 
 #[test]
-fn the_lag_of_a_group_is_the_age_of_its_remote_record() {
+fn the_time_lag_of_a_group_uses_the_timestamp_of_a_remote_record() {
     let site = Site::start(&[NO_BACKUP, "--remote-fetch-max-wait-ms=8000"]);
     let topic = site.create("orders", &[]);
     // One block holds both batches, so the manifest has only the later time.

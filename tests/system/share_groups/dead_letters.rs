@@ -303,7 +303,7 @@ fn leave(cluster: &mut Cluster, topic: &str, queue: &str, count: usize) {
 }
 
 #[test]
-fn a_group_is_neither_reset_nor_deleted_before_its_dead_letters_are_in_the_queue() {
+fn resetting_or_deleting_a_group_waits_for_its_pending_dead_letters() {
     let mut cluster = Cluster::start_with(1, &[]);
     let (topic, queue) = ("kept", "dlq.kept");
     leave(&mut cluster, topic, queue, 3);

@@ -45,7 +45,6 @@ impl java_members::Seen for Seen {
     }
 }
 
-/// A process with members of one share group.
 pub(crate) type Members = java_members::Members<Seen>;
 
 /// Starts a process without members.

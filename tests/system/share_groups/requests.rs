@@ -146,7 +146,6 @@ fn passing(error: i16) -> i16 {
     if errors.contains(&error) { error } else { 0 }
 }
 
-/// Response to a heartbeat.
 #[derive(Debug)]
 pub(super) struct HeartbeatResult {
     pub error: i16,
@@ -155,7 +154,6 @@ pub(super) struct HeartbeatResult {
     pub partitions: usize,
 }
 
-/// Sends a heartbeat.
 pub(super) fn beat(
     kafka: &Kafka,
     group: &str,
@@ -210,7 +208,7 @@ pub(crate) fn start_offset(kafka: &Kafka, group: &str, topic: &str) -> i64 {
     })
 }
 
-/// Sets the start offset of partition 0. Returns the error of the request, or else of the partition.
+/// Sets the start offset of partition 0. Returns the request's error, or else the partition's.
 pub(super) fn alter(kafka: &Kafka, group: &str, topic: &str, offset: i64) -> i16 {
     use kafka_protocol::messages::alter_share_group_offsets_request::{
         AlterShareGroupOffsetsRequestPartition as Partition,
@@ -245,7 +243,7 @@ pub(super) fn delete(kafka: &Kafka, group: &str) -> i16 {
     })
 }
 
-/// Deletes the group's offsets for a topic. Returns the error of the request, or else of the topic.
+/// Deletes the group's offsets for a topic. Returns the request's error, or else the topic's.
 pub(super) fn forget(kafka: &Kafka, group: &str, topic: &str) -> i16 {
     use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic as Topic;
     let topic = Topic::default().with_topic_name(topic_name(topic));

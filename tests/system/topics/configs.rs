@@ -23,7 +23,7 @@ const LOGGER_RESOURCE: i8 = 8;
 const GROUP_RESOURCE: i8 = 32;
 
 #[test]
-fn unsupported_configs_are_rejected_by_name() {
+fn unsupported_configs_are_rejected_and_named_in_the_error() {
     let kafka = shared();
     let topic = unique("configured");
     for (name, value) in [

@@ -1,4 +1,4 @@
-//! Transactions and groups stay exact while brokers of two versions share a cluster.
+//! Transactions and groups keep their guarantees while brokers of two versions share a cluster.
 
 use super::{beat, earlier, upgrade};
 use crate::cluster::groups::committed;

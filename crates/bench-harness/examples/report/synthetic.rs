@@ -17,7 +17,6 @@ const PACE_US: u64 = 2_000;
 /// The producer's delivery timeout.
 const TIMEOUT_US: u64 = 5_000_000;
 
-/// Settings of a synthetic scenario.
 #[derive(Clone, Default)]
 struct Plan {
     name: &'static str,
@@ -29,7 +28,6 @@ struct Plan {
     blows: Vec<SyntheticFault>,
 }
 
-/// A fault and its effects.
 #[derive(Clone, Default)]
 struct SyntheticFault {
     name: &'static str,
@@ -37,7 +35,7 @@ struct SyntheticFault {
     lasts_us: u64,
     /// How long partitions accept no records.
     outage_us: u64,
-    /// Affects the partitions led by this broker; `None`: all.
+    /// The broker whose partitions are affected; `None`: all brokers.
     leader: Option<u32>,
     /// Number of records lost at the end of each log.
     forgets: usize,
@@ -338,7 +336,6 @@ fn operations(plan: &Plan) -> Vec<Operation> {
     operations
 }
 
-/// The final read of every replica.
 fn finals(plan: &Plan, logs: &[Vec<RecordId>]) -> Vec<FinalRead> {
     let mut finals = Vec::new();
     for broker in 0..BROKERS {

@@ -12,7 +12,6 @@ pub(super) struct Acknowledgements {
     pub(super) acknowledged_us: Vec<u64>,
 }
 
-/// Collects the acknowledgements of each partition.
 pub(super) fn acknowledgements(history: &History) -> Vec<Acknowledgements> {
     let mut partitions: Vec<_> = (0..history.partitions)
         .map(|_| Acknowledgements::default())

@@ -7,7 +7,6 @@ use crate::visibility;
 /// Maximum number of buckets in a timeline.
 pub const BUCKETS_MAX: u64 = 400;
 
-/// Smallest width of a bucket.
 const BUCKET_US_MIN: u64 = 1_000;
 
 fn acknowledged(history: &History) -> impl Iterator<Item = &Write> {

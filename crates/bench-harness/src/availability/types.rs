@@ -15,7 +15,7 @@ pub struct Availability {
     pub repeated: Vec<ErrorCount>,
     /// Latency of acknowledged records.
     pub latency: LatencyByPhase,
-    /// Time until the first consumer read a record, from its acknowledgement or the commit of its transaction.
+    /// Time from a record's acknowledgement, or its transaction's commit, until its first read.
     #[serde(default)]
     pub visible: Option<Latency>,
     /// Throughput and latency over time, for plots.
@@ -90,10 +90,9 @@ pub struct PartitionImpact {
     pub gap: Gap,
     /// Whether the gap is too long to be explained by the produce rate.
     pub interrupted: bool,
-    /// From the beginning of the gap or of the fault, whichever is later, to the end of the
-    /// gap.
+    /// Time from the start of the gap or fault, whichever is later, to the end of the gap.
     pub outage_us: u64,
-    /// From the beginning of the fault to the end of the gap.
+    /// Time from the start of the fault to the end of the gap.
     pub recovery_us: u64,
 }
 

@@ -76,7 +76,7 @@ impl Checker<'_> {
         }
     }
 
-    /// The p99 latency of the records sent within `sent_us`. A failed record counts until it failed.
+    /// The p99 latency of the records sent within `sent_us`, including failed records.
     fn p99_us(&self, sent_us: &Range<u64>) -> Option<u64> {
         let mut latencies: Vec<u64> = (self.replicated_writes())
             .filter(|write| sent_us.contains(&write.sent_us))

@@ -87,7 +87,6 @@ fn peeled(readers: &Readers) -> Readers {
     left
 }
 
-/// Reverses all edges.
 fn reversed(readers: &Readers) -> Readers {
     let mut writers = Readers::new();
     for (writer, readers) in readers {

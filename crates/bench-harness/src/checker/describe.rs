@@ -8,7 +8,6 @@ use crate::operation::{Object, Operation, OperationKind, OperationResult};
 /// non-linearizable one.
 const NEIGHBOURS_MAX: usize = 3;
 
-/// Describes the state of a model.
 pub(super) trait State {
     fn describe(&self) -> String;
 }
@@ -26,7 +25,6 @@ impl State for Option<i64> {
     }
 }
 
-/// Describes an object.
 pub(super) fn object(object: &Object) -> String {
     match object {
         Object::Topic(name) => format!("topic {name}"),
@@ -101,7 +99,6 @@ pub(super) fn stuck<T: State, S>(
     text
 }
 
-/// Describes a stale Metadata response.
 pub(super) fn stale<T: State, S>(
     object: &Object,
     read: &Operation,
@@ -121,7 +118,6 @@ pub(super) fn stale<T: State, S>(
     )
 }
 
-/// Describes an undecided check.
 pub(super) fn undecided(object: &Object, operations: usize) -> String {
     format!("{}: {operations} operations", self::object(object))
 }

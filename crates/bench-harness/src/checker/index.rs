@@ -15,7 +15,6 @@ pub(super) struct Index<'a> {
     producers: Vec<Producer>,
 }
 
-/// A record that a producer sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct SentRecord {
     /// Position in the history's `writes`.
@@ -118,7 +117,6 @@ impl<'a> Index<'a> {
         self.slots.get(&producer).copied()
     }
 
-    /// Number of producers.
     pub(super) fn producers(&self) -> usize {
         self.producers.len()
     }
@@ -129,7 +127,6 @@ impl<'a> Index<'a> {
     }
 }
 
-/// Describes a record.
 pub(super) fn describe_record(id: RecordId) -> String {
     format!("producer {} sequence {}", id.producer, id.sequence)
 }

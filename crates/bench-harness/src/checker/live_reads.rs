@@ -8,7 +8,6 @@ use super::verdict::Findings;
 use crate::history::{LiveRead, Seen};
 
 impl<'a> Checker<'a> {
-    /// Checks the reads of every consumer.
     pub(super) fn check_live_reads(&mut self) {
         let logs = std::mem::take(&mut self.logs);
         for live in &self.history.live {

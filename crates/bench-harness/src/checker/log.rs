@@ -55,7 +55,6 @@ impl<'a> Log<'a> {
         self.seen.binary_search_by_key(&offset, |it| it.offset)
     }
 
-    /// Finds the record at an offset.
     pub(super) fn at(&self, offset: i64) -> Option<&Seen> {
         self.position(offset, 0)
             .ok()

@@ -165,7 +165,7 @@ struct Checker<'a> {
     corrupted: HashMap<(u32, i64), Corrupted>,
     /// Records that were read from a partition to which they were not sent.
     misplaced: HashSet<(u32, RecordId)>,
-    /// Partition, offset and id of the dirty reads: several consumers may have read the same record.
+    /// Partition, offset and id of each dirty read, which several consumers may have made.
     dirty: HashSet<(u32, i64, RecordId)>,
 }
 
@@ -199,8 +199,7 @@ struct Corrupted {
 }
 
 impl Checker<'_> {
-    /// Finds the write that belongs to a record. Otherwise reports the record and returns
-    /// `None`.
+    /// Finds the write of a record. If there is none, reports the record and returns `None`.
     fn identify(
         &mut self,
         partition: u32,
@@ -266,7 +265,7 @@ impl Checker<'_> {
                 .find(write.id)
                 .filter(|it| it.position == position)
             else {
-                // A duplicate in the history, which is reported already.
+                // The history has a duplicate, which is already reported.
                 continue;
             };
             let state = self.write_states[position];

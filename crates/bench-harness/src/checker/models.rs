@@ -104,8 +104,7 @@ impl Model for ForeseenOffset {
     }
 }
 
-/// Converts an operation on a topic for the check. Returns `Ok(None)` if its result does not
-/// constrain the state.
+/// Converts a topic operation. Returns `Ok(None)` if its result does not constrain the state.
 pub(super) fn topic_call(operation: &Operation) -> Result<Option<Call<TopicStep>>, String> {
     let seen = |exists| Some(TopicStep::Seen { exists });
     let step = match (&operation.asked, &operation.answer) {
@@ -130,8 +129,7 @@ pub(super) fn topic_call(operation: &Operation) -> Result<Option<Call<TopicStep>
     Ok(step.map(|step| call(operation, step)))
 }
 
-/// Converts an operation on a committed offset for the check. Returns `Ok(None)` if its result does
-/// not constrain the state.
+/// Converts an offset operation. Returns `Ok(None)` if its result does not constrain the state.
 pub(super) fn offset_call(operation: &Operation) -> Result<Option<Call<OffsetStep>>, String> {
     let step = match (&operation.asked, &operation.answer) {
         (
@@ -162,9 +160,8 @@ fn mismatch(operation: &Operation) -> String {
     format!("{asked:?} returned {answer:?}")
 }
 
-/// Simplifies commits without a result. One whose offset was fetched took effect before the
-/// first such fetch ended. One whose offset was never fetched is removed, since it explains
-/// nothing.
+/// Simplifies commits without a result. If the offset was fetched, the commit took effect before
+/// the first such fetch ended. Otherwise the commit is removed, since it explains nothing.
 pub(super) fn simplify_commits<T>(calls: &mut Vec<(T, Call<OffsetStep>)>) {
     let mut fetched: HashMap<i64, u64> = HashMap::new();
     for (_, call) in calls.iter() {
@@ -180,8 +177,7 @@ pub(super) fn simplify_commits<T>(calls: &mut Vec<(T, Call<OffsetStep>)>) {
             return true;
         };
         let first = fetched.get(&offset);
-        // If the offset was fetched before the commit was sent, the linearizability check reports
-        // that.
+        // The linearizability check reports an offset that was fetched before its commit.
         call.answered_us = first.copied().filter(|first| *first >= call.called_us);
         first.is_some()
     });

@@ -33,7 +33,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Reports offsets that were accepted from a member after another one had joined a later generation.
+    /// Reports offsets accepted from a member after another member joined a later generation.
     fn check_revoked(&mut self) {
         let transforms = &self.history.transforms;
         // Ascending times, each with the highest generation so far.
@@ -60,7 +60,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Reports records and commits that were accepted from producers after they had been replaced.
+    /// Reports records and commits that were accepted from fenced producers.
     fn check_zombies(&mut self) {
         let fenced = fenced(self.history);
         for write in &self.history.writes {

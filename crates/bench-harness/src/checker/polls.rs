@@ -34,14 +34,13 @@ impl Committed {
     }
 }
 
-/// Highest offset that was committed by then.
+/// The highest offset committed by `time_us`.
 fn at(commits: &[(u64, i64)], time_us: u64) -> i64 {
     let after = commits.partition_point(|(at_us, _)| *at_us <= time_us);
     after.checked_sub(1).map_or(0, |last| commits[last].1)
 }
 
 impl Checker<'_> {
-    /// Checks all polls.
     pub(super) fn check_polls(&mut self) {
         let history = self.history;
         let committed = self.committed();
@@ -137,8 +136,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks the position from which a member polled: not before `committed.start`, which the group had certainly
-    /// committed, and not after `committed.end`, which it had possibly committed.
+    /// Checks that a member polled from a position between `committed.start`, which the group had
+    /// certainly committed, and `committed.end`, which it had possibly committed.
     fn check_position(
         &mut self,
         poll: &Poll,

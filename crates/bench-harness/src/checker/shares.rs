@@ -192,8 +192,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Reports a record that was fetched after the broker had confirmed its acceptance or
-    /// rejection.
+    /// Reports a record that was fetched after the broker confirmed its acceptance or rejection.
     fn check_settled_once(&mut self, at: RecordAt, given: &[RecordDelivery<'_>]) {
         let settled = given.iter().filter(|it| it.settles());
         let settled = settled.filter_map(|it| Some((it, it.acknowledged()?.answered_us)));

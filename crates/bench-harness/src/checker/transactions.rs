@@ -60,7 +60,6 @@ impl Transactions {
         self.position(write).map(|position| self.listed[position])
     }
 
-    /// Returns the transaction with this number.
     pub(super) fn numbered(&self, number: u32) -> Option<Transaction> {
         let position = self.positions.get(&number)?;
         Some(self.listed[*position])
@@ -133,9 +132,8 @@ impl RecordCounts {
 }
 
 impl Checker<'_> {
-    /// Reports a record that was read before the commit of its transaction was requested;
-    /// `at_us` is the time of the read, `None` for a final read. Returns whether that is the
-    /// case.
+    /// Reports a record that was read before its transaction's commit was requested, and returns
+    /// whether it was. `at_us` is the time of the read, or `None` for a final read.
     pub(super) fn is_uncommitted_read(
         &mut self,
         position: usize,

@@ -83,7 +83,6 @@ pub struct Finding {
     pub samples: Vec<String>,
 }
 
-/// Collects findings.
 #[derive(Debug, Default)]
 pub(crate) struct Findings(BTreeMap<(bool, FindingKind), Finding>);
 

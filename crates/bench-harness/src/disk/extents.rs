@@ -57,7 +57,6 @@ impl Extents {
         self.ranges.iter().flat_map(|(start, end)| *start..*end)
     }
 
-    /// Adds `start..end`.
     pub(super) fn insert(&mut self, start: u64, end: u64) {
         if start >= end {
             return;
@@ -76,7 +75,6 @@ impl Extents {
         self.pages += to - from;
     }
 
-    /// Removes `start..end`.
     pub(super) fn remove(&mut self, start: u64, end: u64) {
         if start >= end {
             return;

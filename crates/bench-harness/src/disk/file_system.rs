@@ -133,13 +133,12 @@ impl FileSystem {
         Ok(loss)
     }
 
-    /// Turns the power off without a power cut: everything written stays.
+    /// Shuts the file system down cleanly, which keeps all written data.
     pub(super) fn end(&self) -> io::Result<()> {
         *self.on.write().unpoisoned() = false;
         remove_hidden(&self.root)
     }
 
-    /// Whether the power is on.
     pub(super) fn is_on(&self) -> bool {
         *self.on.read().unpoisoned()
     }
@@ -419,7 +418,6 @@ impl FileSystem {
         self.control.fail_syncs.load(Ordering::Relaxed)
     }
 
-    /// Lists a directory.
     pub(super) fn entries(&self, id: u64) -> io::Result<Vec<Entry>> {
         let _power = self.power()?;
         let tree = self.tree.lock().unpoisoned();
@@ -461,7 +459,6 @@ fn changed(meta: &fs::Metadata) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(seconds) + Duration::from_nanos(nanoseconds)
 }
 
-/// Sets the mode and owner of a new file or directory.
 fn set_mode_and_owner(path: &Path, new: Creation) -> io::Result<()> {
     let (uid, gid) = new.owner;
     let meta = fs::symlink_metadata(path)?;

@@ -32,7 +32,6 @@ impl FileNode {
         })
     }
 
-    /// Creates a new, empty file.
     pub(super) fn empty() -> Self {
         Self {
             content: Mutex::default(),
@@ -49,7 +48,6 @@ impl FileNode {
         Ok(())
     }
 
-    /// Closes the backing file.
     pub(super) fn close_backing(&self) {
         *self.open.lock().unpoisoned() = None;
     }

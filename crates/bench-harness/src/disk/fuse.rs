@@ -27,7 +27,6 @@ use tracing::warn;
 /// they are never stale.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Largest write request.
 const WRITE_BYTES_MAX: u32 = 1 << 20;
 
 /// Limit for the kernel's background requests, such as read-ahead.
@@ -39,7 +38,6 @@ const SEEK_DATA: i32 = 3;
 /// Constant, because node ids are not reused.
 const GENERATION: Generation = Generation(0);
 
-/// Handler of FUSE requests.
 #[derive(Debug)]
 pub(super) struct FuseHandler {
     file_system: Arc<FileSystem>,

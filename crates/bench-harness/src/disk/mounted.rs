@@ -306,7 +306,7 @@ mod tests {
         let (backing, at) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (options, control) = (Options::default(), Arc::new(Control::default()));
         let file_system = FileSystem::load(backing.path(), options, Arc::clone(&control)).unwrap();
-        // Not mounted, which would require root.
+        // The disk is not mounted, because that would require root.
         let disk = Disk {
             backing: backing.path().to_owned(),
             at: at.path().to_owned(),

@@ -52,7 +52,6 @@ impl Images {
         Ok(Self { file, slots })
     }
 
-    /// Stores a page.
     pub(super) fn save(&self, page: &Page) -> io::Result<SavedPage> {
         if page.iter().all(|byte| *byte == 0) {
             return Ok(SavedPage::Zeros);
@@ -71,7 +70,6 @@ impl Images {
         Ok(SavedPage::Slot(slot))
     }
 
-    /// Reads a stored page.
     pub(super) fn load(&self, before: &SavedPage) -> io::Result<Page> {
         let mut page = [0; PAGE_BYTES as usize];
         if let SavedPage::Slot(slot) = before {
@@ -80,7 +78,6 @@ impl Images {
         Ok(page)
     }
 
-    /// Frees a stored page.
     pub(super) fn release(&self, before: SavedPage) {
         let SavedPage::Slot(slot) = before else {
             return;

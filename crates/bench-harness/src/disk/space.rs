@@ -65,7 +65,6 @@ impl Space {
         self.usage.lock().unpoisoned().used += pages;
     }
 
-    /// Frees pages.
     pub(super) fn free(&self, pages: u64) {
         let mut usage = self.usage.lock().unpoisoned();
         usage.used = usage

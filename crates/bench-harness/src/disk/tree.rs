@@ -15,13 +15,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Id of the root directory.
 pub(super) const ROOT: u64 = 1;
 
 /// Name of the hidden directory, in the root directory.
 const HIDDEN: &str = ".drave-disk-unsynced";
 
-/// Type of a node.
 #[derive(Debug)]
 pub(super) enum NodeKind {
     Folder(Folder),

@@ -136,12 +136,10 @@ impl Brokers {
         Ok(brokers)
     }
 
-    /// Ids of all brokers.
     pub(super) fn ids(&self) -> std::ops::RangeInclusive<u32> {
         1..=self.configs.len() as u32
     }
 
-    /// Bootstrap addresses.
     pub(super) fn bootstrap(&self) -> String {
         let addresses = self.configs.iter().map(|config| config.advertised.clone());
         addresses.collect::<Vec<_>>().join(",")
@@ -202,7 +200,6 @@ impl Brokers {
         Ok(())
     }
 
-    /// A broker's data directory.
     pub(super) fn data_dir(&self, id: u32) -> &Path {
         &self.config(id).data
     }
@@ -211,7 +208,6 @@ impl Brokers {
         &self.configs[id as usize - 1]
     }
 
-    /// Starts a broker process.
     pub(super) fn start_process(&mut self, id: u32) -> anyhow::Result<()> {
         let config = self.config(id);
         self.implementation.prepare(config, &self.configs)?;
@@ -279,7 +275,6 @@ impl Brokers {
         }
     }
 
-    /// Sends a signal to a broker process.
     pub(super) fn signal(&self, id: u32, signal: Signal) -> anyhow::Result<()> {
         let child = self.children[id as usize - 1].as_ref();
         let pid = child.and_then(|child| Pid::from_raw(child.id() as i32));

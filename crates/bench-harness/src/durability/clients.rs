@@ -92,8 +92,8 @@ impl Load {
         Ok((load, Some(note.to_owned())))
     }
 
-    /// The same load for a compacted topic. All producers are idempotent, because the newest record of a key must be
-    /// the one that was sent last.
+    /// The same load for a compacted topic. All producers are idempotent, because the last record
+    /// sent for a key must be its newest.
     pub fn compacted(&self) -> Load {
         Load {
             producers: self.all_producers(),
@@ -128,7 +128,6 @@ impl Load {
         }
     }
 
-    /// Configs of the topic.
     pub(super) fn topic_configs(&self) -> &'static [(&'static str, &'static str)] {
         if self.compacted { &COMPACTED } else { &[] }
     }
@@ -166,7 +165,6 @@ impl Load {
     }
 }
 
-/// Running clients.
 pub(super) struct Clients {
     topic: String,
     admin: Cluster,

@@ -1,14 +1,13 @@
 //! The durability benchmark, `drave bench durability`. It puts load on a cluster, injects and
-//! repairs faults, and reads all data back. The checker, [`crate::checker`], then verifies the
-//! recorded history.
+//! repairs faults, and reads all data back. [`crate::checker`] then verifies the recorded history.
 //!
 //! Each [`Scenario`] runs on a new cluster of drave or Apache Kafka processes (`brokers`), with
 //! simulated networks, disks and clocks where the scenario needs them. [`ExistingCluster`] tests a
 //! running cluster into which the user injects faults. [`Ageing`] has its own load and checker.
 //!
 //! The clients record what they write and read: `producers`, `transactions`, `transformers`
-//! (consume-transform-produce), `share_consumers` (share consumers) and `consumers`. `admins` contend for
-//! topics, and `committers` for committed offsets.
+//! (consume-transform-produce), `share_consumers` and `consumers`. `admins` contend for topics, and
+//! `committers` for committed offsets.
 
 mod admins;
 mod ageing;

@@ -57,7 +57,6 @@ impl OperationClient {
         }
     }
 
-    /// Number of the client.
     pub(super) fn client(&self) -> u32 {
         self.client
     }

@@ -40,9 +40,7 @@ pub(super) struct Counters {
     pub(super) read_to: Vec<AtomicI64>,
     /// When a share consumer last received records or failed to fetch, in microseconds.
     pub(super) last_shared_us: AtomicU64,
-    /// Next number for a producer.
     next_producer: AtomicU32,
-    /// Next number for a transaction.
     pub(super) next_transaction: AtomicU32,
 }
 

@@ -51,7 +51,6 @@ impl Progress {
         })
     }
 
-    /// Begins a scenario.
     pub(super) fn scenario(&self, name: &str, counters: &Arc<Counters>) {
         *self.now.lock().unpoisoned() = Now {
             scenario: name.to_owned(),

@@ -249,8 +249,8 @@ impl Runner {
         warmed.map(|_| ()).context("the warm-up failed")
     }
 
-    /// Reads every replica: from each of its brokers directly if followers serve consumers, else with each
-    /// broker stopped in turn, so that every replica leads at least once.
+    /// Reads every replica: directly from its broker if followers serve consumers, or else with
+    /// each broker stopped in turn, so that every replica leads at least once.
     async fn read_replicas(
         &self,
         testbed: &mut Testbed<'_>,

@@ -239,7 +239,7 @@ impl FlippedBit {
     }
 }
 
-/// Waits until every partition of a topic, and of the internal ones, has a leader and all replicas are in sync.
+/// Waits until all partitions of `topic` and the internal topics have a leader and a full ISR.
 pub(super) async fn wait_in_sync(cluster: &Cluster, topic: &str) -> anyhow::Result<()> {
     wait_topics_in_sync(cluster, |name| name == topic).await
 }

@@ -18,8 +18,8 @@ pub fn is_transformed(id: RecordId) -> bool {
     id.sequence.is_multiple_of(TRANSFORMED_ONE_IN)
 }
 
-/// Requests of a group's members with their results. Members are numbered like their producers: one that crashes is
-/// replaced by another with a new number and the same transactional id.
+/// The requests of a group's members, with their results. A member has its producer's number. After
+/// a crash, its replacement has a new number and the same transactional id.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Transforms {
     /// Ordered by `joined_us`.
@@ -32,7 +32,7 @@ pub struct Transforms {
     pub commits: Vec<OffsetCommit>,
     /// Producers that were replaced by another one with the same transactional id.
     pub fenced: Vec<Fenced>,
-    /// The group's committed offsets after the last fault, by partition. `None`: they could not be read.
+    /// The group's committed offsets by partition after the last fault; `None` if unreadable.
     pub committed: Option<BTreeMap<u32, i64>>,
 }
 

@@ -13,7 +13,7 @@ pub(super) enum Entry {
     Return(usize),
 }
 
-/// Linked list of entries. Operations are numbered by their position in the calls passed to [`Entries::new`].
+/// A linked list of entries. An operation's number is its index in the input of [`Entries::new`].
 #[derive(Debug)]
 pub(super) struct Entries {
     entries: Vec<Entry>,
@@ -115,7 +115,6 @@ impl Entries {
         Some(position)
     }
 
-    /// Removes an operation.
     pub(super) fn remove(&mut self, operation: usize) {
         for position in [self.call[operation], self.answer[operation]] {
             let (previous, next) = (self.previous[position], self.next[position]);

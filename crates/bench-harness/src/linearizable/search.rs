@@ -41,8 +41,8 @@ struct PlacedOperation<T> {
 
 /// A configuration of the search, which determines whether the rest can be placed.
 ///
-/// All completed operations called before the first one that is left are placed, and none
-/// called after the first remaining return is. So only the bits in between are needed.
+/// Every completed operation called before the first unplaced one is placed, and none called after
+/// the first remaining return is placed. Only the bits in between are therefore needed.
 #[derive(PartialEq, Eq, Hash)]
 struct Configuration<T> {
     first: usize,
@@ -53,8 +53,7 @@ struct Configuration<T> {
 
 /// The next attempt of the search.
 enum Next {
-    /// Place the completed operation that is called here. At a return, no further one can come
-    /// next.
+    /// Place the completed operation whose call is at this position. A return ends the candidates.
     At(Position),
     /// Place an operation without a result from this group. After the last group, backtrack.
     Alike(usize),

@@ -22,8 +22,7 @@ pub struct LatencyLoad {
     pub records: u64,
     /// Size of a record's value.
     pub record_bytes: usize,
-    /// Producer settings. `linger` should be zero, since there is never a second record to wait
-    /// for.
+    /// Producer settings. `linger` should be zero, because only one record is in flight.
     pub producer: ProducerConfig,
     /// Processes whose resource usage is measured.
     pub pids: Vec<u32>,
@@ -71,8 +70,7 @@ async fn measure_latency(
             })?;
             anyhow::Ok((next.context("the consumer stopped unexpectedly")??, latency))
         };
-        // Waiting for the acknowledgement too ends the measurement at once if the record is
-        // refused.
+        // Also waits for the acknowledgement, so that a rejected record ends the measurement.
         let written = async { producer.flush().await.map_err(Into::into) };
         let ((fetched, latency), ()) = tokio::try_join!(read, written)?;
         let mut read = Vec::new();

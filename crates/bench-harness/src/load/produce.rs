@@ -152,7 +152,7 @@ async fn produce_records(
         tokio::task::yield_now().await;
         reporter.update(sent, sent * load.record_bytes as u64);
     }
-    // When the number of records ends the load, the ones in flight count too.
+    // If the record limit ends the load, the records in flight count too.
     let by_time = sent < load.records_max;
     if !by_time {
         producer.flush().await.context("flush")?;

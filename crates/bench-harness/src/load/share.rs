@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 /// Time between the heartbeats of members that wait for their partitions.
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
-/// How long a broker may hold a fetch. Short, because it holds the response to acknowledgements too.
+/// The maximum wait of a fetch. It is short, because it also delays acknowledgement responses.
 const WAIT: Duration = Duration::from_millis(20);
 
 /// Settings of the measurement.

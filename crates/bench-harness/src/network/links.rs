@@ -17,7 +17,6 @@ const IN_FLIGHT_MAX: usize = 4096;
 /// Longest wait of a packet for a link of limited bandwidth.
 const QUEUE_MAX: Duration = Duration::from_millis(200);
 
-/// A direction between two brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Direction {
     pub(super) from: u32,
@@ -281,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_arrive_within_the_jitter_and_in_their_order() {
+    fn packets_arrive_in_order_and_within_the_jitter() {
         let link = Link {
             delay: milliseconds(50),
             jitter: milliseconds(20),
@@ -307,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_does_not_overtake_those_that_were_delayed_before_it() {
+    fn a_packet_does_not_overtake_earlier_delayed_packets() {
         let delay = milliseconds(50);
         let mut links = links(
             0,

@@ -84,7 +84,7 @@ impl Network {
         self.switch.links().connections.open.clone()
     }
 
-    /// Drops all packets of one connection, as a firewall does that has lost its state.
+    /// Drops all packets of one connection, like a firewall that has lost its state.
     pub fn set_stalled(&self, connection: Option<Connection>) {
         self.switch.links().connections.stalled = connection;
     }

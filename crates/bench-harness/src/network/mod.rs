@@ -1,14 +1,13 @@
-//! A simulated network between brokers that drops and delays packets. Each broker runs in its
-//! own network namespace, with a reliable link to its clients and a TUN device for its peers.
-//! This process forwards the packets between the TUN devices and applies a [`Link`] to each
-//! direction. Lost packets cause no errors: TCP connections stay open and retransmit.
+//! A simulated network between brokers that drops and delays packets. Each broker runs in its own
+//! network namespace, with a reliable link to its clients and a TUN device for its peers. This
+//! process forwards the packets between the TUN devices and applies a [`Link`] to each direction.
+//! Lost packets cause no errors: TCP connections stay open and retransmit.
 //!
-//! Requires Linux, root, the tool `ip` and /dev/net/tun. Does not use netem, which many kernels
-//! lack.
+//! The simulation requires Linux, root, the tool `ip` and /dev/net/tun. It does not use netem,
+//! which many kernels lack.
 //!
-//! Limits of the simulation: packets of one direction never overtake each other, so one with
-//! much jitter delays the following ones. Packets are neither corrupted
-//! nor duplicated, which TCP would hide anyway.
+//! Packets in one direction are never reordered, so a packet with high jitter delays later packets.
+//! Packets are neither corrupted nor duplicated, which TCP would hide anyway.
 
 #[cfg(target_os = "linux")]
 mod connections;

@@ -1,5 +1,5 @@
-//! Forwards packets between the brokers' TUN devices. Its thread owns the devices,
-//! sleeps until a packet arrives or is due, and ends when its [`Switch`] is dropped.
+//! Forwards packets between the brokers' TUN devices. One thread owns the devices, sleeps until a
+//! packet arrives or is due, and exits when its [`Switch`] is dropped.
 
 use super::links::{Direction, Links};
 use drave_primitives::Unpoisoned;
@@ -61,7 +61,7 @@ impl fmt::Debug for Switch {
 
 impl Drop for Switch {
     fn drop(&mut self) {
-        // Can't block: the counter is at 0.
+        // The write cannot block, because the counter is 0.
         write(&*self.stop, &1_u64.to_ne_bytes()).ok();
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()

@@ -58,7 +58,7 @@ impl Network {
         match self.0 {}
     }
 
-    /// Drops all packets of one connection, as a firewall does that has lost its state.
+    /// Drops all packets of one connection, like a firewall that has lost its state.
     pub fn set_stalled(&self, _connection: Option<Connection>) {
         match self.0 {}
     }

@@ -19,8 +19,8 @@ use rand::{RngExt, SeedableRng};
 use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
 
-/// API keys of the affected requests: Produce, InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn and
-/// TxnOffsetCommit.
+/// API keys of the affected requests: Produce, InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn,
+/// EndTxn and TxnOffsetCommit.
 const AFFECTED: [i16; 6] = [0, 22, 24, 25, 26, 28];
 
 /// The probability of each fault for a request, from 0 to 1.
@@ -55,7 +55,6 @@ pub struct Proxy {
     listening: AbortHandle,
 }
 
-/// State of a proxy.
 #[derive(Debug)]
 struct Shared {
     /// Address of the broker, `HOST:PORT`.

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn values_have_round_labels_and_stay_in_the_plot() {
+    fn the_value_axis_has_round_labels_and_clamps_values() {
         let values = ValueAxis::linear(4_321.0, 100.0, 0.0);
         let ticks = values.ticks(units::short);
         assert_eq!(labels(&ticks), ["0", "2k", "4k", "6k"]);

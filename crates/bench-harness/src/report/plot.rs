@@ -164,8 +164,7 @@ fn curve(scale: &Scale, run: &Availability, value: impl Fn(&Bucket) -> Option<u6
             .saturating_mul(index)
             .saturating_add(bucket_us / 2));
         let y = scale.latencies.at(us as f64);
-        // A single point becomes a line of length 0, which is visible because of its round
-        // ends.
+        // A single point becomes a zero-length line, which its round caps make visible.
         let start = if joined { "L" } else { "M" };
         write!(path, "{start}{x:.1} {y:.1}").expect("writing to a String cannot fail");
         if !joined {

@@ -9,7 +9,7 @@ fn both() -> Option<[(Rig, bool); 2]> {
 }
 
 #[test]
-fn a_rename_is_durable_immediately_or_after_a_directory_sync() {
+fn the_names_policy_determines_when_a_rename_is_durable() {
     let Some(rigs) = both() else { return };
     for (rig, lost) in rigs {
         rig.synced("current", b"old");
@@ -90,7 +90,7 @@ fn a_deleted_file_reappears_unless_its_directory_is_synced() {
 }
 
 #[test]
-fn a_file_keeps_exactly_its_durable_links() {
+fn a_power_cut_keeps_exactly_the_durable_hard_links() {
     let Some(rig) = strict() else { return };
     for folder in ["one", "other"] {
         fs::create_dir(rig.path(folder)).expect("a folder");

@@ -225,7 +225,7 @@ fn dropping_a_disk_after_a_power_cut_keeps_only_durable_data() {
 }
 
 #[test]
-fn a_panic_of_the_owner_unmounts_the_disk() {
+fn a_panic_in_the_mounting_thread_unmounts_the_disk() {
     let Some(rig) = plain() else { return };
     let at = rig.disk.path().to_owned();
     let owner = std::thread::spawn(move || {
@@ -241,7 +241,7 @@ fn a_panic_of_the_owner_unmounts_the_disk() {
 
 /// Mounts a disk and aborts; run in a separate process.
 #[test]
-fn a_mount_point_can_be_used_again_when_its_owner_was_killed() {
+fn a_mount_point_is_reusable_after_its_process_is_killed() {
     const OWNER: &str = "DRAVE_TEST_DISK_OWNER";
     if let Ok(folders) = std::env::var(OWNER) {
         let (backing, at) = folders.split_once(':').expect("two folders");

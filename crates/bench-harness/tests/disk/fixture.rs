@@ -91,7 +91,6 @@ impl Rig {
         file
     }
 
-    /// Syncs a directory.
     pub(crate) fn sync_folder(&self, name: &str) {
         let folder = File::open(self.path(name)).expect("a folder");
         folder.sync_all().expect("synced");

@@ -25,7 +25,7 @@ fn free_pages(rig: &Rig) -> u64 {
 }
 
 #[test]
-fn a_hole_frees_whole_pages_on_a_full_disk() {
+fn punching_a_hole_frees_whole_pages_on_a_full_disk() {
     let Some(rig) = plain() else { return };
     rig.disk.set_capacity(Some(10 * PAGE));
     let file = rig.synced("file", &filled(10));
@@ -81,7 +81,7 @@ fn a_hole_is_durable_once_another_file_needs_its_space() {
 }
 
 #[test]
-fn a_torn_hole_keeps_or_frees_whole_pages() {
+fn a_torn_hole_punch_keeps_or_frees_whole_pages() {
     for unit in [Torn::Pages, Torn::Sectors] {
         let Some(rig) = torn(unit, 1) else { return };
         let file = rig.synced("file", &filled(64));

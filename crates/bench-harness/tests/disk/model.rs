@@ -214,8 +214,8 @@ impl Model {
     }
 }
 
-/// Checks that each part of the file is from the last sync or from now, and makes the found
-/// content durable.
+/// Checks that each part of the file has its synced or its current content, and marks `found` as
+/// durable.
 fn settle(file: &mut Bytes, found: Vec<u8>, unit: usize) {
     let (now, then) = (&file.now, &file.synced);
     let (least, most) = (now.len().min(then.len()), now.len().max(then.len()));

@@ -6,7 +6,6 @@ use drave_bench::record::RecordId;
 use super::defects::Defect;
 use super::{choose, edit_all, logs, whole};
 
-/// Plants one defect.
 pub(super) fn plant(defect: Defect, history: &mut History, pick: usize) {
     let committed = |it: &Ending| matches!(it, Ending::Committed { .. });
     let unknown = |it: &Ending| matches!(it, Ending::Unknown { .. });

@@ -1,6 +1,7 @@
-//! rskafka, a client in Rust without groups and transactions. See ../README.md.
+//! Tests rskafka, a Rust client without groups and transactions. See ../README.md.
 //!
-//! `compat-rust roundtrip BOOTSTRAP TOPIC COMPRESSION PARTITIONS`, `compat-rust cases BOOTSTRAP NAME [CASE...]`
+//! - `compat-rust roundtrip BOOTSTRAP TOPIC COMPRESSION PARTITIONS`
+//! - `compat-rust cases BOOTSTRAP NAME [CASE...]`
 
 mod cases;
 mod roundtrip;

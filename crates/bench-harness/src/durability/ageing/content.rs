@@ -20,7 +20,6 @@ static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
         .collect()
 });
 
-/// The content of one record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Content {
     pub(super) key: [u8; 2],

@@ -109,13 +109,12 @@ impl Pass {
 pub(super) struct Read<'a> {
     pub(super) broker: i32,
     pub(super) at_us: u64,
-    /// Must not exceed [`Ledger::end`].
+    /// The range must not exceed [`Ledger::end`].
     pub(super) offsets: Range<i64>,
     /// Records outside of `offsets` are ignored.
     pub(super) records: &'a [Record],
 }
 
-/// The model of one partition.
 #[derive(Debug)]
 pub(super) struct Ledger {
     /// `TOPIC-PARTITION`.
@@ -126,7 +125,7 @@ pub(super) struct Ledger {
     settled_sequence: u64,
     /// When a batch was sent, and the bytes that were sent up to and including it.
     bytes_sent: Vec<(u64, u64)>,
-    /// In ascending order. The first `settled` batches have their final outcome.
+    /// The batches in ascending order. The first `settled` have their final outcome.
     batches: Vec<Batch>,
     settled: usize,
     periods: Vec<Period>,

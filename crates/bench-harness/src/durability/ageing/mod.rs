@@ -58,7 +58,6 @@ pub struct Ageing {
     pub remote_storage: bool,
 }
 
-/// Result of the scenario.
 pub(super) struct Aged {
     /// The faults, and the writes from which the availability is measured.
     pub(super) history: History,

@@ -38,7 +38,6 @@ pub(super) struct Results {
     pub(super) has_stalled: bool,
 }
 
-/// State of a run.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) clock: Clock,

@@ -89,7 +89,6 @@ pub(super) enum Behaviour {
     ChangesPolicy,
 }
 
-/// A topic and its workload.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Workload {
     pub(super) name: &'static str,
@@ -151,7 +150,6 @@ impl Workload {
     }
 }
 
-/// The workloads of all topics.
 pub(super) fn workloads(options: &Ageing) -> Vec<Workload> {
     let disk = |divisor: u64| options.disk_bytes / divisor;
     let rate = |percent: u64| (options.bytes_per_second * percent / 100).max(1);

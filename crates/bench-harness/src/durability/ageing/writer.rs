@@ -37,7 +37,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Batches per partition after time-based retention is turned off at the end.
 const LAST_BATCHES: u32 = 5;
 
-/// The shape of each batch in a burst.
 const BURST_SHAPE: Shape = Shape {
     records: 8,
     value_bytes: 100_000,

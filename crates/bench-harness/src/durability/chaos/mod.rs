@@ -140,7 +140,7 @@ impl Drop for Applications {
 }
 
 impl Chaos {
-    /// Runs brokers with data below `folder`, and applications by the command line that `command` returns.
+    /// Runs brokers with data below `folder`. `command` returns an application's command line.
     pub fn run<'a>(
         &'a self,
         folder: &'a Path,

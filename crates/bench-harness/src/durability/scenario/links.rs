@@ -17,11 +17,10 @@ pub(super) async fn isolate_leader(testbed: &mut Testbed<'_>) -> anyhow::Result<
     cut(testbed, name, &lost).await
 }
 
-/// Cuts off a leader. The other two brokers elect a new leader and acknowledge records, then crash,
-/// and come back one after the other while the old leader, which knows nothing of the election, is
-/// reachable. They must have persisted their votes, or they would follow the old leader and lose
-/// acknowledged records. Chooses a leader of records that is not the controller, because losing
-/// metadata would break the whole cluster.
+/// Isolates a leader. The other two brokers elect a new leader, acknowledge records and crash. They
+/// restart one at a time while the old leader, unaware of the election, is reachable. Unless they
+/// persisted their votes, they follow it and lose acknowledged records. The isolated broker is not
+/// the controller, because losing metadata would break the whole cluster.
 pub(super) async fn old_leader_returns(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let old = testbed.last_leader().await?;
     let mut others = testbed.shuffled();

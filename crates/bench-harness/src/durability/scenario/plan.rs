@@ -20,7 +20,6 @@ const MORE: Range<usize> = 4..9;
 /// Furthest jump of a clock, in seconds.
 const JUMP_MAX: i64 = 7_200;
 
-/// A fault that lasts for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     /// SIGKILL.

@@ -39,7 +39,6 @@ pub(in crate::durability) struct ShareGroup {
     lock: Duration,
 }
 
-/// Id of the group.
 pub(in crate::durability) fn group(topic: &str) -> String {
     format!("{topic}-sharers")
 }

@@ -43,7 +43,6 @@ fn config() -> ShareFetchConfig {
     }
 }
 
-/// The settings of one share consumer.
 pub(super) struct ShareConsumerTask {
     pub(super) cluster: Cluster,
     pub(super) topic: String,
@@ -94,7 +93,6 @@ pub(super) async fn share(
     sharer.shares
 }
 
-/// A member of the group.
 struct ShareConsumer {
     task: ShareConsumerTask,
     number: u32,

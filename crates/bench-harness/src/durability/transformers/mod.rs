@@ -339,7 +339,6 @@ impl Transformer {
         Ok(())
     }
 
-    /// Commits the transaction.
     async fn commit(&mut self) -> Result<(), ClientError> {
         let asked_us = self.task.clock.now_us();
         let transaction = self
