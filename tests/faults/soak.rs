@@ -54,12 +54,12 @@ fn acknowledged_records_survive_random_faults() {
     };
     let lasts = setting("DRAVE_SOAK_MINUTES").map_or(SECONDS_IN_CI, |minutes| minutes * 60);
     let seed = setting("DRAVE_SOAK_SEED").unwrap_or(cluster::batch::now_ms() as u64);
-    say(&format!("soak of {lasts} s, DRAVE_SOAK_SEED={seed}"));
+    print_line(&format!("soak of {lasts} s, DRAVE_SOAK_SEED={seed}"));
     let mut draw = Draw(seed | 1);
     // Without a simulated network, all faults except network partitions are injected.
     let network = Network::new(3, seed);
     if let Err(why) = &network {
-        say(&format!("without cuts: {why}"));
+        print_line(&format!("without cuts: {why}"));
     }
     let network = network.ok();
     let mut cluster = match &network {
@@ -84,11 +84,11 @@ fn acknowledged_records_survive_random_faults() {
         cluster.wait_ready();
         wait_in_sync(&cluster.addresses(), &[TOPIC]);
         faults += 1;
-        say(&format!("{:>5} s  {what}", began.elapsed().as_secs()));
+        print_line(&format!("{:>5} s  {what}", began.elapsed().as_secs()));
     }
     let ledgers = writers.stop();
     let records = check(&cluster.kafka(), TOPIC, &ledgers);
-    say(&format!(
+    print_line(&format!(
         "{faults} faults, {records} records acknowledged and found at their offsets"
     ));
     assert!(records > 0, "nothing was acknowledged");
@@ -137,12 +137,12 @@ fn fault(cluster: &mut Cluster, network: Option<&Network>, draw: &mut Draw) -> S
             signal("STOP", cluster.node(id).pid());
             std::thread::sleep(lasts);
             signal("CONT", cluster.node(id).pid());
-            format!("broker {id} stood still for {lasts:.1?}")
+            format!("broker {id} was paused for {lasts:.1?}")
         }
     }
 }
 
 /// Writes to stderr, because the test runner hides the output of passing tests.
-fn say(line: &str) {
+fn print_line(line: &str) {
     writeln!(std::io::stderr(), "{line}").expect("standard error");
 }

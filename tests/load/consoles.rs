@@ -8,11 +8,11 @@ use socket2::{Domain, Socket, Type};
 
 use crate::cluster::kafka::code;
 use crate::cluster::{Cluster, Node};
-use crate::scale::say;
+use crate::print_line;
 
 const TOPICS: usize = 100;
 const PARTITIONS: i32 = 100;
-const PEOPLE: u8 = 10;
+const USERS: u8 = 10;
 /// The refresh interval of the console page.
 const REFRESH: Duration = Duration::from_secs(5);
 const REFRESHES: u32 = 8;
@@ -29,20 +29,20 @@ const VIEW_MAX: Duration = Duration::from_secs(1);
 const SERIES_MAX: usize = 3_000;
 const SCRAPE_MAX: Duration = Duration::from_millis(100);
 
-/// Sends a GET request from 127.0.0.`person`. Returns the body and the latency.
-fn get(node: &Node, person: u8, path: &str) -> (String, Duration) {
+/// Sends a GET request from 127.0.0.`user`. Returns the body and the latency.
+fn get(node: &Node, user: u8, path: &str) -> (String, Duration) {
     let began = Instant::now();
     let to: SocketAddr = node.http().parse().expect("an address");
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-    let from = SocketAddr::from(([127, 0, 0, person], 0));
+    let from = SocketAddr::from(([127, 0, 0, user], 0));
     socket.bind(&from.into()).expect("loopback");
     socket.connect(&to.into()).expect("the broker");
     let mut stream = TcpStream::from(socket);
     write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("a request");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a body");
-    assert!(head.starts_with("HTTP/1.1 200"), "{path}: {answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("a response");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a body");
+    assert!(head.starts_with("HTTP/1.1 200"), "{path}: {response}");
     (body.to_owned(), began.elapsed())
 }
 
@@ -70,12 +70,12 @@ fn ten_console_users_and_a_scrape_use_little_cpu_with_10000_partitions() {
     let at_rest = cores(&cluster, || std::thread::sleep(REFRESH * 4));
 
     let mut slowest = Duration::ZERO;
-    let watch = |person: u8| {
-        std::thread::sleep(REFRESH * u32::from(person) / u32::from(PEOPLE));
+    let watch = |user: u8| {
+        std::thread::sleep(REFRESH * u32::from(user) / u32::from(USERS));
         let mut slowest = Duration::ZERO;
         for _ in 0..REFRESHES {
-            for path in VIEWS[usize::from(person) % VIEWS.len()] {
-                slowest = slowest.max(get(node, person + 1, &format!("/api/v1/{path}")).1);
+            for path in VIEWS[usize::from(user) % VIEWS.len()] {
+                slowest = slowest.max(get(node, user + 1, &format!("/api/v1/{path}")).1);
             }
             std::thread::sleep(REFRESH);
         }
@@ -83,9 +83,9 @@ fn ten_console_users_and_a_scrape_use_little_cpu_with_10000_partitions() {
     };
     let watched = cores(&cluster, || {
         std::thread::scope(|scope| {
-            let people = (0..PEOPLE).map(|person| scope.spawn(move || watch(person)));
-            for person in people.collect::<Vec<_>>() {
-                slowest = slowest.max(person.join().expect("a console"));
+            let users = (0..USERS).map(|user| scope.spawn(move || watch(user)));
+            for user in users.collect::<Vec<_>>() {
+                slowest = slowest.max(user.join().expect("a console"));
             }
         });
     });
@@ -94,12 +94,12 @@ fn ten_console_users_and_a_scrape_use_little_cpu_with_10000_partitions() {
     scrapes.sort_by_key(|(_, took)| *took);
     let (text, scrape) = &scrapes[scrapes.len() / 2];
     let series = text.lines().filter(|line| !line.starts_with('#')).count();
-    say(&format!(
-        "the busiest broker: {at_rest:.3} cores at rest, {watched:.3} with ten consoles, of which the slowest answer took \
+    print_line(&format!(
+        "the busiest broker: {at_rest:.3} cores when idle, {watched:.3} with ten consoles, of which the slowest response took \
          {slowest:.0?}; /metrics?by=topic: {series} series in {scrape:.0?}"
     ));
     assert!(watched <= CORES_MAX, "{watched:.3} cores");
-    assert!(slowest <= VIEW_MAX, "an answer took {slowest:?}");
+    assert!(slowest <= VIEW_MAX, "a response took {slowest:?}");
     assert!(series <= SERIES_MAX, "{series} series");
     assert!(*scrape <= SCRAPE_MAX, "a scrape took {scrape:?}");
 }

@@ -5,7 +5,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::cluster::{self, Cluster};
-use crate::retention_load::{disk_bytes, say};
+use crate::print_line;
+use crate::retention_load::disk_bytes;
 
 const BUSY_PARTITIONS: u64 = 6;
 const BUSY_RETAINED: u64 = 100_000_000;
@@ -17,7 +18,7 @@ const RECORD_BYTES: u64 = 1_000;
 const DISK_MAX: f64 = 1.3;
 /// Fixed overhead: two journal files and the index tables.
 const OVERHEAD_BYTES: u64 = 150_000_000;
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 fn produce(cluster: &Cluster, topic: &str, records: u64, rate: Option<u64>) -> Child {
     let mut command = Command::new(cluster::drave());
@@ -69,7 +70,7 @@ fn quiet_topics_do_not_pin_the_disk_space_of_busy_topics() {
         brokers.max().expect("three brokers")
     };
     let highest = used();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let limit = (retained as f64 * DISK_MAX) as u64 + OVERHEAD_BYTES;
     let mut now = highest;
     while now > limit && Instant::now() < deadline {
@@ -77,14 +78,14 @@ fn quiet_topics_do_not_pin_the_disk_space_of_busy_topics() {
         now = used();
     }
     let mb = |bytes: u64| bytes / 1_000_000;
-    say(&format!(
+    print_line(&format!(
         "{} MB written in {:.0} s, {} retained, {} of disk at the end of the load, {} after {:.0} s",
         mb((BUSY_RECORDS + QUIET_RECORDS) * RECORD_BYTES),
         took.as_secs_f64(),
         mb(retained),
         mb(highest),
         mb(now),
-        (PATIENCE - deadline.saturating_duration_since(Instant::now())).as_secs_f64(),
+        (TIMEOUT - deadline.saturating_duration_since(Instant::now())).as_secs_f64(),
     ));
     assert!(now <= limit, "{} MB of disk", mb(now));
 }

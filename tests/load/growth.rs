@@ -12,8 +12,8 @@ use serde_json::Value;
 use crate::cluster::kafka::eventually;
 use crate::cluster::whole::status;
 use crate::cluster::{self, Cluster};
+use crate::print_line;
 use crate::reassignments::traffic::Traffic;
-use crate::retention_load::say;
 
 /// The topic with the existing data to move.
 const KEPT: (&str, i32) = ("kept", 160);
@@ -102,13 +102,13 @@ fn grow_and_shrink(kills: bool) {
     drop(traffic.latencies());
     std::thread::sleep(QUIET);
     let quiet = traffic.latencies();
-    say(&format!("growth: three brokers: {quiet}"));
+    print_line(&format!("growth: three brokers: {quiet}"));
     let mut faults = Vec::new();
     let mut check = |when: &str, began: Instant| {
         let now = traffic.latencies();
         let ratio = now.p99().as_secs_f64() / quiet.p99().as_secs_f64();
         let took = began.elapsed();
-        say(&format!(
+        print_line(&format!(
             "growth: {when} in {took:.0?}: {now}, p99 {ratio:.1}×"
         ));
         if !kills && now.p99() > quiet.p99().mul_f64(RATIO_MAX) + SLACK {
@@ -137,7 +137,7 @@ fn grow_and_shrink(kills: bool) {
     // The 2 new brokers get 2/5 of the 3 replicas.
     let least = kept as f64 * 3.0 * 2.0 / 5.0;
     let ratio = moved["bytes"].as_f64().expect("bytes") / least;
-    say(&format!("growth: {ratio:.2} times the least was moved"));
+    print_line(&format!("growth: {ratio:.2} times the least was moved"));
     assert!(ratio < MOVED_RATIO_MAX, "{moved}");
 
     let began = Instant::now();
@@ -158,7 +158,7 @@ fn grow_and_shrink(kills: bool) {
     check("shrunk to three", began);
     let written = traffic.stop();
     written.check(&bootstrap, WRITTEN.0);
-    say(&format!("growth: sent again: {:?}", written.retries));
+    print_line(&format!("growth: sent again: {:?}", written.retries));
     assert!(faults.is_empty(), "{faults:#?}");
 }
 

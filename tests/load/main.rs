@@ -14,4 +14,11 @@ mod scale;
 mod steady_writes;
 mod transactions;
 
+use std::io::Write;
+
 use drave_test_support::{self as cluster, alone};
+
+/// Writes to stderr, because the test runner hides the output of passing tests.
+fn print_line(line: &str) {
+    writeln!(std::io::stderr(), "{line}").expect("standard error");
+}

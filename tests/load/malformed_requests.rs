@@ -22,7 +22,7 @@ const REQUESTS_PER_API: usize = 10_000;
 const ATTACKERS: usize = 2;
 /// A request that gets neither a response nor a disconnect in this time counts as waiting, as a
 /// Fetch may.
-const ANSWER_WAIT: Duration = Duration::from_millis(20);
+const RESPONSE_WAIT: Duration = Duration::from_millis(20);
 /// Interval of the valid producer's writes.
 const PAUSE: Duration = Duration::from_millis(2);
 /// Maximum ratio of the p99 among malformed requests to that among valid ones. `P99_SLACK` allows
@@ -128,8 +128,8 @@ fn storm(
                 let key = KEYS.fetch_add(1, Ordering::Relaxed).to_string();
                 let batch = Batch::of(&[(&key, "v")]).encode();
                 let asked = Instant::now();
-                let answer = kafka::produce(&mut leader, TOPIC, 0, batch).expect("Produce");
-                assert_eq!(answer.error_code, code::NONE);
+                let response = kafka::produce(&mut leader, TOPIC, 0, batch).expect("Produce");
+                assert_eq!(response.error_code, code::NONE);
                 latencies.push(asked.elapsed());
                 std::thread::sleep(PAUSE);
             }
@@ -171,7 +171,7 @@ fn send(connection: Option<TcpStream>, address: &str, request: &[u8]) -> Option<
             let stream = TcpStream::connect(address).expect("the broker takes connections");
             stream.set_nodelay(true).expect("a socket");
             stream
-                .set_read_timeout(Some(ANSWER_WAIT))
+                .set_read_timeout(Some(RESPONSE_WAIT))
                 .expect("a socket");
             stream
         }
@@ -180,8 +180,8 @@ fn send(connection: Option<TcpStream>, address: &str, request: &[u8]) -> Option<
     stream.write_all(request).ok()?;
     let mut length = [0; 4];
     stream.read_exact(&mut length).ok()?;
-    let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut answer).ok()?;
+    let mut response = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut response).ok()?;
     let is_last = request.ends_with(LAST);
     (!is_last).then_some(stream)
 }

@@ -7,7 +7,6 @@
 pub(crate) mod traffic;
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use self::traffic::Traffic;
@@ -15,6 +14,7 @@ use crate::cluster::Cluster;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::ledger::wait_in_sync;
 use crate::cluster::moves::{held, ongoing, partitions, try_move, wait_moved_within};
+use crate::print_line;
 use crate::retention_load::disk_bytes;
 
 const TOPIC: &str = "moving";
@@ -50,7 +50,7 @@ fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
     let rate = given.map_or(BYTES_PER_SECOND, |given| given.parse().expect("a number"));
     let traffic = Traffic::start(&cluster.bootstrap(), TOPIC, rate);
     std::thread::sleep(Duration::from_secs(10));
-    say(&format!("at rest: {}", traffic.latencies()));
+    print_line(&format!("at rest: {}", traffic.latencies()));
     let victims = [Victim::Source, Victim::Target, Victim::Controller];
     let victims = [None].into_iter().chain(victims.map(Some));
     for (victim, to) in victims.zip(SIDES.into_iter().cycle()) {
@@ -62,13 +62,13 @@ fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
         }
         wait_moved_within(&kafka, TOPIC, MOVED_MAX);
         let (took, latencies) = (began.elapsed(), traffic.latencies());
-        say(&format!(
+        print_line(&format!(
             "{victim:?} killed, to {to:?}: {took:.1?}; {latencies}"
         ));
         check_placed(&kafka, |_| to);
     }
     let cancelled = cancel_in_the_middle(&kafka);
-    say(&format!(
+    print_line(&format!(
         "{cancelled} moves cancelled; {}",
         traffic.latencies()
     ));
@@ -85,7 +85,7 @@ fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
         });
     }
     wait_until_freed(&cluster);
-    say(&format!(
+    print_line(&format!(
         "{} MB read back; batches sent again: {:?}",
         bytes / 1_000_000,
         written.retries
@@ -190,9 +190,4 @@ fn wait_until_freed(cluster: &Cluster) {
         assert!(Instant::now() < deadline, "{left:?} bytes are left");
         std::thread::sleep(Duration::from_millis(500));
     }
-}
-
-/// Writes to stderr, because the test runner hides the output of passing tests.
-fn say(line: &str) {
-    writeln!(io::stderr(), "{line}").expect("standard error");
 }

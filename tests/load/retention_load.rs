@@ -15,6 +15,7 @@ use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{self, Kafka, code};
 use crate::cluster::ledger::wait_in_sync;
 use crate::cluster::{self, Cluster};
+use crate::print_line;
 
 const TOPIC: &str = "flow";
 const PARTITIONS: i32 = 6;
@@ -108,7 +109,7 @@ fn retention_frees_space_as_fast_as_records_are_written() {
         }),
         highest(late, |sample| &sample.resident),
     );
-    say(&format!(
+    print_line(&format!(
         "{:.1} GB written in {took:.0} s ({:.0} MB/s), {retained:.0} MB retained a broker, {disk:.0} MB of disk at most \
          ({:.2}×), {early:.0} MB, later {late:.0} MB of memory at most, the slow reader was sent back to the log start {resets} times\n{}",
         total as f64 / 1e9,
@@ -178,7 +179,7 @@ fn attempt(
     }
     let Some(wire) = leader else { return false };
     kafka::produce(wire, TOPIC, partition, batch.to_vec())
-        .is_ok_and(|answer| answer.error_code == code::NONE)
+        .is_ok_and(|response| response.error_code == code::NONE)
 }
 
 /// The value of the record at an offset.
@@ -320,9 +321,4 @@ fn write_csv(samples: &[Sample]) -> PathBuf {
         }
     }
     path
-}
-
-/// Writes to stderr, because the test runner hides the output of passing tests.
-pub(crate) fn say(line: &str) {
-    writeln!(std::io::stderr(), "{line}").expect("standard error");
 }

@@ -1,7 +1,7 @@
 //! Cost of many partitions: creation, idle CPU, failover and restart.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write};
+use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{Kafka, code, topic_name};
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
+use crate::print_line;
 
 const TOPIC: &str = "many";
 /// Partitions that one request writes to.
@@ -47,7 +48,7 @@ fn a_thousand_partitions_start_quickly_use_little_idle_cpu_and_fail_over() {
     assert_eq!(error, code::NONE, "{message}");
     let answered = asked.elapsed();
     let usable = latest(&write_each(&kafka, &all), asked);
-    say(&format!(
+    print_line(&format!(
         "1,000 partitions of 3 replicas: CreateTopics answered after {answered:.2?}, all took a write after {usable:.2?}"
     ));
 
@@ -57,7 +58,7 @@ fn a_thousand_partitions_start_quickly_use_little_idle_cpu_and_fail_over() {
     let began = Instant::now();
     std::thread::sleep(Duration::from_secs(20));
     let cores = (cpu_seconds(&cluster) - before) / began.elapsed().as_secs_f64();
-    say(&format!("at rest: {cores:.3} cores, all three brokers"));
+    print_line(&format!("at rest: {cores:.3} cores, all three brokers"));
 
     let leaders = kafka.leaders(TOPIC).expect("metadata");
     let led: BTreeSet<i32> = all
@@ -72,7 +73,7 @@ fn a_thousand_partitions_start_quickly_use_little_idle_cpu_and_fail_over() {
         &write_each(&Kafka::new(&cluster.bootstrap_without(1)), &led),
         killed,
     );
-    say(&format!(
+    print_line(&format!(
         "after a kill: all {} partitions of the broker took a write after {failed_over:.2?}",
         led.len()
     ));
@@ -96,7 +97,7 @@ fn thousands_of_partitions_elect_leaders_quickly_after_a_restart_or_kill() {
     let (error, message) = kafka.try_create(TOPIC, partitions, 3, &[]);
     assert_eq!(error, code::NONE, "{message}");
     let created = all_led(&kafka, partitions, Instant::now());
-    say(&format!(
+    print_line(&format!(
         "{partitions} partitions: all led {created:.2?} after CreateTopics"
     ));
     std::thread::sleep(Duration::from_secs(5));
@@ -112,14 +113,14 @@ fn thousands_of_partitions_elect_leaders_quickly_after_a_restart_or_kill() {
         node.start();
     }
     let restarted = all_led(&kafka, partitions, started);
-    say(&format!("all led {restarted:.2?} after a clean restart"));
+    print_line(&format!("all led {restarted:.2?} after a clean restart"));
 
     std::thread::sleep(Duration::from_secs(10));
     let killed = Instant::now();
     cluster.node_mut(1).kill();
     let others = Kafka::new(&cluster.bootstrap_without(1));
     let failed_over = all_led(&others, partitions, killed);
-    say(&format!("all led {failed_over:.2?} after a kill"));
+    print_line(&format!("all led {failed_over:.2?} after a kill"));
     write_each(&others, &all);
 
     assert!(restarted <= RESTART_MAX, "led after {restarted:?}");
@@ -154,8 +155,8 @@ fn a_broker_with_1_gib_in_500_partitions_starts_quickly() {
     let mut wire = Wire::connect(&cluster.address(1)).expect("the broker");
     for partition in &all {
         for _ in 0..3 {
-            let answer = cluster::kafka::produce(&mut wire, TOPIC, *partition, batch.clone());
-            assert_eq!(answer.expect("Produce").error_code, code::NONE);
+            let response = cluster::kafka::produce(&mut wire, TOPIC, *partition, batch.clone());
+            assert_eq!(response.expect("Produce").error_code, code::NONE);
         }
     }
     drop(wire);
@@ -169,7 +170,7 @@ fn a_broker_with_1_gib_in_500_partitions_starts_quickly() {
         let started = Instant::now();
         cluster.node_mut(1).start();
         let ready = latest(&write_each(&kafka, &all), started);
-        say(&format!(
+        print_line(&format!(
             "restart after {how}: all 500 partitions with 1 GiB took a write {ready:.2?} after the process started"
         ));
         for partition in [0, 250, 499] {
@@ -257,11 +258,11 @@ fn write_some(wire: &mut Wire, partitions: &[i32]) -> io::Result<Vec<i32>> {
         .with_timeout_ms(1_000)
         .with_topic_data(vec![topic]);
     let response = wire.call(9, &request)?;
-    let answers = &response.responses[0].partition_responses;
-    let taken = answers
+    let responses = &response.responses[0].partition_responses;
+    let taken = responses
         .iter()
-        .filter(|answer| answer.error_code == code::NONE);
-    Ok(taken.map(|answer| answer.index).collect())
+        .filter(|reply| reply.error_code == code::NONE);
+    Ok(taken.map(|reply| reply.index).collect())
 }
 
 fn latest(taken: &BTreeMap<i32, Instant>, from: Instant) -> Duration {
@@ -272,9 +273,4 @@ fn latest(taken: &BTreeMap<i32, Instant>, from: Instant) -> Duration {
 /// Total CPU time of the brokers.
 fn cpu_seconds(cluster: &Cluster) -> f64 {
     (1..=3).map(|id| cluster.node(id).cpu_seconds()).sum()
-}
-
-/// Writes to stderr, because the test runner hides the output of passing tests.
-pub(crate) fn say(line: &str) {
-    writeln!(io::stderr(), "{line}").expect("standard error");
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::cluster::Cluster;
 use crate::cluster::filler::{Filler, Shape};
 use crate::cluster::small_disk::{self, FileSystem, MIB};
-use crate::retention_load::say;
+use crate::print_line;
 
 /// Longest gap between acknowledgements that still counts as throttling.
 const GAP_MAX: Duration = Duration::from_secs(5);
@@ -67,7 +67,7 @@ fn producers_stall_only_briefly_with_100_mib_of_live_data_on_a_600_mib_disk() {
         }
     });
     let seconds = began.elapsed().as_secs();
-    say(&format!(
+    print_line(&format!(
         "3,000 MiB in {seconds} s on 600 MiB, longest gap {longest_gap:.1?}"
     ));
     assert!(longest_gap <= GAP_MAX, "no write for {longest_gap:?}");
@@ -121,7 +121,7 @@ fn write_amplification_is_at_most_1_5_with_retention_and_a_250_mb_index() {
     let written_before = bytes_written(&cluster);
     let values = write_steadily(60);
     let amplification = (bytes_written(&cluster) - written_before) as f64 / values as f64;
-    say(&format!("{amplification:.2} bytes written per byte"));
+    print_line(&format!("{amplification:.2} bytes written per byte"));
     let start = cluster.kafka().offset("busy", 0, -2).offset;
     assert!(start > 0, "retention deleted nothing");
     assert!(amplification <= AMPLIFICATION_MAX, "{amplification:.2}");

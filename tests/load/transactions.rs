@@ -1,6 +1,6 @@
 //! A partition with many transactions recovers quickly after a kill, and its fetches stay fast.
 
-use std::io::{self, Write};
+use std::io;
 use std::time::{Duration, Instant};
 
 use drave_client::{ClientError, Cluster as Brokers, Producer, ProducerConfig, TransactionManager};
@@ -11,6 +11,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{Kafka, code, produce, topic_name};
+use crate::print_line;
 
 const TOPIC: &str = "transactions";
 /// Number of aborted transactions, unless `DRAVE_SCALE_TRANSACTIONS` is set. The open transactions
@@ -62,7 +63,7 @@ fn a_partition_with_many_transactions_restarts_and_serves_fetches_quickly() {
         concurrently(open, |number| leave_open(&brokers, number)).await
     });
     written.expect("transactions");
-    say(&format!(
+    print_line(&format!(
         "{aborted} transactions aborted, {open} left open, {idle} more ids: {:.0?}",
         began.elapsed()
     ));
@@ -71,7 +72,7 @@ fn a_partition_with_many_transactions_restarts_and_serves_fetches_quickly() {
     let started = Instant::now();
     cluster.node_mut(1).start();
     let ready = time_to_write(&kafka, started);
-    say(&format!(
+    print_line(&format!(
         "the partition took a write {ready:.2?} after the process started"
     ));
     // Each aborted transaction has a record and a marker.
@@ -87,7 +88,7 @@ fn a_partition_with_many_transactions_restarts_and_serves_fetches_quickly() {
         };
         let ((all, bytes), (committed, listed)) = (fastest(0), fastest(1));
         let slower = committed.as_secs_f64() / all.as_secs_f64();
-        say(&format!(
+        print_line(&format!(
             "{what}: {bytes} bytes were fetched in {all:.2?}, and {listed} in {committed:.2?} by a reader of committed records ({slower:.2}×)"
         ));
         assert!(slower <= slower_max, "{what}: {slower:.2} times as long");
@@ -157,8 +158,8 @@ fn time_to_write(kafka: &Kafka, from: Instant) -> Duration {
     loop {
         let batch = Batch::of(&[("k", "v")]).encode();
         let leader = kafka.leader(TOPIC, 0);
-        let answer = leader.and_then(|mut wire| produce(&mut wire, TOPIC, 0, batch));
-        if answer.is_ok_and(|answer| answer.error_code == code::NONE) {
+        let response = leader.and_then(|mut wire| produce(&mut wire, TOPIC, 0, batch));
+        if response.is_ok_and(|response| response.error_code == code::NONE) {
             return from.elapsed();
         }
         assert!(from.elapsed() < GIVE_UP, "no write for {GIVE_UP:?}");
@@ -181,11 +182,6 @@ fn time_to_fetch(kafka: &Kafka, from: i64, isolation_level: i8) -> io::Result<(D
     let mut leader = kafka.leader(TOPIC, 0)?;
     let began = Instant::now();
     leader.send(FETCH_VERSION, &request)?;
-    let answer = leader.read_frame()?.ok_or(io::ErrorKind::UnexpectedEof)?;
-    Ok((began.elapsed(), answer.len()))
-}
-
-/// Writes to stderr, because the test runner hides the output of passing tests.
-fn say(line: &str) {
-    writeln!(io::stderr(), "{line}").expect("standard error");
+    let response = leader.read_frame()?.ok_or(io::ErrorKind::UnexpectedEof)?;
+    Ok((began.elapsed(), response.len()))
 }

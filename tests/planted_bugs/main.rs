@@ -13,7 +13,7 @@ use serde_json::Value;
 /// and expects no finding.
 fn assert_found(bug: &str, scenario: &str, load: &[&str], findings: &[&str]) {
     for bug in [Some(bug), None] {
-        let Some((code, kinds)) = play(bug, scenario, load) else {
+        let Some((code, kinds)) = run(bug, scenario, load) else {
             return;
         };
         assert_eq!(code, Some(i32::from(bug.is_some())), "{kinds:?}");
@@ -28,7 +28,7 @@ fn assert_found(bug: &str, scenario: &str, load: &[&str], findings: &[&str]) {
 
 /// Runs a scenario. Returns the exit code and the kinds of violations, or `None` if it can't run on
 /// this machine.
-fn play(bug: Option<&str>, scenario: &str, load: &[&str]) -> Option<(Option<i32>, Vec<String>)> {
+fn run(bug: Option<&str>, scenario: &str, load: &[&str]) -> Option<(Option<i32>, Vec<String>)> {
     let folder = tempfile::tempdir().expect("a folder");
     let mut command = Command::new(cluster::drave());
     command
@@ -175,9 +175,9 @@ fn an_unknown_planted_bug_is_an_error() {
         .output()
         .expect("the built binary");
     assert_eq!(output.status.code(), Some(1));
-    let told = String::from_utf8_lossy(&output.stderr);
+    let errors = String::from_utf8_lossy(&output.stderr);
     assert!(
-        told.contains("`none-such`, expected one of acknowledge-before-sync"),
-        "{told}"
+        errors.contains("`none-such`, expected one of acknowledge-before-sync"),
+        "{errors}"
     );
 }

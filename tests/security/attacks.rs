@@ -19,13 +19,15 @@ use crate::cluster::wire::{Wire, frame};
 use crate::cpu::lower_priority;
 use crate::fixture::PASSWORD;
 use crate::flood::Crowd;
-use crate::sasl::{authenticate, choose, connect_from, prove, source, try_log_in};
+use crate::sasl::{
+    authenticate, choose, connect_from, send_authenticate, source, try_authenticate,
+};
 
 /// The largest request that authenticated clients may send.
 const LARGEST: i32 = 100 << 20;
 const TAGGED_FIELDS: u32 = 20_000_000;
 /// How long an attacker waits for a response.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The listeners and names that attacks use.
 #[derive(Clone)]
@@ -87,8 +89,8 @@ fn repeat(threads: usize, stop: &Stop, attempt: impl Fn(usize) + Sync) -> usize 
 fn send(address: &str, from: usize, bytes: &[u8]) {
     let exchange = || {
         let mut stream = connect_from(source(from), address)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
         stream.write_all(bytes)?;
         stream.read(&mut [0; 1_024])
     };
@@ -97,7 +99,7 @@ fn send(address: &str, from: usize, bytes: &[u8]) {
 }
 
 /// No attack.
-pub(crate) fn nobody(_: &Target, stop: &Stop) -> usize {
+pub(crate) fn no_attack(_: &Target, stop: &Stop) -> usize {
     stop.wait(Duration::MAX);
     0
 }
@@ -196,7 +198,7 @@ pub(crate) fn handshakes(target: &Target, stop: &Stop) -> usize {
     repeat(16, stop, |number| {
         let perform_handshake = || {
             let mut stream: TcpStream = connect_from(source(number % 1_000), &target.tls)?;
-            stream.set_read_timeout(Some(PATIENCE))?;
+            stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
             let name = ServerName::try_from("127.0.0.1").map_err(std::io::Error::other)?;
             let client = ClientConnection::new(config.clone(), name);
             let mut client = client.map_err(std::io::Error::other)?;
@@ -214,7 +216,7 @@ pub(crate) fn wrong_passwords(target: &Target, stop: &Stop) -> usize {
     repeat(32, stop, |number| {
         let user = [target.tenant.0, "nobody"][number % 2];
         let wire = connect_from(source(number), &target.login).and_then(Wire::over);
-        let outcome = wire.and_then(|wire| try_log_in(wire, user, "a guess"));
+        let outcome = wire.and_then(|wire| try_authenticate(wire, user, "a guess"));
         assert!(!matches!(outcome, Ok(Some(_))), "a wrong password is taken");
     })
 }
@@ -232,10 +234,10 @@ pub(crate) fn unknown_keys(target: &Target, stop: &Stop) -> usize {
         let authenticate = || {
             let mut wire = Wire::over(connect_from(source(number), &target.login)?)?;
             choose(&mut wire, "OAUTHBEARER")?;
-            prove(&mut wire, token.as_bytes())
+            send_authenticate(&mut wire, token.as_bytes())
         };
-        if let Ok(answer) = authenticate() {
-            assert!(!answer.auth_bytes.is_empty(), "an unknown key is taken");
+        if let Ok(response) = authenticate() {
+            assert!(!response.auth_bytes.is_empty(), "an unknown key is taken");
         }
     })
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::cluster::skipped;
 use crate::fixture::{ALLOW, PASSWORD, READ, Site, WRITE, run};
-use crate::{alone, say};
+use crate::{alone, print_line};
 
 /// Clients, their toolchains, and their errors for a wrong password, CA and host name.
 const CLIENTS: [(&str, &str, [&str; 3]); 7] = [
@@ -88,10 +88,10 @@ fn install(toolchain: &str) -> bool {
         .arg(toolchain)
         .output()
         .unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
-    let is_ready = said.starts_with("ready");
+    let printed = String::from_utf8(output.stdout).unwrap();
+    let is_ready = printed.starts_with("ready");
     if !is_ready {
-        skipped(toolchain, said.trim());
+        skipped(toolchain, printed.trim());
     }
     is_ready
 }
@@ -132,9 +132,9 @@ fn authenticate(
         .stdin(Stdio::null())
         .output()
         .unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said).trim().to_owned();
-    (output.status.code().unwrap_or(-1), said)
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed).trim().to_owned();
+    (output.status.code().unwrap_or(-1), printed)
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn real_clients_authenticate_or_report_the_cause_of_the_failure() {
             ) {
                 (0, _) => passed.push(mechanism),
                 (LACKING, _) => {}
-                (_, said) => faults.push(format!("{client}, {mechanism}: {said}")),
+                (_, printed) => faults.push(format!("{client}, {mechanism}: {printed}")),
             }
         }
         let wrong = [
@@ -216,18 +216,18 @@ fn real_clients_authenticate_or_report_the_cause_of_the_failure() {
                 settings("SCRAM-SHA-512", &own, PASSWORD),
             ),
         ];
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         for ((what, bootstrap, settings), reason) in wrong.into_iter().zip(reasons) {
-            let (ended, said) =
+            let (ended, printed) =
                 authenticate(client, bootstrap, &format!("{client}-plain"), &settings);
-            if ended != 0 && said.contains(reason) {
-                told.push(what);
+            if ended != 0 && printed.contains(reason) {
+                reported.push(what);
             } else {
-                faults.push(format!("{client}, wrong {what}: {ended}, {said}"));
+                faults.push(format!("{client}, wrong {what}: {ended}, {printed}"));
             }
         }
-        say(&format!(
-            "clients: {client} logs in by {passed:?}, and names a wrong {told:?}"
+        print_line(&format!(
+            "clients: {client} authenticates with {passed:?}, and names a wrong {reported:?}"
         ));
     }
     assert!(faults.is_empty(), "{}", faults.join("\n\n"));

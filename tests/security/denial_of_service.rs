@@ -20,7 +20,7 @@ use crate::cpu::Cores;
 use crate::fixture::{ALLOW, Admin, PASSWORD, Site, WRITE};
 use crate::load::{Load, p99};
 use crate::sasl::authenticate;
-use crate::{alone, say};
+use crate::{alone, print_line};
 
 const TOPIC: &str = "steady";
 const TENANT: (&str, &str) = ("tenant", "tenants");
@@ -33,12 +33,12 @@ const RATIO_MAX: f64 = 3.0;
 const RATIO_OF_TENANT_MAX: f64 = 1.5;
 const SLACK: Duration = Duration::from_millis(5);
 const GROWTH_MAX: u64 = 128 << 20;
-const BACK_WITHIN: Duration = Duration::from_secs(30);
-const BACK_SAMPLE: Duration = Duration::from_secs(3);
+const RECOVERY_MAX: Duration = Duration::from_secs(30);
+const RECOVERY_SAMPLE: Duration = Duration::from_secs(3);
 
 const ATTACKS: [(&str, Attack, f64); 9] = [
     // A control run that measures the machine's noise.
-    ("nobody", attacks::nobody, f64::MAX),
+    ("no attack", attacks::no_attack, f64::MAX),
     (
         "2,000 silent or slow connections",
         attacks::silence,
@@ -73,7 +73,7 @@ struct Outcome {
     attempts: usize,
     growth: u64,
     /// Recovery time of each round, or the full wait if latency did not recover.
-    back_after: Vec<Duration>,
+    recovery_times: Vec<Duration>,
     logins: Vec<Duration>,
 }
 
@@ -93,7 +93,7 @@ fn with_memory<T>(cluster: &Cluster, run: impl FnOnce() -> T) -> (u64, T) {
     })
 }
 
-fn play(site: &Site, load: &Load, target: &Target, attack: Attack, outcome: &mut Outcome) {
+fn run_round(site: &Site, load: &Load, target: &Target, attack: Attack, outcome: &mut Outcome) {
     let quiet = load.observe(QUIET);
     let normal = p99(&quiet) * 3 / 2 + SLACK;
     outcome.quiet.extend(quiet);
@@ -118,8 +118,8 @@ fn play(site: &Site, load: &Load, target: &Target, attack: Attack, outcome: &mut
     outcome.attempts += attempts;
     outcome.growth = outcome.growth.max(most.saturating_sub(before));
     let over = Instant::now();
-    while p99(&load.observe(BACK_SAMPLE)) > normal && over.elapsed() <= BACK_WITHIN {}
-    outcome.back_after.push(over.elapsed());
+    while p99(&load.observe(RECOVERY_SAMPLE)) > normal && over.elapsed() <= RECOVERY_MAX {}
+    outcome.recovery_times.push(over.elapsed());
 }
 
 fn limit_tenant(admin: &mut Admin) {
@@ -133,7 +133,7 @@ fn limit_tenant(admin: &mut Admin) {
         .with_entity(vec![entity])
         .with_ops(vec![quota]);
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
-    let (_, error) = admin.ask(1, &request, |answer| answer.entries[0].error_code);
+    let (_, error) = admin.retry(1, &request, |response| response.entries[0].error_code);
     assert_eq!(error, code::NONE);
 }
 
@@ -194,12 +194,12 @@ fn hostile_clients_barely_affect_other_clients() {
         }
         let (mut outcome, cores) = (Outcome::default(), Cores::now());
         for _ in 0..ROUNDS {
-            play(&site, &load, &target, attack, &mut outcome);
+            run_round(&site, &load, &target, attack, &mut outcome);
         }
         let (quiet, attacked) = (p99(&outcome.quiet), p99(&outcome.attacked));
         let ratio = attacked.as_secs_f64() / quiet.as_secs_f64();
-        let back = *outcome.back_after.iter().max().unwrap();
-        say(&format!(
+        let back = *outcome.recovery_times.iter().max().unwrap();
+        print_line(&format!(
             "guards: {name}, {} times: p99 of others {attacked:.1?}, {quiet:.1?} before ({ratio:.1}×); memory +{} MiB; a login {:.0?}; \
              as before after {back:.0?}; cores {}% busy",
             outcome.attempts,
@@ -219,8 +219,8 @@ fn hostile_clients_barely_affect_other_clients() {
                 outcome.growth >> 20
             ));
         }
-        if back > BACK_WITHIN {
-            faults.push(format!("{name}: others still wait after {BACK_WITHIN:?}"));
+        if back > RECOVERY_MAX {
+            faults.push(format!("{name}: others still wait after {RECOVERY_MAX:?}"));
         }
     }
     load.stop();

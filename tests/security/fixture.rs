@@ -127,7 +127,7 @@ impl Site {
         let addresses = self.cluster.addresses();
         for address in &addresses {
             let mut admin = Admin::at(vec![address.clone()]);
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + RESPONSE_TIMEOUT;
             while admin.metadata(&[]).brokers.len() < addresses.len() {
                 assert!(
                     Instant::now() < deadline,
@@ -144,7 +144,7 @@ impl Site {
 }
 
 /// Time limit for a response, even after brokers were killed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A superuser client that fails over to another broker.
 pub(crate) struct Admin {
@@ -169,31 +169,31 @@ impl Admin {
             None => authenticate(address, "admin", PASSWORD)?,
         };
         wire.set_timeout(Duration::from_secs(5))?;
-        let answer = wire.call(version, request)?;
+        let response = wire.call(version, request)?;
         self.wire = Some(wire);
-        Ok(answer)
+        Ok(response)
     }
 
     /// Retries a request until it gets a response whose `error` is not retriable. Also returns that
     /// error.
-    pub(crate) fn ask<R: Request>(
+    pub(crate) fn retry<R: Request>(
         &mut self,
         version: i16,
         request: &R,
         error: impl Fn(&R::Response) -> i16,
     ) -> (R::Response, i16) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         loop {
             let last = match self.try_ask(version, request) {
-                Ok(answer) => match error(&answer) {
+                Ok(response) => match error(&response) {
                     passing if TRANSIENT_ERRORS.contains(&passing) => format!("error {passing}"),
-                    error => return (answer, error),
+                    error => return (response, error),
                 },
                 Err(error) => error.to_string(),
             };
             assert!(
                 Instant::now() < deadline,
-                "the admin gets no answer: {last}"
+                "the admin gets no response: {last}"
             );
             self.next += 1;
             self.wire = None;
@@ -209,12 +209,12 @@ impl Admin {
             .iter()
             .map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
         let request = MetadataRequest::default().with_topics(Some(topics.collect()));
-        self.ask(12, &request, |_| code::NONE).0
+        self.retry(12, &request, |_| code::NONE).0
     }
 
     /// Returns the controller's broker id.
     pub(crate) fn controller(&mut self) -> i32 {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         loop {
             let id = self.metadata(&[]).controller_id.0;
             if id > 0 {
@@ -236,12 +236,12 @@ impl Admin {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(30_000);
-        let (_, error) = self.ask(7, &request, |answer| answer.topics[0].error_code);
+        let (_, error) = self.retry(7, &request, |response| response.topics[0].error_code);
         assert!(
             [0, code::TOPIC_ALREADY_EXISTS].contains(&error),
             "{topic}: error {error}"
         );
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         while {
             let topic = self.metadata(&[topic]).topics.remove(0);
             let mut leaders = topic.partitions.iter().map(|it| it.leader_id.0);
@@ -268,11 +268,11 @@ impl Admin {
                 .with_salt(salt.into())
         });
         let request = AlterUserScramCredentialsRequest::default().with_upsertions(users.collect());
-        let first = |answer: &kafka_protocol::messages::AlterUserScramCredentialsResponse| {
-            let errors = answer.results.iter().map(|it| it.error_code);
+        let first = |response: &kafka_protocol::messages::AlterUserScramCredentialsResponse| {
+            let errors = response.results.iter().map(|it| it.error_code);
             errors.max_by_key(|error| error.abs()).unwrap_or_default()
         };
-        assert_eq!(self.ask(0, &request, first).1, code::NONE);
+        assert_eq!(self.retry(0, &request, first).1, code::NONE);
     }
 
     pub(crate) fn add_user(&mut self, user: &str) {
@@ -285,7 +285,7 @@ impl Admin {
             .with_name(text(user))
             .with_mechanism(SHA_256);
         let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
-        let (_, error) = self.ask(0, &request, |answer| answer.results[0].error_code);
+        let (_, error) = self.retry(0, &request, |response| response.results[0].error_code);
         assert!([code::NONE, 91].contains(&error), "{user}: error {error}");
     }
 
@@ -309,7 +309,7 @@ impl Admin {
             .with_operation(operation)
             .with_permission_type(permission);
         let request = CreateAclsRequest::default().with_creations(vec![acl]);
-        let (_, error) = self.ask(3, &request, |answer| answer.results[0].error_code);
+        let (_, error) = self.retry(3, &request, |response| response.results[0].error_code);
         assert_eq!(error, code::NONE, "an ACL of {user}");
     }
 
@@ -324,7 +324,9 @@ impl Admin {
             .with_operation(1)
             .with_permission_type(1);
         let request = DeleteAclsRequest::default().with_filters(vec![filter]);
-        let (_, error) = self.ask(3, &request, |answer| answer.filter_results[0].error_code);
+        let (_, error) = self.retry(3, &request, |response| {
+            response.filter_results[0].error_code
+        });
         assert_eq!(error, code::NONE, "the ACLs of {user}");
     }
 }

@@ -41,8 +41,12 @@ impl Load {
                 while !stop.load(Ordering::Relaxed) {
                     std::thread::sleep(due.saturating_duration_since(Instant::now()));
                     let batch = Batch::of(&records).encode();
-                    let answer = kafka::produce(&mut wire, topic, client as i32, batch).unwrap();
-                    assert_eq!(answer.error_code, code::NONE, "a steady client is refused");
+                    let response = kafka::produce(&mut wire, topic, client as i32, batch).unwrap();
+                    assert_eq!(
+                        response.error_code,
+                        code::NONE,
+                        "a steady client is refused"
+                    );
                     // Measure from the scheduled time, so that delayed requests count their wait.
                     samples.lock().unwrap().push((due, due.elapsed()));
                     due += INTERVAL;

@@ -24,7 +24,7 @@ use std::io::Write;
 use drave_test_support::{self as cluster, alone};
 
 /// Prints a line even if the test passes, when the test runner would hide the output.
-fn say(line: &str) {
+fn print_line(line: &str) {
     let line = format!("{line}\n");
     std::io::stderr().write_all(line.as_bytes()).unwrap();
 }

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::wire::frame;
 use crate::fixture::Site;
-use crate::{alone, say};
+use crate::{alone, print_line};
 
 /// Total duration for all ports.
-const LASTING: Duration = Duration::from_secs(60);
+const DURATION: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 4;
 const GROWTH_MAX: u64 = 128 << 20;
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -107,7 +107,7 @@ fn a_broker_survives_arbitrary_bytes_on_every_port() {
     std::thread::scope(|scope| {
         for _ in 0..CLIENTS {
             scope.spawn(|| {
-                while began.elapsed() < LASTING {
+                while began.elapsed() < DURATION {
                     let number = sent.fetch_add(1, Ordering::Relaxed);
                     let (address, good) = &ports[number % ports.len()];
                     send(address, &edited(good, number));
@@ -117,7 +117,7 @@ fn a_broker_survives_arbitrary_bytes_on_every_port() {
     });
     let sent = sent.into_inner();
     let growth = site.cluster.node(1).resident_bytes().saturating_sub(before);
-    say(&format!(
+    print_line(&format!(
         "heads: {sent} edited beginnings at {} ports, {:.0} a second; memory +{} MiB",
         ports.len(),
         sent as f64 / began.elapsed().as_secs_f64(),

@@ -11,8 +11,8 @@ use kafka_protocol::messages::{BrokerId, FetchRequest};
 use crate::cluster::kafka::topic_name;
 use crate::cluster::wire::Wire;
 use crate::fixture::{ALLOW, Admin, DENY, PASSWORD, READ, Site};
-use crate::sasl::{authenticate, connect_from, source, try_log_in};
-use crate::{alone, percentile, say};
+use crate::sasl::{authenticate, connect_from, source, try_authenticate};
+use crate::{alone, percentile, print_line};
 
 const TOPIC: &str = "orders";
 const ROUNDS: usize = 100;
@@ -26,7 +26,7 @@ const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 const DENIALS: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Way {
+enum Method {
     AclRemoved,
     UserDeleted,
     Denied,
@@ -55,8 +55,8 @@ fn may_read(wire: &mut Wire) -> io::Result<bool> {
         .with_max_bytes(1_024)
         .with_session_epoch(-1)
         .with_topics(vec![topic]);
-    let answer = wire.call(12, &request)?;
-    let error = answer.responses[0].partitions[0].error_code;
+    let response = wire.call(12, &request)?;
+    let error = response.responses[0].partitions[0].error_code;
     Ok(error != TOPIC_AUTHORIZATION_FAILED)
 }
 
@@ -66,7 +66,7 @@ fn reader(address: &str, user: &str, from: usize) -> Wire {
     // Failed attempts are delayed per address, so each attempt uses a new address.
     for attempt in from.. {
         let wire = connect_from(source(attempt), address).and_then(Wire::over);
-        let wire = wire.and_then(|wire| try_log_in(wire, user, PASSWORD));
+        let wire = wire.and_then(|wire| try_authenticate(wire, user, PASSWORD));
         if let Ok(Some(mut wire)) = wire {
             while Instant::now() < deadline {
                 if may_read(&mut wire).unwrap() {
@@ -85,12 +85,12 @@ fn reader(address: &str, user: &str, from: usize) -> Wire {
 
 /// Reads until access is denied, and returns that time. For a deleted user, a closed connection
 /// counts as a denial. Returns `None` if the broker is unreachable for another reason.
-fn watch(mut wire: Wire, way: Way, is_over: &AtomicBool) -> Option<Instant> {
+fn watch(mut wire: Wire, method: Method, is_over: &AtomicBool) -> Option<Instant> {
     let begun = Instant::now();
     let mut denied_at = None;
     let mut denials = 0;
     while denials < DENIALS {
-        assert!(begun.elapsed() < 2 * GIVE_UP, "it is still allowed");
+        assert!(begun.elapsed() < 2 * GIVE_UP, "access is still allowed");
         match may_read(&mut wire) {
             Ok(true) => {
                 assert!(denied_at.is_none(), "allowed again after a denial");
@@ -100,7 +100,7 @@ fn watch(mut wire: Wire, way: Way, is_over: &AtomicBool) -> Option<Instant> {
                 denied_at = denied_at.or_else(|| Some(Instant::now()));
                 denials += 1;
             }
-            Err(_) if way == Way::UserDeleted && !is_over.load(Ordering::Relaxed) => {
+            Err(_) if method == Method::UserDeleted && !is_over.load(Ordering::Relaxed) => {
                 return Some(Instant::now());
             }
             Err(_) => return None,
@@ -113,25 +113,25 @@ fn user(round: usize) -> String {
     format!("user-{round}")
 }
 
-fn way(round: usize) -> Way {
-    [Way::AclRemoved, Way::UserDeleted, Way::Denied][round % 3]
+fn method(round: usize) -> Method {
+    [Method::AclRemoved, Method::UserDeleted, Method::Denied][round % 3]
 }
 
 fn revoke(admin: &mut Admin, round: usize) {
     let user = user(round);
-    match way(round) {
-        Way::AclRemoved => admin.remove_acls(&user),
-        Way::UserDeleted => admin.delete_user(&user),
-        Way::Denied => admin.add_acl(&user, TOPIC, READ, DENY),
+    match method(round) {
+        Method::AclRemoved => admin.remove_acls(&user),
+        Method::UserDeleted => admin.delete_user(&user),
+        Method::Denied => admin.add_acl(&user, TOPIC, READ, DENY),
     }
 }
 
 /// Whether a broker that has just started lets a revoked user read.
-fn lets_in(address: &str, round: usize) -> bool {
+fn allows_read(address: &str, round: usize) -> bool {
     let deadline = Instant::now() + GIVE_UP;
     for attempt in 0.. {
         let wire = connect_from(source(round * 50 + attempt), address).and_then(Wire::over);
-        match wire.and_then(|wire| try_log_in(wire, &user(round), PASSWORD)) {
+        match wire.and_then(|wire| try_authenticate(wire, &user(round), PASSWORD)) {
             Ok(None) => return false,
             Ok(Some(mut wire)) => match may_read(&mut wire) {
                 Ok(may) => return may,
@@ -146,7 +146,7 @@ fn lets_in(address: &str, round: usize) -> bool {
 }
 
 /// Runs one round. Returns the time from the response until the last broker denied access.
-fn play(site: &mut Site, round: usize, kill: Kill) -> Duration {
+fn run_round(site: &mut Site, round: usize, kill: Kill) -> Duration {
     let mut admin = site.admin();
     admin.add_user(&user(round));
     admin.add_acl(&user(round), TOPIC, READ, ALLOW);
@@ -165,7 +165,7 @@ fn play(site: &mut Site, round: usize, kill: Kill) -> Duration {
         let watchers: Vec<_> = readers
             .into_iter()
             .zip(&is_gone)
-            .map(|(wire, is_gone)| scope.spawn(|| watch(wire, way(round), is_gone)))
+            .map(|(wire, is_gone)| scope.spawn(|| watch(wire, method(round), is_gone)))
             .collect();
         if kill == Kill::BeforeRequest {
             kill_leader();
@@ -185,7 +185,7 @@ fn play(site: &mut Site, round: usize, kill: Kill) -> Duration {
         site.cluster.node_mut(leader).start();
         let address = site.cluster.address(leader);
         assert!(
-            !lets_in(&address, round),
+            !allows_read(&address, round),
             "{address} allows it again after its start"
         );
         site.wait_ready();
@@ -209,11 +209,11 @@ fn every_broker_enforces_a_revocation_within_1_s() {
             11 => Kill::AfterReply,
             _ => Kill::Never,
         };
-        let delay = play(&mut site, round, kill);
+        let delay = run_round(&mut site, round, kill);
         if kill != Kill::Never || delay > DENIED_WITHIN / 4 {
-            say(&format!(
+            print_line(&format!(
                 "  round {round}, {:?}, kill {kill:?}: {delay:.1?}",
-                way(round)
+                method(round)
             ));
         }
         delays.push(delay);
@@ -221,7 +221,7 @@ fn every_broker_enforces_a_revocation_within_1_s() {
             killed.push(delay);
         }
     }
-    say(&format!(
+    print_line(&format!(
         "revocation: denied by the last broker {:.1?} after the reply (median), {:.1?} (p99), {:.1?} (most); {} rounds, in {} \
          of them the leader of the metadata was killed: {:.1?} (median)",
         percentile(&delays, 50),
@@ -240,7 +240,7 @@ fn every_broker_enforces_a_revocation_within_1_s() {
     }
     let addresses = site.cluster.addresses();
     let back: Vec<String> = (0..ROUNDS)
-        .filter(|round| addresses.iter().any(|address| lets_in(address, *round)))
+        .filter(|round| addresses.iter().any(|address| allows_read(address, *round)))
         .map(user)
         .collect();
     assert!(
@@ -251,7 +251,7 @@ fn every_broker_enforces_a_revocation_within_1_s() {
         let mut keeper = authenticate(address, "keeper", PASSWORD).unwrap();
         assert!(
             may_read(&mut keeper).unwrap(),
-            "the others keep their rights"
+            "other users keep their permissions"
         );
     }
     let p99 = percentile(&delays, 99);

@@ -13,17 +13,17 @@ use drave_client::{
 use drave_tls::{Connector, Secret, Source, Trust, Truststore};
 
 use crate::fixture::{PASSWORD, Site, run};
-use crate::{alone, say};
+use crate::{alone, print_line};
 
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 6;
 /// Brokers check the files every 5 s.
-const NOTICED: Duration = Duration::from_secs(7);
+const RELOAD_WAIT: Duration = Duration::from_secs(7);
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Creates a client that trusts these CAs.
-fn client(site: &Site, authorities: &[&str]) -> Client {
-    let trusted = authorities
+fn client(site: &Site, cas: &[&str]) -> Client {
+    let trusted = cas
         .iter()
         .map(|file| fs::read_to_string(site.file(file)).unwrap());
     let truststore = Truststore {
@@ -37,8 +37,8 @@ fn client(site: &Site, authorities: &[&str]) -> Client {
     };
     let tls = Connector::trusting(Trust::load(&truststore, None).unwrap());
     let security = Security::new(Some(tls), Some(account));
-    let patience = Duration::from_secs(30);
-    Client::secured(&site.tls.join(","), "trials", patience, security)
+    let retry_timeout = Duration::from_secs(30);
+    Client::secured(&site.tls.join(","), "trials", retry_timeout, security)
 }
 
 /// Replaces a file atomically, as the manual instructs.
@@ -64,8 +64,8 @@ async fn write(producer: Producer, stop: &AtomicBool) -> usize {
 }
 
 /// Whether a client that trusts only this CA can connect to the brokers.
-async fn is_trusted(site: &Site, authority: &str) -> bool {
-    let client = client(site, &[authority]);
+async fn is_trusted(site: &Site, ca: &str) -> bool {
+    let client = client(site, &[ca]);
     let mut trusted = 0;
     for address in &site.tls {
         trusted += usize::from(client.connection(address).await.is_ok());
@@ -75,7 +75,7 @@ async fn is_trusted(site: &Site, authority: &str) -> bool {
 }
 
 /// Runs clients that connect, write a record and disconnect.
-async fn come_and_go(site: &Site, stop: &AtomicBool, written: &AtomicUsize) {
+async fn run_short_lived_clients(site: &Site, stop: &AtomicBool, written: &AtomicUsize) {
     while !stop.load(Ordering::Relaxed) {
         let client = client(site, &["ca.pem", "next/ca.pem"]);
         let producer = Producer::new(client, TOPIC, ProducerConfig::default(), |_| {}).await;
@@ -100,20 +100,20 @@ async fn rotate(site: &Site) {
         );
     };
     trust(&["ca.pem", "next/ca.pem"]);
-    tokio::time::sleep(NOTICED).await;
+    tokio::time::sleep(RELOAD_WAIT).await;
     assert!(is_trusted(site, "ca.pem").await);
     for id in 1..=site.tls.len() {
         let new = fs::read(site.file(&format!("next/broker-{id}.pem"))).unwrap();
         replace(&site.file(&format!("broker-{id}.pem")), &new);
     }
-    tokio::time::sleep(NOTICED).await;
+    tokio::time::sleep(RELOAD_WAIT).await;
     assert!(
         is_trusted(site, "next/ca.pem").await,
         "the new certificates are served"
     );
     assert!(!is_trusted(site, "ca.pem").await, "the old ones are not");
     trust(&["next/ca.pem"]);
-    tokio::time::sleep(NOTICED).await;
+    tokio::time::sleep(RELOAD_WAIT).await;
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn certificates_and_their_ca_are_rotated_under_load() {
         };
         tokio::join!(
             write(producer, &stop),
-            come_and_go(&site, &stop, &came),
+            run_short_lived_clients(&site, &stop, &came),
             rotation
         )
         .0
@@ -168,7 +168,7 @@ fn certificates_and_their_ca_are_rotated_under_load() {
         let client = client(&site, &["next/ca.pem"]);
         list_offsets(&client, TOPIC, LATEST).await.unwrap()
     });
-    say(&format!(
+    print_line(&format!(
         "rotation: {steady} records of a steady client and {came} new clients in {:.0?}, no failed send",
         began.elapsed()
     ));

@@ -41,20 +41,27 @@ pub(crate) fn choose(wire: &mut Wire, mechanism: &str) -> io::Result<()> {
 }
 
 /// Sends SaslAuthenticate with a message.
-pub(crate) fn prove(wire: &mut Wire, message: &[u8]) -> io::Result<SaslAuthenticateResponse> {
+pub(crate) fn send_authenticate(
+    wire: &mut Wire,
+    message: &[u8],
+) -> io::Result<SaslAuthenticateResponse> {
     let proof = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::copy_from_slice(message));
     wire.call(2, &proof)
 }
 
 /// Authenticates with PLAIN. Returns `Ok(None)` if the password is rejected.
-pub(crate) fn try_log_in(mut wire: Wire, user: &str, password: &str) -> io::Result<Option<Wire>> {
+pub(crate) fn try_authenticate(
+    mut wire: Wire,
+    user: &str,
+    password: &str,
+) -> io::Result<Option<Wire>> {
     choose(&mut wire, "PLAIN")?;
-    let answer = prove(&mut wire, format!("\0{user}\0{password}").as_bytes())?;
-    Ok((answer.error_code == code::NONE).then_some(wire))
+    let response = send_authenticate(&mut wire, format!("\0{user}\0{password}").as_bytes())?;
+    Ok((response.error_code == code::NONE).then_some(wire))
 }
 
 /// Authenticates with PLAIN, which must succeed.
 pub(crate) fn authenticate(address: &str, user: &str, password: &str) -> io::Result<Wire> {
-    let wire = try_log_in(Wire::connect(address)?, user, password)?;
-    wire.ok_or_else(|| io::Error::other(format!("{user} can't log in")))
+    let wire = try_authenticate(Wire::connect(address)?, user, password)?;
+    wire.ok_or_else(|| io::Error::other(format!("{user} can't authenticate")))
 }

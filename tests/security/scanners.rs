@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::cluster::skipped;
 use crate::fixture::Site;
-use crate::{alone, say};
+use crate::{alone, print_line};
 
 /// The severities of testssl.sh that indicate no problem.
 const HARMLESS: [&str; 3] = ["OK", "INFO", "DEBUG"];
@@ -30,10 +30,10 @@ const NO_FAULTS: [&str; 8] = [
 fn install(name: &str) -> Option<String> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/security/install");
     let output = Command::new(script).arg(name).output().unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
-    let program = said.trim().strip_prefix("ready ").map(str::to_owned);
+    let printed = String::from_utf8(output.stdout).unwrap();
+    let program = printed.trim().strip_prefix("ready ").map(str::to_owned);
     if program.is_none() {
-        skipped(name, said.trim());
+        skipped(name, printed.trim());
     }
     program
 }
@@ -53,7 +53,7 @@ fn sslyze_confirms_mozillas_intermediate_profile() {
         .unwrap();
     let found = String::from_utf8_lossy(&scan.stdout);
     let verdict = found.split("COMPLIANCE").nth(1).unwrap_or(&found);
-    say(&format!("sslyze:{verdict}"));
+    print_line(&format!("sslyze:{verdict}"));
     assert!(scan.status.success(), "{found}");
 }
 
@@ -92,7 +92,7 @@ fn testssl_finds_no_weakness() {
             )
         })
         .collect();
-    say(&format!(
+    print_line(&format!(
         "testssl: {} findings, {} of them faults",
         findings.len(),
         faults.len()

@@ -21,8 +21,8 @@ use crate::cluster::kafka::{code, text};
 use crate::cluster::wire::Wire;
 use crate::cluster::{drave, signal};
 use crate::fixture::{PASSWORD, Site};
-use crate::sasl::{authenticate, choose, prove, try_log_in};
-use crate::{alone, say};
+use crate::sasl::{authenticate, choose, send_authenticate, try_authenticate};
+use crate::{alone, print_line};
 
 /// The password of an ordinary user.
 const USERS_PASSWORD: &str = "canary-sings-at-noon";
@@ -116,9 +116,13 @@ fn use_secrets(site: &Site) {
     let address = site.cluster.address(1);
     authenticate(&address, "alice", USERS_PASSWORD).unwrap();
     let connect = || Wire::connect(&address).unwrap();
-    assert!(try_log_in(connect(), "alice", GUESS).unwrap().is_none());
     assert!(
-        try_log_in(connect(), GUESS, USERS_PASSWORD)
+        try_authenticate(connect(), "alice", GUESS)
+            .unwrap()
+            .is_none()
+    );
+    assert!(
+        try_authenticate(connect(), GUESS, USERS_PASSWORD)
             .unwrap()
             .is_none()
     );
@@ -131,7 +135,7 @@ fn use_secrets(site: &Site) {
         for mechanism in ["PLAIN", "SCRAM-SHA-512", "OAUTHBEARER"] {
             let mut wire = connect();
             choose(&mut wire, mechanism).unwrap();
-            prove(&mut wire, message.as_bytes()).unwrap();
+            send_authenticate(&mut wire, message.as_bytes()).unwrap();
         }
     }
     for header in [
@@ -144,7 +148,7 @@ fn use_secrets(site: &Site) {
         let token = format!("{}.{claims}.{SIGNATURE}", encode(header));
         let mut wire = connect();
         choose(&mut wire, "OAUTHBEARER").unwrap();
-        prove(
+        send_authenticate(
             &mut wire,
             format!("n,,\x01auth=Bearer {token}\x01\x01").as_bytes(),
         )
@@ -164,7 +168,7 @@ fn set_credential(site: &Site) -> Vec<u8> {
     let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
     let (_, error) = site
         .admin()
-        .ask(0, &request, |answer| answer.results[0].error_code);
+        .retry(0, &request, |response| response.results[0].error_code);
     assert_eq!(error, code::NONE);
     salted
 }
@@ -180,7 +184,7 @@ fn described_configs(site: &Site) -> String {
         .with_resources(resources.into())
         .with_include_synonyms(true)
         .with_include_documentation(true);
-    format!("{:?}", site.admin().ask(4, &request, |_| code::NONE).0)
+    format!("{:?}", site.admin().retry(4, &request, |_| code::NONE).0)
 }
 
 #[test]
@@ -242,7 +246,7 @@ fn secrets_never_appear_in_any_output() {
         }
     }
     let bytes: usize = places.iter().map(|(_, content)| content.len()).sum();
-    say(&format!(
+    print_line(&format!(
         "secrets: {} parts of secrets in {} forms each looked for in {} MB of {} places, {} found",
         canaries.len(),
         canaries[0].forms.len(),

@@ -11,8 +11,8 @@ use base64::prelude::BASE64_STANDARD;
 use crate::cluster::kafka::code;
 use crate::cluster::wire::Wire;
 use crate::fixture::Site;
-use crate::sasl::{choose, connect_from, prove, source};
-use crate::{alone, percentile, say};
+use crate::sasl::{choose, connect_from, send_authenticate, source};
+use crate::{alone, percentile, print_line};
 
 /// Number of users of each kind. Each authenticates several times.
 const USERS: usize = 200;
@@ -32,7 +32,7 @@ const PAUSES_MS: [u64; 7] = [100, 200, 400, 800, 1_600, 3_200, 5_000];
 #[derive(Clone, Debug, PartialEq)]
 struct Seen {
     /// All responses, without their random parts.
-    answers: String,
+    responses: String,
     salt: String,
     /// Latency of the first response, and of the refusal without its deliberate delay.
     times: [Duration; 2],
@@ -49,7 +49,7 @@ fn scram(mut wire: Wire, mechanism: &str, user: &str) -> std::io::Result<Seen> {
     choose(&mut wire, mechanism)?;
     let nonce = "rOprNGfwEbeRWgbNEkqO";
     let began = Instant::now();
-    let first = prove(&mut wire, format!("n,,n={user},r={nonce}").as_bytes())?;
+    let first = send_authenticate(&mut wire, format!("n,,n={user},r={nonce}").as_bytes())?;
     let first_after = began.elapsed();
     let text = String::from_utf8(first.auth_bytes.to_vec()).map_err(std::io::Error::other)?;
     let fields: Vec<&str> = text.split(',').collect();
@@ -58,7 +58,7 @@ fn scram(mut wire: Wire, mechanism: &str, user: &str) -> std::io::Result<Seen> {
     };
     let proof = BASE64_STANDARD.encode(vec![7; if mechanism.ends_with("512") { 64 } else { 32 }]);
     let began = Instant::now();
-    let last = prove(&mut wire, format!("c=biws,{random},p={proof}").as_bytes())?;
+    let last = send_authenticate(&mut wire, format!("c=biws,{random},p={proof}").as_bytes())?;
     let refused_after = without_pause(began.elapsed());
     assert_ne!(last.error_code, code::NONE, "a made-up proof is taken");
     let first = (
@@ -68,7 +68,7 @@ fn scram(mut wire: Wire, mechanism: &str, user: &str) -> std::io::Result<Seen> {
         iterations,
     );
     Ok(Seen {
-        answers: format!("{first:?} {last:?}"),
+        responses: format!("{first:?} {last:?}"),
         salt: salt.trim_start_matches("s=").to_owned(),
         times: [first_after, refused_after],
     })
@@ -77,11 +77,11 @@ fn scram(mut wire: Wire, mechanism: &str, user: &str) -> std::io::Result<Seen> {
 fn plain(mut wire: Wire, user: &str) -> std::io::Result<Seen> {
     choose(&mut wire, "PLAIN")?;
     let began = Instant::now();
-    let answer = prove(&mut wire, format!("\0{user}\0a guess").as_bytes())?;
+    let response = send_authenticate(&mut wire, format!("\0{user}\0a guess").as_bytes())?;
     let refused_after = without_pause(began.elapsed());
-    assert_ne!(answer.error_code, code::NONE, "a wrong password is taken");
+    assert_ne!(response.error_code, code::NONE, "a wrong password is taken");
     Ok(Seen {
-        answers: format!("{answer:?}"),
+        responses: format!("{response:?}"),
         salt: String::new(),
         times: [Duration::ZERO, refused_after],
     })
@@ -195,19 +195,23 @@ fn a_failed_authentication_does_not_reveal_whether_the_user_exists() {
     for (number, (mechanism, known)) in cases.into_iter().enumerate() {
         let seen = watch(&address, mechanism, known, number * 100_000);
         let all = seen.iter().flatten();
-        let different = all.filter(|it| it.answers != seen[0][0].answers).count();
+        let different = all
+            .filter(|it| it.responses != seen[0][0].responses)
+            .count();
         let (first, first_difference) = match mechanism {
             "PLAIN" => (0.0, 0.0),
             _ => compare(&seen, 0),
         };
         let (last, last_difference) = compare(&seen, 1);
-        say(&format!(
-            "answers: {mechanism}, {known}: {} logins, {different} with other bytes; |t| {first:.1} for the first answer \
+        print_line(&format!(
+            "responses: {mechanism}, {known}: {} logins, {different} with other bytes; |t| {first:.1} for the first answer \
              ({first_difference:+.0} µs), {last:.1} for the refusal ({last_difference:+.0} µs)",
             2 * LOGINS,
         ));
         if different > 0 {
-            faults.push(format!("{mechanism}, {known}: {different} answers differ"));
+            faults.push(format!(
+                "{mechanism}, {known}: {different} responses differ"
+            ));
         }
         if first.max(last) >= T_MAX {
             faults.push(format!(

@@ -166,8 +166,8 @@ fn logins_denials_and_changes_are_recorded_in_a_read_only_audit_log() {
             "cleanup.policy=compact",
         ],
     ] {
-        let told = fails(&cluster.drave(change, ""));
-        assert!(told.contains("__audit"), "{told}");
+        let message = fails(&cluster.drave(change, ""));
+        assert!(message.contains("__audit"), "{message}");
     }
     let shorter = [
         "topic",

@@ -101,11 +101,16 @@ impl Row {
         let needs = self.needs.split(", ").filter(|need| !need.is_empty());
         let needs = needs.map(|need| {
             let (operation, on) = need.split_once(' ').unwrap();
-            let (on, said) = on.split_once('=').unwrap_or((on, ""));
+            let (on, message) = on.split_once('=').unwrap_or((on, ""));
             let (on, without) = match on.strip_suffix('?') {
                 Some(on) => (on, Without::Less),
-                None if said.is_empty() => (on, Without::Error(denied(on))),
-                None => (on, said.parse().map_or(Without::Text(said), Without::Error)),
+                None if message.is_empty() => (on, Without::Error(denied(on))),
+                None => (
+                    on,
+                    message
+                        .parse()
+                        .map_or(Without::Text(message), Without::Error),
+                ),
             };
             Need {
                 operation,
@@ -245,20 +250,20 @@ impl Need {
     }
 
     /// Whether a response contains the names that the permission reveals.
-    fn shows(self, names: &Names, answer: &str) -> bool {
+    fn shows(self, names: &Names, response: &str) -> bool {
         match self.on {
             "topic" => {
-                answer.contains(&names.topic) || answer.contains(&names.topic_id.to_string())
+                response.contains(&names.topic) || response.contains(&names.topic_id.to_string())
             }
-            "cluster" => answer.contains(&names.group),
-            other => answer.contains(names.get(other)),
+            "cluster" => response.contains(&names.group),
+            other => response.contains(names.get(other)),
         }
     }
 }
 
 /// All error codes in a response.
-fn errors(answer: &str) -> BTreeSet<i16> {
-    let codes = answer.split("error_code: ").skip(1).map(|rest| {
+fn errors(response: &str) -> BTreeSet<i16> {
+    let codes = response.split("error_code: ").skip(1).map(|rest| {
         let end = rest.find(|it: char| it != '-' && !it.is_ascii_digit());
         rest[..end.unwrap_or(rest.len())].parse().unwrap()
     });
@@ -301,8 +306,8 @@ impl fmt::Display for Case<'_> {
 
 impl Case<'_> {
     /// Describes how a response differs from the expected one.
-    fn fault(&self, answer: &str) -> Option<String> {
-        let found = errors(answer);
+    fn fault(&self, response: &str) -> Option<String> {
+        let found = errors(response);
         let are_denied = ["topic", "group", "cluster", "transaction"].map(denied);
         let are_denied: BTreeSet<i16> = found.intersection(&are_denied.into()).copied().collect();
         let expected = match self.missing.map(|need| need.without) {
@@ -319,11 +324,11 @@ impl Case<'_> {
             });
             let is_asked = is_missing || self.missing.is_none();
             match need.without {
-                Without::Less if is_asked && need.shows(&self.names, answer) == is_missing => {
+                Without::Less if is_asked && need.shows(&self.names, response) == is_missing => {
                     return Some(format!("{} of {}", need.operation, need.on));
                 }
-                Without::Text(said) if answer.contains(said) != is_missing => {
-                    return Some(format!("`{said}` is not for this case"));
+                Without::Text(message) if response.contains(message) != is_missing => {
+                    return Some(format!("`{message}` is not for this case"));
                 }
                 _ => {}
             }
@@ -332,30 +337,33 @@ impl Case<'_> {
     }
 
     /// Returns the comparable part of the response, or a description of the mismatch.
-    fn check(&self, wire: &mut Wire, tells_nothing: bool) -> Result<String, String> {
+    fn check(&self, wire: &mut Wire, hides_existence: bool) -> Result<String, String> {
         let ask = |wire: &mut Wire, names: &Names| {
             (self.row.ask)(wire, names).map_err(|error| format!("{self}: {error}"))
         };
-        let answer = ask(wire, &self.names)?;
-        if let Some(fault) = self.fault(&answer) {
-            return Err(format!("{self}: {fault}: {answer}"));
+        let response = ask(wire, &self.names)?;
+        if let Some(fault) = self.fault(&response) {
+            return Err(format!("{self}: {fault}: {response}"));
         }
         let missing = (self.missing).filter(|it| matches!(it.without, Without::Error(_)));
         let names = missing.map(|it| self.names.disguised(it, &self.row.needs()));
-        if let Some(names) = names.filter(|names| tells_nothing && *names != self.names) {
+        if let Some(names) = names.filter(|names| hides_existence && *names != self.names) {
             let mut other = ask(wire, &names)?;
             for of in ["topic", "group", "transaction", "new"] {
                 other = other.replace(names.get(of), self.names.get(of));
             }
-            if other != answer {
-                return Err(format!("{self}: it tells what exists: {answer}\n{other}"));
+            if other != response {
+                return Err(format!("{self}: reveals what exists: {response}\n{other}"));
             }
         }
-        let bits = answer.split("authorized_operations: ").skip(1);
+        let bits = response.split("authorized_operations: ").skip(1);
         let bits: Vec<&str> = bits
             .filter_map(|rest| rest.split([',', ' ']).next())
             .collect();
-        Ok(format!("errors {:?}, operations {bits:?}", errors(&answer)))
+        Ok(format!(
+            "errors {:?}, operations {bits:?}",
+            errors(&response)
+        ))
     }
 }
 
@@ -455,7 +463,7 @@ fn start() -> (Option<Cluster>, String, Wire) {
         cluster
     });
     let address = given.or_else(|| Some(own.as_ref()?.address(1))).unwrap();
-    let admin = eventually("an admin to log in", || {
+    let admin = eventually("an admin to authenticate", || {
         authenticate(&address, "admin").ok()
     });
     (own, address, admin)
@@ -539,14 +547,14 @@ fn prepare(admin: &mut Wire, cases: &mut [Case<'_>]) {
     let prepared = prepared.filter_map(|case| Some((case, case.row.prepare.as_ref()?)));
     for (kind, key) in coordinators {
         eventually("a coordinator", || {
-            let answer = admin.call(6, &rows::find_coordinator(kind, &key)).unwrap();
-            errors(&format!("{answer:?}")).is_empty().then_some(())
+            let response = admin.call(6, &rows::find_coordinator(kind, &key)).unwrap();
+            errors(&format!("{response:?}")).is_empty().then_some(())
         });
     }
     for (case, prepare) in prepared {
         // Members of share groups get their partitions later.
         let is_done =
-            |answer: &str| errors(answer).is_empty() && !answer.contains("partitions: []");
+            |response: &str| errors(response).is_empty() && !response.contains("partitions: []");
         let mut last = prepare(admin, &case.names).unwrap();
         let deadline = Instant::now() + Duration::from_secs(30);
         while !is_done(&last) {

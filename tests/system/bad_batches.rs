@@ -350,17 +350,17 @@ fn invalid_batches_are_rejected_entirely_with_kafkas_error_code() {
     );
 
     let mut wrong = Vec::new();
-    for (what, expected, spoil) in CASES {
+    for (what, expected, corrupt) in CASES {
         if target.is_given() && KAFKA_DIFFERS.iter().any(|(case, _)| case == what) {
             continue;
         }
-        match kafka.try_produce(&topic, 0, &spoil(good())) {
-            Ok(answer) if answer.error_code == *expected => {
-                assert_eq!(answer.base_offset, -1, "{what}")
+        match kafka.try_produce(&topic, 0, &corrupt(good())) {
+            Ok(response) if response.error_code == *expected => {
+                assert_eq!(response.base_offset, -1, "{what}")
             }
-            Ok(answer) => wrong.push(format!(
+            Ok(response) => wrong.push(format!(
                 "{what}: error {} where {expected} is due",
-                answer.error_code
+                response.error_code
             )),
             Err(error) => wrong.push(format!("{what}: {error}")),
         }
@@ -392,11 +392,11 @@ fn undecodable_records_are_rejected_with_every_codec() {
             }
             let name = packing.0;
             match kafka.try_produce(&topic, 0, &make(&records, packing)) {
-                Ok(answer) if answer.error_code == *expected => {}
-                Ok(answer) if kafkas && answer.error_code == code::UNKNOWN_SERVER_ERROR => {}
-                Ok(answer) => wrong.push(format!(
+                Ok(response) if response.error_code == *expected => {}
+                Ok(response) if kafkas && response.error_code == code::UNKNOWN_SERVER_ERROR => {}
+                Ok(response) => wrong.push(format!(
                     "{name}, {what}: error {} where {expected} is due",
-                    answer.error_code
+                    response.error_code
                 )),
                 Err(error) => wrong.push(format!("{name}, {what}: {error}")),
             }
@@ -513,10 +513,10 @@ fn an_invalid_batch_does_not_fail_the_other_partitions_of_a_request() {
         .expect("a leader")
         .call(9, &request)
         .expect("Produce");
-    let answers = &response.responses[0].partition_responses;
-    let found: Vec<_> = answers
+    let responses = &response.responses[0].partition_responses;
+    let found: Vec<_> = responses
         .iter()
-        .map(|answer| (answer.index, answer.error_code, answer.base_offset))
+        .map(|reply| (reply.index, reply.error_code, reply.base_offset))
         .collect();
     let expected = [
         (led[0], 0, 0),
@@ -524,7 +524,7 @@ fn an_invalid_batch_does_not_fail_the_other_partitions_of_a_request() {
         (99, code::UNKNOWN_TOPIC_OR_PARTITION, -1),
     ];
     assert!(
-        expected.iter().all(|answer| found.contains(answer)),
+        expected.iter().all(|reply| found.contains(reply)),
         "{found:?}, expected {expected:?}"
     );
     assert_eq!(
@@ -545,26 +545,26 @@ fn a_sequence_gap_is_rejected_and_a_duplicate_gets_its_original_offset() {
             .by(id, epoch, sequence)
             .encode()
     };
-    let answer = |epoch: i16, sequence: i32| {
-        let answer = kafka.produce(&topic, 0, batch(epoch, sequence));
-        (answer.error_code, answer.base_offset)
+    let response = |epoch: i16, sequence: i32| {
+        let response = kafka.produce(&topic, 0, batch(epoch, sequence));
+        (response.error_code, response.base_offset)
     };
-    assert_eq!(answer(epoch, 0), (code::NONE, 0));
-    assert_eq!(answer(epoch, 3), (code::NONE, 3));
-    assert_eq!(answer(epoch, 7), (code::OUT_OF_ORDER_SEQUENCE_NUMBER, -1));
-    assert_eq!(answer(epoch, 0), (code::NONE, 0), "a repeat");
-    assert_eq!(answer(epoch, 3), (code::NONE, 3), "a repeat");
+    assert_eq!(response(epoch, 0), (code::NONE, 0));
+    assert_eq!(response(epoch, 3), (code::NONE, 3));
+    assert_eq!(response(epoch, 7), (code::OUT_OF_ORDER_SEQUENCE_NUMBER, -1));
+    assert_eq!(response(epoch, 0), (code::NONE, 0), "a repeat");
+    assert_eq!(response(epoch, 3), (code::NONE, 3), "a repeat");
     assert_eq!(
-        answer(epoch + 1, 0),
+        response(epoch + 1, 0),
         (code::NONE, 6),
         "a new epoch starts at 0"
     );
     assert_eq!(
-        answer(epoch + 1, 6),
+        response(epoch + 1, 6),
         (code::OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
     );
     assert_eq!(
-        answer(epoch, 6),
+        response(epoch, 6),
         (code::INVALID_PRODUCER_EPOCH, -1),
         "an older epoch is fenced"
     );

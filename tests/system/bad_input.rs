@@ -23,15 +23,15 @@ use crate::cluster::{Cluster, Shared, Target};
 
 /// Reaction of a broker to some bytes.
 #[derive(Debug, PartialEq, Clone, Copy)]
-enum Does {
+enum Reaction {
     /// The broker closes the connection without a response.
     Closes,
     /// The broker responds and keeps the connection.
-    Answers,
+    Responds,
     /// The broker waits for more bytes.
     Waits,
 }
-use Does::{Answers, Closes, Waits};
+use Reaction::{Closes, Responds, Waits};
 
 /// This cluster's memory is measured, so no other test may use it.
 static VICTIM: Shared = Shared::new();
@@ -43,16 +43,16 @@ const GROWTH_BYTES_MAX: u64 = 96 << 20;
 const BEFORE_DISCONNECT: Duration = Duration::from_secs(8);
 
 /// Sends bytes on a new connection. `expected` only selects how long to wait for a reaction.
-fn observe(address: &str, bytes: &[u8], expected: Does) -> (Does, Option<Bytes>) {
+fn observe(address: &str, bytes: &[u8], expected: Reaction) -> (Reaction, Option<Bytes>) {
     let mut wire = Wire::connect(address).expect("the broker accepts");
     let timeout = match expected {
         Waits => Duration::from_millis(700),
-        Answers | Closes => BEFORE_DISCONNECT,
+        Responds | Closes => BEFORE_DISCONNECT,
     };
     wire.set_timeout(timeout).expect("a time-out");
     wire.send_bytes(bytes).ok(); // the broker may disconnect first
     match wire.read_frame() {
-        Ok(Some(frame)) => (Answers, Some(frame)),
+        Ok(Some(frame)) => (Responds, Some(frame)),
         Ok(None) => (Closes, None),
         Err(_) => (Waits, None),
     }
@@ -84,7 +84,7 @@ fn huge_compact_count(api: ApiKey, version: i16, before: &[u8]) -> Vec<u8> {
 }
 
 #[rustfmt::skip] // one case per line
-fn cases() -> Vec<(&'static str, Does, Vec<u8>)> {
+fn cases() -> Vec<(&'static str, Reaction, Vec<u8>)> {
     let metadata = ApiKey::Metadata as i16;
     vec![
         ("a length of 2 GiB", Closes, i32::MAX.to_be_bytes().to_vec()),
@@ -106,7 +106,7 @@ fn cases() -> Vec<(&'static str, Does, Vec<u8>)> {
         ("an API between brokers", Closes, frame(ApiKey::Vote as i16, 0, 1, &[0; 16])),
         ("an empty body", Closes, frame(metadata, 1, 1, &[])),
         ("a body that ends early", Closes, frame(metadata, 1, 1, &[0, 0, 0, 1, 0, 9, b'x'])),
-        ("bytes after the body", Answers, frame(metadata, 1, 1, &[0, 0, 0, 0, 1, 2, 3, 4])),
+        ("bytes after the body", Responds, frame(metadata, 1, 1, &[0, 0, 0, 0, 1, 2, 3, 4])),
         ("a negative count", Closes, frame(ApiKey::DeleteTopics as i16, 1, 1, &[0xff, 0xff, 0xff, 0xfe, 0, 0, 0, 0])),
         ("a count that is null where it can't be", Closes, frame(ApiKey::DeleteTopics as i16, 1, 1, &[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0])),
         ("a name that is null where it can't be", Closes, frame(ApiKey::Metadata as i16, 1, 1, &[0, 0, 0, 1, 0xff, 0xff])),
@@ -215,7 +215,7 @@ fn the_broker_survives_requests_of_random_bytes() {
     let metadata = target
         .kafka()
         .metadata(&[])
-        .expect("the broker still answers");
+        .expect("the broker still responds");
     assert!(!metadata.brokers.is_empty());
     assert_no_growth(target, &before);
 }
@@ -228,9 +228,9 @@ fn an_unsupported_api_versions_request_gets_unsupported_version_in_a_v0_response
     let (does, reply) = observe(
         &address,
         &frame(ApiKey::ApiVersions as i16, 99, 77, &[1, 2, 3]),
-        Answers,
+        Responds,
     );
-    assert_eq!(does, Answers);
+    assert_eq!(does, Responds);
     let mut reply = reply.expect("a reply");
     assert_eq!(
         reply.split_to(4).as_ref(),
@@ -287,7 +287,7 @@ fn connections_with_incomplete_frames_do_not_exhaust_memory() {
     let kafka = Kafka::new(&address);
     kafka
         .any(1, &MetadataRequest::default().with_topics(None))
-        .expect("the broker still answers");
+        .expect("the broker still responds");
     assert_no_growth(target, &before);
     drop(idle);
 }
@@ -297,11 +297,11 @@ fn incomplete_frames_do_not_block_other_requests_and_time_out() {
     if std::env::var_os("DRAVE_TEST_BOOTSTRAP").is_some() {
         return; // needs drave's settings
     }
-    let room = [
+    let flags = [
         "--socket-request-max-bytes=8388608",
         "--request-bytes-in-flight-max=16777216",
     ];
-    let cluster = Cluster::start_with(1, &room);
+    let cluster = Cluster::start_with(1, &flags);
     let kafka = cluster.kafka();
     kafka.create("bystander", 1, &[]);
     let mut bystander = kafka.leader("bystander", 0).expect("a leader");
@@ -317,8 +317,8 @@ fn incomplete_frames_do_not_block_other_requests_and_time_out() {
         .collect();
     let begun = Instant::now();
     for _ in 0..5 {
-        let answer = kafka::produce(&mut bystander, "bystander", 0, records.clone());
-        assert_eq!(answer.expect("an answer").error_code, code::NONE);
+        let response = kafka::produce(&mut bystander, "bystander", 0, records.clone());
+        assert_eq!(response.expect("a response").error_code, code::NONE);
     }
     let took = begun.elapsed();
     assert!(took < BEFORE_DISCONNECT, "{took:?}");
@@ -344,7 +344,7 @@ fn a_name_that_is_repeated_in_a_request_is_returned_once() {
     let kafka = crate::cluster::shared().kafka();
     let topic = format!("repeated-{}", batch::now_ms());
     kafka.create(&topic, 3, &[]);
-    let metadata = kafka.metadata(&[&topic[..]; TIMES]).expect("an answer");
+    let metadata = kafka.metadata(&[&topic[..]; TIMES]).expect("a response");
     assert_eq!(metadata.topics.len(), 1);
 
     let resource = DescribeConfigsResource::default()
@@ -352,17 +352,17 @@ fn a_name_that_is_repeated_in_a_request_is_returned_once() {
         .with_resource_name(text(&topic))
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default().with_resources(vec![resource; TIMES]);
-    assert_eq!(kafka.any(4, &request).expect("an answer").results.len(), 1);
+    assert_eq!(kafka.any(4, &request).expect("a response").results.len(), 1);
 
     let groups = vec![GroupId(text("nobody")); TIMES];
     let request = DescribeGroupsRequest::default().with_groups(groups);
-    assert_eq!(kafka.any(5, &request).expect("an answer").groups.len(), 1);
+    assert_eq!(kafka.any(5, &request).expect("a response").groups.len(), 1);
 
     let group = OffsetFetchRequestGroup::default()
         .with_group_id(GroupId(text("nobody")))
         .with_topics(None);
     let request = OffsetFetchRequest::default().with_groups(vec![group; TIMES]);
-    assert_eq!(kafka.any(8, &request).expect("an answer").groups.len(), 1);
+    assert_eq!(kafka.any(8, &request).expect("a response").groups.len(), 1);
 }
 
 #[test]

@@ -160,9 +160,9 @@ fn a_partition_without_a_majority_blocks_no_other_partition_or_command() {
             .then_some(())
     });
     let refused = drave("cluster remove 4");
-    let said = String::from_utf8_lossy(&refused.stderr);
+    let printed = String::from_utf8_lossy(&refused.stderr);
     assert!(
-        refused.status.code() == Some(4) && said.contains("only 1 of its 2"),
+        refused.status.code() == Some(4) && printed.contains("only 1 of its 2"),
         "{refused:?}"
     );
 }
@@ -216,5 +216,5 @@ fn a_broker_that_an_operator_emptied_is_not_refilled() {
         ongoing(&kafka, "orders").is_empty().then_some(())
     });
     drave("cluster balance");
-    assert!(held(4) > 0, "the operator asked for it");
+    assert!(held(4) > 0, "the operator requested it");
 }

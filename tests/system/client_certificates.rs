@@ -197,7 +197,7 @@ fn a_revoked_certificate_is_rejected_and_sighup_reloads_the_crl() {
     let good = fs::read(&list).unwrap();
     fs::write(&list, "nothing").unwrap();
     hang_up();
-    eventually("the bad list to be told", || {
+    eventually("the invalid CRL to be reported", || {
         log()
             .contains("no certificate revocation list")
             .then_some(())
@@ -276,10 +276,12 @@ fn a_sasl_ssl_listener_can_request_or_require_client_certificates() {
     };
     let good = || Some(file(&own, "alice.pem"));
     let other = || Some(file(&foreign, "alice.pem"));
-    eventually("a client to log in", || lists(asks, good()).then_some(()));
+    eventually("a client to authenticate", || {
+        lists(asks, good()).then_some(())
+    });
     assert!(lists(asks, None), "it may have none");
-    assert!(!lists(asks, other()), "one of another authority");
+    assert!(!lists(asks, other()), "a certificate of another CA");
     assert!(lists(wants, good()));
     assert!(!lists(wants, None), "it needs one");
-    assert!(!lists(wants, other()), "one of another authority");
+    assert!(!lists(wants, other()), "a certificate of another CA");
 }

@@ -91,7 +91,7 @@ pub(crate) fn install() -> BTreeMap<String, String> {
                 let (toolchain, reason) = rest.split_once(' ').unwrap_or((rest, "no reason given"));
                 missing.insert(toolchain.to_owned(), reason.to_owned());
             }
-            _ => panic!("tests/compat/install said {line:?}"),
+            _ => panic!("tests/compat/install printed {line:?}"),
         }
     }
     let asked = CLIENTS

@@ -47,8 +47,8 @@ fn quorum_request() -> DescribeQuorumRequest {
 
 /// Voters of the metadata group according to one broker.
 fn voters(address: &str) -> Option<Vec<i32>> {
-    let answer = Kafka::new(address).any(2, &quorum_request()).ok()?;
-    let voters = answer.topics[0].partitions[0].current_voters.iter();
+    let response = Kafka::new(address).any(2, &quorum_request()).ok()?;
+    let voters = response.topics[0].partitions[0].current_voters.iter();
     let mut voters: Vec<i32> = voters.map(|voter| voter.replica_id.0).collect();
     voters.sort_unstable();
     Some(voters)
@@ -64,9 +64,9 @@ fn health(cluster: &Cluster, id: i32) -> Option<Value> {
     let mut socket = TcpStream::connect(cluster.node(id).flag("http-listen")).ok()?;
     let request = b"GET /health HTTP/1.1\r\nHost: drave\r\nConnection: close\r\n\r\n";
     socket.write_all(request).ok()?;
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).ok()?;
-    serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+    let mut response = String::new();
+    socket.read_to_string(&mut response).ok()?;
+    serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()
 }
 
 fn log(cluster: &Cluster, id: i32) -> String {
@@ -142,7 +142,7 @@ fn a_fourth_broker_joins_becomes_a_voter_and_is_removed_and_unregistered() {
     assert_eq!(
         voters(&cluster.address(1)),
         Some(vec![1, 2, 3]),
-        "it only learns"
+        "the new broker is not a voter"
     );
     let (done, printed) = command(&cluster, "add-voter", 4);
     assert!(done && printed.contains("voters: 1, 2, 3, 4"), "{printed}");
@@ -155,7 +155,7 @@ fn a_fourth_broker_joins_becomes_a_voter_and_is_removed_and_unregistered() {
     let (done, printed) = command(&cluster, "unregister", 4);
     assert!(done && printed.contains("voters: 1, 2, 3;"), "{printed}");
     for id in 1..=3 {
-        eventually("the broker to be gone", || {
+        eventually("the broker to be unregistered", || {
             let health = health(&cluster, id)?;
             (health["brokers_dead"] == serde_json::json!([])).then_some(())
         });
@@ -187,9 +187,9 @@ fn a_fourth_broker_joins_becomes_a_voter_and_is_removed_and_unregistered() {
             .args(["cluster", name, id, "--bootstrap", &cluster.address(1)])
             .output()
             .expect("drave runs");
-        let said = String::from_utf8_lossy(&ended.stderr);
+        let message = String::from_utf8_lossy(&ended.stderr);
         assert!(
-            ended.status.code() == Some(code) && said.contains(helps),
+            ended.status.code() == Some(code) && message.contains(helps),
             "{name}: {ended:?}"
         );
     }
@@ -213,7 +213,7 @@ fn initial_voters_wait_for_each_other_and_report_the_missing_brokers() {
             (log.contains(formed) && log.contains("broker 3 can't be reached")).then_some(())
         });
     }
-    let health = health(&cluster, 1).expect("an answer");
+    let health = health(&cluster, 1).expect("a response");
     assert_eq!(
         (&health["ready"], &health["cluster_id"]),
         (&false.into(), &Value::Null)
@@ -249,37 +249,40 @@ fn every_advertised_version_of_the_membership_apis_works() {
         api.min_version..=api.max_version
     };
     for version in versions(DescribeQuorumRequest::KEY) {
-        let answer = kafka.any(version, &quorum_request()).expect("answered");
-        let quorum = &answer.topics[0].partitions[0];
+        let response = kafka.any(version, &quorum_request()).expect("a response");
+        let quorum = &response.topics[0].partitions[0];
         assert_eq!(quorum.error_code, code::NONE, "DescribeQuorum {version}");
         assert_eq!((quorum.current_voters.len(), quorum.leader_id.0), (1, 1));
     }
     // No broker has this id, so these requests change nothing.
-    const NOBODY: i32 = 999_999;
+    const UNKNOWN_BROKER: i32 = 999_999;
     for version in versions(UnregisterBrokerRequest::KEY) {
-        let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(NOBODY));
-        let answer = kafka.any(version, &request).expect("answered");
-        assert_eq!(answer.error_code, code::BROKER_ID_NOT_REGISTERED);
+        let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(UNKNOWN_BROKER));
+        let response = kafka.any(version, &request).expect("a response");
+        assert_eq!(response.error_code, code::BROKER_ID_NOT_REGISTERED);
     }
     let spoken = |version: &i16| *version <= AddRaftVoterRequest::VERSIONS.max;
     for version in versions(AddRaftVoterRequest::KEY).filter(spoken) {
         let request = AddRaftVoterRequest::default().with_cluster_id(None);
-        let request = request.with_voter_id(NOBODY).with_timeout_ms(1_000);
-        let answer = kafka.any(version, &request).expect("answered");
-        assert_eq!(answer.error_code, code::POLICY_VIOLATION);
+        let request = request.with_voter_id(UNKNOWN_BROKER).with_timeout_ms(1_000);
+        let response = kafka.any(version, &request).expect("a response");
+        assert_eq!(response.error_code, code::POLICY_VIOLATION);
     }
     for version in versions(RemoveRaftVoterRequest::KEY) {
         let request = RemoveRaftVoterRequest::default().with_cluster_id(None);
-        let answer = kafka.any(version, &request.with_voter_id(NOBODY));
-        assert_eq!(answer.expect("answered").error_code, code::VOTER_NOT_FOUND);
+        let response = kafka.any(version, &request.with_voter_id(UNKNOWN_BROKER));
+        assert_eq!(
+            response.expect("a response").error_code,
+            code::VOTER_NOT_FOUND
+        );
     }
     for version in versions(UpdateFeaturesRequest::KEY) {
         let update = FeatureUpdateKey::default()
             .with_feature(text("drave.version"))
             .with_max_version_level(i16::MAX);
         let request = UpdateFeaturesRequest::default().with_feature_updates(vec![update]);
-        let answer = kafka.any(version, &request).expect("answered");
-        assert_eq!(answer.error_code, code::INVALID_UPDATE_VERSION);
+        let response = kafka.any(version, &request).expect("a response");
+        assert_eq!(response.error_code, code::INVALID_UPDATE_VERSION);
     }
 }
 
@@ -405,6 +408,6 @@ fn health_inside(cluster: &Cluster, network: &Network, id: i32, part: u32) -> Op
         ])
         .output()
         .ok()?;
-    let answer = String::from_utf8(output.stdout).ok()?;
-    serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+    let response = String::from_utf8(output.stdout).ok()?;
+    serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()
 }

@@ -17,16 +17,16 @@ pub(crate) fn ask(address: &str, path: &str, more: &[&str]) -> (Value, String) {
         &[&["-s", "-w", "\n%{http_code}", &url], more].concat(),
         "",
     );
-    let answer = succeeds(&output);
-    let (body, status) = answer.rsplit_once('\n').unwrap();
+    let response = succeeds(&output);
+    let (body, status) = response.rsplit_once('\n').unwrap();
     (
         serde_json::from_str(body).unwrap_or_default(),
         status.to_owned(),
     )
 }
 
-fn records(answer: &Value) -> Vec<&str> {
-    let records = answer["records"].as_array().unwrap().iter();
+fn records(response: &Value) -> Vec<&str> {
+    let records = response["records"].as_array().unwrap().iter();
     records.map(|it| it["value"].as_str().unwrap()).collect()
 }
 
@@ -56,13 +56,13 @@ fn every_broker_shows_the_records_and_groups_of_the_whole_cluster() {
         let mut found = Vec::new();
         let mut path = "topics/orders/records?from=beginning&value=order&count=180".to_owned();
         loop {
-            let (answer, status) = ask(&http, &path, &[]);
-            assert_eq!(status, "200", "{answer}");
-            found.extend(records(&answer).into_iter().map(str::to_owned));
-            if answer["done"] == true {
+            let (response, status) = ask(&http, &path, &[]);
+            assert_eq!(status, "200", "{response}");
+            found.extend(records(&response).into_iter().map(str::to_owned));
+            if response["done"] == true {
                 break;
             }
-            let next = answer["next"].as_str().unwrap();
+            let next = response["next"].as_str().unwrap();
             path = format!("topics/orders/records?value=order&count=180&next={next}");
         }
         found.sort();
@@ -192,7 +192,7 @@ fn the_console_shows_a_user_only_the_resources_that_acls_allow() {
     ] {
         succeeds(&cluster.drave(&[&["acl"], &rule[..]].concat(), ""));
     }
-    eventually("her rights", || {
+    eventually("alice's permissions", || {
         (as_alice("history").1 == "200").then_some(())
     });
     for _ in 0..5 {
@@ -301,8 +301,8 @@ fn the_console_performs_only_enabled_actions_as_the_requesting_user() {
         ),
         ("DELETE", "topics/acme.none", "", "404"),
     ] {
-        let (answer, found) = change(method, path, body);
-        assert_eq!(found, status, "{method} {path} {body}: {answer}");
+        let (response, found) = change(method, path, body);
+        assert_eq!(found, status, "{method} {path} {body}: {response}");
     }
     let (described, _) = change("GET", "topics/acme.orders", "");
     assert!(

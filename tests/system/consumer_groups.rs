@@ -172,8 +172,8 @@ fn invalid_heartbeats_get_kafkas_errors() {
         ),
     ];
     for (what, caller, epoch, expected) in cases {
-        let answer = caller.with(|it| it.member_epoch = epoch).beat();
-        seen.check(what, answer.error_code, expected);
+        let response = caller.with(|it| it.member_epoch = epoch).beat();
+        seen.check(what, response.error_code, expected);
     }
     seen.none();
 }
@@ -188,7 +188,7 @@ fn other_consumer_group_apis_return_kafkas_errors() {
     assert_eq!(member.join(), code::NONE);
     let (id, epoch) = (member.request.member_id.to_string(), member.epoch());
     let id = id.as_str();
-    let answers = [
+    let responses = [
         ("a commit", member.commit(9, id, epoch), code::NONE),
         (
             "an old client",
@@ -236,8 +236,8 @@ fn other_consumer_group_apis_return_kafkas_errors() {
         ),
     ];
     let mut seen = Differences::default();
-    for (what, answer, expected) in answers {
-        seen.check(what, answer, expected);
+    for (what, response, expected) in responses {
+        seen.check(what, response, expected);
     }
     seen.none();
 }
@@ -366,8 +366,8 @@ fn write(kafka: &Kafka, topic: &str, round: usize) -> BTreeSet<String> {
         let value = format!("{round}-{partition}");
         let batch = Batch::of(&[("k", &value)]).encode();
         eventually("a write", || {
-            let answer = kafka.produce(topic, partition, batch.clone());
-            (answer.error_code == code::NONE).then_some(())
+            let response = kafka.produce(topic, partition, batch.clone());
+            (response.error_code == code::NONE).then_some(())
         });
         value
     });
@@ -388,9 +388,9 @@ fn members_continue_without_a_rebalance_when_their_coordinator_is_killed() {
     wait_for_protocol(&kafka);
     kafka.create("shared", 4, &[]);
     let mut members = java::start(&cluster.bootstrap(), "shared", "readers");
-    members.tell("start one");
+    members.send_command("start one");
     members.wait("one assigned", |seen| seen.owned("one").len() == 4);
-    members.tell("start two");
+    members.send_command("start two");
     members.wait("both have two partitions", |seen| {
         (seen.owned("one").len(), seen.owned("two").len()) == (2, 2)
     });
@@ -427,9 +427,9 @@ fn members_continue_without_a_rebalance_when_their_coordinator_is_killed() {
         "{described}"
     );
 
-    members.tell("stop one");
+    members.send_command("stop one");
     members.wait("two takes over", |seen| seen.owned("two").len() == 4);
-    members.tell("start three group.instance.id=three");
+    members.send_command("start three group.instance.id=three");
     members.wait("three has its share", |seen| seen.owned("three").len() == 2);
     written.extend(write(&kafka, "shared", 6));
     members.wait("the last records", |seen| seen.has_read(&written));
@@ -455,9 +455,9 @@ fn a_group_migrates_between_protocols_while_it_consumes() {
     let mut round = 0;
     let mut restart = |stopped: Option<&str>, started: &str, settings: &str| {
         if let Some(stopped) = stopped {
-            members.tell(&format!("stop {stopped}"));
+            members.send_command(&format!("stop {stopped}"));
         }
-        members.tell(&format!("start {started} {settings}"));
+        members.send_command(&format!("start {started} {settings}"));
         present.retain(|member| Some(member.as_str()) != stopped);
         present.insert(started.to_owned());
         members.wait(&format!("{present:?} to have equal shares"), |seen| {
@@ -492,7 +492,7 @@ fn a_pattern_subscription_tracks_created_and_deleted_topics() {
     let name = unique("pattern");
     kafka.create(&format!("{name}-a"), 2, &[]);
     let mut members = java::start(&target.bootstrap(), &format!("^{name}-.*"), &name);
-    members.tell("start one");
+    members.send_command("start one");
     members.wait("the first topic", |seen| seen.owned("one").len() == 2);
     kafka.create(&format!("{name}-b"), 3, &[]);
     members.wait("the second topic", |seen| seen.owned("one").len() == 5);

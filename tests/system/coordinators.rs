@@ -23,7 +23,7 @@ use crate::share_groups::Caller as ShareReader;
 const KILLS: usize = 1;
 /// Time limit from the kill until all requests succeed again. Far above the measured time, for busy
 /// machines.
-const BACK_MAX: Duration = Duration::from_secs(10);
+const RESUME_MAX: Duration = Duration::from_secs(10);
 const ACCEPT: i8 = 1;
 
 #[test]
@@ -54,11 +54,11 @@ fn members_of_every_group_type_resume_after_their_coordinator_is_killed() {
             }
         }
         cluster.node_mut(broker).kill();
-        let back = go_on(&kafka, &topic, &members);
+        let back = resume_all(&kafka, &topic, &members);
         for (what, took) in &back {
             let line = format!("kill {round}: {what} after {} ms\n", took.as_millis());
             (std::io::stderr().write_all(line.as_bytes())).expect("standard error");
-            assert_latency(what, *took, BACK_MAX);
+            assert_latency(what, *took, RESUME_MAX);
         }
         cluster.node_mut(broker).start();
         cluster.wait_ready();
@@ -68,10 +68,10 @@ fn members_of_every_group_type_resume_after_their_coordinator_is_killed() {
 }
 
 /// Each resumed operation, with the time since the kill.
-type Back = Vec<(String, Duration)>;
+type Resumed = Vec<(String, Duration)>;
 
 /// Resumes all members concurrently, right after the kill.
-fn go_on(kafka: &Kafka, topic: &str, members: &[Member]) -> Back {
+fn resume_all(kafka: &Kafka, topic: &str, members: &[Member]) -> Resumed {
     let killed = Instant::now();
     let timed = |what: String, act: &dyn Fn()| {
         act();
@@ -97,7 +97,7 @@ fn go_on(kafka: &Kafka, topic: &str, members: &[Member]) -> Back {
             }));
         }
         acts.into_iter()
-            .map(|act| act.join().expect("it goes on"))
+            .map(|act| act.join().expect("the member resumes"))
             .collect()
     })
 }
@@ -126,13 +126,13 @@ fn group_at(kafka: &Kafka, kind: Kind, broker: i32, round: usize) -> String {
 fn write_and_read(kafka: &Kafka, topic: &str) {
     let batch = Batch::of(&[("k", "v")]).encode();
     let offset = eventually("a write", || {
-        let answer = kafka.try_produce(topic, 0, &batch).ok()?;
-        (answer.error_code == code::NONE).then_some(answer.base_offset)
+        let response = kafka.try_produce(topic, 0, &batch).ok()?;
+        (response.error_code == code::NONE).then_some(response.base_offset)
     });
     eventually("the record", || {
         let mut wire = kafka.leader(topic, 0).ok()?;
-        let answer = kafka::fetch(&mut wire, topic, 0, offset, 1 << 20).ok()?;
-        (answer.records.is_some_and(|records| !records.is_empty())).then_some(())
+        let response = kafka::fetch(&mut wire, topic, 0, offset, 1 << 20).ok()?;
+        (response.records.is_some_and(|records| !records.is_empty())).then_some(())
     });
 }
 

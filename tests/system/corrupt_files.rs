@@ -71,7 +71,10 @@ fn outcome(cluster: &mut Cluster, id: i32) -> Outcome {
         {
             return Outcome::Serves;
         }
-        assert!(Instant::now() < deadline, "it neither serves nor ends");
+        assert!(
+            Instant::now() < deadline,
+            "the broker neither serves nor exits"
+        );
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -148,7 +151,7 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
                     let identity = data.join("identity.json");
                     fs::copy(identity, kept.path().join("identity.json")).expect("a copy");
                 }
-                fs::remove_dir_all(&data).expect("the damaged directory goes");
+                fs::remove_dir_all(&data).expect("the corrupt directory is removed");
                 copy(kept.path(), &data);
             }
         }
@@ -175,14 +178,14 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
 }
 
 /// Flips a bit near the start of the largest file of a kind; a table has its data there.
-fn damage_largest(data: &Path, kind: &str) {
+fn corrupt_largest(data: &Path, kind: &str) {
     let of_kind = files(data).into_iter().filter(|path| kind_of(path) == kind);
     let largest = of_kind.max_by_key(|path| path.metadata().expect("a file").len());
     damage::flip(&largest.expect("one of the kind"), 10);
 }
 
 /// Data directories that a broker has quarantined.
-fn set_aside(data: &Path) -> Vec<PathBuf> {
+fn quarantined(data: &Path) -> Vec<PathBuf> {
     let beside = fs::read_dir(data.parent().expect("a folder")).expect("a folder");
     let paths = beside.map(|entry| entry.expect("an entry").path());
     paths
@@ -215,11 +218,11 @@ fn a_broker_with_a_corrupt_store_is_rebuilt_automatically() {
     for (times, kind) in (1..).zip(["MANIFEST", ".sst"]) {
         let before = directory_id(&data);
         assert!(cluster.node_mut(3).terminate().success());
-        damage_largest(&data, kind);
+        corrupt_largest(&data, kind);
         cluster.node_mut(3).start();
         let pid = cluster.node(3).pid();
-        eventually("the directory to be set aside", || {
-            (set_aside(&data).len() == times).then_some(())
+        eventually("the directory to be quarantined", || {
+            (quarantined(&data).len() == times).then_some(())
         });
         cluster.wait_ready();
         wait_fully_replicated(&cluster, 3);
@@ -230,7 +233,7 @@ fn a_broker_with_a_corrupt_store_is_rebuilt_automatically() {
         assert_ne!(directory_id(&data), before);
         let log = fs::read_to_string(cluster.node(3).log()).expect("a log");
         assert_eq!(log.contains("restarting the broker"), kind == ".sst");
-        let kept = set_aside(&data);
+        let kept = quarantined(&data);
         assert!(kept.iter().any(|kept| directory_id(kept) == before));
     }
     cluster.node_mut(1).kill();
@@ -242,7 +245,7 @@ fn two_corrupt_brokers_keep_their_data_if_only_one_intact_copy_would_remain() {
     let mut cluster = filled();
     for id in [2, 3] {
         assert!(cluster.node_mut(id).terminate().success());
-        damage_largest(&cluster.node(id).data(), "MANIFEST");
+        corrupt_largest(&cluster.node(id).data(), "MANIFEST");
     }
     for id in [2, 3] {
         cluster.node_mut(id).start();
@@ -250,7 +253,7 @@ fn two_corrupt_brokers_keep_their_data_if_only_one_intact_copy_would_remain() {
     for id in [2, 3] {
         assert_eq!(cluster.node_mut(id).wait().code(), Some(1));
         let data = cluster.node(id).data();
-        assert_eq!(set_aside(&data), [] as [PathBuf; 0]);
+        assert_eq!(quarantined(&data), [] as [PathBuf; 0]);
         let log = fs::read_to_string(cluster.node(id).log()).expect("a log");
         let last = log.lines().last().expect("a line");
         for words in [
@@ -261,17 +264,17 @@ fn two_corrupt_brokers_keep_their_data_if_only_one_intact_copy_would_remain() {
             assert!(last.contains(words), "{words}: {last}");
         }
         // Flipping the bit again undoes the corruption.
-        damage_largest(&data, "MANIFEST");
+        corrupt_largest(&data, "MANIFEST");
     }
     // With one broker repaired, the other one can be rebuilt.
-    damage_largest(&cluster.node(3).data(), "MANIFEST");
+    corrupt_largest(&cluster.node(3).data(), "MANIFEST");
     for id in [2, 3] {
         cluster.node_mut(id).start();
     }
     cluster.wait_ready();
     wait_fully_replicated(&cluster, 3);
-    assert_eq!(set_aside(&cluster.node(2).data()).len(), 0);
-    assert_eq!(set_aside(&cluster.node(3).data()).len(), 1);
+    assert_eq!(quarantined(&cluster.node(2).data()).len(), 0);
+    assert_eq!(quarantined(&cluster.node(3).data()).len(), 1);
     cluster.node_mut(1).kill();
     check(&cluster.kafka());
 }

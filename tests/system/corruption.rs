@@ -146,7 +146,7 @@ fn an_entry_without_an_intact_replica_is_unreadable_and_other_entries_are_served
     // The first responses may be retriable errors, while the broker requests the entry from other
     // replicas.
     let read_from = |offset: i64| {
-        eventually("an answer", || {
+        eventually("a response", || {
             let mut leader = kafka.leader(topic, 0).ok()?;
             let data = cluster::kafka::fetch(&mut leader, topic, 0, offset, 1 << 20).ok()?;
             match data.error_code {

@@ -83,7 +83,7 @@ impl Users {
     /// session lifetime.
     fn authenticate(&self, name: &str, password: &str, extension: &str) -> io::Result<(Wire, i64)> {
         let mut wire = Wire::connect(&self.address)?;
-        let lifetime = prove(&mut wire, name, password, extension)?;
+        let lifetime = scram_exchange(&mut wire, name, password, extension)?;
         Ok((wire, lifetime))
     }
 
@@ -98,15 +98,15 @@ impl Users {
 }
 
 /// The client side of SCRAM-SHA-256 (RFC 5802).
-fn prove(wire: &mut Wire, name: &str, password: &str, extension: &str) -> io::Result<i64> {
+fn scram_exchange(wire: &mut Wire, name: &str, password: &str, extension: &str) -> io::Result<i64> {
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("SCRAM-SHA-256"));
     let offered = wire.call(1, &handshake)?;
     assert_eq!(offered.error_code, 0, "{offered:?}");
     let mut step = |message: String| {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
-        let answer = wire.call(2, &request)?;
-        match answer.error_code {
-            0 => Ok(answer),
+        let response = wire.call(2, &request)?;
+        match response.error_code {
+            0 => Ok(response),
             code => Err(io::Error::other(format!("error {code}"))),
         }
     };
@@ -168,8 +168,8 @@ fn renew(wire: &mut Wire, hmac: &Bytes, period_ms: i64) -> (i16, i64) {
     let request = RenewDelegationTokenRequest::default()
         .with_hmac(hmac.clone())
         .with_renew_period_ms(period_ms);
-    let answer = wire.call(2, &request).unwrap();
-    (answer.error_code, answer.expiry_timestamp_ms)
+    let response = wire.call(2, &request).unwrap();
+    (response.error_code, response.expiry_timestamp_ms)
 }
 
 fn expire(wire: &mut Wire, hmac: &Bytes, period_ms: i64) -> i16 {
@@ -188,9 +188,9 @@ fn seen(wire: &mut Wire, owners: Option<&[&str]>) -> Vec<String> {
     };
     let owners = owners.map(|owners| owners.iter().map(owner).collect());
     let request = DescribeDelegationTokenRequest::default().with_owners(owners);
-    let answer = wire.call(3, &request).unwrap();
-    assert_eq!(answer.error_code, 0);
-    answer
+    let response = wire.call(3, &request).unwrap();
+    assert_eq!(response.error_code, 0);
+    response
         .tokens
         .iter()
         .map(|it| it.token_id.to_string())
@@ -313,7 +313,7 @@ fn a_token_expires_unless_it_is_renewed() {
     std::thread::sleep(Duration::from_secs(4));
     assert_eq!(renew(&mut alice, &long.hmac, 0).0, 0);
     let password = BASE64_STANDARD.encode(&long.hmac);
-    prove(&mut program, &long.token_id, &password, ",tokenauth=true").unwrap();
+    scram_exchange(&mut program, &long.token_id, &password, ",tokenauth=true").unwrap();
     // The first expiry time passes, and the renewed token has almost 4 s left.
     std::thread::sleep(Duration::from_millis(4_100));
     assert!(works(&mut program));

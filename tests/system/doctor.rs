@@ -25,28 +25,28 @@ impl Sentences {
             .lines()
             .find_map(|line| line.strip_prefix(&format!("{setup}: ")));
         let ask = || {
-            let (mut said, code) = advice(arguments);
+            let (mut printed, code) = advice(arguments);
             assert_eq!(
                 code,
-                Some(i32::from(said != "No problems found.")),
-                "{said}"
+                Some(i32::from(printed != "No problems found.")),
+                "{printed}"
             );
             for (address, word) in &self.words {
-                said = said.replace(address, word);
+                printed = printed.replace(address, word);
             }
-            let words: Vec<&str> = said.split(' ').collect();
+            let words: Vec<&str> = printed.split(' ').collect();
             let is_size = |at: &usize| words.get(at + 1).is_some_and(|unit| *unit == "MiB");
             let words = (0..words.len()).map(|at| if is_size(&at) { "N" } else { words[at] });
             words.collect::<Vec<_>>().join(" ")
         };
         // Brokers that were just started are still coming up.
         let end = Instant::now() + Duration::from_secs(30);
-        let mut said = ask();
-        while Some(&*said) != expected && Instant::now() < end {
+        let mut printed = ask();
+        while Some(&*printed) != expected && Instant::now() < end {
             std::thread::sleep(Duration::from_millis(300));
-            said = ask();
+            printed = ask();
         }
-        self.found += &format!("{setup}: {said}\n");
+        self.found += &format!("{setup}: {printed}\n");
     }
 }
 
@@ -104,17 +104,17 @@ fn doctor_recommends_a_fix_for_each_broken_setup() {
     }
     let tls = ["--bootstrap", &*first, "--command-config", &with_tls];
     sentences.add("TLS to a port without", &tls);
-    let (said, _) = advice(&["--bootstrap", "no.such.name.invalid:9092"]);
-    assert!(said.contains("cannot be resolved"), "{said}");
+    let (printed, _) = advice(&["--bootstrap", "no.such.name.invalid:9092"]);
+    assert!(printed.contains("cannot be resolved"), "{printed}");
 
     // The most common mistake is a wrong advertised address.
     let own = cluster.node(2).address();
-    for (setup, told) in [
+    for (setup, message) in [
         ("ports swapped", &*first),
         ("advertised nowhere", "127.0.0.1:1"),
         ("advertised elsewhere", &other.address(1)),
     ] {
-        restart(cluster.node_mut(2), "advertise", told);
+        restart(cluster.node_mut(2), "advertise", message);
         sentences.add(setup, &at_first);
     }
     cluster.node_mut(2).set_clock_ahead("+3d");
@@ -192,7 +192,7 @@ fn a_bundle_has_diagnostics_of_every_broker_and_can_be_anonymized() {
         }
     }
     assert!(metrics.contains("topic=\"salaries\"") && all.contains("salaries-0: GroupStatus"));
-    assert!(!all.contains("much"), "records are nobody's business");
+    assert!(!all.contains("much"), "the bundle has no records");
     assert!(!all.contains("unexpected SASL handshake"), "it only asks");
     let (_, metrics, all) = read(&["--anonymize"]);
     assert!(metrics.contains("topic=\"topic-"), "{metrics}");
@@ -213,8 +213,8 @@ fn doctor_diagnoses_tls_and_authentication_problems() {
     };
     let ca = cluster.file("ca.pem").display().to_string();
     let login = "sasl.mechanism=SCRAM-SHA-512\nsasl.username=admin\nsasl.password=wrong\n";
-    let (said, _) = advice(&bootstrap);
-    assert!(said.contains("requires TLS"), "{said}");
+    let (printed, _) = advice(&bootstrap);
+    assert!(printed.contains("requires TLS"), "{printed}");
     for (name, text, expected) in [
         (
             "1",
@@ -233,9 +233,9 @@ fn doctor_diagnoses_tls_and_authentication_problems() {
         ),
     ] {
         let config = file(name, &text);
-        let (said, code) = advice(&[&bootstrap[..], &["--command-config", &config]].concat());
-        let said = said.to_lowercase();
-        assert!(said.contains(expected) && code == Some(1), "{said}");
+        let (printed, code) = advice(&[&bootstrap[..], &["--command-config", &config]].concat());
+        let printed = printed.to_lowercase();
+        assert!(printed.contains(expected) && code == Some(1), "{printed}");
     }
 }
 
@@ -246,12 +246,12 @@ fn a_failed_command_prints_a_hint() {
     let hint = |arguments: &[&str]| {
         let more = ["--timeout", "3", "--bootstrap", &address];
         let output = run(cluster::drave(), &[arguments, &more].concat(), "a record\n");
-        let said = String::from_utf8(output.stderr).unwrap();
-        let hints: Vec<_> = said
+        let printed = String::from_utf8(output.stderr).unwrap();
+        let hints: Vec<_> = printed
             .lines()
             .filter_map(|it| it.strip_prefix("hint: "))
             .collect();
-        assert!(!output.status.success() && hints.len() <= 1, "{said}");
+        assert!(!output.status.success() && hints.len() <= 1, "{printed}");
         hints.concat()
     };
     cluster.kafka().create("orders", 1, &[]);
@@ -261,14 +261,14 @@ fn a_failed_command_prints_a_hint() {
         &["topic", "delete"],
         &["producers"],
     ] {
-        let said = hint(&[command, &["odrers"]].concat());
-        assert_eq!(said, "did you mean `orders`?", "{command:?}");
+        let printed = hint(&[command, &["odrers"]].concat());
+        assert_eq!(printed, "did you mean `orders`?", "{command:?}");
     }
     assert_eq!(hint(&["topic", "describe", "payments"]), "");
-    let said = hint(&["topic", "alter", "orders", "--config", "retention.m=5"]);
-    assert_eq!(said, "did you mean `retention.ms`?");
-    let said = hint(&["cluster", "config", "--config", "balancer.enabel=false"]);
-    assert_eq!(said, "did you mean `balancer.enable`?");
+    let printed = hint(&["topic", "alter", "orders", "--config", "retention.m=5"]);
+    assert_eq!(printed, "did you mean `retention.ms`?");
+    let printed = hint(&["cluster", "config", "--config", "balancer.enabel=false"]);
+    assert_eq!(printed, "did you mean `balancer.enable`?");
 
     cluster.node_mut(1).kill();
     let (advice, _) = advice(&["--bootstrap", &address]);
@@ -277,7 +277,10 @@ fn a_failed_command_prints_a_hint() {
         ["consume", "orders"],
         ["topic", "list"],
     ] {
-        let said = format!("{}.", hint(&command));
-        assert!(said.eq_ignore_ascii_case(&advice), "{command:?}: {said}");
+        let printed = format!("{}.", hint(&command));
+        assert!(
+            printed.eq_ignore_ascii_case(&advice),
+            "{command:?}: {printed}"
+        );
     }
 }

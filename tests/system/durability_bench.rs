@@ -205,7 +205,7 @@ fn sigint_stops_all_processes_of_the_benchmark() {
         (brokers(folder.path()) >= 3).then_some(())
     });
     cluster::signal("INT", process.id());
-    let status = process.wait().expect("its end");
+    let status = process.wait().expect("an exit status");
     assert_eq!(status.code(), Some(1));
     assert_eq!(brokers(folder.path()), 0);
 }

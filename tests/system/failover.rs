@@ -92,8 +92,8 @@ fn writes_succeed_with_two_of_three_brokers_but_not_with_one() {
     for partition in 0..3 {
         eventually("two brokers to take a write", || {
             let mut wire = kafka.leader(TOPIC, partition).ok()?;
-            let answer = cluster::kafka::produce(&mut wire, TOPIC, partition, batch()).ok()?;
-            (answer.error_code == code::NONE).then_some(())
+            let response = cluster::kafka::produce(&mut wire, TOPIC, partition, batch()).ok()?;
+            (response.error_code == code::NONE).then_some(())
         });
     }
     let ends: Vec<_> = (0..3)
@@ -103,14 +103,14 @@ fn writes_succeed_with_two_of_three_brokers_but_not_with_one() {
     let lone = Kafka::new(&cluster.address(1));
     for partition in 0..3 {
         let Ok(mut wire) = Wire::connect(&cluster.address(1)) else {
-            panic!("broker 1 is gone too")
+            panic!("broker 1 is down too")
         };
         wire.set_timeout(Duration::from_secs(3))
             .expect("a time-out");
         // An error or no response at all: the write must not be acknowledged.
-        if let Ok(answer) = cluster::kafka::produce(&mut wire, TOPIC, partition, batch()) {
+        if let Ok(response) = cluster::kafka::produce(&mut wire, TOPIC, partition, batch()) {
             assert_ne!(
-                answer.error_code,
+                response.error_code,
                 code::NONE,
                 "partition {partition}: one broker of three acknowledged a write"
             );
@@ -118,7 +118,7 @@ fn writes_succeed_with_two_of_three_brokers_but_not_with_one() {
     }
     assert!(
         lone.metadata(&[TOPIC]).is_ok(),
-        "it still tells what it knows"
+        "the broker still returns its metadata"
     );
     cluster.node_mut(2).start();
     cluster.node_mut(3).start();
@@ -145,8 +145,8 @@ fn a_consumer_can_bootstrap_from_a_broker_that_has_not_reached_its_peers() {
     });
 
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let (address, patience) = (cluster.address(1), Duration::from_secs(120));
-    let client = drave_client::Cluster::with_retry_timeout(&address, "test", patience);
+    let (address, timeout) = (cluster.address(1), Duration::from_secs(120));
+    let client = drave_client::Cluster::with_retry_timeout(&address, "test", timeout);
     let started = runtime.spawn(async move {
         let (from, config) = (BTreeMap::from([(0, 0)]), ConsumerConfig::default());
         Consumer::start(client, TOPIC, &from, config)
@@ -196,8 +196,8 @@ fn the_preferred_leader_is_elected_after_its_broker_restarts() {
         let request = ElectLeadersRequest::default()
             .with_topic_partitions(Some(vec![partitions]))
             .with_timeout_ms(timeout_ms);
-        let answer = kafka.any(2, &request).expect("an answer");
-        answer.replica_election_results[0].partition_result[0].error_code
+        let response = kafka.any(2, &request).expect("a response");
+        response.replica_election_results[0].partition_result[0].error_code
     };
     assert_eq!(elect(0), code::ELECTION_NOT_NEEDED);
     cluster.node_mut(preferred).kill();

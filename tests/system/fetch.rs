@@ -45,11 +45,7 @@ fn a_fetch_returns_whole_batches_and_at_least_one() {
             .map(|(header, _)| header.base_offset)
             .collect::<Vec<_>>()
     };
-    assert_eq!(
-        bring(0, 1),
-        [0],
-        "one batch, although it is larger than asked for"
-    );
+    assert_eq!(bring(0, 1), [0], "one batch, although it exceeds the limit");
     assert_eq!(bring(4, 1), [3], "the batch that the offset is in");
     assert_eq!(bring(0, 70_000), [0, 3], "as many as fit");
     assert_eq!(bring(27, 1 << 20), [27]);
@@ -131,10 +127,10 @@ fn responses_are_in_request_order_and_acks_0_gets_none() {
     for (expected, correlation_id) in [1, 3, 5, 7].into_iter().zip(sent) {
         let mut response = wire
             .receive::<kafka_protocol::messages::ProduceRequest>(9, correlation_id)
-            .expect("an answer");
-        let answer = response.responses.remove(0).partition_responses.remove(0);
+            .expect("a response");
+        let reply = response.responses.remove(0).partition_responses.remove(0);
         assert_eq!(
-            (answer.error_code, answer.base_offset),
+            (reply.error_code, reply.base_offset),
             (code::NONE, expected)
         );
     }

@@ -167,9 +167,9 @@ fn a_follower_parks_a_fetch_that_is_ahead_and_leaves_invalid_offsets_to_the_lead
     for offset in [0, 1_000_000] {
         eventually("OFFSET_OUT_OF_RANGE from the leader only", || {
             wait_redirect(&cluster, (LEADER, FOLLOWER), &request(1));
-            let is_sent_back = redirects(&fetch(&cluster, FOLLOWER, &waiting(offset)), LEADER);
+            let is_redirected = redirects(&fetch(&cluster, FOLLOWER, &waiting(offset)), LEADER);
             let error = fetch(&cluster, LEADER, &request(offset)).error_code;
-            (is_sent_back && error == code::OFFSET_OUT_OF_RANGE).then_some(())
+            (is_redirected && error == code::OFFSET_OUT_OF_RANGE).then_some(())
         });
     }
 }

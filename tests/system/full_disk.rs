@@ -51,10 +51,10 @@ fn fill(kafka: &Kafka, topic: &str, partition: i32, batches: i64) -> (i64, Optio
     let (mut offset, mut refusals) = (0, 0);
     while offset < batches {
         let batch = Batch::of(&[("k", &value(offset))]).encode();
-        let answer = kafka.produce(topic, partition, batch);
-        match answer.error_code {
+        let response = kafka.produce(topic, partition, batch);
+        match response.error_code {
             code::NONE => {
-                assert_eq!(answer.base_offset, offset);
+                assert_eq!(response.base_offset, offset);
                 (offset, refusals) = (offset + 1, 0);
             }
             code::KAFKA_STORAGE_ERROR if refusals < REFUSALS_MIN => {
@@ -62,10 +62,13 @@ fn fill(kafka: &Kafka, topic: &str, partition: i32, batches: i64) -> (i64, Optio
                 std::thread::sleep(Duration::from_millis(100));
             }
             code::KAFKA_STORAGE_ERROR => {
-                let message = answer.error_message.expect("a reason").to_string();
+                let message = response.error_message.expect("a reason").to_string();
                 return (offset, Some(message));
             }
-            error => panic!("offset {offset}: error {error}, {:?}", answer.error_message),
+            error => panic!(
+                "offset {offset}: error {error}, {:?}",
+                response.error_message
+            ),
         }
     }
     (batches, None)
@@ -127,8 +130,8 @@ fn a_full_disk_refuses_producers_and_serves_all_other_requests() {
     assert!(logs_bytes < RESERVE / 4, "{logs_bytes} bytes of logs");
     let mut leader = kafka.leader("kept", 0).expect("a leader");
     let batch = Batch::of(&[("k", &value(3))]).encode();
-    let answer = kafka::produce(&mut leader, "kept", 0, batch).expect("Produce");
-    assert_eq!(answer.error_code, code::KAFKA_STORAGE_ERROR);
+    let response = kafka::produce(&mut leader, "kept", 0, batch).expect("Produce");
+    assert_eq!(response.error_code, code::KAFKA_STORAGE_ERROR);
     assert_eq!(cluster.node_mut(1).exit_status(), None);
 
     // Reads, offset commits and metadata still work, also after a restart.
@@ -166,15 +169,15 @@ fn a_full_disk_refuses_producers_and_serves_all_other_requests() {
     loop {
         let mut leader = kafka.leader("kept", 0).expect("a leader");
         let batch = Batch::of(&[("k", &value(3))]).encode();
-        let answer = kafka::produce(&mut leader, "kept", 0, batch).expect("Produce");
-        match answer.error_code {
-            code::NONE => break assert_eq!(answer.base_offset, 3),
+        let response = kafka::produce(&mut leader, "kept", 0, batch).expect("Produce");
+        match response.error_code {
+            code::NONE => break assert_eq!(response.base_offset, 3),
             error => assert!(code::RETRIABLE.contains(&error), "error {error}"),
         }
         assert!(
             Instant::now() < deadline,
             "still refused: {:?}",
-            answer.error_message
+            response.error_message
         );
         std::thread::sleep(Duration::from_millis(200));
     }

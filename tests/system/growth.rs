@@ -64,8 +64,8 @@ fn a_cluster_that_grows_to_three_brokers_survives_the_loss_of_the_first_disk() {
     let (_, printed) = drave(&cluster.address(1), &["cluster", "health"]);
     assert!(printed.contains("without broker 1"), "{printed}");
     let (_, printed) = drave(&cluster.address(1), &["cluster", "status"]);
-    let told = format!("fewer than 3 replicas: {TOPIC}");
-    assert!(printed.contains(&told), "{printed}");
+    let message = format!("fewer than 3 replicas: {TOPIC}");
+    assert!(printed.contains(&message), "{printed}");
     let (is_moved, printed) = drave(
         &cluster.address(1),
         &["topic", "reassign", TOPIC, "--replicas", "1,2,3"],
@@ -108,7 +108,7 @@ fn manual() -> String {
     let (_, section) = manual
         .split_once("\n## From one broker to three\n")
         .expect("the section");
-    let (section, _) = section.split_once("\n## ").expect("its end");
+    let (section, _) = section.split_once("\n## ").expect("the next heading");
     section.replace("10.0.0.", "127.0.0.2")
 }
 
@@ -224,8 +224,8 @@ fn a_cluster_shrinks_to_two_brokers_and_adds_the_third_again() {
     }
     cluster.node_mut(3).terminate();
     run(&["cluster", "unregister", "3"]);
-    let (_, told) = drave(&others, &["cluster", "health"]);
-    assert!(told.contains("start a third broker"), "{told}");
+    let (_, reported) = drave(&others, &["cluster", "health"]);
+    assert!(reported.contains("start a third broker"), "{reported}");
     let kafka = Kafka::new(&others);
     for group in 0..GROUPS {
         let name = format!("group-{group}");

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::clients::compat;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const STDERR_LINES_MAX: usize = 100;
 
 /// The state that the members of a process have reported.
@@ -44,11 +44,11 @@ impl<S: Seen> Members<S> {
         let input = process.stdin.take().expect("an input");
         let output = BufReader::new(process.stdout.take().expect("an output"));
         let seen: Arc<(Mutex<S>, Condvar)> = Arc::default();
-        let told = seen.clone();
+        let shared_seen = seen.clone();
         std::thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
-                told.0.lock().unwrap().take(&line);
-                told.1.notify_all();
+                shared_seen.0.lock().unwrap().take(&line);
+                shared_seen.1.notify_all();
             }
         });
         let stderr = BufReader::new(process.stderr.take().expect("stderr is piped"));
@@ -76,7 +76,7 @@ impl<S: Seen> Members<S> {
     }
 
     /// Starts or stops a member.
-    pub(crate) fn tell(&mut self, line: &str) {
+    pub(crate) fn send_command(&mut self, line: &str) {
         writeln!(self.input, "{line}").expect("the members are there");
     }
 
@@ -86,7 +86,7 @@ impl<S: Seen> Members<S> {
 
     /// Waits until `holds` returns true.
     pub(crate) fn wait(&self, what: &str, holds: impl Fn(&S) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let mut seen = self.seen.0.lock().unwrap();
         while !holds(&seen) {
             let left = deadline.saturating_duration_since(Instant::now());

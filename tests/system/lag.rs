@@ -71,8 +71,8 @@ fn lag_is_reported_and_charted_regardless_of_replica_placement() {
     let coordinator = listed["coordinator"].as_i64().unwrap() as i32;
     let http = cluster.node(coordinator % 3 + 1).http();
     let newest = |path: &str, lag: i64| {
-        let (answer, _) = ask(&http, path, &[]);
-        let first = &answer["groups"][0];
+        let (response, _) = ask(&http, path, &[]);
+        let first = &response["groups"][0];
         let samples = first["samples"].as_array()?;
         (first["group"] == "slow" && samples.len() > 1 && has_lag(samples.last()?, lag))
             .then_some(())

@@ -44,10 +44,7 @@ impl Local {
             &self.data(),
         ];
         let printed = succeeds(&drave(&[&arguments[..], &["--detach"]].concat(), ""));
-        assert!(
-            printed.contains(&self.bootstrap()),
-            "it says where to connect: {printed}"
-        );
+        assert!(printed.contains(&self.bootstrap()), "no address: {printed}");
     }
 
     fn down(&self) {
@@ -274,8 +271,8 @@ fn up_restarts_only_the_dead_brokers() {
     wait_until("the broker's end", || !is_alive(before[1]));
     let again = drave(&["up", "--data", &local.data()], "");
     succeeds(&again);
-    let said = String::from_utf8_lossy(&again.stderr);
-    assert!(said.contains("starting node 2"), "{said}");
+    let message = String::from_utf8_lossy(&again.stderr);
+    assert!(message.contains("starting node 2"), "{message}");
     let now = local.pids();
     assert_eq!((now[0], now[2]), (before[0], before[2]));
     assert!(now[1] != before[1] && now.iter().all(|pid| is_alive(*pid)));

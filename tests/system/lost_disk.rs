@@ -61,14 +61,14 @@ impl Writer {
             .encode();
         let base = eventually("a record to be acknowledged", || {
             let mut wire = kafka.leader(self.topic, self.partition).ok()?;
-            let answer =
+            let response =
                 kafka::produce(&mut wire, self.topic, self.partition, batch.clone()).ok()?;
-            let error = answer.error_code;
+            let error = response.error_code;
             assert!(
                 error == code::NONE || code::RETRIABLE.contains(&error),
                 "error {error}"
             );
-            (error == code::NONE).then_some(answer.base_offset)
+            (error == code::NONE).then_some(response.base_offset)
         });
         assert_eq!(base, offset as i64);
         self.values.push(value);
@@ -293,7 +293,7 @@ fn a_partition_whose_only_replica_is_lost_is_not_recreated_empty() {
     cluster.wait_ready();
     kafka.wait_leaders("comes", 3);
     let log = cluster.node(3).log();
-    eventually("broker 3 to say what is lost", || {
+    eventually("broker 3 to report the loss", || {
         let printed = fs::read_to_string(&log).ok()?;
         printed.contains(&format!("single-{lost}")).then_some(())
     });
@@ -359,20 +359,17 @@ fn a_broker_that_lost_synced_data_does_not_start_until_its_directory_is_removed(
         }
     };
     let data_shown = data.display().to_string();
-    let way_out = "rename the data directory";
-    refuse(&mut cluster, &[&data_shown, "watermark file", way_out]);
-    fs::write(&synced, kept).expect("put back");
+    let remedy = "rename the data directory";
+    refuse(&mut cluster, &[&data_shown, "watermark file", remedy]);
+    fs::write(&synced, kept).expect("restored");
 
     for file in journal_files(&data) {
         damage::cut(&file, 8_000);
     }
-    refuse(
-        &mut cluster,
-        &[&data_shown, "synced data was lost", way_out],
-    );
+    refuse(&mut cluster, &[&data_shown, "synced data was lost", remedy]);
     // Removing only the store is refused: the empty broker would vote under its old directory id.
     fs::remove_dir_all(data.join("store")).expect("removed");
-    refuse(&mut cluster, &[&data_shown, "lost its store", way_out]);
+    refuse(&mut cluster, &[&data_shown, "lost its store", remedy]);
     let before = directory_id(&data);
     fs::remove_dir_all(&data).expect("removed");
 
@@ -383,8 +380,8 @@ fn a_broker_that_lost_synced_data_does_not_start_until_its_directory_is_removed(
     let mut wire = Wire::connect(&cluster.address(1)).expect("broker 1 lives");
     wire.set_timeout(Duration::from_secs(3))
         .expect("a time-out");
-    let answer = kafka::produce(&mut wire, PROBED, 0, Batch::of(&[("k", "v")]).encode());
-    assert!(answer.is_err() || answer.is_ok_and(|answer| answer.error_code != code::NONE));
+    let response = kafka::produce(&mut wire, PROBED, 0, Batch::of(&[("k", "v")]).encode());
+    assert!(response.is_err() || response.is_ok_and(|response| response.error_code != code::NONE));
     cluster.node_mut(3).start();
     cluster.wait_ready();
     wait_fully_replicated(&cluster, 2);

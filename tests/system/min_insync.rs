@@ -39,12 +39,12 @@ fn values(kafka: &Kafka) -> Vec<String> {
 
 /// Appends a record with acks=all as soon as enough replicas are in sync. Returns its offset.
 fn append(kafka: &Kafka, value: &str) -> i64 {
-    let answer = eventually("acks=all to be taken", || {
-        let answer = kafka.produce(TOPIC, 0, record(value));
-        (answer.error_code != code::NOT_ENOUGH_REPLICAS).then_some(answer)
+    let response = eventually("acks=all to be taken", || {
+        let response = kafka.produce(TOPIC, 0, record(value));
+        (response.error_code != code::NOT_ENOUGH_REPLICAS).then_some(response)
     });
-    assert_eq!(answer.error_code, code::NONE);
-    answer.base_offset
+    assert_eq!(response.error_code, code::NONE);
+    response.base_offset
 }
 
 /// Returns a follower of the topic's only partition, and a client of the other brokers.
@@ -123,9 +123,9 @@ fn a_new_leader_hides_records_above_the_previous_high_watermark() {
     let request = produce_request(TOPIC, 0, 1, record("b"));
     eventually("acks=1 to be taken", || {
         let mut leader = kafka.leader(TOPIC, 0).ok()?;
-        let mut answer = leader.call(9, &request).ok()?.responses;
-        let answer = answer.remove(0).partition_responses.remove(0);
-        (answer.error_code == code::NONE).then_some(())
+        let mut response = leader.call(9, &request).ok()?.responses;
+        let response = response.remove(0).partition_responses.remove(0);
+        (response.error_code == code::NONE).then_some(())
     });
     assert_eq!(kafka.end(TOPIC, 0), 1);
 
@@ -164,9 +164,9 @@ fn no_leader_exposes_a_record_while_the_third_replica_is_down() {
     let request = produce_request(TOPIC, 0, 1, record("b"));
     eventually("acks=1 to be taken", || {
         let mut leader = kafka.leader(TOPIC, 0).ok()?;
-        let mut answer = leader.call(9, &request).ok()?.responses;
-        let answer = answer.remove(0).partition_responses.remove(0);
-        (answer.error_code == code::NONE).then_some(())
+        let mut response = leader.call(9, &request).ok()?.responses;
+        let response = response.remove(0).partition_responses.remove(0);
+        (response.error_code == code::NONE).then_some(())
     });
     // The high watermark is recorded in the log after 1 s.
     std::thread::sleep(Duration::from_secs(4));

@@ -111,7 +111,7 @@ fn a_broker_that_cannot_start_prints_a_one_line_error_and_changes_nothing() {
     assert_eq!(
         printed.matches("No such file").count(),
         1,
-        "told twice: {printed}"
+        "reported twice: {printed}"
     );
 
     let printed = refused(&["--log", "verbose", "--data", data]);
@@ -247,11 +247,11 @@ fn scrape(node: &cluster::Node) -> HashMap<String, f64> {
     let mut socket = TcpStream::connect(address.unwrap()).unwrap();
     let request = b"GET /metrics HTTP/1.1\r\nHost: drave\r\nAccept: application/openmetrics-text\r\nConnection: close\r\n\r\n";
     socket.write_all(request).unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).unwrap();
-    let (head, text) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).unwrap();
+    let (head, text) = response.split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
-    let text = text.strip_suffix("# EOF\n").expect("a whole text");
+    let text = text.strip_suffix("# EOF\n").expect("a complete response");
 
     let mut values = HashMap::new();
     let mut family = "";

@@ -56,10 +56,10 @@ fn log(cluster: &Cluster, id: i32) -> String {
 fn wait_plaintext(cluster: &Cluster, connections: u32) {
     for id in 1..=3 {
         for other in (1..=3).filter(|other| *other != id) {
-            let said =
+            let message =
                 format!("drave_peer_plaintext_connections{{broker=\"{other}\"}} {connections}\n");
-            eventually(&format!("{said:?} of broker {id}"), || {
-                cluster.node(id).metrics().contains(&said).then_some(())
+            eventually(&format!("{message:?} of broker {id}"), || {
+                cluster.node(id).metrics().contains(&message).then_some(())
             });
         }
     }
@@ -133,10 +133,10 @@ fn certificate_files_are_private_and_never_overwritten() {
         &["broker", "--ca", &directory, "--id", "1"],
     ] {
         let refused = cert(again);
-        let said = String::from_utf8_lossy(&refused.stderr).into_owned();
+        let message = String::from_utf8_lossy(&refused.stderr).into_owned();
         assert!(
-            !refused.status.success() && said.contains("File exists"),
-            "{said}"
+            !refused.status.success() && message.contains("File exists"),
+            "{message}"
         );
     }
     assert_eq!(files.each_ref().map(read), before);

@@ -78,7 +78,7 @@ fn a_producer_is_throttled_to_its_quota_without_slowing_other_clients() {
     let (time, window_bytes) = (Duration::from_secs(8), 10.0 * quota);
     let connect = |client_id| kafka.leader(&topic, 0).unwrap().named(client_id);
     let (limited, free) = (connect(&topic), connect("another"));
-    let ((limited, told), (free, free_told)) = thread::scope(|scope| {
+    let ((limited, throttle), (free, free_throttle)) = thread::scope(|scope| {
         let limited = scope.spawn(|| produce_for(time, limited, &topic));
         let free = scope.spawn(|| produce_for(time, free, &topic));
         (limited.join().unwrap(), free.join().unwrap())
@@ -88,15 +88,18 @@ fn a_producer_is_throttled_to_its_quota_without_slowing_other_clients() {
         (0.5..1.35).contains(&(limited / window_bytes)),
         "{limited} bytes"
     );
-    assert!(told > 0 && free_told == 0, "{told} {free_told}");
+    assert!(
+        throttle > 0 && free_throttle == 0,
+        "{throttle} {free_throttle}"
+    );
     if is_speed_checked() {
         assert!(limited > 0.9 * window_bytes, "{limited} bytes");
         assert!(free > 2.0 * limited, "{free} bytes");
     }
     if let Target::Own(cluster) = cluster::shared() {
-        let told = r#"drave_throttled_requests_total{quota="producer_byte_rate",user="ANONYMOUS"}"#;
+        let name = r#"drave_throttled_requests_total{quota="producer_byte_rate",user="ANONYMOUS"}"#;
         let mut metrics = (1..=3).map(|id| cluster.node(id).metrics());
-        assert!(metrics.any(|metrics| metrics.contains(told)));
+        assert!(metrics.any(|metrics| metrics.contains(name)));
     }
 }
 
@@ -185,5 +188,5 @@ fn quotas_are_set_listed_and_deleted_from_the_command_line() {
     assert!(is_listed());
     assert!(!drave(&["set", &who, "producer_byte_rate=0"]).0);
     assert!(drave(&["delete", &who]).0 && !is_listed());
-    assert!(!drave(&["delete", &who]).0, "it is gone");
+    assert!(!drave(&["delete", &who]).0, "the quota was deleted");
 }

@@ -164,7 +164,7 @@ fn killing_brokers_during_a_reassignment_loses_no_records() {
         std::thread::sleep(Duration::from_secs(1));
         cluster.node_mut(broker).start();
         cluster.wait_ready();
-        assert_eq!(ongoing(&kafka, FILLED).len(), 2, "it goes on");
+        assert_eq!(ongoing(&kafka, FILLED).len(), 2, "still in progress");
     }
     throttle(&kafka, FILLED, 1 << 40);
     wait_moved(&kafka, FILLED);

@@ -28,8 +28,8 @@ fn write_all(kafka: &Kafka, topic: &str, value: &str) {
     for partition in 0..PARTITIONS {
         eventually("a record to be acknowledged", || {
             let batch = Batch::of(&[("k", value)]).encode();
-            let answer = kafka.try_produce(topic, partition, &batch).ok()?;
-            (answer.error_code == code::NONE).then_some(())
+            let response = kafka.try_produce(topic, partition, &batch).ok()?;
+            (response.error_code == code::NONE).then_some(())
         });
     }
 }
@@ -51,7 +51,7 @@ fn the_survivor_of_two_replicas_continues_after_recover() {
     for id in [1, 3] {
         assert!(cluster.node_mut(id).terminate().success());
         let asked = recover(cluster.node(id), &["--lost=2"]);
-        assert!(!asked.status.success(), "nobody answered");
+        assert!(!asked.status.success(), "no confirmation was given");
         assert!(text(&asked).contains("two-"), "{}", text(&asked));
         assert!(
             text(&asked).contains("nothing was changed"),
@@ -148,9 +148,9 @@ fn consumer_groups_restart_empty_when_all_coordinator_disks_are_lost() {
     assert!(cluster.node_mut(1).terminate().success());
     let recovered = recover(cluster.node(1), &["--lost=1", "--yes"]);
     assert!(recovered.status.success(), "{}", text(&recovered));
-    let told = text(&recovered);
-    assert!(told.contains("coordinator group 16"), "{told}");
-    assert!(told.contains("restarts empty"), "{told}");
+    let printed = text(&recovered);
+    assert!(printed.contains("coordinator group 16"), "{printed}");
+    assert!(printed.contains("restarts empty"), "{printed}");
     cluster.node_mut(1).start();
     let kafka = cluster.kafka();
     assert_eq!(committed(&kafka, "read", "readers").0, -1);
@@ -168,8 +168,8 @@ fn a_non_voter_recovers_the_cluster_when_the_only_voter_is_lost() {
     fs::remove_dir_all(node.data()).expect("removed");
     assert!(cluster.node_mut(2).terminate().success());
     let recovered = recover(cluster.node(2), &["--lost=1", "--yes"]);
-    let told = text(&recovered);
-    assert!(told.contains("the metadata"), "{told}");
+    let printed = text(&recovered);
+    assert!(printed.contains("the metadata"), "{printed}");
     cluster.node_mut(2).start();
     let kafka = Kafka::new(&cluster.address(2));
     eventually("a topic to be created", || {

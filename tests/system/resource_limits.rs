@@ -44,9 +44,9 @@ fn health(node: &Node) -> Option<String> {
     stream.set_read_timeout(wait).ok()?;
     let request = b"GET /health HTTP/1.1\r\nHost: drave\r\n\r\n";
     stream.write_all(request).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    answer.lines().next().map(str::to_owned)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    response.lines().next().map(str::to_owned)
 }
 
 fn refusals(node: &Node) -> usize {
@@ -87,8 +87,8 @@ fn idle_connections_end_in_refusals(open_files: u32) {
     let value = "v".repeat(100_000);
     for key in 0..300 {
         let batch = Batch::of(&[(&key.to_string(), &value)]).encode();
-        let answer = kafka::produce(&mut served, "served", 0, batch).expect("Produce");
-        assert_eq!(answer.error_code, code::NONE);
+        let response = kafka::produce(&mut served, "served", 0, batch).expect("Produce");
+        assert_eq!(response.error_code, code::NONE);
     }
     assert_eq!(health(node).as_deref(), Some("HTTP/1.1 200 OK"));
     let (lines, seconds) = (refusals(node), began.elapsed().as_secs() as usize);
@@ -204,8 +204,8 @@ fn brokers_survive_the_reconnect_storm_when_another_broker_restarts() {
     }
     let kafka = Kafka::new(&cluster.bootstrap());
     kafka.wait_leaders("served", 3);
-    let answer = kafka.produce("served", 0, Batch::of(&[("k", "v")]).encode());
-    assert_eq!(answer.error_code, code::NONE);
+    let response = kafka.produce("served", 0, Batch::of(&[("k", "v")]).encode());
+    assert_eq!(response.error_code, code::NONE);
 }
 
 /// The producers exceed `producers_max`, but not `producers_per_partition_max` in any partition.

@@ -163,7 +163,7 @@ fn a_leader_whose_clock_is_days_ahead_deletes_no_recent_records() {
     assert_eq!(kafka.offset(topic, led, EARLIEST).offset, 0);
     let log = std::fs::read_to_string(cluster.node(2).log()).expect("a log");
     let warnings = log.matches("a broker's clock is skewed").count();
-    assert_eq!(warnings, 1, "it is said once");
+    assert_eq!(warnings, 1, "the warning is logged once");
 }
 
 /// A replica that missed the purge of the log's start resumes from a checkpoint, and can lead.

@@ -40,7 +40,7 @@ fn a_paused_broker_does_not_honor_a_revoked_permission() {
     }
     let admin = |id| {
         let address = cluster.address(id);
-        eventually("an admin to log in", || {
+        eventually("an admin to authenticate", || {
             authenticate(&address, "admin").ok()
         })
     };
@@ -74,7 +74,7 @@ fn a_paused_broker_does_not_honor_a_revoked_permission() {
             let made = other.call(3, &given).ok()?;
             (made.results[0].error_code == code::NONE).then_some(())
         });
-        let mut alice = eventually("alice to log in", || {
+        let mut alice = eventually("alice to authenticate", || {
             authenticate(&cluster.address(asleep), "alice").ok()
         });
         eventually("alice to create a topic", || {
@@ -96,8 +96,8 @@ fn a_paused_broker_does_not_honor_a_revoked_permission() {
         let sent = alice.send(5, &request).unwrap();
         std::thread::sleep(Duration::from_millis(50));
         signal("CONT", pid);
-        let answer = alice.receive::<CreateTopicsRequest>(5, sent).unwrap();
-        let error = answer.topics[0].error_code;
+        let response = alice.receive::<CreateTopicsRequest>(5, sent).unwrap();
+        let error = response.topics[0].error_code;
         assert_ne!(error, code::NONE, "round {round}");
     }
 }

@@ -227,7 +227,7 @@ fn clients_authenticate_over_tls_with_the_configs_that_up_writes() {
     let refused = fails(&as_alice("PLAIN", "wonder"));
     assert!(refused.contains("uthentication failed"), "{refused}");
     // A deleted user also loses its open connections.
-    let told = cluster.file("told");
+    let kcat_log = cluster.file("told");
     let mut reader = Command::new("kcat")
         .arg("-F")
         .arg(cluster.file("librdkafka.conf"))
@@ -240,14 +240,14 @@ fn clients_authenticate_over_tls_with_the_configs_that_up_writes() {
         // Without `-E`, kcat exits when all its connections close, and never authenticates again.
         .args(["-E", "-C", "-t", "orders"])
         .stdout(Stdio::null())
-        .stderr(std::fs::File::create(&told).unwrap())
+        .stderr(std::fs::File::create(&kcat_log).unwrap())
         .spawn()
         .unwrap();
-    let told = || std::fs::read_to_string(&told).unwrap();
-    wait_for("alice to read", || told().contains("Reached end"));
+    let kcat_log = || std::fs::read_to_string(&kcat_log).unwrap();
+    wait_for("alice to read", || kcat_log().contains("Reached end"));
     succeeds(&cluster.drave(&["user", "delete", "alice"], ""));
     wait_for("alice to be sent away", || {
-        told().contains("uthentication failed")
+        kcat_log().contains("uthentication failed")
     });
     drop(reader.kill());
     reader.wait().unwrap();

@@ -49,8 +49,8 @@ fn write(kafka: &Kafka, topic: &str, partition: i32, values: &[String]) {
     let records: Vec<(&str, &str)> = values.iter().map(|value| ("k", value.as_str())).collect();
     let batch = Batch::of(&records).encode();
     eventually("a write", || {
-        let answer = kafka.produce(topic, partition, batch.clone());
-        (answer.error_code == code::NONE).then_some(())
+        let response = kafka.produce(topic, partition, batch.clone());
+        (response.error_code == code::NONE).then_some(())
     });
 }
 
@@ -329,7 +329,7 @@ fn a_leader_that_was_replaced_while_paused_delivers_no_records() {
     let asking = std::thread::spawn(move || member.fetch(0));
     std::thread::sleep(Duration::from_millis(200));
     signal("CONT", cluster.node(leader).pid());
-    let fetched = asking.join().expect("an answer").expect("no error");
+    let fetched = asking.join().expect("a response").expect("no error");
     assert_eq!(fetched.acquired_records, [], "{fetched:?}");
 }
 
@@ -380,9 +380,9 @@ fn three_java_consumers_share_records_until_each_is_settled() {
     assert_eq!(set, code::NONE);
     let bootstrap = cluster::shared().bootstrap();
     let mut members = java::start(&bootstrap, &topic, &topic);
-    members.tell("start one");
-    members.tell("start two max.poll.records=7");
-    members.tell("start three max.poll.records=3");
+    members.send_command("start one");
+    members.send_command("start two max.poll.records=7");
+    members.send_command("start three max.poll.records=3");
     let mut written = Vec::new();
     // Members that join within one assignment interval get partitions with their next heartbeat.
     eventually("a record for each member", || {
@@ -462,7 +462,7 @@ impl Work {
 
     /// Writes records one by one, waits until all are accepted, and checks that no accepted record
     /// is redelivered.
-    fn go_on(&mut self, round: &str) {
+    fn run_round(&mut self, round: &str) {
         let (before, settled) = (self.deliveries(), self.accepted());
         for value in values(round, 20) {
             write(&self.kafka, "work", 0, std::slice::from_ref(&value));
@@ -481,7 +481,7 @@ impl Work {
     /// Starts a process with one member.
     fn start(&mut self, bootstrap: &str, name: &str) {
         let mut members = java::start(bootstrap, "work", "workers");
-        members.tell(&format!("start {name}"));
+        members.send_command(&format!("start {name}"));
         self.processes.push(members);
     }
 }
@@ -509,12 +509,12 @@ fn member_and_broker_kills_lose_no_record_and_redeliver_no_accepted_one() {
     };
     work.start(&cluster.bootstrap(), "one");
     work.start(&cluster.bootstrap(), "two");
-    work.go_on("first");
+    work.run_round("first");
 
     // The holder of a record stalls until its lock has expired, and is killed.
     write(&work.kafka, "work", 0, &["hold".to_owned()]);
     work.written.insert("hold".to_owned());
-    let holder = eventually("somebody to hold the record", || {
+    let holder = eventually("a member to hold the record", || {
         let holds = |it: &Members| it.seen().deliveries.contains_key("hold");
         work.processes.iter().position(holds)
     });
@@ -524,20 +524,20 @@ fn member_and_broker_kills_lose_no_record_and_redeliver_no_accepted_one() {
     assert_eq!(other.seen().deliveries["hold"], [2]);
     signal("KILL", work.processes[holder].pid());
     work.start(&cluster.bootstrap(), "three");
-    work.go_on("killed-member");
+    work.run_round("killed-member");
 
     let leader = work.kafka.leaders("work").expect("metadata")[&0];
     cluster.node_mut(leader).kill();
-    work.go_on("killed-leader");
+    work.run_round("killed-leader");
     cluster.node_mut(leader).start();
     cluster.wait_ready();
     let (killed, _) = coordinator(&work.kafka, "workers").expect("a coordinator");
     cluster.node_mut(killed).kill();
-    work.go_on("killed-coordinator");
+    work.run_round("killed-coordinator");
     cluster.nodes_mut().iter_mut().for_each(Node::kill);
     cluster.nodes_mut().iter_mut().for_each(Node::start);
     cluster.wait_ready();
-    work.go_on("restarted");
+    work.run_round("restarted");
     let labels = "{group=\"workers\",topic=\"work\",partition=\"0\"}";
     let line = format!("drave_group_lag_records{labels} 0\n");
     eventually("a lag of 0 in the metrics", || {

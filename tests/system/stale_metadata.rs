@@ -20,7 +20,7 @@ use crate::share_groups::Caller;
 use crate::topics::configs::alter;
 
 /// Time for a broker to persist that a metadata change is committed.
-const NOTED: Duration = Duration::from_secs(2);
+const COMMIT_PERSISTED: Duration = Duration::from_secs(2);
 /// The ListOffsets timestamp for the log start offset.
 const EARLIEST: i64 = -2;
 /// Time for a broker to act.
@@ -41,7 +41,9 @@ fn start(cluster: &mut Cluster, brokers: &[i32]) {
 /// Waits until a broker leads the only partition. Without a controller, only its metrics show that.
 fn wait_leading(cluster: &Cluster, broker: i32) {
     let node = cluster.node(broker);
-    eventually("it to listen", || TcpStream::connect(node.http()).ok());
+    eventually("the broker to listen", || {
+        TcpStream::connect(node.http()).ok()
+    });
     eventually("it to lead", || {
         let leads = r#"drave_groups_led{kind="partition"} 1"#;
         node.metrics().contains(leads).then_some(())
@@ -79,7 +81,7 @@ fn a_stale_broker_does_not_complete_a_cancelled_reassignment() {
     });
     stop(&mut cluster, &[2, 5]);
     throttle(&kafka, FILLED, 1 << 40);
-    sleep(NOTED);
+    sleep(COMMIT_PERSISTED);
     stop(&mut cluster, &[4, 3]);
 
     start(&mut cluster, &[2, 5]);
@@ -144,7 +146,7 @@ fn a_share_group_does_not_start_at_an_offset_from_a_stale_config() {
     wait_moved(&kafka, TOPIC);
     let record = Batch::of(&[("k", "v")]).encode();
     assert_eq!(kafka.produce(TOPIC, 0, record).error_code, code::NONE);
-    sleep(NOTED);
+    sleep(COMMIT_PERSISTED);
 
     stop(&mut cluster, &[3]);
     let configured = configure(
@@ -167,7 +169,9 @@ fn a_share_group_does_not_start_at_an_offset_from_a_stale_config() {
         .with_max_records(10)
         .with_batch_size(10)
         .with_topics(vec![topic]);
-    let mut wire = eventually("it to listen", || Wire::connect(&cluster.address(3)).ok());
+    let mut wire = eventually("the broker to listen", || {
+        Wire::connect(&cluster.address(3)).ok()
+    });
     assert!(wire.call(1, &early).is_err(), "it waits for the metadata");
 
     start(&mut cluster, &[1, 2]);

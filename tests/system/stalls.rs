@@ -14,7 +14,7 @@ use crate::cluster::{Cluster, signal, skipped};
 const TOPIC: &str = "kept";
 const PARTITIONS: i32 = 6;
 /// Duration of a leader's pause.
-const GONE: Duration = Duration::from_secs(10);
+const PAUSE_TIME: Duration = Duration::from_secs(10);
 /// Longest time without writes in the lost leader's partitions.
 const GAP_MAX: Duration = Duration::from_secs(8);
 /// Duration of the cut between two brokers.
@@ -144,7 +144,7 @@ fn lose_a_leader(cluster: &Cluster, lose: impl FnOnce(i32), restore: impl FnOnce
         writers.follow(&others, partition);
     }
     for partition in &led {
-        writers.insist(&cluster.address(lost), *partition);
+        writers.pin_to_broker(&cluster.address(lost), *partition);
     }
     writers.wait_started();
     writers.wait_acked(CALM_BATCHES);
@@ -152,7 +152,7 @@ fn lose_a_leader(cluster: &Cluster, lose: impl FnOnce(i32), restore: impl FnOnce
 
     let gone = Instant::now();
     lose(lost);
-    std::thread::sleep(GONE);
+    std::thread::sleep(PAUSE_TIME);
     // Every partition must accept writes while the fault lasts.
     writers.wait_acked(1);
     restore(lost);

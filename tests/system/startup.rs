@@ -56,7 +56,7 @@ fn refused(args: &[String]) -> String {
         .last()
         .unwrap_or_default()
         .to_owned();
-    assert!(!last.is_empty(), "drave server {args:?} says nothing");
+    assert!(!last.is_empty(), "drave server {args:?} prints nothing");
     last
 }
 
@@ -165,10 +165,10 @@ fn an_invalid_config_gets_a_one_line_error_and_creates_no_files() {
         ),
     ];
     for (args, expected) in cases {
-        let line = refused_saying(&args);
+        let line = refused_flags(&args);
         assert!(
             line.contains(expected),
-            "drave server {args:?} says {line:?} and not {expected:?}"
+            "drave server {args:?} prints {line:?}, not {expected:?}"
         );
         assert!(
             !data.exists(),
@@ -178,7 +178,7 @@ fn an_invalid_config_gets_a_one_line_error_and_creates_no_files() {
 }
 
 /// As [`refused`], for invalid flags, whose error has more than one line.
-fn refused_saying(args: &[String]) -> String {
+fn refused_flags(args: &[String]) -> String {
     if args[0].starts_with("--no-such") || args[0].starts_with("--listen") {
         let output = Command::new(cluster::drave())
             .arg("server")
@@ -232,7 +232,7 @@ fn a_broker_with_the_id_of_a_running_broker_is_refused() {
     let line = refused(&args);
     assert!(line.contains("according to broker 1: stop"), "{line:?}");
     let health = Kafka::new(&cluster.bootstrap()).metadata(&[]);
-    assert_eq!(health.expect("an answer").brokers.len(), 3);
+    assert_eq!(health.expect("a response").brokers.len(), 3);
 }
 
 #[test]
@@ -353,7 +353,7 @@ fn a_broker_starts_after_a_kill_at_any_point_of_its_first_start() {
         process.wait().expect("ended");
         let mut process = start();
         let address = args[1].strip_prefix("--listen=").expect("an address");
-        let ready = eventually("the broker to serve or to end", || {
+        let ready = eventually("the broker to serve or to exit", || {
             let ended = process.try_wait().expect("a status").is_some();
             let ready = || Kafka::new(address).metadata(&[]).is_ok();
             (ended || ready()).then_some(!ended)
@@ -504,7 +504,7 @@ fn a_topic_that_is_created_while_a_new_cluster_forms_has_all_its_replicas() {
         let kafka = Kafka::new(&cluster.address(1));
         let (error, message) = kafka.try_create("early", 1, -1, &[]);
         assert_eq!(error, code::NONE, "{message}");
-        let topics = kafka.metadata(&["early"]).expect("an answer").topics;
+        let topics = kafka.metadata(&["early"]).expect("a response").topics;
         assert_eq!(topics[0].partitions[0].replica_nodes.len(), 3);
     }
 }
@@ -533,7 +533,7 @@ fn a_starting_broker_delays_clients_and_never_returns_an_empty_broker_list() {
         cluster.node_mut(2).start();
         let described = described.join().expect("metadata");
         assert!(!described.brokers.is_empty(), "{described:?}");
-        let (error, message) = altered.join().expect("an answer");
+        let (error, message) = altered.join().expect("a response");
         assert_eq!(error, code::NONE, "{message}");
     });
 }

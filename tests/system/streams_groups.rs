@@ -83,40 +83,40 @@ impl Caller {
     }
 
     /// Retries a request until the coordinator is available.
-    fn ask<R: Request>(
+    fn call_coordinator<R: Request>(
         &self,
         version: i16,
         request: &R,
         error: impl Fn(&R::Response) -> i16,
     ) -> R::Response {
         let elsewhere = [code::NOT_COORDINATOR, code::COORDINATOR_NOT_AVAILABLE];
-        let is_passing = |answer: &R::Response| {
-            let error = error(answer);
+        let is_retriable = |response: &R::Response| {
+            let error = error(response);
             code::RETRIABLE.contains(&error) || elsewhere.contains(&error)
         };
-        eventually("the coordinator to answer", || {
+        eventually("the coordinator to respond", || {
             let (_, address) = coordinator(&self.kafka, &self.group)?;
             let mut wire = Wire::connect(&address).ok()?;
-            let answer = wire.call(version, request).ok()?;
-            (!is_passing(&answer)).then_some(answer)
+            let response = wire.call(version, request).ok()?;
+            (!is_retriable(&response)).then_some(response)
         })
     }
 
     fn send(&self, request: &Heartbeat) -> StreamsGroupHeartbeatResponse {
-        self.ask(1, request, |answer| answer.error_code)
+        self.call_coordinator(1, request, |response| response.error_code)
     }
 
     fn beat(&mut self) -> StreamsGroupHeartbeatResponse {
-        let answer = self.send(&self.request);
-        assert_eq!(answer.error_code, code::NONE, "{answer:?}");
+        let response = self.send(&self.request);
+        assert_eq!(response.error_code, code::NONE, "{response:?}");
         self.request = Heartbeat {
             group_id: text(&self.group),
             member_id: self.request.member_id.clone(),
-            member_epoch: answer.member_epoch,
+            member_epoch: response.member_epoch,
             rebalance_timeout_ms: -1,
             ..Heartbeat::default()
         };
-        answer
+        response
     }
 
     /// Sends a modified heartbeat, and returns its error code.
@@ -139,13 +139,13 @@ impl Caller {
     fn delete(&self) -> i16 {
         let request =
             DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(&self.group))]);
-        let error = |answer: &DeleteGroupsResponse| answer.results[0].error_code;
-        error(&self.ask(2, &request, error))
+        let error = |response: &DeleteGroupsResponse| response.results[0].error_code;
+        error(&self.call_coordinator(2, &request, error))
     }
 }
 
-fn codes(answer: &StreamsGroupHeartbeatResponse) -> Vec<i8> {
-    let statuses = answer.status.iter().flatten();
+fn codes(response: &StreamsGroupHeartbeatResponse) -> Vec<i8> {
+    let statuses = response.status.iter().flatten();
     statuses.map(|status| status.status_code).collect()
 }
 
@@ -156,9 +156,9 @@ fn a_member_gets_its_tasks_once_the_topics_exist() {
     member.kafka.create(&member.topic, 2, &[]);
     let mut seen = Vec::new();
     let active = eventually("tasks", || {
-        let answer = member.beat();
-        seen.extend(codes(&answer));
-        answer.active_tasks.filter(|tasks| !tasks.is_empty())
+        let response = member.beat();
+        seen.extend(codes(&response));
+        response.active_tasks.filter(|tasks| !tasks.is_empty())
     });
     let expected = TaskIds {
         subtopology_id: text("0"),
@@ -213,8 +213,8 @@ fn members_keep_their_tasks_when_their_coordinator_is_killed() {
     let count = |tasks: &[TaskIds]| tasks.iter().map(|it| it.partitions.len()).sum::<usize>();
     eventually("both to have half of the tasks", || {
         for (member, counts) in [&mut one, &mut two].into_iter().zip(&mut counts) {
-            let answer = member.beat();
-            if let Some((active, standby)) = answer.active_tasks.zip(answer.standby_tasks) {
+            let response = member.beat();
+            if let Some((active, standby)) = response.active_tasks.zip(response.standby_tasks) {
                 *counts = (count(&active), count(&standby));
                 // The member reports its assigned tasks, and has revoked the rest.
                 member.request.active_tasks = Some(active);
@@ -230,8 +230,11 @@ fn members_keep_their_tasks_when_their_coordinator_is_killed() {
     let since = Instant::now();
     for (member, epoch) in [&mut one, &mut two].into_iter().zip(epochs) {
         for _ in 0..2 {
-            let answer = member.beat();
-            assert_eq!((answer.member_epoch, answer.active_tasks), (epoch, None));
+            let response = member.beat();
+            assert_eq!(
+                (response.member_epoch, response.active_tasks),
+                (epoch, None)
+            );
         }
     }
     assert_latency(
@@ -285,8 +288,8 @@ fn invalid_requests_get_kafkas_errors() {
         .with_rebalance_timeout_ms(60_000)
         .with_subscribed_topic_names(Some(vec![topic_name(&member.topic)]))
         .with_topic_partitions(Some(Vec::new()));
-    let answer = member.ask(1, &consumer, |answer| answer.error_code);
-    assert_eq!(answer.error_code, GROUP_ID_NOT_FOUND);
+    let response = member.call_coordinator(1, &consumer, |response| response.error_code);
+    assert_eq!(response.error_code, GROUP_ID_NOT_FOUND);
 }
 
 #[test]
@@ -299,7 +302,7 @@ fn a_group_with_a_missing_source_topic_is_described_with_its_subtopologies() {
         group_ids: vec![text(&member.group)],
         ..StreamsGroupDescribeRequest::default()
     };
-    let mut response = member.ask(0, &request, |it| it.groups[0].error_code);
+    let mut response = member.call_coordinator(0, &request, |it| it.groups[0].error_code);
     let topology = response.groups.remove(0).topology.expect("a topology");
     let subtopologies = topology.subtopologies.expect("subtopologies");
     assert_eq!(subtopologies[0].source_topics, [text(&member.topic)]);

@@ -59,7 +59,7 @@ fn a_tenant_is_confined_to_its_prefix_and_its_limits() {
     succeeds(&drave("tenant add acme --member alice --partitions-max 3"));
     succeeds(&drave("tenant add initech --member eve"));
     let (mut alice, mut eve) = (users.user("alice"), users.user("eve"));
-    eventually("the tenants to have their rights", || {
+    eventually("the tenants to have their permissions", || {
         let created = [
             create(&mut alice, &[("acme.a", 2)]),
             create(&mut eve, &[("initech.a", 9)]),
@@ -106,7 +106,7 @@ fn a_tenant_is_confined_to_its_prefix_and_its_limits() {
     fails(&drave("tenant remove-member acme bob"));
 
     succeeds(&drave("tenant remove acme"));
-    eventually("alice to have no rights", || {
+    eventually("alice to have no permissions", || {
         topics(&mut alice).is_empty().then_some(())
     });
     assert!(!succeeds(&drave("tenant list")).contains("acme"));
@@ -125,9 +125,9 @@ fn members_of_a_tenant_share_one_quota() {
     succeeds(&drave("topic create initech.a"));
     let wait_ms = |wire: &mut Wire, topic: &str| {
         let batch = Batch::of(&[("", &"x".repeat(8_000))]).encode();
-        let answer = wire.call(9, &produce_request(topic, 0, -1, batch)).unwrap();
-        (answer.responses[0].partition_responses[0].error_code == 0)
-            .then_some(answer.throttle_time_ms)
+        let response = wire.call(9, &produce_request(topic, 0, -1, batch)).unwrap();
+        (response.responses[0].partition_responses[0].error_code == 0)
+            .then_some(response.throttle_time_ms)
     };
     let [mut alice, mut bob, mut eve] = ["alice", "bob", "eve"].map(|user| users.user(user));
     eventually("alice to write", || wait_ms(&mut alice, "acme.a"));

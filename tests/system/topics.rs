@@ -72,7 +72,7 @@ fn a_created_or_deleted_topic_is_reflected_on_every_broker_immediately() {
     let shown = |topic: &str| -> Vec<i16> {
         let metadata = brokers.iter().map(|broker| broker.metadata(&[topic]));
         metadata
-            .map(|answer| answer.expect("metadata").topics[0].error_code)
+            .map(|response| response.expect("metadata").topics[0].error_code)
             .collect()
     };
     for round in 0..30 {
@@ -101,7 +101,7 @@ fn fetch_by_id(kafka: &Kafka, id: Uuid, topic: &str, partition: i32) -> i16 {
                 .with_topic_id(id)
                 .with_partitions(vec![wanted]),
         ]);
-    eventually("a leader to answer a fetch by id", || {
+    eventually("a response to a fetch by id", || {
         let response = kafka
             .leader(topic, partition)
             .ok()?
@@ -171,7 +171,7 @@ fn invalid_topics_are_rejected() {
             error, expected,
             "{name:?}, {partitions} partitions, {replicas} replicas: {message}"
         );
-        assert!(!message.is_empty(), "{name:?}: a refusal says why");
+        assert!(!message.is_empty(), "{name:?}: no error message");
     }
 }
 
@@ -182,7 +182,7 @@ fn an_empty_partition_reports_a_size_of_0() {
     kafka.create(&topic, 30, &[]);
     assert_eq!(log_dir_bytes(&kafka, &topic), 0, "while replicas open");
     kafka.produce(&topic, 1, one("some"));
-    eventually("its size to be told", || {
+    eventually("the topic's size", || {
         (log_dir_bytes(&kafka, &topic) > 0).then_some(())
     });
 }
@@ -196,12 +196,12 @@ fn a_topic_is_auto_created_unless_the_client_or_the_broker_disallows_it() {
         code::UNKNOWN_TOPIC_OR_PARTITION
     );
     eventually("the topic to be created", || {
-        (ask_for(&kafka, &topic)? == code::NONE).then_some(())
+        (auto_create(&kafka, &topic)? == code::NONE).then_some(())
     });
     kafka.wait_leaders(&topic, 1);
     assert_eq!(kafka.produce(&topic, 0, one("v")).error_code, code::NONE);
     assert_eq!(
-        ask_for(&kafka, "not a name"),
+        auto_create(&kafka, "not a name"),
         Some(code::INVALID_TOPIC_EXCEPTION)
     );
 }
@@ -215,7 +215,7 @@ fn kafkas_coordinator_topics_are_not_auto_created() {
     }
     for topic in ["__share_group_state", "__transaction_state"] {
         for _ in 0..2 {
-            let error = ask_for(&kafka, topic);
+            let error = auto_create(&kafka, topic);
             assert_eq!(error, Some(code::UNKNOWN_TOPIC_OR_PARTITION));
         }
     }
@@ -249,7 +249,7 @@ fn a_deleted_topic_is_recreated_only_by_a_request_that_allows_auto_creation() {
         assert_eq!(named.topics[0].error_code, code::UNKNOWN_TOPIC_OR_PARTITION);
     }
     eventually("the topic to be created again", || {
-        (ask_for(&kafka, &topic)? == code::NONE).then_some(())
+        (auto_create(&kafka, &topic)? == code::NONE).then_some(())
     });
     assert_ne!(kafka.wait_leaders(&topic, 1), old);
 }
@@ -262,12 +262,12 @@ fn a_broker_with_auto_creation_off_creates_nothing() {
     let cluster = Cluster::start_with(1, &["--auto-create-topics-enable=false"]);
     let kafka = cluster.kafka();
     assert_eq!(
-        ask_for(&kafka, "nothing"),
+        auto_create(&kafka, "nothing"),
         Some(code::UNKNOWN_TOPIC_OR_PARTITION)
     );
     std::thread::sleep(std::time::Duration::from_millis(300));
     assert_eq!(
-        ask_for(&kafka, "nothing"),
+        auto_create(&kafka, "nothing"),
         Some(code::UNKNOWN_TOPIC_OR_PARTITION)
     );
     kafka.create("something", 1, &[]);
@@ -279,7 +279,7 @@ fn a_broker_with_auto_creation_off_creates_nothing() {
 }
 
 /// Sends a Metadata request that allows the topic's creation; returns its error code.
-fn ask_for(kafka: &Kafka, topic: &str) -> Option<i16> {
+fn auto_create(kafka: &Kafka, topic: &str) -> Option<i16> {
     let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
     let request = MetadataRequest::default()
         .with_topics(Some(vec![wanted]))
@@ -295,18 +295,18 @@ fn log_append_time_overrides_the_producers_timestamps() {
     let before = batch::now_ms();
     let mut old = Batch::of(&[("a", "1"), ("b", "2")]);
     old.base_timestamp = 1_000;
-    let answer = kafka.produce(&topic, 0, old.encode());
-    assert_eq!(answer.error_code, code::NONE);
+    let response = kafka.produce(&topic, 0, old.encode());
+    assert_eq!(response.error_code, code::NONE);
     assert!(
-        (before..=batch::now_ms()).contains(&answer.log_append_time_ms),
+        (before..=batch::now_ms()).contains(&response.log_append_time_ms),
         "{}",
-        answer.log_append_time_ms
+        response.log_append_time_ms
     );
     let records = kafka.read_all(&topic, 0); // also verifies the checksum
     assert!(
         records
             .iter()
-            .all(|record| record.timestamp == answer.log_append_time_ms),
+            .all(|record| record.timestamp == response.log_append_time_ms),
         "{records:?}"
     );
     assert_eq!(kafka.offset(&topic, 0, before).offset, 0);
@@ -328,9 +328,9 @@ fn list_offsets_finds_earliest_latest_and_timestamp_offsets() {
     let topic = unique("times");
     kafka.create(&topic, 1, &[]);
     let of = |timestamp| {
-        let answer = kafka.offset(&topic, 0, timestamp);
-        assert_eq!(answer.error_code, code::NONE);
-        (answer.offset, answer.timestamp)
+        let response = kafka.offset(&topic, 0, timestamp);
+        assert_eq!(response.error_code, code::NONE);
+        (response.offset, response.timestamp)
     };
     let (latest, earliest, max_timestamp) = (-1, -2, -3);
     assert_eq!(

@@ -23,7 +23,7 @@ const TIMEOUT_MS: i32 = 60_000;
 const V1: (i16, i16, i16) = (9, 3, 3);
 const V2: (i16, i16, i16) = (12, 5, 5);
 /// An unassigned producer id.
-const NOBODY: i64 = 1 << 40;
+const UNKNOWN_ID: i64 = 1 << 40;
 const INVALID_GROUP_ID: i16 = 24;
 const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
 
@@ -91,14 +91,14 @@ fn invalid_transactional_ids_and_timeouts_are_rejected() {
     check("an empty id", Caller::new(&kafka, ""), TIMEOUT_MS, 42);
     check(
         "a new id with a producer",
-        new.but(NOBODY, 3),
+        new.but(UNKNOWN_ID, 3),
         TIMEOUT_MS,
         0,
     );
     let started = Caller::started(&kafka, &unique("wrong-init-2"), TIMEOUT_MS);
     check(
         "another producer id",
-        started.but(NOBODY, started.epoch),
+        started.but(UNKNOWN_ID, started.epoch),
         TIMEOUT_MS,
         90,
     );
@@ -148,7 +148,7 @@ fn a_transaction_accepts_requests_only_from_its_producer() {
             ),
             (
                 "unknown producer",
-                producer.but(NOBODY, 0),
+                producer.but(UNKNOWN_ID, 0),
                 INVALID_PRODUCER_ID_MAPPING,
             ),
             (
@@ -425,13 +425,13 @@ fn write_marker(kafka: &Kafka, topic: &str, by: (i64, i16), coordinator_epoch: i
         .with_coordinator_epoch(coordinator_epoch)
         .with_topics(vec![written]);
     let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
-    eventually("the partition's leader to answer", || {
-        let answer = kafka
+    eventually("the partition's leader to respond", || {
+        let response = kafka
             .leader(topic, 0)
             .ok()?
             .call(1, &request)
             .expect("WriteTxnMarkers");
-        let error = answer.markers[0].topics[0].partitions[0].error_code;
+        let error = response.markers[0].topics[0].partitions[0].error_code;
         (error != code::NOT_LEADER_OR_FOLLOWER).then_some(error)
     })
 }
@@ -449,7 +449,7 @@ fn markers_of_former_producers_and_coordinators_are_refused() {
         let seen = write_marker(&kafka, &topic, by, coordinator_epoch);
         differences.check(what, seen, expected);
     };
-    check("of an unknown producer", (NOBODY, 0), 1, code::NONE);
+    check("of an unknown producer", (UNKNOWN_ID, 0), 1, code::NONE);
     check("without a transaction", (id, epoch), 1, code::NONE);
     check("again", (id, epoch), 1, code::NONE);
     check(
@@ -465,7 +465,7 @@ fn markers_of_former_producers_and_coordinators_are_refused() {
 }
 
 /// Error code, and the increase of the producer epoch.
-type Answer = (i16, i16);
+type Response = (i16, i16);
 
 #[test]
 fn a_producer_can_continue_after_a_timeout_unless_it_was_fenced() {
@@ -491,14 +491,14 @@ fn a_producer_can_continue_after_a_timeout_unless_it_was_fenced() {
     // Each producer has written a record and a marker.
     assert_settled(&kafka, &topic, &[16]);
     let mut differences = Differences::default();
-    let expected: [[Answer; 7]; 2] = [
+    let expected: [[Response; 7]; 2] = [
         [(90, 0), (90, 0), (47, 0), (90, 0), (0, 1), (0, 2), (90, 0)],
         [(90, 0), (0, 1), (47, 0), (0, 1), (0, 1), (0, 2), (90, 0)],
     ];
     for (((version, (produce, end, _)), slow), expected) in
         versions.into_iter().zip(slow).zip(expected)
     {
-        let mut seen: Vec<Answer> = Vec::new();
+        let mut seen: Vec<Response> = Vec::new();
         let mut see = |code: i16, before: &Caller, after: &Caller| {
             assert_eq!(after.producer_id, before.producer_id);
             seen.push((code, after.epoch - before.epoch));

@@ -364,7 +364,7 @@ fn a_member_waits_for_an_open_transaction_and_starts_at_its_offset() {
         (json(&["group", "describe", &topic])["members"] == 1).then_some(())
     });
     assert_eq!(producer.end(COMMIT), code::NONE);
-    let output = member.wait_with_output().expect("its end");
+    let output = member.wait_with_output().expect("the output");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "2\n");
 }
 

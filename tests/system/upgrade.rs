@@ -94,8 +94,8 @@ fn beat(kafka: &Kafka, epoch: i32) -> i32 {
             .with_topic_partitions(Some(Vec::new()));
     }
     at_coordinator(kafka, SUBSCRIBERS, |wire| {
-        let answer = wire.call(1, &heartbeat)?;
-        Ok((answer.error_code, answer.member_epoch))
+        let response = wire.call(1, &heartbeat)?;
+        Ok((response.error_code, response.member_epoch))
     })
 }
 
@@ -116,7 +116,7 @@ fn batch(sequence: i32, producer: i64, epoch: i16) -> Vec<u8> {
 }
 
 /// Checks all records and offsets, and the producer's next sequence number.
-fn is_whole(kafka: &Kafka) {
+fn assert_intact(kafka: &Kafka) {
     kafka.wait_leaders(TOPIC, 2);
     let (_, producer) = committed(kafka, TOPIC, "group-0");
     let producer = producer.parse().expect("a producer id");
@@ -127,8 +127,8 @@ fn is_whole(kafka: &Kafka) {
     let expected = (0..20).map(|sequence| sequence.to_string().into_bytes());
     assert!(keys.eq(expected), "records are missing or in excess");
     let again = kafka.produce(TOPIC, 0, batch(19, producer, 0));
-    let answer = (again.error_code, again.base_offset);
-    assert_eq!(answer, (code::NONE, 19), "a batch that is known");
+    let response = (again.error_code, again.base_offset);
+    assert_eq!(response, (code::NONE, 19), "a batch that is known");
     let hole = kafka.produce(TOPIC, 0, batch(21, producer, 0));
     assert_eq!(hole.error_code, code::OUT_OF_ORDER_SEQUENCE_NUMBER);
     for group in 0..5 {
@@ -303,7 +303,7 @@ fn data_directories_of_every_feature_level_can_be_opened() {
         cluster.wait_ready();
         let name = archive.file_name().and_then(OsStr::to_str).expect("a name");
         assert_eq!(name, format!("{}.tar.gz", level(&cluster)));
-        is_whole(&cluster.kafka());
+        assert_intact(&cluster.kafka());
         let has_member = level(&cluster) >= CONSUMER_PROTOCOL;
         let (epoch, has_transactions) = (first_epoch(&cluster), level(&cluster) >= NAMED_MARKERS);
         let has_shares = level(&cluster) >= SHARE_GROUPS;
@@ -311,17 +311,17 @@ fn data_directories_of_every_feature_level_can_be_opened() {
         let has_mirror = level(&cluster) >= MIRRORS;
         upgrade(&cluster, "finalize");
         assert_eq!(level(&cluster), newest);
-        is_whole(&cluster.kafka());
+        assert_intact(&cluster.kafka());
         commit_often(&cluster.kafka());
         assert!(cluster.node_mut(1).terminate().success());
         cluster.node_mut(1).start();
         cluster.wait_ready();
         assert_eq!(level(&cluster), newest);
-        is_whole(&cluster.kafka());
+        assert_intact(&cluster.kafka());
         cluster.node_mut(1).kill();
         cluster.node_mut(1).start();
         cluster.wait_ready();
-        is_whole(&cluster.kafka());
+        assert_intact(&cluster.kafka());
         if has_member {
             assert_eq!(beat(&cluster.kafka(), epoch), epoch, "the member continues");
         }
@@ -372,8 +372,8 @@ fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
     let before = level(&cluster);
     for program in [drave(), &earlier, drave()] {
         roll(&mut cluster, program, &topics);
-        assert_eq!(level(&cluster), before, "nobody raised it");
-        is_whole(&kafka);
+        assert_eq!(level(&cluster), before, "the upgrade is not finalized");
+        assert_intact(&kafka);
     }
     if before == newest_level() {
         // Both binaries have the same feature level, so there is nothing to finalize.
@@ -383,10 +383,10 @@ fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
     let finalized = upgrade(&cluster, "finalize");
     assert_eq!(finalized["before"], before);
     assert!(level(&cluster) > before);
-    is_whole(&kafka);
+    assert_intact(&kafka);
     roll(&mut cluster, drave(), &topics);
     assert_eq!(finalized["level"], level(&cluster));
-    is_whole(&kafka);
+    assert_intact(&kafka);
     check(&kafka, "written", &writers.stop());
     // The earlier binary can't read the new formats, so the brokers refuse it until it is replaced.
     cluster.node_mut(3).kill();
@@ -397,11 +397,11 @@ fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
         let log = fs::read_to_string(&log).expect("a log");
         log.contains("refused by the peer").then_some(())
     });
-    is_whole(&Kafka::new(&cluster.bootstrap_without(3)));
+    assert_intact(&Kafka::new(&cluster.bootstrap_without(3)));
     cluster.node_mut(3).kill();
     cluster.node_mut(3).set_binary(drave());
     cluster.node_mut(3).start();
     cluster.wait_ready();
     wait_in_sync(&cluster.addresses(), &topics);
-    is_whole(&kafka);
+    assert_intact(&kafka);
 }

@@ -97,9 +97,9 @@ fn every_advertised_version_of_produce_and_fetch_works() {
         let response = wire
             .call(version, &request)
             .unwrap_or_else(|error| panic!("Produce {version}: {error}"));
-        let answer = &response.responses[0].partition_responses[0];
+        let reply = &response.responses[0].partition_responses[0];
         assert_eq!(
-            (answer.error_code, answer.base_offset),
+            (reply.error_code, reply.base_offset),
             (code::NONE, count),
             "Produce {version}"
         );
@@ -149,9 +149,9 @@ fn every_advertised_version_of_produce_and_fetch_works() {
         let response = wire
             .call(version, &request)
             .unwrap_or_else(|error| panic!("ListOffsets {version}: {error}"));
-        let answer = &response.topics[0].partitions[0];
+        let reply = &response.topics[0].partitions[0];
         assert_eq!(
-            (answer.error_code, answer.offset),
+            (reply.error_code, reply.offset),
             (code::NONE, count),
             "ListOffsets {version}"
         );
@@ -171,9 +171,9 @@ fn every_advertised_version_of_produce_and_fetch_works() {
         let response = wire
             .call(version, &request)
             .unwrap_or_else(|error| panic!("OffsetForLeaderEpoch {version}: {error}"));
-        let answer = &response.topics[0].partitions[0];
+        let reply = &response.topics[0].partitions[0];
         assert_eq!(
-            (answer.error_code, answer.end_offset),
+            (reply.error_code, reply.end_offset),
             (code::NONE, count),
             "OffsetForLeaderEpoch {version}"
         );
@@ -190,9 +190,9 @@ fn every_advertised_version_of_produce_and_fetch_works() {
         let response = wire
             .call(version, &request)
             .unwrap_or_else(|error| panic!("DeleteRecords {version}: {error}"));
-        let answer = &response.topics[0].partitions[0];
+        let reply = &response.topics[0].partitions[0];
         assert_eq!(
-            (answer.error_code, answer.low_watermark),
+            (reply.error_code, reply.low_watermark),
             (code::NONE, start),
             "DeleteRecords {version}"
         );

@@ -66,10 +66,10 @@ mod tests {
         let durations = [
             0, 7, 1_000, 9_949, 9_950, 612_400, 999_499, 999_500, 1_234_567,
         ];
-        let said = [
+        let formatted = [
             "0", "7 µs", "1.0 ms", "9.9 ms", "10 ms", "612 ms", "999 ms", "1.00 s", "1.23 s",
         ];
-        assert_eq!(durations.map(duration), said);
+        assert_eq!(durations.map(duration), formatted);
         assert_eq!(duration(99_950_000), "100 s");
         assert_eq!(
             [0, 999, 1_000, 1_234_567].map(count),

@@ -29,10 +29,10 @@ fn log(records: &[(i64, u64)]) -> Vec<Seen> {
     seen.collect()
 }
 
-/// One producer, one partition, one replica. `told` is the acknowledged offset of each record,
+/// One producer, one partition, one replica. `acked` is the acknowledged offset of each record,
 /// `found` the log.
-fn history(kind: (i16, bool), told: &[Option<i64>], found: &[(i64, u64)]) -> History {
-    let writes = (0..).zip(told).map(|(sequence, offset)| Write {
+fn history(kind: (i16, bool), acked: &[Option<i64>], found: &[(i64, u64)]) -> History {
+    let writes = (0..).zip(acked).map(|(sequence, offset)| Write {
         id: id(sequence),
         partition: 0,
         transaction: None,
@@ -96,7 +96,7 @@ fn assert_tolerated(history: &History, kind: FindingKind) {
     assert_eq!(tolerated, [(kind, 1)]);
 }
 
-const TOLD: [Option<i64>; 4] = [Some(0), Some(1), None, Some(3)];
+const ACKED: [Option<i64>; 4] = [Some(0), Some(1), None, Some(3)];
 
 #[test]
 fn a_failed_record_may_or_may_not_be_in_the_log() {
@@ -104,7 +104,7 @@ fn a_failed_record_may_or_may_not_be_in_the_log() {
         &[(0, 0), (1, 1), (2, 2), (3, 3)][..],
         &[(0, 0), (1, 1), (3, 3)],
     ] {
-        let mut history = history(IDEMPOTENT, &TOLD, found);
+        let mut history = history(IDEMPOTENT, &ACKED, found);
         history.live.push(live(1, log(&found[..2])));
         let verdict = judge(&history);
         let expected = Verdict {
@@ -131,7 +131,7 @@ fn an_empty_history_is_clean() {
 
 #[test]
 fn a_lost_record_is_detected() {
-    let history = history(IDEMPOTENT, &TOLD, &[(0, 0), (3, 3)]);
+    let history = history(IDEMPOTENT, &ACKED, &[(0, 0), (3, 3)]);
     assert_only(
         &history,
         FindingKind::AcknowledgedAndLost,
@@ -142,7 +142,7 @@ fn a_lost_record_is_detected() {
 
 #[test]
 fn a_lost_tail_is_detected_even_if_its_offset_is_reused() {
-    let history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 2)]);
+    let history = history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1), (3, 2)]);
     assert_only(
         &history,
         FindingKind::AcknowledgedAndLost,
@@ -176,7 +176,7 @@ fn a_restore_may_lose_only_records_written_after_the_first_backup() {
 
 #[test]
 fn a_record_acknowledged_without_an_offset_must_be_in_the_log() {
-    let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (9, 3)]);
+    let mut history = history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1), (9, 3)]);
     history.writes[3].outcome = Outcome::Acknowledged { offset: None };
     assert_eq!(judge(&history).violations, []);
     history.finals[0].seen = Ok(log(&[(0, 0), (1, 1)]));
@@ -189,7 +189,7 @@ fn a_record_acknowledged_without_an_offset_must_be_in_the_log() {
 
 #[test]
 fn a_record_that_is_not_at_its_acknowledged_offset_is_detected() {
-    let history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (4, 3)]);
+    let history = history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1), (4, 3)]);
     assert_only(
         &history,
         FindingKind::AcknowledgedAtAnotherOffset,
@@ -200,9 +200,9 @@ fn a_record_that_is_not_at_its_acknowledged_offset_is_detected() {
 
 #[test]
 fn acks_1_guarantees_neither_durability_nor_the_offset() {
-    let lost = history(ONE, &TOLD, &[(0, 0), (1, 1)]);
+    let lost = history(ONE, &ACKED, &[(0, 0), (1, 1)]);
     assert_tolerated(&lost, FindingKind::AcknowledgedAndLost);
-    let moved = history(ONE, &TOLD, &[(0, 0), (1, 1), (4, 3)]);
+    let moved = history(ONE, &ACKED, &[(0, 0), (1, 1), (4, 3)]);
     assert_tolerated(&moved, FindingKind::AcknowledgedAtAnotherOffset);
 }
 
@@ -210,16 +210,20 @@ fn acks_1_guarantees_neither_durability_nor_the_offset() {
 fn a_duplicate_is_reported_once_regardless_of_its_number_of_copies() {
     let twice = [(0, 0), (1, 1), (3, 3), (4, 1), (7, 1)];
     assert_only(
-        &history(IDEMPOTENT, &TOLD, &twice),
+        &history(IDEMPOTENT, &ACKED, &twice),
         FindingKind::Duplicated,
         "producer 0 sequence 1 is in partition 0 at offsets 1, 4, 7, according to broker 1",
     );
-    assert_tolerated(&history(ALL, &TOLD, &twice), FindingKind::Duplicated);
+    assert_tolerated(&history(ALL, &ACKED, &twice), FindingKind::Duplicated);
 }
 
 #[test]
 fn a_duplicate_of_a_failed_record_is_detected() {
-    let history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (2, 2), (3, 3), (4, 2)]);
+    let history = history(
+        IDEMPOTENT,
+        &ACKED,
+        &[(0, 0), (1, 1), (2, 2), (3, 3), (4, 2)],
+    );
     assert_only(
         &history,
         FindingKind::Duplicated,
@@ -229,15 +233,15 @@ fn a_duplicate_of_a_failed_record_is_detected() {
 
 #[test]
 fn reordered_records_are_detected() {
-    let told = [Some(0), Some(2), None, Some(1)];
+    let acked = [Some(0), Some(2), None, Some(1)];
     let found = [(0, 0), (1, 3), (2, 1)];
     assert_only(
-        &history(IDEMPOTENT, &told, &found),
+        &history(IDEMPOTENT, &acked, &found),
         FindingKind::Reordered,
         "producer 0 sequence 1 is in partition 0 at offset 2, after sequence 3 at offset 1, \
          according to broker 1",
     );
-    assert_tolerated(&history(ALL, &told, &found), FindingKind::Reordered);
+    assert_tolerated(&history(ALL, &acked, &found), FindingKind::Reordered);
 }
 
 #[test]
@@ -272,7 +276,7 @@ fn records_of_two_producers_may_be_interleaved_in_any_order() {
 
 #[test]
 fn a_corrupted_record_is_reported_as_corrupted_and_not_as_lost() {
-    let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
+    let mut history = history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1), (3, 3)]);
     history.finals[0].seen.as_mut().unwrap()[1].record = Err("a value of 3 bytes".to_owned());
     // A consumer that read the record before it was corrupted saw nothing wrong.
     history.live.push(live(1, log(&[(0, 0), (1, 1)])));
@@ -286,7 +290,7 @@ fn a_corrupted_record_is_reported_as_corrupted_and_not_as_lost() {
 
 #[test]
 fn corruption_seen_only_by_a_consumer_does_not_hide_a_lost_record() {
-    let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (3, 3)]);
+    let mut history = history(IDEMPOTENT, &ACKED, &[(0, 0), (3, 3)]);
     let mut seen = log(&[(0, 0), (1, 1)]);
     seen[1].record = Err("a value of 3 bytes".to_owned());
     history.live.push(live(1, seen));
@@ -301,7 +305,11 @@ fn corruption_seen_only_by_a_consumer_does_not_hide_a_lost_record() {
 
 #[test]
 fn corruption_is_reported_in_order_and_not_attributed_to_intact_records() {
-    let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (2, 1), (3, 2), (4, 3)]);
+    let mut history = history(
+        IDEMPOTENT,
+        &ACKED,
+        &[(0, 0), (1, 1), (2, 1), (3, 2), (4, 3)],
+    );
     for place in [1, 3] {
         let seen = history.finals[0].seen.as_mut().unwrap();
         seen[place].record = Err("a value of 3 bytes".to_owned());
@@ -322,7 +330,7 @@ fn corruption_is_reported_in_order_and_not_attributed_to_intact_records() {
 
 #[test]
 fn a_dirty_read_by_several_consumers_is_reported_once() {
-    let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
+    let mut history = history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1), (3, 3)]);
     for consumer in [1, 2] {
         history
             .live
@@ -338,7 +346,7 @@ fn a_dirty_read_by_several_consumers_is_reported_once() {
 
 #[test]
 fn a_consumer_whose_offsets_go_backwards_is_detected() {
-    let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
+    let mut history = history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1), (3, 3)]);
     // After going back, the consumer may skip records that it has already read.
     let seen = log(&[(0, 0), (1, 1), (3, 3), (0, 0), (3, 3)]);
     history.live.push(live(1, seen));
@@ -351,7 +359,7 @@ fn a_consumer_whose_offsets_go_backwards_is_detected() {
 
 #[test]
 fn an_offset_gap_is_reported_only_if_it_skips_a_record() {
-    let mut clean = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
+    let mut clean = history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1), (3, 3)]);
     clean.live.push(live(1, log(&[(0, 0), (1, 1), (3, 3)])));
     assert_eq!(judge(&clean).violations, []);
     clean.live.push(live(2, log(&[(0, 0), (3, 3)])));
@@ -366,7 +374,7 @@ fn an_offset_gap_is_reported_only_if_it_skips_a_record() {
 #[test]
 fn a_record_missing_on_one_replica_is_reported_as_divergence_not_loss() {
     for lacking in [0, 1] {
-        let mut history = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
+        let mut history = history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1), (3, 3)]);
         history.finals.push(FinalRead {
             from: "broker 2".to_owned(),
             ..history.finals[0].clone()
@@ -387,7 +395,7 @@ fn a_record_missing_on_one_replica_is_reported_as_divergence_not_loss() {
 
 #[test]
 fn an_unreadable_partition_is_reported_without_findings_on_its_records() {
-    let mut history = history(IDEMPOTENT, &TOLD, &[]);
+    let mut history = history(IDEMPOTENT, &ACKED, &[]);
     history.live.push(live(1, log(&[(0, 0), (1, 1)])));
     history.finals[0].seen = Err("no leader".to_owned());
     assert_only(
@@ -407,12 +415,12 @@ fn an_unreadable_partition_is_reported_without_findings_on_its_records() {
 fn a_record_that_was_never_sent_to_its_partition_is_detected() {
     let found = [(0, 0), (1, 1), (3, 3), (4, 77)];
     assert_only(
-        &history(IDEMPOTENT, &TOLD, &found),
+        &history(IDEMPOTENT, &ACKED, &found),
         FindingKind::FromNowhere,
         "producer 0 sequence 77 is in partition 0 at offset 4 according to broker 1, but was sent \
          by no producer",
     );
-    let mut elsewhere = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
+    let mut elsewhere = history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1), (3, 3)]);
     elsewhere.partitions = 2;
     elsewhere.finals.push(FinalRead {
         from: "broker 2".to_owned(),
@@ -429,7 +437,7 @@ fn a_record_that_was_never_sent_to_its_partition_is_detected() {
 
 #[test]
 fn an_inconsistent_history_is_a_violation() {
-    let base = || history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
+    let base = || history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1), (3, 3)]);
     let mut twice = base();
     twice.writes.push(twice.writes[1].clone());
     assert_only(
@@ -469,8 +477,8 @@ fn an_inconsistent_history_is_a_violation() {
 
 #[test]
 fn a_finding_counts_all_occurrences_but_caps_its_samples() {
-    let told: Vec<_> = (0..100).map(Some).collect();
-    let verdict = judge(&history(IDEMPOTENT, &told, &[]));
+    let acked: Vec<_> = (0..100).map(Some).collect();
+    let verdict = judge(&history(IDEMPOTENT, &acked, &[]));
     assert_eq!(verdict.violations.len(), 1);
     assert_eq!(verdict.violations[0].count, 100);
     assert_eq!(verdict.violations[0].samples.len(), SAMPLES_MAX);
@@ -548,7 +556,7 @@ fn every_planted_defect_is_detected_in_a_complex_history() {
 #[test]
 fn a_verdict_round_trips_through_json_with_readable_kind_names() {
     let found = [(0, 0), (1, 1), (3, 3), (4, 1)];
-    let verdict = judge(&history(ALL, &TOLD, &found));
+    let verdict = judge(&history(ALL, &ACKED, &found));
     let text = serde_json::to_string(&verdict).unwrap();
     assert!(text.contains(r#""kind":"duplicated""#), "{text}");
     assert_eq!(serde_json::from_str::<Verdict>(&text).unwrap(), verdict);

@@ -14,7 +14,7 @@ const MEMBERS: usize = 3;
 const DELIVERIES_MAX: u16 = 4;
 const LOCK_US: u64 = 1_000_000;
 /// One-way latency of a request or response.
-const WAY_US: u64 = 50;
+const LATENCY_US: u64 = 50;
 
 /// The next event, some time after the previous one.
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +26,7 @@ enum Step {
     Crash(usize),
     /// The response to the member's acknowledgement is lost. The flag is whether the request took
     /// effect.
-    LoseAnswer(usize, bool),
+    LoseResponse(usize, bool),
     /// The broker processes a fetch this long after it was sent, when the client no longer waits
     /// for the response.
     LoseFetch(u64),
@@ -37,8 +37,8 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
     let step = prop_oneof![
         12 => (0..MEMBERS, any::<u32>()).prop_map(|(member, choice)| Step::Turn(member, choice)),
         1 => (0..MEMBERS).prop_map(Step::Crash),
-        1 => (0..MEMBERS, any::<bool>()).prop_map(|(member, done)| Step::LoseAnswer(member, done)),
-        1 => (WAY_US..5_000_000).prop_map(Step::LoseFetch),
+        1 => (0..MEMBERS, any::<bool>()).prop_map(|(member, done)| Step::LoseResponse(member, done)),
+        1 => (LATENCY_US..5_000_000).prop_map(Step::LoseFetch),
         1 => Just(Step::ChangeLeader),
     ];
     prop::collection::vec((1_000..400_000_u64, step), 0..120)
@@ -73,7 +73,7 @@ struct Broker {
 }
 
 impl Broker {
-    fn play(&mut self, after_us: u64, step: Step) {
+    fn run_step(&mut self, after_us: u64, step: Step) {
         self.now_us += after_us;
         let now_us = self.now_us;
         self.release_if(|(_, until_us)| until_us <= now_us);
@@ -86,7 +86,7 @@ impl Broker {
                 self.open[member] = None;
                 self.release_if(|(holder, _)| holder == member);
             }
-            Step::LoseAnswer(member, is_done) => {
+            Step::LoseResponse(member, is_done) => {
                 if let Some(place) = self.open[member].take() {
                     if is_done {
                         self.acknowledge(member, place, 0);
@@ -145,8 +145,8 @@ impl Broker {
             member: member as u32,
             partition: 0,
             leader_epoch: Some(self.epoch),
-            sent_us: self.now_us - WAY_US,
-            arrived_us: self.now_us + WAY_US,
+            sent_us: self.now_us - LATENCY_US,
+            arrived_us: self.now_us + LATENCY_US,
             lock_us: LOCK_US,
             records,
             acknowledgement: None,
@@ -157,7 +157,7 @@ impl Broker {
     /// them.
     fn acknowledge(&mut self, member: usize, place: usize, choice: u32) {
         let delivery = &mut self.shares.deliveries[place];
-        let until_us = delivery.sent_us + WAY_US + LOCK_US;
+        let until_us = delivery.sent_us + LATENCY_US + LOCK_US;
         let is_held = delivery.records.iter().all(|it| {
             let held = self.records[it.seen.offset as usize].holder;
             held == Some((member, until_us))
@@ -180,8 +180,8 @@ impl Broker {
 
     fn answer(&mut self, place: usize, outcome: Acknowledged) {
         self.shares.deliveries[place].acknowledgement = Some(Acknowledgement {
-            sent_us: self.now_us - WAY_US,
-            answered_us: self.now_us + WAY_US,
+            sent_us: self.now_us - LATENCY_US,
+            answered_us: self.now_us + LATENCY_US,
             outcome,
         });
     }
@@ -190,7 +190,7 @@ impl Broker {
     fn drain(&mut self) {
         while self.records.iter().any(|it| !it.settled) {
             for member in 0..MEMBERS {
-                self.play(LOCK_US / 2, Step::Turn(member, u32::MAX - 1));
+                self.run_step(LOCK_US / 2, Step::Turn(member, u32::MAX - 1));
             }
         }
     }
@@ -242,7 +242,7 @@ proptest! {
     fn member_crashes_and_leader_changes_cause_no_false_violations(steps in steps()) {
         let mut broker = Broker::default();
         for (after_us, step) in steps {
-            broker.play(after_us, step);
+            broker.run_step(after_us, step);
         }
         broker.drain();
         let verdict = judge(&history(broker.shares));

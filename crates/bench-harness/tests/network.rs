@@ -65,7 +65,7 @@ fn sockets(network: &Network) -> [UdpSocket; 3] {
 
 fn send(network: &Network, socket: &UdpSocket, to: u32, number: u32) {
     let sent = socket.send_to(&number.to_be_bytes(), (network.peer_host(to), 7000));
-    assert_eq!(sent.expect("nobody is told of a loss"), 4);
+    assert_eq!(sent.expect("the sender gets no error for a lost packet"), 4);
 }
 
 fn receive(socket: &UdpSocket) -> Option<u32> {

@@ -187,7 +187,7 @@ fn a_lost_commit_is_detected() {
 
 #[test]
 fn two_fetches_that_disagree_on_the_order_of_commits_are_detected() {
-    let told = |first, second| {
+    let result = |first, second| {
         about(
             &offset(),
             &[
@@ -229,10 +229,10 @@ fn two_fetches_that_disagree_on_the_order_of_commits_are_detected() {
             ],
         )
     };
-    assert_clean(&told(1, 2));
-    assert_clean(&told(2, 2));
+    assert_clean(&result(1, 2));
+    assert_clean(&result(2, 2));
     assert_violated(
-        &told(2, 1),
+        &result(2, 1),
         "offset of group g in partition 3: client 2 fetch: 1 (0.011 to 0.012 s) is not \
          linearizable; state at that point: 2; before: client 2 fetch: 1 (0.001 to 0.002 s), \
          client 1 commit 2: done (0.000 to 0.010 s), client 2 fetch: 2 (0.003 to 0.004 s)",
@@ -241,7 +241,7 @@ fn two_fetches_that_disagree_on_the_order_of_commits_are_detected() {
 
 #[test]
 fn a_commit_without_a_response_takes_effect_at_most_once_at_any_time() {
-    let told = |third, fourth| {
+    let result = |third, fourth| {
         about(
             &offset(),
             &[
@@ -277,10 +277,10 @@ fn a_commit_without_a_response_takes_effect_at_most_once_at_any_time() {
             ],
         )
     };
-    assert_clean(&told(2, 2));
-    assert_clean(&told(2, 1));
-    assert_clean(&told(1, 1));
-    let verdict = judge(&told(1, 2));
+    assert_clean(&result(2, 2));
+    assert_clean(&result(2, 1));
+    assert_clean(&result(1, 1));
+    let verdict = judge(&result(1, 2));
     assert_eq!(verdict.violations[0].kind, FindingKind::NotLinearizable);
 }
 
@@ -291,18 +291,18 @@ fn many_commits_without_a_response_do_not_hide_a_lost_commit() {
         .map(|n| (n as u32, OperationKind::CommitOffset(n), 0, 1, lost()))
         .collect();
     for n in (1..100).step_by(2) {
-        let told = OperationResult::Offset(Some(n));
+        let result = OperationResult::Offset(Some(n));
         operations.push((
             100,
             OperationKind::FetchOffset,
             n as u64 * 3,
             n as u64 * 3 + 1,
-            told,
+            result,
         ));
     }
     assert_clean(&about(&offset(), &operations));
-    let told = OperationResult::Offset(Some(1));
-    operations.push((100, OperationKind::FetchOffset, 1_000, 1_001, told));
+    let result = OperationResult::Offset(Some(1));
+    operations.push((100, OperationKind::FetchOffset, 1_000, 1_001, result));
     let verdict = judge(&about(&offset(), &operations));
     assert_eq!(verdict.violations[0].kind, FindingKind::NotLinearizable);
 }
@@ -361,7 +361,7 @@ fn a_fetch_of_an_uncommitted_or_rejected_offset_is_detected() {
 
 #[test]
 fn only_one_of_two_creates_of_a_topic_may_succeed() {
-    let told = |second| {
+    let result = |second| {
         about(
             &topic("t"),
             &[
@@ -370,10 +370,10 @@ fn only_one_of_two_creates_of_a_topic_may_succeed() {
             ],
         )
     };
-    assert_clean(&told(OperationResult::AlreadyExists));
-    assert_clean(&told(lost()));
+    assert_clean(&result(OperationResult::AlreadyExists));
+    assert_clean(&result(lost()));
     assert_violated(
-        &told(OperationResult::Done),
+        &result(OperationResult::Done),
         "topic t: client 1 create: done (0.001 to 0.004 s) is not linearizable; state at that \
          point: present; before: client 0 create: done (0.000 to 0.005 s)",
     );
@@ -381,7 +381,7 @@ fn only_one_of_two_creates_of_a_topic_may_succeed() {
 
 #[test]
 fn a_deleted_topic_that_reappears_is_detected() {
-    let told = |answer| {
+    let result = |answer| {
         about(
             &topic("t"),
             &[
@@ -391,9 +391,9 @@ fn a_deleted_topic_that_reappears_is_detected() {
             ],
         )
     };
-    assert_clean(&told(OperationResult::Done));
+    assert_clean(&result(OperationResult::Done));
     assert_violated(
-        &told(OperationResult::AlreadyExists),
+        &result(OperationResult::AlreadyExists),
         "topic t: client 1 create: already exists (0.004 to 0.005 s) is not linearizable; state \
          at that point: absent; before: client 0 create: done (0.000 to 0.001 s), client 0 \
          delete: done (0.002 to 0.003 s)",

@@ -162,8 +162,8 @@ proptest! {
     ) {
         let mut history = offset_history(&plans);
         assert_clean(&history)?;
-        let told = |it: &usize| matches!(history.operations[*it].answer, OperationResult::Offset(_));
-        let fetches: Vec<usize> = (0..history.operations.len()).filter(told).collect();
+        let is_fetch = |it: &usize| matches!(history.operations[*it].answer, OperationResult::Offset(_));
+        let fetches: Vec<usize> = (0..history.operations.len()).filter(is_fetch).collect();
         if !fetches.is_empty() {
             let fetch = *pick.get(&fetches);
             let offsets = impossible(&history.operations, &history.operations[fetch]);

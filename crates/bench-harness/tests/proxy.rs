@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 type Effects = Arc<Mutex<BTreeMap<i32, u32>>>;
 
 /// Responds to each request with its correlation id.
-async fn answer(mut client: TcpStream, effects: Effects) -> io::Result<()> {
+async fn respond(mut client: TcpStream, effects: Effects) -> io::Result<()> {
     loop {
         let mut frame = vec![0; client.read_u32().await? as usize];
         client.read_exact(&mut frame).await?;
@@ -38,7 +38,7 @@ async fn start(faults: RequestFaults) -> (Proxy, Effects) {
     let counted = effects.clone();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(answer(client, counted.clone()));
+            tokio::spawn(respond(client, counted.clone()));
         }
     });
     let proxy = Proxy::start(broker, 1).await.expect("a port");
@@ -47,7 +47,7 @@ async fn start(faults: RequestFaults) -> (Proxy, Effects) {
 }
 
 /// Sends a request and returns the correlation id of the response.
-async fn ask(client: &mut TcpStream, api_key: i16, id: i32) -> io::Result<i32> {
+async fn call(client: &mut TcpStream, api_key: i16, id: i32) -> io::Result<i32> {
     let mut frame = 8u32.to_be_bytes().to_vec();
     frame.extend(api_key.to_be_bytes());
     frame.extend([0, 9]);
@@ -59,7 +59,7 @@ async fn ask(client: &mut TcpStream, api_key: i16, id: i32) -> io::Result<i32> {
     };
     timeout(TIMEOUT, answered)
         .await
-        .expect("an answer or an end")
+        .expect("a response or a disconnect")
 }
 
 #[tokio::test]
@@ -70,13 +70,17 @@ async fn a_request_with_a_dropped_response_takes_effect_and_can_be_retried() {
     };
     let (proxy, effects) = start(lost).await;
     let mut client = TcpStream::connect(proxy.address()).await.unwrap();
-    assert_eq!(ask(&mut client, FETCH, 1).await.unwrap(), 1, "not affected");
-    ask(&mut client, END_TXN, 2)
+    assert_eq!(
+        call(&mut client, FETCH, 1).await.unwrap(),
+        1,
+        "not affected"
+    );
+    call(&mut client, END_TXN, 2)
         .await
         .expect_err("the connection ends");
     proxy.set(RequestFaults::default());
     let mut client = TcpStream::connect(proxy.address()).await.unwrap();
-    assert_eq!(ask(&mut client, END_TXN, 2).await.unwrap(), 2);
+    assert_eq!(call(&mut client, END_TXN, 2).await.unwrap(), 2);
     assert_eq!(
         *effects.lock().expect("no panic"),
         BTreeMap::from([(1, 1), (2, 2)])
@@ -97,9 +101,9 @@ async fn a_duplicated_request_gets_one_response() {
     let (proxy, effects) = start(twice).await;
     let mut client = TcpStream::connect(proxy.address()).await.unwrap();
     for id in 1..=3 {
-        assert_eq!(ask(&mut client, PRODUCE, id).await.unwrap(), id);
+        assert_eq!(call(&mut client, PRODUCE, id).await.unwrap(), id);
     }
-    assert_eq!(ask(&mut client, FETCH, 4).await.unwrap(), 4);
+    assert_eq!(call(&mut client, FETCH, 4).await.unwrap(), 4);
     let expected = BTreeMap::from([(1, 2), (2, 2), (3, 2), (4, 1)]);
     assert_eq!(*effects.lock().expect("no panic"), expected);
     assert_eq!(proxy.affected().twice, 3);
@@ -115,7 +119,7 @@ async fn a_delayed_request_arrives_and_stays_in_order() {
     let (proxy, effects) = start(delayed).await;
     let mut client = TcpStream::connect(proxy.address()).await.unwrap();
     for id in 1..=3 {
-        assert_eq!(ask(&mut client, PRODUCE, id).await.unwrap(), id);
+        assert_eq!(call(&mut client, PRODUCE, id).await.unwrap(), id);
     }
     assert_eq!(effects.lock().expect("no panic").len(), 3);
     assert_eq!(proxy.affected().delayed, 3);
@@ -131,7 +135,7 @@ async fn requests_sent_before_the_client_disconnects_are_delivered() {
     let (proxy, effects) = start(delayed).await;
     let mut client = TcpStream::connect(proxy.address()).await.unwrap();
     for id in 1..=3 {
-        timeout(Duration::from_millis(1), ask(&mut client, END_TXN, id))
+        timeout(Duration::from_millis(1), call(&mut client, END_TXN, id))
             .await
             .ok();
     }

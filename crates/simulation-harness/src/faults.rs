@@ -103,7 +103,7 @@ impl Faults {
         let over = self.links.iter().filter(|(_, (_, end))| *end <= now_ms);
         let over: Vec<_> = over.map(|(link, (cut, _))| (*link, *cut)).collect();
         for ((a, b), cut) in over {
-            info!(target: "simulation", a, b, "link mended");
+            info!(target: "simulation", a, b, "link repaired");
             self.links.remove(&(a, b));
             match cut {
                 Cut::Held => sim.release(name(a), name(b)),

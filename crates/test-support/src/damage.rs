@@ -64,7 +64,7 @@ pub fn flip(path: &Path, at: u64) {
         .read(true)
         .write(true)
         .open(path)
-        .expect("a file to damage");
+        .expect("a file to corrupt");
     let mut byte = [0];
     file.read_exact_at(&mut byte, at).expect("a byte to flip");
     file.write_all_at(&[byte[0] ^ 0x10], at)
@@ -79,7 +79,7 @@ pub fn flip_payload(data: &Path, text: &str) -> String {
 /// Flips a bit after the first occurrence of `text` in some files. Returns the file's name. Pack
 /// segments come first, because the journal may still have the former copy of a packed entry.
 pub fn flip_after(files: &[PathBuf], text: &str) -> String {
-    let read = |path| (path, fs::read(path).expect("a file to damage"));
+    let read = |path| (path, fs::read(path).expect("a file to corrupt"));
     let mut files: Vec<_> = files.iter().map(read).collect();
     files.sort_by_key(|(_, bytes)| !bytes.starts_with(b"DRAVEPK1"));
     for (path, bytes) in files {
@@ -102,7 +102,7 @@ pub fn cut(path: &Path, bytes: u64) {
     let file = File::options()
         .write(true)
         .open(path)
-        .expect("a file to damage");
+        .expect("a file to corrupt");
     file.set_len(bytes).expect("a shorter file");
 }
 

@@ -43,8 +43,8 @@ pub fn configure(kafka: &Kafka, group: &str, name: &str, value: Option<&str>) ->
         .with_resource_name(text(group))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let answer = kafka.any(1, &request).expect("an answer");
-    answer.responses[0].error_code
+    let response = kafka.any(1, &request).expect("a response");
+    response.responses[0].error_code
 }
 
 /// Looks up the coordinator of a group: broker id and address.
@@ -66,9 +66,9 @@ pub fn at_coordinator<T>(
     group: &str,
     mut call: impl FnMut(&mut Wire) -> io::Result<(i16, T)>,
 ) -> T {
-    eventually("the coordinator to answer", || {
+    eventually("the coordinator to respond", || {
         let (_, address) = coordinator(kafka, group)?;
-        let (error, answer) = Wire::connect(&address)
+        let (error, response) = Wire::connect(&address)
             .and_then(|mut wire| call(&mut wire))
             .ok()?;
         let retriable = [
@@ -80,9 +80,9 @@ pub fn at_coordinator<T>(
         ];
         assert!(
             error == code::NONE || retriable.contains(&error),
-            "the coordinator answers with error {error}"
+            "the coordinator returns error {error}"
         );
-        (error == code::NONE).then_some(answer)
+        (error == code::NONE).then_some(response)
     })
 }
 

@@ -357,16 +357,16 @@ impl Kafka {
         timestamp: i64,
     ) -> list_offsets_response::ListOffsetsPartitionResponse {
         let request = list_offsets_request(topic, partition, timestamp);
-        eventually("a leader to say its offsets", || {
+        eventually("a leader to return its offsets", || {
             let mut response = self
                 .leader(topic, partition)
                 .ok()?
                 .call(7, &request)
                 .expect("ListOffsets");
-            let answer = response.topics.remove(0).partitions.remove(0);
+            let reply = response.topics.remove(0).partitions.remove(0);
             (![code::NOT_LEADER_OR_FOLLOWER, code::OFFSET_NOT_AVAILABLE]
-                .contains(&answer.error_code))
-            .then_some(answer)
+                .contains(&reply.error_code))
+            .then_some(reply)
         })
     }
 
@@ -393,7 +393,7 @@ impl Kafka {
         let request = DeleteRecordsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(10_000);
-        eventually("a leader to answer DeleteRecords", || {
+        eventually("a DeleteRecords response", || {
             let mut leader = self.leader(topic, 0).ok()?;
             let response = leader.call(2, &request).expect("DeleteRecords");
             let result = &response.topics[0].partitions[0];
@@ -415,7 +415,7 @@ impl Kafka {
         offset: i64,
         bytes_max: i32,
     ) -> fetch_response::PartitionData {
-        eventually("a leader to answer a Fetch", || {
+        eventually("a Fetch response", || {
             let mut wire = self.leader(topic, partition).ok()?;
             let data = fetch(&mut wire, topic, partition, offset, bytes_max).expect("Fetch");
             (data.error_code != code::NOT_LEADER_OR_FOLLOWER).then_some(data)
@@ -599,12 +599,12 @@ pub fn fetch_with_max_wait(
     Ok(response.responses.remove(0).partitions.remove(0))
 }
 
-/// Repeats `ask` for up to 120 s until it returns a value.
-pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
+/// Repeats `check` for up to 120 s until it returns a value.
+pub fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + Duration::from_secs(120);
     loop {
-        if let Some(answer) = ask() {
-            return answer;
+        if let Some(response) = check() {
+            return response;
         }
         assert!(Instant::now() < deadline, "waited 120 s for {what}");
         std::thread::sleep(Duration::from_millis(50));

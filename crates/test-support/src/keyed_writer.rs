@@ -31,8 +31,8 @@ impl KeyedWriter {
         let batch = KeyedBatch::of(&[(Some(key.clone()), value.clone())]).encode();
         eventually("a record to be acknowledged", || {
             let mut leader = self.kafka.leader(topic, partition).ok()?;
-            let answer = kafka::produce(&mut leader, topic, partition, batch.clone()).ok()?;
-            (answer.error_code == code::NONE).then_some(())
+            let response = kafka::produce(&mut leader, topic, partition, batch.clone()).ok()?;
+            (response.error_code == code::NONE).then_some(())
         });
         self.newest.insert(key, value);
     }

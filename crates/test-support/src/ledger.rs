@@ -18,7 +18,7 @@ use super::wire::Wire;
 /// Number of records in a batch, of 100 bytes each.
 pub const BATCH_RECORDS: i32 = 10;
 /// The test fails if a partition refuses writes for longer.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a replica to catch up.
 const IN_SYNC_MAX: Duration = Duration::from_secs(60);
 
@@ -104,7 +104,7 @@ impl Writers {
     }
 
     /// Starts a writer that always uses the same broker and retries until it is stopped.
-    pub fn insist(&mut self, address: &str, partition: i32) {
+    pub fn pin_to_broker(&mut self, address: &str, partition: i32) {
         let producer = Kafka::new(address).producer_id().expect("a producer id");
         let name = format!("insister{partition}");
         let target = Target::Broker(address.to_owned());
@@ -204,8 +204,8 @@ impl Batches<'_> {
                     }
                 }
                 assert!(
-                    matches!(target, Target::Broker(_)) || began.elapsed() < PATIENCE,
-                    "partition {} took no write for {PATIENCE:?}",
+                    matches!(target, Target::Broker(_)) || began.elapsed() < WRITE_TIMEOUT,
+                    "partition {} took no write for {WRITE_TIMEOUT:?}",
                     self.partition
                 );
             };
@@ -238,9 +238,9 @@ fn attempt(
         *connection = Some(wire);
     }
     let wire = connection.as_mut().expect("connected above");
-    let answer = kafka::produce(wire, topic, partition, batch.to_vec())?;
-    match answer.error_code {
-        code::NONE => Ok(answer.base_offset),
+    let response = kafka::produce(wire, topic, partition, batch.to_vec())?;
+    match response.error_code {
+        code::NONE => Ok(response.base_offset),
         error if code::RETRIABLE.contains(&error) => {
             Err(io::Error::other(format!("error {error}")))
         }

@@ -183,9 +183,9 @@ impl Cluster {
         self.watchdog = None;
     }
 
-    /// Adds a broker on the IPv6 loopback address. Its `peers` contain only broker `told`, by host
+    /// Adds a broker on the IPv6 loopback address. Its `peers` contain only broker `seed`, by host
     /// name.
-    pub fn add(&mut self, told: i32) -> i32 {
+    pub fn add(&mut self, seed: i32) -> i32 {
         let ports = free_ports(3);
         let at = |port: u16| format!("[::1]:{port}");
         let place = Place {
@@ -195,8 +195,8 @@ impl Cluster {
             namespace: None,
         };
         let id = self.nodes.len() as i32 + 1;
-        let other = self.node(told).place.peer.replace("127.0.0.1", "localhost");
-        let peers = format!("{told}@{other},{id}@{}", place.peer);
+        let other = self.node(seed).place.peer.replace("127.0.0.1", "localhost");
+        let peers = format!("{seed}@{other},{id}@{}", place.peer);
         let mut node = Node::new(id, place, &peers, &self.dir, &[]);
         node.start();
         self.nodes.push(node);
@@ -258,7 +258,7 @@ impl Cluster {
                 < count
             {
                 if let Some(status) = node.exit_status() {
-                    panic!("broker {} ended by itself: {status}", node.id);
+                    panic!("broker {} exited unexpectedly: {status}", node.id);
                 }
                 assert!(
                     Instant::now() < deadline,

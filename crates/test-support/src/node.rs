@@ -285,10 +285,10 @@ impl Node {
     pub fn get(&self, path: &str) -> String {
         let mut socket = TcpStream::connect(&self.place.http).expect("the http listener");
         let request = format!("GET {path} HTTP/1.1\r\nHost: drave\r\nConnection: close\r\n\r\n");
-        socket.write_all(request.as_bytes()).expect("asked");
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer).expect("answered");
-        answer
+        socket.write_all(request.as_bytes()).expect("sent");
+        let mut response = String::new();
+        socket.read_to_string(&mut response).expect("a response");
+        response
     }
 
     /// Value of a series without labels in `/metrics`.

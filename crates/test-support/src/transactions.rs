@@ -84,23 +84,25 @@ impl<'a> Producer<'a> {
             .with_transaction_timeout_ms(timeout_ms)
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
-        let response = producer.ask(4, &request, |response| response.error_code);
+        let response = producer.call_coordinator(4, &request, |response| response.error_code);
         assert_eq!(response.error_code, code::NONE, "InitProducerId of {id}");
         (producer.producer_id, producer.epoch) = (response.producer_id.0, response.producer_epoch);
         producer
     }
 
     /// Sends a request to the transaction coordinator, and retries on retriable errors.
-    fn ask<R: Request>(
+    fn call_coordinator<R: Request>(
         &self,
         version: i16,
         request: &R,
         error: impl Fn(&R::Response) -> i16,
     ) -> R::Response {
-        eventually("the transaction's coordinator to answer", || {
+        eventually("the transaction's coordinator to respond", || {
             let (_, address) = coordinator(self.kafka, &self.id)?;
-            let answer = Wire::connect(&address).and_then(|mut wire| wire.call(version, request));
-            answer.ok().filter(|answer| !is_retriable(error(answer)))
+            let response = Wire::connect(&address).and_then(|mut wire| wire.call(version, request));
+            response
+                .ok()
+                .filter(|response| !is_retriable(error(response)))
         })
     }
 
@@ -145,10 +147,10 @@ impl<'a> Producer<'a> {
             .with_v3_and_below_producer_id(self.producer_id.into())
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![added]);
-        let error = |answer: &kafka_protocol::messages::AddPartitionsToTxnResponse| {
-            answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        let error = |response: &kafka_protocol::messages::AddPartitionsToTxnResponse| {
+            response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
         };
-        error(&self.ask(3, &request, error))
+        error(&self.call_coordinator(3, &request, error))
     }
 
     /// Like [`Producer::produce`], but does not add the partition to the transaction first.
@@ -177,10 +179,10 @@ impl<'a> Producer<'a> {
             Protocol::One => 9,
             Protocol::Two => 12,
         };
-        let error = eventually("the partition's leader to answer", || {
+        let error = eventually("the partition's leader to respond", || {
             let mut wire = self.kafka.leader(topic, partition).ok()?;
-            let answer = wire.call(version, &request).ok()?;
-            let error = answer.responses[0].partition_responses[0].error_code;
+            let response = wire.call(version, &request).ok()?;
+            let error = response.responses[0].partition_responses[0].error_code;
             (!is_retriable(error)).then_some(error)
         });
         if error == code::NONE {
@@ -198,7 +200,7 @@ impl<'a> Producer<'a> {
                 .with_producer_id(self.producer_id.into())
                 .with_producer_epoch(self.epoch)
                 .with_group_id(group_id.clone());
-            let added = self.ask(3, &request, |answer| answer.error_code);
+            let added = self.call_coordinator(3, &request, |response| response.error_code);
             if added.error_code != code::NONE {
                 return added.error_code;
             }
@@ -220,10 +222,11 @@ impl<'a> Producer<'a> {
             Protocol::One => 3,
             Protocol::Two => 5,
         };
-        eventually("the group's coordinator to answer", || {
+        eventually("the group's coordinator to respond", || {
             let (_, address) = groups::coordinator(self.kafka, group)?;
-            let answer = Wire::connect(&address).and_then(|mut wire| wire.call(version, &request));
-            let error = answer.ok()?.topics[0].partitions[0].error_code;
+            let response =
+                Wire::connect(&address).and_then(|mut wire| wire.call(version, &request));
+            let error = response.ok()?.topics[0].partitions[0].error_code;
             (!is_retriable(error)).then_some(error)
         })
     }
@@ -250,14 +253,14 @@ impl<'a> Producer<'a> {
     /// Commits or aborts the transaction. Returns the error code.
     pub fn end(&mut self, committed: bool) -> i16 {
         let (version, request) = self.end_request(committed);
-        let answer = self.ask(version, &request, |answer| answer.error_code);
-        if answer.error_code == code::NONE {
+        let response = self.call_coordinator(version, &request, |response| response.error_code);
+        if response.error_code == code::NONE {
             self.added.clear();
             if self.protocol == Protocol::Two {
-                (self.producer_id, self.epoch) = (answer.producer_id.0, answer.producer_epoch);
+                (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
                 self.sequences.clear();
             }
         }
-        answer.error_code
+        response.error_code
     }
 }

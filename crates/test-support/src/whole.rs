@@ -47,7 +47,7 @@ pub fn wait_fully_replicated(cluster: &Cluster, id: i32) -> bool {
         }
         assert!(
             Instant::now() < deadline,
-            "the cluster is not whole: {status:#}"
+            "the cluster is not fully replicated: {status:#}"
         );
         std::thread::sleep(Duration::from_millis(100));
     }

@@ -52,8 +52,8 @@ impl Wire {
     }
 
     /// Sets the time limit for responses.
-    pub fn set_timeout(&mut self, patience: Duration) -> io::Result<()> {
-        self.stream.set_read_timeout(Some(patience))
+    pub fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
+        self.stream.set_read_timeout(Some(timeout))
     }
 
     /// Sends a request and waits for the response.

@@ -1,6 +1,5 @@
 //! One group on three brokers: members join, converge on an assignment, and leave.
 
-use std::io::{self, Write};
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,6 +17,7 @@ use super::storm::Storm;
 use super::{PARTITIONS, TOPIC};
 use crate::cluster::groups::{coordinator, wait_for_feature};
 use crate::cluster::{Cluster, drave};
+use crate::print_line;
 
 const GROUP: &str = "crowd";
 const GIVE_UP: Duration = Duration::from_secs(120);
@@ -62,7 +62,7 @@ impl Gathering {
             let mut places = JoinSet::new();
             for seed in 0..self.members as u64 {
                 let storm = storm.clone();
-                places.spawn(async move { storm.come_and_go(seed).await });
+                places.spawn(async move { storm.churn(seed).await });
             }
             for _ in 0..self.kills {
                 tokio::time::sleep(self.lasts / (self.kills + 1) - DOWN).await;
@@ -85,7 +85,7 @@ impl Gathering {
             std::thread::sleep(Duration::from_millis(100));
         }
         let more_bytes = bytes.saturating_sub(bytes_before);
-        say(&format!(
+        print_line(&format!(
             "{:?}: {} members in {:.0?} read {} partitions; settled {settled:.2?} after the last change; all three brokers took {cores:.2} cores and {} MiB more",
             self.kind,
             storm.members.load(Ordering::Relaxed),
@@ -173,9 +173,4 @@ fn cpu_seconds(cluster: &Cluster) -> f64 {
 
 fn resident_bytes(cluster: &Cluster) -> u64 {
     (1..=3).map(|id| cluster.node(id).resident_bytes()).sum()
-}
-
-/// Writes to stderr, because the test runner hides the output of passing tests.
-fn say(line: &str) {
-    writeln!(io::stderr(), "{line}").expect("standard error");
 }

@@ -34,7 +34,7 @@ pub(super) struct Storm {
 
 impl Storm {
     /// Runs one member after another. The last one stays in the group.
-    pub(super) async fn come_and_go(&self, seed: u64) -> Result<(), ClientError> {
+    pub(super) async fn churn(&self, seed: u64) -> Result<(), ClientError> {
         let mut chance = StdRng::seed_from_u64(seed);
         let mut after = |range| Instant::now() + Duration::from_millis(chance.random_range(range));
         loop {

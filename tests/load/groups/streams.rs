@@ -74,8 +74,8 @@ impl StreamsMember {
         }
     }
 
-    /// Sends a heartbeat, which includes the member's tasks if `tells` is set.
-    async fn beat(&mut self, tells: bool) -> Result<(), ClientError> {
+    /// Sends a heartbeat, which includes the member's tasks if `with_tasks` is set.
+    async fn beat(&mut self, with_tasks: bool) -> Result<(), ClientError> {
         let joins = self.epoch == JOIN;
         let subtopology = Subtopology {
             subtopology_id: str_bytes(SUBTOPOLOGY),
@@ -103,21 +103,21 @@ impl StreamsMember {
             rebalance_timeout_ms: if joins { 30_000 } else { -1 },
             process_id: joins.then(|| self.id.clone()),
             topology: joins.then_some(topology),
-            active_tasks: tells.then_some(active),
-            standby_tasks: tells.then(Vec::new),
-            warmup_tasks: tells.then(Vec::new),
+            active_tasks: with_tasks.then_some(active),
+            standby_tasks: with_tasks.then(Vec::new),
+            warmup_tasks: with_tasks.then(Vec::new),
             ..StreamsGroupHeartbeatRequest::default()
         };
         let coordinator = self.cluster.coordinator(&self.group).await?;
-        let answer = coordinator.call(&request, REQUEST_TIMEOUT).await?;
-        let message = answer.error_message.as_ref().map(StrBytes::as_str);
+        let response = coordinator.call(&request, REQUEST_TIMEOUT).await?;
+        let message = response.error_message.as_ref().map(StrBytes::as_str);
         check(
-            answer.error_code,
+            response.error_code,
             || format!("group {}", self.group),
             message,
         )?;
-        self.epoch = answer.member_epoch;
-        if let Some(tasks) = answer.active_tasks {
+        self.epoch = response.member_epoch;
+        if let Some(tasks) = response.active_tasks {
             self.assigned = tasks.into_iter().flat_map(|it| it.partitions).collect();
         }
         Ok(())

@@ -195,7 +195,7 @@ impl Written {
         while !missing.is_empty() {
             let fetched = timeout(READ_TIMEOUT, consumer.next()).await;
             let fetched = fetched.unwrap_or_else(|_| panic!("lost records: {missing:?}"));
-            let fetched = fetched.expect("the consumer goes on").expect("no error");
+            let fetched = fetched.expect("the consumer continues").expect("no error");
             let partition = fetched.partition as usize;
             let count = self.counts[&partition];
             for record in fetched

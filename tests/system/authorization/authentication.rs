@@ -22,11 +22,11 @@ use crate::cluster::wire::{Wire, frame};
 /// SASL_AUTHENTICATION_FAILED.
 const FAILED: i16 = 58;
 
-/// The client side of SCRAM (RFC 5802). `ask` sends a message and returns the response.
-fn prove_by_scram(
+/// The client side of SCRAM (RFC 5802). `round_trip` sends a message and returns the response.
+fn scram_exchange(
     mechanism: &str,
     (user, password): (&str, &str),
-    mut ask: impl FnMut(Vec<u8>) -> io::Result<Vec<u8>>,
+    mut round_trip: impl FnMut(Vec<u8>) -> io::Result<Vec<u8>>,
 ) -> io::Result<()> {
     let (hash, mac, key) = match mechanism {
         "SCRAM-SHA-256" => (
@@ -43,29 +43,29 @@ fn prove_by_scram(
     let sign = |key: &[u8], text: &[u8]| hmac::sign(&hmac::Key::new(mac, key), text);
     let name = user.replace('=', "=3D").replace(',', "=2C");
     let first = format!("n={name},r=fyko+d2lbbFgONRv9qkxdawL");
-    let answer = ask(format!("n,,{first}").into_bytes())?;
-    let answer = String::from_utf8(answer).map_err(io::Error::other)?;
-    let fields: Vec<&str> = answer.split(',').collect();
+    let response = round_trip(format!("n,,{first}").into_bytes())?;
+    let response = String::from_utf8(response).map_err(io::Error::other)?;
+    let fields: Vec<&str> = response.split(',').collect();
     let [nonce, salt, iterations] = fields[..] else {
-        return Err(io::Error::other(answer));
+        return Err(io::Error::other(response));
     };
     let salt = BASE64_STANDARD.decode(&salt[2..]).unwrap();
     let iterations = iterations[2..].parse().unwrap();
     let mut salted = vec![0; hash.output_len()];
     pbkdf2::derive(key, iterations, &salt, password.as_bytes(), &mut salted);
     let last = format!("c=biws,{nonce}");
-    let signed = format!("{first},{answer},{last}");
+    let signed = format!("{first},{response},{last}");
     let client_key = sign(&salted, b"Client Key");
     let stored = digest::digest(hash, client_key.as_ref());
     let signature = sign(stored.as_ref(), signed.as_bytes());
     let proof = client_key.as_ref().iter().zip(signature.as_ref());
     let proof = BASE64_STANDARD.encode(proof.map(|(one, other)| one ^ other).collect::<Vec<u8>>());
-    let answer = ask(format!("{last},p={proof}").into_bytes())?;
+    let response = round_trip(format!("{last},p={proof}").into_bytes())?;
     let server_key = sign(&salted, b"Server Key");
     let expected = sign(server_key.as_ref(), signed.as_bytes());
     let expected = format!("v={}", BASE64_STANDARD.encode(expected));
     assert_eq!(
-        String::from_utf8_lossy(&answer),
+        String::from_utf8_lossy(&response),
         expected,
         "the broker knows the password too"
     );
@@ -73,24 +73,24 @@ fn prove_by_scram(
 }
 
 /// Authenticates a connection with SCRAM or PLAIN. Returns the session lifetime.
-fn prove(wire: &mut Wire, mechanism: &str, user: &str) -> io::Result<i64> {
+fn sasl_exchange(wire: &mut Wire, mechanism: &str, user: &str) -> io::Result<i64> {
     let handshake = SaslHandshakeRequest::default().with_mechanism(text(mechanism));
     assert_eq!(wire.call(1, &handshake)?.error_code, code::NONE);
     let mut lifetime = 0;
-    let mut ask = |message: Vec<u8>| {
+    let mut round_trip = |message: Vec<u8>| {
         let proof = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
-        let answer = wire.call(2, &proof)?;
-        lifetime = answer.session_lifetime_ms;
-        match answer.error_code {
-            code::NONE => Ok(answer.auth_bytes.to_vec()),
+        let response = wire.call(2, &proof)?;
+        lifetime = response.session_lifetime_ms;
+        match response.error_code {
+            code::NONE => Ok(response.auth_bytes.to_vec()),
             FAILED => Err(io::ErrorKind::PermissionDenied.into()),
             error => Err(io::Error::other(format!("error {error}"))),
         }
     };
     if mechanism == "PLAIN" {
-        ask(format!("\0{user}\0{PASSWORD}").into_bytes())?;
+        round_trip(format!("\0{user}\0{PASSWORD}").into_bytes())?;
     } else {
-        prove_by_scram(mechanism, (user, PASSWORD), ask)?;
+        scram_exchange(mechanism, (user, PASSWORD), round_trip)?;
     }
     Ok(lifetime)
 }
@@ -113,14 +113,17 @@ fn a_client_can_reauthenticate_repeatedly_on_one_connection() {
     eventually("an admin", || authenticate(&address, "admin").ok());
     let mut clients = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].map(|mechanism| {
         let mut client = Wire::connect(&address).unwrap();
-        assert_eq!(prove(&mut client, mechanism, "admin").unwrap(), 6_000);
+        assert_eq!(
+            sasl_exchange(&mut client, mechanism, "admin").unwrap(),
+            6_000
+        );
         (mechanism, client)
     });
     // Together, the rounds outlast the first session.
     for _ in 0..3 {
         std::thread::sleep(Duration::from_millis(2_100));
         for (mechanism, client) in &mut clients {
-            assert_eq!(prove(client, mechanism, "admin").unwrap(), 6_000);
+            assert_eq!(sasl_exchange(client, mechanism, "admin").unwrap(), 6_000);
             metadata(client, "used");
         }
     }
@@ -129,7 +132,7 @@ fn a_client_can_reauthenticate_repeatedly_on_one_connection() {
     for (mechanism, mut client) in clients {
         assert!(
             client.call(12, &ended).is_err(),
-            "{mechanism}: it has ended"
+            "{mechanism}: the session has expired"
         );
     }
 }
@@ -141,7 +144,7 @@ fn scram_accepts_any_user_name_but_only_the_users_own_mechanism() {
     let mut admin = eventually("an admin", || authenticate(&address, "admin").ok());
     for name in ["alice", "special user= test,scram"] {
         user(&mut admin, &address, name);
-        let by = |mechanism| prove(&mut Wire::connect(&address).unwrap(), mechanism, name);
+        let by = |mechanism| sasl_exchange(&mut Wire::connect(&address).unwrap(), mechanism, name);
         by("SCRAM-SHA-256").unwrap();
         let other = by("SCRAM-SHA-512").unwrap_err();
         assert_eq!(other.kind(), io::ErrorKind::PermissionDenied, "{other}");
@@ -163,29 +166,29 @@ fn a_client_older_than_kafka_1_0_authenticates_with_raw_sasl_messages() {
             assert_eq!(wire.call(0, &handshake).unwrap().error_code, 0);
             (wire, stream)
         };
-        let prove = |stream: &mut TcpStream, password: &str| {
-            let mut ask = |message: Vec<u8>| {
+        let sasl_exchange = |stream: &mut TcpStream, password: &str| {
+            let mut round_trip = |message: Vec<u8>| {
                 let length = (message.len() as u32).to_be_bytes();
                 stream.write_all(&[&length, &message[..]].concat())?;
                 let mut length = [0; 4];
                 stream.read_exact(&mut length)?;
-                let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-                stream.read_exact(&mut answer).map(|()| answer)
+                let mut response = vec![0; u32::from_be_bytes(length) as usize];
+                stream.read_exact(&mut response).map(|()| response)
             };
             if mechanism == "PLAIN" {
-                let answer = ask(format!("\0admin\0{password}").into_bytes())?;
-                assert!(answer.is_empty(), "an empty message says yes");
+                let response = round_trip(format!("\0admin\0{password}").into_bytes())?;
+                assert!(response.is_empty(), "an empty message means success");
                 return Ok(());
             }
-            prove_by_scram(mechanism, ("admin", password), ask)
+            scram_exchange(mechanism, ("admin", password), round_trip)
         };
         let (mut wire, mut stream) = begin();
-        prove(&mut stream, PASSWORD).unwrap();
+        sasl_exchange(&mut stream, PASSWORD).unwrap();
         eventually("a topic", || {
             (metadata(&mut wire, "old") == 0).then_some(())
         });
         let (_, mut stream) = begin();
-        let refused = prove(&mut stream, "a guess");
+        let refused = sasl_exchange(&mut stream, "a guess");
         assert!(refused.is_err(), "{mechanism}: the connection is closed");
     }
 }
@@ -209,8 +212,8 @@ fn invalid_sasl_messages_close_only_their_own_connection() {
                 assert_eq!(wire.call(1, &handshake).unwrap().error_code, 0);
             }
             wire.send_bytes(&bad).unwrap();
-            let answer = wire.read_frame();
-            assert!(!matches!(answer, Ok(Some(_))), "{bad:?}: {answer:?}");
+            let response = wire.read_frame();
+            assert!(!matches!(response, Ok(Some(_))), "{bad:?}: {response:?}");
             authenticate(&address, "admin").unwrap();
         }
     }
@@ -223,7 +226,7 @@ fn invalid_sasl_messages_close_only_their_own_connection() {
     let mut wire = Wire::connect(&address).unwrap();
     let nameless = wire.call(3, &versions).unwrap();
     assert_eq!(nameless.error_code, code::INVALID_REQUEST);
-    prove(&mut wire, "PLAIN", "admin").unwrap();
+    sasl_exchange(&mut wire, "PLAIN", "admin").unwrap();
     // Newer clients send an unsupported ApiVersions version, and continue after the response.
     let mut wire = Wire::connect(&address).unwrap();
     wire.send_bytes(&frame(ApiVersionsRequest::KEY, i16::MAX, 1, &[]))
@@ -233,7 +236,7 @@ fn invalid_sasl_messages_close_only_their_own_connection() {
     assert_eq!(
         wire.call(1, &other).unwrap().error_code,
         33,
-        "nobody could check a token"
+        "the broker cannot validate tokens"
     );
     assert_eq!(wire.call(1, &handshake).unwrap().error_code, 0);
     let proof = Bytes::from(format!("\0admin\0{PASSWORD}"));

@@ -62,7 +62,7 @@ fn acls_apply_to_hosts_auto_created_topics_and_idempotent_producers() {
         .with_producer_id((-1).into())
         .with_producer_epoch(-1);
     let mut has = |expected: i16| {
-        eventually("an answer to a producer", || {
+        eventually("a response to a producer", || {
             (producer.call(4, &begin).unwrap().error_code == expected).then_some(())
         });
     };
@@ -107,8 +107,8 @@ fn a_multi_group_offset_fetch_is_filtered_by_acls() {
             .with_generation_id_or_member_epoch(-1)
             .with_topics(committed.into());
         eventually("a commit", || {
-            let answer = admin.call(8, &commit).unwrap();
-            let mut all = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            let response = admin.call(8, &commit).unwrap();
+            let mut all = response.topics.iter().flat_map(|topic| &topic.partitions);
             all.all(|it| it.error_code == 0).then_some(())
         });
     }
@@ -132,8 +132,8 @@ fn a_multi_group_offset_fetch_is_filtered_by_acls() {
             .with_topics(topics)
     });
     let request = OffsetFetchRequest::default().with_groups(asked.collect());
-    let told = |answer: kafka_protocol::messages::OffsetFetchResponse| {
-        let groups = answer.groups.into_iter().map(|group| {
+    let returned = |response: kafka_protocol::messages::OffsetFetchResponse| {
+        let groups = response.groups.into_iter().map(|group| {
             let topics = group.topics.into_iter().map(|topic| {
                 let it = &topic.partitions[0];
                 (topic.name.to_string(), it.committed_offset, it.error_code)
@@ -154,7 +154,7 @@ fn a_multi_group_offset_fetch_is_filtered_by_acls() {
     let mut last = Vec::new();
     let end = std::time::Instant::now() + Duration::from_secs(30);
     while last != expected && std::time::Instant::now() < end {
-        last = told(reader.call(8, &request).unwrap());
+        last = returned(reader.call(8, &request).unwrap());
         last.iter_mut().for_each(|(_, topics)| topics.sort());
         last.sort();
     }
@@ -194,7 +194,7 @@ fn only_authorized_users_learn_that_a_topic_does_not_exist() {
         topic_id: Uuid::from_u128(7),
         ..Names::of(0)
     };
-    let mut told = Vec::new();
+    let mut returned = Vec::new();
     let mut without = user(&mut admin, &address, "without");
     for row in rows::rows() {
         let needs = row.needs();
@@ -207,7 +207,7 @@ fn only_authorized_users_learn_that_a_topic_does_not_exist() {
             assert_eq!(found.len(), 1, "API {}: {found:?}", row.api);
             *found.first().unwrap()
         };
-        let mut answers = vec![asked(&mut without)];
+        let mut responses = vec![asked(&mut without)];
         for operation in ["describe", need.operation] {
             let mut with = user(&mut admin, &address, operation);
             let number = OPERATIONS.iter().position(|it| *it == operation).unwrap() as i8 + 3;
@@ -215,11 +215,11 @@ fn only_authorized_users_learn_that_a_topic_does_not_exist() {
                 &mut admin,
                 &Acl(operation, number, (TOPIC, "absent"), "*", ALLOW),
             );
-            answers.push(asked(&mut with));
+            responses.push(asked(&mut with));
         }
-        told.push((row.api, <[i16; 3]>::try_from(answers).unwrap()));
+        returned.push((row.api, <[i16; 3]>::try_from(responses).unwrap()));
     }
-    assert_eq!(told, ABSENT);
+    assert_eq!(returned, ABSENT);
 }
 
 #[test]
@@ -275,15 +275,15 @@ fn a_user_gets_its_authorized_cluster_operations() {
     let asked = MetadataRequest::default()
         .with_topics(Some(vec![]))
         .with_include_cluster_authorized_operations(true);
-    eventually("both rights", || {
-        let told = operator.call(10, &asked).unwrap();
-        (told.cluster_authorized_operations == expected).then_some(())
+    eventually("both permissions", || {
+        let returned = operator.call(10, &asked).unwrap();
+        (returned.cluster_authorized_operations == expected).then_some(())
     });
     for version in [8, 9] {
-        let told = operator.call(version, &asked).unwrap();
-        assert_eq!(told.cluster_authorized_operations, expected);
+        let returned = operator.call(version, &asked).unwrap();
+        assert_eq!(returned.cluster_authorized_operations, expected);
     }
     let asked = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
-    let told = operator.call(1, &asked).unwrap();
-    assert_eq!(told.cluster_authorized_operations, expected);
+    let returned = operator.call(1, &asked).unwrap();
+    assert_eq!(returned.cluster_authorized_operations, expected);
 }

@@ -42,7 +42,7 @@ fn an_idempotent_producer_writes_only_while_it_is_authorized() {
     let begun = begin(&mut producer, None);
     let mut sequence = 0;
     let mut writes = |expected: i16| {
-        eventually("an answer to a producer", || {
+        eventually("a response to a producer", || {
             let batch = Batch::of(&[("key", "value")]);
             let batch = batch.by(begun.producer_id.0, begun.producer_epoch, sequence);
             let written = produce(&mut producer, "orders", 0, batch.encode()).unwrap();
@@ -103,13 +103,16 @@ fn a_transaction_with_a_denied_topic_can_abort_and_its_description_is_filtered()
         });
         added.collect::<BTreeSet<_>>()
     };
-    let told = |name: &str, error: i16| (name.to_owned(), error);
+    let result_of = |name: &str, error: i16| (name.to_owned(), error);
     let none = [
-        told("orders", NOT_ATTEMPTED),
-        told("salaries", TOPIC_DENIED),
+        result_of("orders", NOT_ATTEMPTED),
+        result_of("salaries", TOPIC_DENIED),
     ];
     assert_eq!(joins(&["orders", "salaries"]), none.into());
-    let both = [told("orders", code::NONE), told("invoices", code::NONE)];
+    let both = [
+        result_of("orders", code::NONE),
+        result_of("invoices", code::NONE),
+    ];
     assert_eq!(joins(&["orders", "invoices"]), both.into());
 
     let mut writes = |topic: &str| {

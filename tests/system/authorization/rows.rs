@@ -38,8 +38,8 @@ fn row<R: Request<Response: Debug> + 'static>(
         needs,
         prepare: None,
         ask: Box::new(move |wire, names| {
-            let answer = wire.call(version, &request(names))?;
-            Ok(format!("{answer:?}"))
+            let response = wire.call(version, &request(names))?;
+            Ok(format!("{response:?}"))
         }),
     }
 }
@@ -458,15 +458,15 @@ fn join_by_pattern(wire: &mut Wire, names: &Names) -> io::Result<String> {
     let request = join(names)
         .with_subscribed_topic_names(None)
         .with_subscribed_topic_regex(Some(text(&pattern)));
-    let mut answer = String::new();
+    let mut response = String::new();
     for _ in 0..20 {
-        answer = format!("{:?}", wire.call(1, &request)?);
-        if answer.contains("partitions: [0]") {
+        response = format!("{:?}", wire.call(1, &request)?);
+        if response.contains("partitions: [0]") {
             break;
         }
         std::thread::sleep(Duration::from_millis(50));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 fn join_sharing(names: &Names) -> ShareGroupHeartbeatRequest {

@@ -100,7 +100,7 @@ fn a_diverged_replica_is_reported_and_rebuilt() {
     }
     let leader = kafka.leaders(TOPIC).expect("leaders")[&0];
     let compacted = "drave_partition_compacted_offset{topic=\"accounts\",partition=\"0\"} 3";
-    eventually("a whole compacted log", || {
+    eventually("a complete compacted log", || {
         let metrics = cluster.node(leader).metrics();
         metrics.contains(compacted).then_some(())
     });
@@ -213,11 +213,12 @@ fn a_corrupt_compacted_log_is_copied_only_after_every_replica_was_tried() {
 }
 
 /// Number of data directories that a broker has quarantined.
-fn set_aside(data: &Path) -> usize {
+fn quarantined(data: &Path) -> usize {
     let beside = fs::read_dir(data.parent().expect("a folder")).expect("a folder");
     let names = beside.map(|entry| entry.expect("an entry").file_name());
-    let is_set_aside = |name: &std::ffi::OsString| name.to_string_lossy().contains("data.damaged-");
-    names.filter(is_set_aside).count()
+    let is_quarantined =
+        |name: &std::ffi::OsString| name.to_string_lossy().contains("data.damaged-");
+    names.filter(is_quarantined).count()
 }
 
 #[test]
@@ -264,8 +265,8 @@ fn a_lost_disk_and_a_flipped_bit_are_repaired_from_other_compacted_logs() {
     cluster.node_mut(led).start();
     // The next round reads all of the compacted log.
     writers[0].write("small".to_owned(), Some("2".to_owned()));
-    eventually("the damage to be found", || {
-        (set_aside(&data) == 1).then_some(())
+    eventually("the corruption to be detected", || {
+        (quarantined(&data) == 1).then_some(())
     });
     cluster.wait_ready();
     wait_fully_replicated(&cluster, led);

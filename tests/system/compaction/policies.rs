@@ -12,8 +12,8 @@ fn set(kafka: &Kafka, topic: &str, name: &str, value: &str) {
 fn wait_keyless(kafka: &Kafka, topic: &str, expected: i16) -> i64 {
     eventually("the policy to hold", || {
         let batch = KeyedBatch::of(&[(None, Some("no key".to_owned()))]).encode();
-        let answer = kafka.produce(topic, 0, batch);
-        (answer.error_code == expected).then_some(answer.base_offset)
+        let response = kafka.produce(topic, 0, batch);
+        (response.error_code == expected).then_some(response.base_offset)
     })
 }
 

@@ -42,7 +42,7 @@ fn a_share_group_skips_compacted_and_aborted_records() {
         assert_eq!(configure(&kafka, &topic, name, Some(value)), code::NONE);
     }
     let mut members = java::start(&shared().bootstrap(), &topic, &topic);
-    members.tell("start one");
+    members.send_command("start one");
     let mut expected = BTreeSet::from(["a1", "b2", "c1", "committed"].map(str::to_owned));
     members.wait("what is committed", |seen| seen.accepted == expected);
     assert_eq!(producer.end(true), code::NONE);

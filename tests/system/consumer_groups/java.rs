@@ -17,7 +17,7 @@ pub(super) struct Seen {
     /// Number of times that any member was assigned, revoked or lost partitions.
     pub rebalances: usize,
     /// All output lines, for failure messages.
-    told: Vec<String>,
+    lines: Vec<String>,
     /// Reported failures.
     failures: Vec<String>,
 }
@@ -46,7 +46,7 @@ impl java_members::Seen for Seen {
     }
 
     fn take(&mut self, line: &str) {
-        self.told.push(line.to_owned());
+        self.lines.push(line.to_owned());
         let mut words = line.split(' ').map(str::to_owned);
         let (Some(member), Some(what)) = (words.next(), words.next()) else {
             return;

@@ -73,23 +73,23 @@ impl<'a> Caller<'a> {
 
     /// Retries a request until the coordinator is available. `error` extracts the response's error
     /// code.
-    fn ask<R: Request>(
+    fn call_coordinator<R: Request>(
         &self,
         version: i16,
         request: &R,
         error: impl Fn(&R::Response) -> i16,
     ) -> R::Response {
-        eventually("the coordinator to answer", || {
+        eventually("the coordinator to respond", || {
             let (_, address) = groups::coordinator(self.kafka, &self.group)?;
-            let answer = Wire::connect(&address).and_then(|mut wire| wire.call(version, request));
-            answer
+            let response = Wire::connect(&address).and_then(|mut wire| wire.call(version, request));
+            response
                 .ok()
-                .filter(|answer| !TRANSIENT_ERRORS.contains(&error(answer)))
+                .filter(|response| !TRANSIENT_ERRORS.contains(&error(response)))
         })
     }
 
     pub(super) fn beat(&mut self) -> ConsumerGroupHeartbeatResponse {
-        self.ask(1, &self.request, |answer| answer.error_code)
+        self.call_coordinator(1, &self.request, |response| response.error_code)
     }
 
     /// Joins, and returns the error.
@@ -110,8 +110,8 @@ impl<'a> Caller<'a> {
             .with_group_instance_id(None)
             .with_generation_id_or_member_epoch(epoch)
             .with_topics(vec![topic]);
-        let error = |answer: &OffsetCommitResponse| answer.topics[0].partitions[0].error_code;
-        error(&self.ask(version, &request, error))
+        let error = |response: &OffsetCommitResponse| response.topics[0].partitions[0].error_code;
+        error(&self.call_coordinator(version, &request, error))
     }
 
     pub(super) fn fetch(&self, member: Option<&str>, epoch: i32) -> i16 {
@@ -124,22 +124,23 @@ impl<'a> Caller<'a> {
             .with_member_epoch(epoch)
             .with_topics(Some(vec![topic]));
         let request = OffsetFetchRequest::default().with_groups(vec![group]);
-        let error = |answer: &OffsetFetchResponse| answer.groups[0].error_code;
-        error(&self.ask(9, &request, error))
+        let error = |response: &OffsetFetchResponse| response.groups[0].error_code;
+        error(&self.call_coordinator(9, &request, error))
     }
 
     pub(super) fn describe_classic(&self) -> i16 {
         let groups = vec![GroupId(text(&self.group))];
         let request = DescribeGroupsRequest::default().with_groups(groups);
-        let error = |answer: &DescribeGroupsResponse| answer.groups[0].error_code;
-        error(&self.ask(6, &request, error))
+        let error = |response: &DescribeGroupsResponse| response.groups[0].error_code;
+        error(&self.call_coordinator(6, &request, error))
     }
 
     pub(super) fn describe(&self) -> DescribedGroup {
         let groups = vec![GroupId(text(&self.group))];
         let request = ConsumerGroupDescribeRequest::default().with_group_ids(groups);
-        let mut answer = self.ask(1, &request, |answer| answer.groups[0].error_code);
-        answer.groups.remove(0)
+        let mut response =
+            self.call_coordinator(1, &request, |response| response.groups[0].error_code);
+        response.groups.remove(0)
     }
 
     /// Changes a config of the group, or resets it.
@@ -154,8 +155,8 @@ impl<'a> Caller<'a> {
             .with_resource_name(text(&self.group))
             .with_configuration_keys(Some(vec![text(name)]));
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let answer = self.kafka.any(4, &request).expect("an answer");
-        let config = &answer.results[0].configs[0];
+        let response = self.kafka.any(4, &request).expect("a response");
+        let config = &response.results[0].configs[0];
         let value = config.value.as_ref().map(ToString::to_string);
         (value.unwrap_or_default(), config.config_source)
     }
@@ -163,8 +164,8 @@ impl<'a> Caller<'a> {
     /// State of the group in the list of groups of this type.
     pub(super) fn listed(&self, group_type: &str) -> Option<String> {
         let request = ListGroupsRequest::default().with_types_filter(vec![text(group_type)]);
-        let answer = self.ask(5, &request, |answer| answer.error_code);
-        let mut groups = answer.groups.into_iter();
+        let response = self.call_coordinator(5, &request, |response| response.error_code);
+        let mut groups = response.groups.into_iter();
         let group = groups.find(|group| group.group_id.as_str() == self.group)?;
         Some(group.group_state.to_string())
     }
@@ -172,8 +173,8 @@ impl<'a> Caller<'a> {
     pub(super) fn delete(&self) -> i16 {
         let groups = vec![GroupId(text(&self.group))];
         let request = DeleteGroupsRequest::default().with_groups_names(groups);
-        let error = |answer: &DeleteGroupsResponse| answer.results[0].error_code;
-        error(&self.ask(2, &request, error))
+        let error = |response: &DeleteGroupsResponse| response.results[0].error_code;
+        error(&self.call_coordinator(2, &request, error))
     }
 
     pub(super) fn delete_offset(&self) -> i16 {
@@ -183,9 +184,9 @@ impl<'a> Caller<'a> {
         let request = OffsetDeleteRequest::default()
             .with_group_id(GroupId(text(&self.group)))
             .with_topics(vec![topic]);
-        let answer = self.ask(0, &request, |answer| answer.error_code);
-        match answer.error_code {
-            code::NONE => answer.topics[0].partitions[0].error_code,
+        let response = self.call_coordinator(0, &request, |response| response.error_code);
+        match response.error_code {
+            code::NONE => response.topics[0].partitions[0].error_code,
             error => error,
         }
     }
@@ -202,7 +203,7 @@ impl<'a> Caller<'a> {
             .with_group_instance_id(None)
             .with_protocol_type(text(protocol_type))
             .with_protocols(vec![protocol]);
-        let error = |answer: &JoinGroupResponse| answer.error_code;
-        error(&self.ask(5, &request, error))
+        let error = |response: &JoinGroupResponse| response.error_code;
+        error(&self.call_coordinator(5, &request, error))
     }
 }

@@ -100,7 +100,7 @@ impl Member {
         let beaten = self.heartbeat(kafka, None);
         let (kind, epoch) = (self.kind, self.epoch);
         assert_eq!(beaten.epoch, epoch, "{kind:?} was rebalanced");
-        assert_eq!(beaten.partitions, None, "{kind:?} was assigned anew");
+        assert_eq!(beaten.partitions, None, "{kind:?} got a new assignment");
     }
 
     /// Commits an offset as this member, retrying until the coordinator is available.
@@ -116,8 +116,8 @@ impl Member {
             .with_generation_id_or_member_epoch(self.epoch)
             .with_topics(vec![topic]);
         at_coordinator(kafka, &self.group, |wire| {
-            let answer = wire.call(9, &request)?;
-            Ok((answer.topics[0].partitions[0].error_code, ()))
+            let response = wire.call(9, &request)?;
+            Ok((response.topics[0].partitions[0].error_code, ()))
         });
     }
 
@@ -134,9 +134,9 @@ impl Member {
                     .with_generation_id(epoch)
                     .with_member_id(id.clone())
                     .with_group_instance_id(instance.clone());
-                let answer = wire.call(4, &request)?;
+                let response = wire.call(4, &request)?;
                 let partitions = None;
-                Ok((answer.error_code, HeartbeatResult { epoch, partitions }))
+                Ok((response.error_code, HeartbeatResult { epoch, partitions }))
             }
             Kind::Consumer | Kind::ConsumerStatic => {
                 let owned = topic.map(|_| Vec::new());
@@ -148,14 +148,14 @@ impl Member {
                     .with_rebalance_timeout_ms(topic.map_or(-1, |_| TIMEOUT_MS))
                     .with_subscribed_topic_names(topics.clone())
                     .with_topic_partitions(owned);
-                let answer = wire.call(1, &request)?;
-                let assigned = answer.assignment.map(|it| it.topic_partitions);
+                let response = wire.call(1, &request)?;
+                let assigned = response.assignment.map(|it| it.topic_partitions);
                 let count = |it: Vec<_>| it.len();
                 let beaten = HeartbeatResult {
-                    epoch: answer.member_epoch,
+                    epoch: response.member_epoch,
                     partitions: assigned.map(count),
                 };
-                Ok((answer.error_code, beaten))
+                Ok((response.error_code, beaten))
             }
             Kind::Share => {
                 let request = ShareGroupHeartbeatRequest::default()
@@ -163,22 +163,22 @@ impl Member {
                     .with_member_id(id.clone())
                     .with_member_epoch(epoch)
                     .with_subscribed_topic_names(topics.clone());
-                let answer = wire.call(1, &request)?;
-                let assigned = answer.assignment.map(|it| it.topic_partitions.len());
+                let response = wire.call(1, &request)?;
+                let assigned = response.assignment.map(|it| it.topic_partitions.len());
                 let beaten = HeartbeatResult {
-                    epoch: answer.member_epoch,
+                    epoch: response.member_epoch,
                     partitions: assigned,
                 };
-                Ok((answer.error_code, beaten))
+                Ok((response.error_code, beaten))
             }
             Kind::Streams => {
-                let answer = wire.call(1, &self.streams_heartbeat(epoch, topic))?;
+                let response = wire.call(1, &self.streams_heartbeat(epoch, topic))?;
                 let count = |tasks: Vec<TaskIds>| tasks.iter().map(|it| it.partitions.len()).sum();
                 let beaten = HeartbeatResult {
-                    epoch: answer.member_epoch,
-                    partitions: answer.active_tasks.map(count),
+                    epoch: response.member_epoch,
+                    partitions: response.active_tasks.map(count),
                 };
-                Ok((answer.error_code, beaten))
+                Ok((response.error_code, beaten))
             }
         })
     }
@@ -220,12 +220,12 @@ impl Member {
             .with_protocol_type(text("consumer"))
             .with_protocols(vec![protocol]);
         let joined = at_coordinator(kafka, &self.group, |wire| {
-            let mut answer = wire.call(5, &request)?;
-            if answer.error_code == code::MEMBER_ID_REQUIRED {
-                request.member_id = answer.member_id;
-                answer = wire.call(5, &request)?;
+            let mut response = wire.call(5, &request)?;
+            if response.error_code == code::MEMBER_ID_REQUIRED {
+                request.member_id = response.member_id;
+                response = wire.call(5, &request)?;
             }
-            Ok((answer.error_code, answer))
+            Ok((response.error_code, response))
         });
         self.id = joined.member_id.to_string();
         self.epoch = joined.generation_id;
@@ -239,8 +239,8 @@ impl Member {
             .with_group_instance_id(self.kind.instance().map(text))
             .with_assignments(vec![assignment]);
         let synced = at_coordinator(kafka, &self.group, |wire| {
-            let answer = wire.call(3, &request)?;
-            Ok((answer.error_code, answer.assignment))
+            let response = wire.call(3, &request)?;
+            Ok((response.error_code, response.assignment))
         });
         assert_eq!(synced.chunk(), ASSIGNMENT);
     }

@@ -87,19 +87,22 @@ fn clients_of_a_clone_are_never_sent_to_the_original_cluster() {
         let (stop, theirs) = (Arc::clone(&stop), original.addresses());
         std::thread::spawn(move || {
             let kafka = Kafka::new(&address);
-            let mut answers = 0;
+            let mut responses = 0;
             while !stop.load(Ordering::Relaxed) {
                 let Ok(metadata) = kafka.metadata(&[TOPIC]) else {
                     std::thread::sleep(Duration::from_millis(5));
                     continue;
                 };
-                answers += 1;
+                responses += 1;
                 for broker in metadata.brokers {
-                    let told = format!("{}:{}", &*broker.host, broker.port);
-                    assert!(!theirs.contains(&told), "{told} after {answers} answers");
+                    let advertised = format!("{}:{}", &*broker.host, broker.port);
+                    assert!(
+                        !theirs.contains(&advertised),
+                        "{advertised} after {responses} responses"
+                    );
                 }
             }
-            answers
+            responses
         })
     };
     // No broker can register until the other copies have started.

@@ -79,7 +79,7 @@ fn stopped_and_copied() -> (Cluster, Kafka, PathBuf, PathBuf) {
     (cluster, kafka, data, kept)
 }
 
-fn put_back(kept: &Path, data: &Path) {
+fn restore_dir(kept: &Path, data: &Path) {
     fs::remove_dir_all(data).expect("removed");
     copy(kept, data);
 }
@@ -95,7 +95,7 @@ fn restoring_an_old_copy_of_a_disk_loses_no_acknowledged_record() {
     write(&kafka, EACH, RECORDS);
     cluster.node_mut(1).kill();
     cluster.node_mut(3).kill();
-    put_back(&kept, &data);
+    restore_dir(&kept, &data);
     cluster.node_mut(2).start();
     cluster.node_mut(3).start();
     assert_names(&refusal(&mut cluster, 3), &data);
@@ -127,9 +127,9 @@ fn a_broker_restored_from_an_old_backup_is_rebuilt_once_its_peers_have_all_recor
     write(&kafka, EACH, RECORDS);
     wait_fully_replicated(&cluster, 3);
     cluster.node_mut(3).kill();
-    put_back(&kept, &data);
+    restore_dir(&kept, &data);
     cluster.node_mut(3).start();
-    eventually("the copy to be set aside", || {
+    eventually("the copy to be quarantined", || {
         (data.join("identity.json").exists() && directory_id(&data) != before).then_some(())
     });
     cluster.wait_ready();
@@ -149,7 +149,7 @@ fn a_broker_keeps_committed_records_that_the_majority_has_lost() {
     std::thread::sleep(COMMIT_INDEX_PERSISTED);
     cluster.node_mut(1).kill();
     cluster.node_mut(3).kill();
-    put_back(&kept, &data);
+    restore_dir(&kept, &data);
     cluster.node_mut(2).start();
     cluster.node_mut(3).start();
     eventually("a leader", || kafka.leader(TOPIC, 0).ok());
@@ -200,11 +200,11 @@ pub(super) fn run_copy(cluster: &Cluster, id: i32, data: &Path) -> String {
         .spawn()
         .expect("the built binary starts");
     let exit = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        eventually("the copy to end", || process.try_wait().expect("a status"))
+        eventually("the copy to exit", || process.try_wait().expect("a status"))
     }));
     process.kill().ok();
     process.wait().ok();
-    assert_eq!(exit.expect("it ends").code(), Some(1));
+    assert_eq!(exit.expect("the process exits").code(), Some(1));
     last_line(&log)
 }
 

@@ -86,7 +86,7 @@ fn snapshot(cluster: &Cluster, id: i32) -> PathBuf {
     kept
 }
 
-fn put_back(cluster: &mut Cluster, snapshots: &[PathBuf]) {
+fn restore_dirs(cluster: &mut Cluster, snapshots: &[PathBuf]) {
     cluster.nodes_mut().iter_mut().for_each(Node::kill);
     for (node, kept) in cluster.nodes_mut().iter_mut().zip(snapshots) {
         fs::remove_dir_all(node.data()).expect("removed");
@@ -122,12 +122,12 @@ fn restore(cluster: &mut Cluster) -> String {
     let reports = reports(cluster);
     let mut options: Vec<&str> = reports.iter().map(String::as_str).collect();
     options.push("--yes");
-    let told = (1..=3).map(|id| recover(cluster.node(id), "restore", &options).stdout);
-    let told: Vec<_> = told.collect();
+    let printed = (1..=3).map(|id| recover(cluster.node(id), "restore", &options).stdout);
+    let printed: Vec<_> = printed.collect();
     cluster.nodes_mut().iter_mut().for_each(Node::start);
     cluster.wait_ready();
     wait_fully_replicated(cluster, 1);
-    String::from_utf8(told[0].clone()).expect("text")
+    String::from_utf8(printed[0].clone()).expect("text")
 }
 
 /// Waits until a broker exits, and returns the last line of its log.
@@ -155,7 +155,7 @@ fn diverged_cluster() -> (Cluster, Kafka, Records) {
         std::thread::sleep(COMMIT_INDEX_PERSISTED);
         snapshots.push(snapshot(&cluster, id));
     }
-    put_back(&mut cluster, &snapshots);
+    restore_dirs(&mut cluster, &snapshots);
     for id in [1, 2] {
         cluster.node_mut(id).start();
     }
@@ -250,9 +250,9 @@ fn a_cluster_is_restored_from_the_most_complete_snapshots() {
     for writer in &mut records.0 {
         writer.write(&kafka, PADDING);
     }
-    put_back(&mut cluster, &[first, second, third]);
-    let told = restore(&mut cluster);
-    assert!(told.contains("All later writes are lost"), "{told}");
+    restore_dirs(&mut cluster, &[first, second, third]);
+    let printed = restore(&mut cluster);
+    assert!(printed.contains("All later writes are lost"), "{printed}");
     // Only the records written after the last snapshot are lost.
     records.forget_after(3 * EACH);
     assert_eq!(records.check(&kafka), [0; PARTITIONS as usize]);

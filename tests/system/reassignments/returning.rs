@@ -25,7 +25,7 @@ enum Victim {
 
 /// The Raft group is young, so the first membership that a new replica replays is that of the
 /// initial voters.
-fn returns_whole(replicas: i16, victim: Victim) {
+fn check_moves_back(replicas: i16, victim: Victim) {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     let (created, why) = kafka.try_create(FILLED, 1, replicas, &[]);
@@ -62,7 +62,7 @@ fn returns_whole(replicas: i16, victim: Victim) {
     cluster.wait_ready();
     // Long enough for a replica to act if it mistakes itself for the only voter.
     std::thread::sleep(Duration::from_secs(3));
-    assert_eq!(ongoing(&kafka, FILLED).len(), 1, "it still copies");
+    assert_eq!(ongoing(&kafka, FILLED).len(), 1, "the copy is in progress");
     throttle(&kafka, FILLED, FAST);
     wait_moved(&kafka, FILLED);
     assert_eq!(on(), home);
@@ -71,15 +71,15 @@ fn returns_whole(replicas: i16, victim: Victim) {
 
 #[test]
 fn a_single_replica_moves_back_intact_when_the_source_is_killed() {
-    returns_whole(1, Victim::Source);
+    check_moves_back(1, Victim::Source);
 }
 
 #[test]
 fn a_single_replica_moves_back_intact_when_the_target_is_killed() {
-    returns_whole(1, Victim::Target);
+    check_moves_back(1, Victim::Target);
 }
 
 #[test]
 fn one_of_two_replicas_moves_back_intact_when_the_source_is_killed() {
-    returns_whole(2, Victim::Source);
+    check_moves_back(2, Victim::Source);
 }

@@ -82,12 +82,12 @@ impl Caller {
             } else {
                 Vec::new()
             });
-        let answer = self.wire.call(1, &request).expect("an answer");
-        if answer.error_code != code::NONE {
-            return Err(answer.error_code);
+        let response = self.wire.call(1, &request).expect("a response");
+        if response.error_code != code::NONE {
+            return Err(response.error_code);
         }
         self.epoch += 1;
-        let partitions = answer.responses.into_iter().flat_map(|it| it.partitions);
+        let partitions = response.responses.into_iter().flat_map(|it| it.partitions);
         Ok(partitions.collect())
     }
 
@@ -127,17 +127,17 @@ impl Caller {
             .with_member_id(Some(text(&self.member)))
             .with_share_session_epoch(self.epoch)
             .with_topics(vec![topic]);
-        let answer = self.wire.call(1, &request).expect("an answer");
-        if answer.error_code != code::NONE {
-            return answer.error_code;
+        let response = self.wire.call(1, &request).expect("a response");
+        if response.error_code != code::NONE {
+            return response.error_code;
         }
         self.epoch += 1;
-        answer.responses[0].partitions[0].error_code
+        response.responses[0].partitions[0].error_code
     }
 }
 
 /// Returns the error if it is retriable because the coordinator is moving.
-fn passing(error: i16) -> i16 {
+fn retriable(error: i16) -> i16 {
     let errors = [
         code::COORDINATOR_LOAD_IN_PROGRESS,
         code::COORDINATOR_NOT_AVAILABLE,
@@ -166,17 +166,17 @@ pub(super) fn beat(
         .with_member_epoch(epoch);
     change(&mut request);
     at_coordinator(kafka, group, |wire| {
-        let answer = wire.call(1, &request)?;
-        let assigned = answer.assignment.as_ref();
+        let response = wire.call(1, &request)?;
+        let assigned = response.assignment.as_ref();
         let beaten = HeartbeatResult {
-            error: answer.error_code,
-            epoch: answer.member_epoch,
+            error: response.error_code,
+            epoch: response.member_epoch,
             partitions: assigned.map_or(0, |it| {
                 let topics = it.topic_partitions.iter();
                 topics.map(|topic| topic.partitions.len()).sum()
             }),
         };
-        Ok((passing(beaten.error), beaten))
+        Ok((retriable(beaten.error), beaten))
     })
 }
 
@@ -201,8 +201,8 @@ pub(crate) fn start_offset(kafka: &Kafka, group: &str, topic: &str) -> i64 {
         .with_topics(Some(vec![topic]));
     let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked]);
     at_coordinator(kafka, group, |wire| {
-        let answer = wire.call(0, &request)?;
-        let group = &answer.groups[0];
+        let response = wire.call(0, &request)?;
+        let group = &response.groups[0];
         let offsets = group.topics.first().map(|it| it.partitions[0].start_offset);
         Ok((group.error_code, offsets.unwrap_or(-1)))
     })
@@ -222,14 +222,14 @@ pub(super) fn alter(kafka: &Kafka, group: &str, topic: &str, offset: i64) -> i16
         .with_group_id(GroupId(text(group)))
         .with_topics(vec![topic]);
     at_coordinator(kafka, group, |wire| {
-        let answer = wire.call(0, &request)?;
-        let of_partition = answer
+        let response = wire.call(0, &request)?;
+        let of_partition = response
             .responses
             .first()
             .map_or(0, |it| it.partitions[0].error_code);
-        let errors = [answer.error_code, of_partition];
+        let errors = [response.error_code, of_partition];
         let error = errors.into_iter().find(|it| *it != code::NONE);
-        Ok((passing(answer.error_code), error.unwrap_or(code::NONE)))
+        Ok((retriable(response.error_code), error.unwrap_or(code::NONE)))
     })
 }
 
@@ -239,7 +239,7 @@ pub(super) fn delete(kafka: &Kafka, group: &str) -> i16 {
     let request = DeleteGroupsRequest::default().with_groups_names(groups);
     at_coordinator(kafka, group, |wire| {
         let error = wire.call(2, &request)?.results[0].error_code;
-        Ok((passing(error), error))
+        Ok((retriable(error), error))
     })
 }
 
@@ -251,10 +251,10 @@ pub(super) fn forget(kafka: &Kafka, group: &str, topic: &str) -> i16 {
         .with_group_id(GroupId(text(group)))
         .with_topics(vec![topic]);
     at_coordinator(kafka, group, |wire| {
-        let answer = wire.call(0, &request)?;
-        let of_topic = answer.responses.first().map_or(0, |it| it.error_code);
-        let errors = [answer.error_code, of_topic];
+        let response = wire.call(0, &request)?;
+        let of_topic = response.responses.first().map_or(0, |it| it.error_code);
+        let errors = [response.error_code, of_topic];
         let error = errors.into_iter().find(|it| *it != code::NONE);
-        Ok((passing(answer.error_code), error.unwrap_or(code::NONE)))
+        Ok((retriable(response.error_code), error.unwrap_or(code::NONE)))
     })
 }

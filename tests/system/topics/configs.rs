@@ -87,10 +87,10 @@ fn alter_resource(kafka: &Kafka, (kind, of): (i8, &str), name: &str, value: &str
             &IncrementalAlterConfigsRequest::default().with_resources(vec![resource]),
         )
         .expect("AlterConfigs");
-    let answer = &response.responses[0];
+    let reply = &response.responses[0];
     (
-        answer.error_code,
-        answer
+        reply.error_code,
+        reply
             .error_message
             .as_ref()
             .map(ToString::to_string)
@@ -153,9 +153,14 @@ const KAFKA_TYPES: &[(i8, &str)] = &[
 
 /// DescribeConfigs: type and value of every config of the first broker.
 fn broker_configs(kafka: &Kafka) -> BTreeMap<String, (i8, Option<String>)> {
-    let answer = describe_resource(kafka, BROKER_RESOURCE, "1");
-    assert_eq!(answer.error_code, code::NONE, "{:?}", answer.error_message);
-    let configs = answer.configs.into_iter();
+    let response = describe_resource(kafka, BROKER_RESOURCE, "1");
+    assert_eq!(
+        response.error_code,
+        code::NONE,
+        "{:?}",
+        response.error_message
+    );
+    let configs = response.configs.into_iter();
     configs
         .map(|config| {
             let value = config.value.map(|value| value.to_string());
@@ -172,12 +177,12 @@ fn describe_resource(kafka: &Kafka, kind: i8, name: &str) -> DescribeConfigsResu
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     // A broker describes only its own configs.
     let target = cluster::shared().address();
-    let mut answer = match kind {
+    let mut response = match kind {
         BROKER_RESOURCE | LOGGER_RESOURCE => Kafka::new(&target).any(4, &request),
         _ => kafka.any(4, &request),
     }
     .expect("DescribeConfigs");
-    answer.results.remove(0)
+    response.results.remove(0)
 }
 
 #[test]
@@ -214,12 +219,12 @@ fn broker_configs_are_described_with_kafkas_names_and_types() {
 #[test]
 fn group_configs_are_described_unless_the_group_name_is_empty() {
     let kafka = shared();
-    let answer = describe_resource(&kafka, GROUP_RESOURCE, "readers");
-    assert_eq!(answer.error_code, code::NONE);
-    let mut names = answer.configs.iter().map(|config| config.name.as_str());
+    let response = describe_resource(&kafka, GROUP_RESOURCE, "readers");
+    assert_eq!(response.error_code, code::NONE);
+    let mut names = response.configs.iter().map(|config| config.name.as_str());
     assert!(names.any(|name| name == "consumer.session.timeout.ms"));
-    let answer = describe_resource(&kafka, GROUP_RESOURCE, "");
-    assert_eq!(answer.error_code, code::INVALID_REQUEST);
+    let response = describe_resource(&kafka, GROUP_RESOURCE, "");
+    assert_eq!(response.error_code, code::INVALID_REQUEST);
 }
 
 #[test]
@@ -234,8 +239,8 @@ fn log_levels_can_be_altered_at_runtime() {
         error
     };
     let level = |name: &str| {
-        let answer = describe_resource(&broker, LOGGER_RESOURCE, "1");
-        let mut configs = answer.configs.into_iter();
+        let response = describe_resource(&broker, LOGGER_RESOURCE, "1");
+        let mut configs = response.configs.into_iter();
         let found = configs.find(|config| config.name.as_str() == name);
         found
             .and_then(|config| config.value)
@@ -247,8 +252,8 @@ fn log_levels_can_be_altered_at_runtime() {
     assert_eq!(level("drave_protocol").as_deref(), Some("WARN"));
     assert_eq!(alter("root", "LOUD"), code::INVALID_CONFIG);
     assert_eq!(alter("kafka.server", "INFO"), code::INVALID_CONFIG);
-    let answer = describe_resource(&broker, LOGGER_RESOURCE, "2");
-    assert_eq!(answer.error_code, code::INVALID_REQUEST);
+    let response = describe_resource(&broker, LOGGER_RESOURCE, "2");
+    assert_eq!(response.error_code, code::INVALID_REQUEST);
 }
 
 #[test]

@@ -188,8 +188,8 @@ fn coordinators_are_reassigned_and_elected_like_partitions() {
         .with_topic_partitions(Some(vec![asked]))
         .with_timeout_ms(30_000);
     eventually("the preferred leaders to be elected", || {
-        let answer = others.any(2, &elect).ok()?;
-        let results = answer.replica_election_results.iter();
+        let response = others.any(2, &elect).ok()?;
+        let results = response.replica_election_results.iter();
         let mut results = results.flat_map(|topic| &topic.partition_result);
         let is_led = |code| [code::NONE, code::ELECTION_NOT_NEEDED].contains(&code);
         results.all(|it| is_led(it.error_code)).then_some(())

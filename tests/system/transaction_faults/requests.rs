@@ -77,23 +77,23 @@ impl<'a> Caller<'a> {
         TransactionalId(text(&self.id))
     }
 
-    fn ask<R: Request>(
+    fn call_coordinator<R: Request>(
         &self,
         version: i16,
         request: &R,
         error: impl Fn(&R::Response) -> i16,
     ) -> R::Response {
-        eventually("the transaction's coordinator to answer", || {
+        eventually("the transaction's coordinator to respond", || {
             // An empty id has no coordinator.
             let address = if self.id.is_empty() {
                 coordinator(self.kafka, "any")?.1
             } else {
                 coordinator(self.kafka, &self.id)?.1
             };
-            let answer = Wire::connect(&address).and_then(|mut wire| wire.call(version, request));
-            answer
+            let response = Wire::connect(&address).and_then(|mut wire| wire.call(version, request));
+            response
                 .ok()
-                .filter(|answer| !TRANSIENT_ERRORS.contains(&error(answer)))
+                .filter(|response| !TRANSIENT_ERRORS.contains(&error(response)))
         })
     }
 
@@ -104,11 +104,11 @@ impl<'a> Caller<'a> {
             .with_transaction_timeout_ms(timeout_ms)
             .with_producer_id(self.producer_id.into())
             .with_producer_epoch(self.epoch);
-        let answer = self.ask(4, &request, |answer| answer.error_code);
-        if answer.error_code == code::NONE {
-            (self.producer_id, self.epoch) = (answer.producer_id.0, answer.producer_epoch);
+        let response = self.call_coordinator(4, &request, |response| response.error_code);
+        if response.error_code == code::NONE {
+            (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
         }
-        answer.error_code
+        response.error_code
     }
 
     /// Sends AddPartitionsToTxn. Returns the error of the last partition.
@@ -121,11 +121,11 @@ impl<'a> Caller<'a> {
             .with_v3_and_below_producer_id(self.producer_id.into())
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![added]);
-        let error = |answer: &kafka_protocol::messages::AddPartitionsToTxnResponse| {
-            let partitions = &answer.results_by_topic_v3_and_below[0].results_by_partition;
+        let error = |response: &kafka_protocol::messages::AddPartitionsToTxnResponse| {
+            let partitions = &response.results_by_topic_v3_and_below[0].results_by_partition;
             partitions.last().expect("a partition").partition_error_code
         };
-        error(&self.ask(3, &request, error))
+        error(&self.call_coordinator(3, &request, error))
     }
 
     pub(super) fn add_group(&self, group: &str) -> i16 {
@@ -134,7 +134,8 @@ impl<'a> Caller<'a> {
             .with_producer_id(self.producer_id.into())
             .with_producer_epoch(self.epoch)
             .with_group_id(GroupId(text(group)));
-        self.ask(3, &request, |answer| answer.error_code).error_code
+        self.call_coordinator(3, &request, |response| response.error_code)
+            .error_code
     }
 
     /// A transactional batch of one record, with this sequence number.
@@ -148,16 +149,16 @@ impl<'a> Caller<'a> {
     pub(super) fn produce(&self, version: i16, topic: &str, batches: &[(i32, Batch)]) -> Vec<i16> {
         let mut errors = BTreeMap::new();
         let mut missing = batches.to_vec();
-        eventually("the partitions' leader to answer", || {
+        eventually("the partitions' leader to respond", || {
             let mut wire = self.kafka.leader(topic, batches[0].0).ok()?;
-            let answer = wire.call(version, &self.produce_request(topic, &missing));
-            for answered in &answer.expect("Produce").responses[0].partition_responses {
+            let response = wire.call(version, &self.produce_request(topic, &missing));
+            for answered in &response.expect("Produce").responses[0].partition_responses {
                 errors.insert(answered.index, answered.error_code);
             }
-            let passes =
+            let is_retriable =
                 |error| TRANSIENT_ERRORS.contains(error) || code::RETRIABLE.contains(error);
             // Resend only the batches that got a retriable error.
-            missing.retain(|(partition, _)| passes(&errors[partition]));
+            missing.retain(|(partition, _)| is_retriable(&errors[partition]));
             missing.is_empty().then_some(())
         });
         let partitions = batches.iter().map(|(partition, _)| errors[partition]);
@@ -202,10 +203,11 @@ impl<'a> Caller<'a> {
             .with_producer_epoch(self.epoch)
             .with_generation_id(generation)
             .with_topics(vec![topic]);
-        eventually("the group's coordinator to answer", || {
+        eventually("the group's coordinator to respond", || {
             let (_, address) = groups::coordinator(self.kafka, group)?;
-            let answer = Wire::connect(&address).and_then(|mut wire| wire.call(version, &request));
-            let error = answer.ok()?.topics[0].partitions[0].error_code;
+            let response =
+                Wire::connect(&address).and_then(|mut wire| wire.call(version, &request));
+            let error = response.ok()?.topics[0].partitions[0].error_code;
             (!TRANSIENT_ERRORS.contains(&error)).then_some(error)
         })
     }
@@ -217,10 +219,10 @@ impl<'a> Caller<'a> {
             .with_producer_id(self.producer_id.into())
             .with_producer_epoch(self.epoch)
             .with_committed(committed);
-        let answer = self.ask(version, &request, |answer| answer.error_code);
-        if answer.error_code == code::NONE && version >= 5 {
-            (self.producer_id, self.epoch) = (answer.producer_id.0, answer.producer_epoch);
+        let response = self.call_coordinator(version, &request, |response| response.error_code);
+        if response.error_code == code::NONE && version >= 5 {
+            (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
         }
-        answer.error_code
+        response.error_code
     }
 }

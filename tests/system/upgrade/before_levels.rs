@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{TOPIC, fill, is_whole, level, newest_level, set_back, tar, upgrade};
+use super::{TOPIC, assert_intact, fill, level, newest_level, set_back, tar, upgrade};
 use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{Kafka, code, eventually};
@@ -73,8 +73,8 @@ fn keep(program: &Path) {
 }
 
 /// Checks all written data, on whichever broker leads.
-fn is_all_there(kafka: &Kafka) {
-    is_whole(kafka);
+fn assert_all_data(kafka: &Kafka) {
+    assert_intact(kafka);
     assert_eq!(kafka.offset(TRIMMED, 0, EARLIEST).offset, DELETED);
     let records = kafka.read_all(TRIMMED, 0);
     assert_eq!(records.len() as i64, RECORDS - DELETED);
@@ -113,7 +113,7 @@ fn directories_from_before_feature_levels_open_without_loss() {
     let topics = [TOPIC, TRIMMED];
     wait_in_sync(&cluster.addresses(), &topics);
     assert_eq!(level(&cluster), 1);
-    is_all_there(&cluster.kafka());
+    assert_all_data(&cluster.kafka());
     upgrade(&cluster, "finalize");
     assert_eq!(level(&cluster), newest_level());
     // Every broker has all data, so it stays available with any one broker down.
@@ -127,7 +127,7 @@ fn directories_from_before_feature_levels_open_without_loss() {
             };
             topics.iter().all(led).then_some(())
         });
-        is_all_there(&others);
+        assert_all_data(&others);
         cluster.node_mut(broker).start();
         cluster.wait_ready();
         wait_in_sync(&cluster.addresses(), &topics);

@@ -32,7 +32,7 @@ struct Plan {
 struct SyntheticFault {
     name: &'static str,
     at_us: u64,
-    lasts_us: u64,
+    duration_us: u64,
     /// How long partitions accept no records.
     outage_us: u64,
     /// The broker whose partitions are affected; `None`: all brokers.
@@ -76,7 +76,7 @@ fn plans(latency_us: u64, outage_us: u64, unsynced: usize) -> Vec<Plan> {
     let kill = |name, at_us, leader| SyntheticFault {
         name,
         at_us,
-        lasts_us: 4_000_000,
+        duration_us: 4_000_000,
         outage_us,
         leader: Some(leader),
         ..SyntheticFault::default()
@@ -103,7 +103,7 @@ fn plans(latency_us: u64, outage_us: u64, unsynced: usize) -> Vec<Plan> {
             vec![SyntheticFault {
                 name: "power cut of brokers 0, 1 and 2",
                 at_us: 10_000_000,
-                lasts_us: 2_000_000,
+                duration_us: 2_000_000,
                 outage_us: 2_000_000 + outage_us,
                 forgets: unsynced,
                 ..SyntheticFault::default()
@@ -120,7 +120,7 @@ fn plans(latency_us: u64, outage_us: u64, unsynced: usize) -> Vec<Plan> {
                         "restart of broker 2",
                     ][broker as usize],
                     at_us: 5_000_000 + u64::from(broker) * 7_000_000,
-                    lasts_us: 3_000_000,
+                    duration_us: 3_000_000,
                     outage_us: 120_000,
                     leader: Some(broker),
                     ..SyntheticFault::default()
@@ -144,7 +144,7 @@ fn plans(latency_us: u64, outage_us: u64, unsynced: usize) -> Vec<Plan> {
             "Every packet between brokers is delayed by 20 ms, from the beginning to the end.",
             vec![SyntheticFault {
                 name: "20 ms of delay",
-                lasts_us: RECORDS * PACE_US,
+                duration_us: RECORDS * PACE_US,
                 ..SyntheticFault::default()
             }],
         )
@@ -157,7 +157,7 @@ fn plans(latency_us: u64, outage_us: u64, unsynced: usize) -> Vec<Plan> {
             vec![SyntheticFault {
                 name: "clock of broker 1 an hour ahead",
                 at_us: 8_000_000,
-                lasts_us: 10_000_000,
+                duration_us: 10_000_000,
                 ..SyntheticFault::default()
             }],
         )
@@ -170,7 +170,7 @@ fn plans(latency_us: u64, outage_us: u64, unsynced: usize) -> Vec<Plan> {
             "No broker reaches another one, from the beginning to the end.",
             vec![SyntheticFault {
                 name: "all links cut",
-                lasts_us: RECORDS * PACE_US,
+                duration_us: RECORDS * PACE_US,
                 outage_us: RECORDS * PACE_US,
                 ..SyntheticFault::default()
             }],
@@ -233,12 +233,12 @@ fn history(plan: &Plan) -> History {
             producer: (number % 3) as u32,
             sequence: number / 3,
         };
-        if let Some(blow) = plan.blows.get(forgotten)
-            && sent_us >= blow.at_us
+        if let Some(injected) = plan.blows.get(forgotten)
+            && sent_us >= injected.at_us
         {
             forgotten += 1;
             for log in &mut logs {
-                log.truncate(log.len() - blow.forgets.min(log.len()));
+                log.truncate(log.len() - injected.forgets.min(log.len()));
             }
         }
         let log = &mut logs[partition as usize];
@@ -302,11 +302,11 @@ fn operations(plan: &Plan) -> Vec<Operation> {
     let mut forgotten = 0;
     let mut operations = Vec::new();
     for (number, called_us) in (0..RECORDS * PACE_US).step_by(250_000).enumerate() {
-        if let Some(blow) = plan.blows.get(forgotten)
-            && called_us >= blow.at_us
+        if let Some(injected) = plan.blows.get(forgotten)
+            && called_us >= injected.at_us
         {
             forgotten += 1;
-            let lost = committed.filter(|_| blow.forgets > 0);
+            let lost = committed.filter(|_| injected.forgets > 0);
             committed = lost.map_or(committed, |offset: i64| Some(offset - 2));
         }
         let (asked, answer) = if number % 2 == 0 {
@@ -340,7 +340,7 @@ fn finals(plan: &Plan, logs: &[Vec<RecordId>]) -> Vec<FinalRead> {
     let mut finals = Vec::new();
     for broker in 0..BROKERS {
         for (partition, log) in (0..).zip(logs) {
-            let flips = plan.blows.iter().filter_map(|blow| blow.flips);
+            let flips = plan.blows.iter().filter_map(|injected| injected.flips);
             let flipped: Vec<usize> = flips.filter(|_| (broker, partition) == (0, 0)).collect();
             let seen = log.iter().enumerate().map(|(offset, id)| Seen {
                 offset: offset as i64,
@@ -363,13 +363,15 @@ fn finals(plan: &Plan, logs: &[Vec<RecordId>]) -> Vec<FinalRead> {
 impl Plan {
     /// When `partition` next accepts a record.
     fn free_us(&self, sent_us: u64, partition: u32) -> u64 {
-        let hits = self.blows.iter().filter(|blow| {
-            blow.leader
+        let hits = self.blows.iter().filter(|injected| {
+            injected
+                .leader
                 .is_none_or(|leader| partition % BROKERS == leader)
-                && (blow.at_us..blow.at_us + blow.outage_us).contains(&sent_us)
+                && (injected.at_us..injected.at_us + injected.outage_us).contains(&sent_us)
         });
         // Partitions recover one after the other.
-        let back = hits.map(|blow| blow.at_us + blow.outage_us + u64::from(partition) * 9_000);
+        let back =
+            hits.map(|injected| injected.at_us + injected.outage_us + u64::from(partition) * 9_000);
         back.max().unwrap_or(sent_us)
     }
 }
@@ -379,7 +381,7 @@ impl SyntheticFault {
         Fault {
             name: self.name.to_owned(),
             from_us: self.at_us,
-            until_us: self.at_us + self.lasts_us,
+            until_us: self.at_us + self.duration_us,
         }
     }
 }

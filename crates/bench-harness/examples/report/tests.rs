@@ -119,8 +119,8 @@ fn the_page_shows_all_results() {
         for scenario in &target.scenarios {
             assert!(headings.contains(&scenario.name), "{}", scenario.name);
             assert!(all.contains(&scenario.description));
-            let said = scenario.notes.iter().chain(&scenario.skipped);
-            for words in said.chain(scenario.faults.iter().map(|fault| &fault.name)) {
+            let rendered = scenario.notes.iter().chain(&scenario.skipped);
+            for words in rendered.chain(scenario.faults.iter().map(|fault| &fault.name)) {
                 assert!(all.contains(words.as_str()), "{words}");
             }
             let verdict = &scenario.verdict;
@@ -153,14 +153,14 @@ fn the_page_shows_all_results() {
 #[test]
 fn the_page_counts_transactions_if_there_are_any() {
     let mut report = synthetic::report();
-    let said = |report: &Report| text(parsed(&html(report)).root_element());
-    assert!(!said(&report).contains("transaction"));
+    let rendered = |report: &Report| text(parsed(&html(report)).root_element());
+    assert!(!rendered(&report).contains("transaction"));
     let counts = &mut report.targets[0].scenarios[0].verdict.counts;
     counts.transactions_committed = 1_200;
     counts.transactions_aborted = 300;
     counts.transactions_unknown = 2;
     let words = "1,502 transactions: 1,200 committed, 300 aborted, 2 with an unknown result.";
-    assert!(said(&report).contains(words));
+    assert!(rendered(&report).contains(words));
 }
 
 #[test]
@@ -361,10 +361,10 @@ fn a_report_round_trips_through_json_and_other_versions_are_rejected() {
     report.to_writer(&mut json).unwrap();
     assert_eq!(Report::from_reader(&mut json.as_slice()).unwrap(), report);
 
-    let said = String::from_utf8(json).unwrap();
+    let rendered = String::from_utf8(json).unwrap();
     let line = format!("\"version\": {FORMAT_VERSION},");
-    assert!(said.contains(&line));
-    let newer = said.replacen(&line, "\"version\": 99,", 1);
+    assert!(rendered.contains(&line));
+    let newer = rendered.replacen(&line, "\"version\": 99,", 1);
     let refusal = Report::from_reader(&mut newer.as_bytes()).unwrap_err();
     assert!(
         matches!(refusal, ReadError::Version { found: 99, .. }),
@@ -381,7 +381,7 @@ fn a_report_round_trips_through_json_and_other_versions_are_rejected() {
         b"[]",
         b"{}",
         format!("{{{line} \"title\": \"\"}}").as_bytes(),
-        &said.as_bytes()[..said.len() / 2],
+        &rendered.as_bytes()[..rendered.len() / 2],
     ] {
         let refusal = Report::from_reader(&mut &*bytes).unwrap_err();
         assert!(matches!(refusal, ReadError::Json(_)), "{refusal}");

@@ -20,9 +20,9 @@ pub(super) fn impacts(
     acknowledgements: &[Acknowledgements],
     gaps: &[Vec<Gap>],
 ) -> Vec<FaultImpact> {
-    let calm_until_us = faults.iter().map(|fault| fault.from_us).min();
+    let first_fault_us = faults.iter().map(|fault| fault.from_us).min();
     let shortest: Vec<_> = (acknowledgements.iter())
-        .map(|acknowledgements| interruption_us(acknowledgements, calm_until_us.unwrap_or(0)))
+        .map(|acknowledgements| interruption_us(acknowledgements, first_fault_us.unwrap_or(0)))
         .collect();
     let impact = |fault: &Fault| {
         let partitions = (0..).zip(gaps.iter().zip(&shortest));
@@ -45,9 +45,9 @@ pub(super) fn impacts(
 }
 
 /// How long an outage of a partition must last to count as an interruption.
-fn interruption_us(acknowledgements: &Acknowledgements, calm_until_us: u64) -> u64 {
+fn interruption_us(acknowledgements: &Acknowledgements, first_fault_us: u64) -> u64 {
     let calm = acknowledgements.acknowledged_us.as_slice();
-    let calm = &calm[..calm.partition_point(|it| *it < calm_until_us)];
+    let calm = &calm[..calm.partition_point(|it| *it < first_fault_us)];
     let steps = calm.windows(2).filter(|pair| pair[0] < pair[1]).count() as u64;
     let pace = match (calm.first(), calm.last()) {
         (Some(first), Some(last)) if steps > 0 => (last - first) / steps,

@@ -15,11 +15,11 @@ type Readers = BTreeMap<u32, BTreeSet<u32>>;
 impl Checker<'_> {
     /// Reports each group of transactions that depend on each other.
     pub(super) fn check_cycles(&mut self) {
-        for circle in circles(&self.readers()) {
+        for component in components(&self.readers()) {
             self.findings.violation(FindingKind::CircularRead, || {
-                let listed = circle.iter().take(LISTED_MAX).map(u32::to_string);
+                let listed = component.iter().take(LISTED_MAX).map(u32::to_string);
                 let listed = listed.collect::<Vec<_>>().join(", ");
-                format!("{} transactions, among them {listed}", circle.len())
+                format!("{} transactions, among them {listed}", component.len())
             });
         }
     }
@@ -49,21 +49,21 @@ impl Checker<'_> {
 }
 
 /// Finds the strongly connected components.
-fn circles(readers: &Readers) -> Vec<BTreeSet<u32>> {
+fn components(readers: &Readers) -> Vec<BTreeSet<u32>> {
     // Each remaining transaction is in a cycle, or on a path between two cycles.
     let left = reversed(&peeled(&reversed(&peeled(readers))));
-    let mut circles: Vec<BTreeSet<u32>> = Vec::new();
+    let mut components: Vec<BTreeSet<u32>> = Vec::new();
     for start in left.keys() {
-        if circles.iter().any(|circle| circle.contains(start)) {
+        if components.iter().any(|component| component.contains(start)) {
             continue;
         }
-        let mut circle = reached(&left, *start);
-        circle.retain(|other| reached(&left, *other).contains(start));
-        if !circle.is_empty() {
-            circles.push(circle);
+        let mut component = reached(&left, *start);
+        component.retain(|other| reached(&left, *other).contains(start));
+        if !component.is_empty() {
+            components.push(component);
         }
     }
-    circles
+    components
 }
 
 /// Repeatedly removes the transactions that read no records of a remaining transaction.

@@ -96,7 +96,7 @@ impl FileSystem {
     }
 
     /// Turns the power off and reverts everything that is not durable.
-    pub(super) fn cut(&self, chance: &mut StdRng) -> io::Result<Loss> {
+    pub(super) fn cut(&self, rng: &mut StdRng) -> io::Result<Loss> {
         let mut on = self.on.write().unpoisoned();
         if !*on {
             return Err(io::Error::other("the disk is already powered off"));
@@ -121,7 +121,7 @@ impl FileSystem {
             let allocated = file.with(|content| {
                 content.commit_holes(&self.shared);
                 if !content.is_durable() {
-                    loss.bytes += content.revert(&backing, images, torn, chance)?;
+                    loss.bytes += content.revert(&backing, images, torn, rng)?;
                     loss.files += 1;
                 }
                 content.allocated_after_revert(&backing, torn)

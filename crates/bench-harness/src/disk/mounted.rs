@@ -45,7 +45,7 @@ pub struct Disk {
 struct Running {
     file_system: Arc<FileSystem>,
     session: Option<BackgroundSession>,
-    chance: StdRng,
+    rng: StdRng,
 }
 
 impl Disk {
@@ -80,7 +80,7 @@ impl Disk {
         let running = Mutex::new(Running {
             file_system,
             session: Some(session),
-            chance: StdRng::seed_from_u64(options.seed),
+            rng: StdRng::seed_from_u64(options.seed),
         });
         Ok(Self {
             backing,
@@ -100,11 +100,9 @@ impl Disk {
     pub fn power_cut(&self) -> io::Result<Loss> {
         let mut running = self.running.lock().unpoisoned();
         let Running {
-            file_system,
-            chance,
-            ..
+            file_system, rng, ..
         } = &mut *running;
-        file_system.cut(chance)
+        file_system.cut(rng)
     }
 
     /// Mounts the disk again after a power cut. Files opened before stay unusable: processes
@@ -315,7 +313,7 @@ mod tests {
             running: Mutex::new(Running {
                 file_system: Arc::new(file_system),
                 session: None,
-                chance: StdRng::seed_from_u64(0),
+                rng: StdRng::seed_from_u64(0),
             }),
         };
         let unwound = catch_unwind(AssertUnwindSafe(|| {

@@ -20,7 +20,7 @@ impl Content {
         file: &File,
         images: &Images,
         torn: Torn,
-        chance: &mut StdRng,
+        rng: &mut StdRng,
     ) -> io::Result<u64> {
         let mut revert = Revert {
             content: self,
@@ -30,7 +30,7 @@ impl Content {
         };
         match torn.unit_bytes() {
             None => revert.restore(images)?,
-            Some(unit) => revert.tear(images, unit, chance)?,
+            Some(unit) => revert.tear(images, unit, rng)?,
         }
         file.set_len(revert.size)?;
         Ok(revert.bytes)
@@ -88,10 +88,10 @@ impl Revert<'_> {
 
     /// Chooses the new or the old content at random for each changed unit. Pages that a failed
     /// sync marked clean keep their old content.
-    fn tear(&mut self, images: &Images, unit: u64, chance: &mut StdRng) -> io::Result<()> {
+    fn tear(&mut self, images: &Images, unit: u64, rng: &mut StdRng) -> io::Result<()> {
         let (now, then) = (self.content.size, self.content.durable_size);
         let shortened = now < then;
-        if shortened && chance.random::<bool>() {
+        if shortened && rng.random::<bool>() {
             self.size = now;
         }
         let mut reached = 0;
@@ -109,7 +109,7 @@ impl Revert<'_> {
                 .chunks_exact_mut(unit as usize)
                 .zip(new.chunks_exact(unit as usize));
             for ((old, new), end) in units.zip(1..) {
-                if !only_old && chance.random::<bool>() {
+                if !only_old && rng.random::<bool>() {
                     old.copy_from_slice(new);
                     reached = reached.max(start + end * unit);
                 } else {
@@ -119,7 +119,7 @@ impl Revert<'_> {
             self.file.write_all_at(&mixed, start)?;
         }
         if !shortened {
-            let appended = self.tear_appended(unit, chance)?;
+            let appended = self.tear_appended(unit, rng)?;
             self.size = reached.max(appended).min(now).max(then);
         }
         Ok(())
@@ -127,7 +127,7 @@ impl Revert<'_> {
 
     /// Overwrites a random half of the appended units with zeros. Returns the end of the last
     /// unit that is left.
-    fn tear_appended(&mut self, unit: u64, chance: &mut StdRng) -> io::Result<u64> {
+    fn tear_appended(&mut self, unit: u64, rng: &mut StdRng) -> io::Result<u64> {
         let (now, then) = (self.content.size, self.content.durable_size);
         let mut reached = 0;
         let mut gone = then..then;
@@ -135,7 +135,7 @@ impl Revert<'_> {
         while start < now {
             let end = start + unit;
             if !self.content.before.contains_key(&(start / PAGE_BYTES)) {
-                if chance.random::<bool>() {
+                if rng.random::<bool>() {
                     reached = end;
                 } else {
                     if gone.end != start {

@@ -74,7 +74,7 @@ async fn create(
         }
     };
     caller
-        .ask(
+        .execute(
             connection,
             &request,
             &object,
@@ -102,7 +102,7 @@ async fn delete(
         }
     };
     caller
-        .ask(
+        .execute(
             connection,
             &request,
             &object,
@@ -139,7 +139,7 @@ async fn look_up(
     };
     let asked = OperationKind::TopicExists { broker };
     caller
-        .ask(connection, &request, &object, asked, interpret)
+        .execute(connection, &request, &object, asked, interpret)
         .await
 }
 

@@ -321,11 +321,11 @@ impl Brokers {
             std::fs::write(&path, run(id, "report", &[])?)?;
             arguments.push(path);
         }
-        let mut told = Vec::new();
+        let mut outputs = Vec::new();
         for id in self.ids() {
-            told = run(id, "restore", &arguments)?;
+            outputs = run(id, "restore", &arguments)?;
         }
-        Ok(Some(String::from_utf8_lossy(&told).into_owned()))
+        Ok(Some(String::from_utf8_lossy(&outputs).into_owned()))
     }
 
     /// Waits until every broker runs and knows all brokers.

@@ -118,7 +118,7 @@ async fn commit_offset(
     };
     let asked = OperationKind::CommitOffset(offset);
     caller
-        .ask(connection, &request, &object(group), asked, interpret)
+        .execute(connection, &request, &object(group), asked, interpret)
         .await
 }
 
@@ -145,7 +145,7 @@ async fn fetch_offset(
         Ok(OperationResult::Offset(offset))
     };
     caller
-        .ask(
+        .execute(
             connection,
             &request,
             &object(group),

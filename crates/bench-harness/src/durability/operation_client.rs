@@ -103,7 +103,7 @@ impl OperationClient {
 
     /// Sends a request and records the operation. `interpret` derives the result from the
     /// response.
-    pub(super) async fn ask<R: Request>(
+    pub(super) async fn execute<R: Request>(
         &mut self,
         connection: &Connection,
         request: &R,

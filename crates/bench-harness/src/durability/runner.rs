@@ -282,10 +282,10 @@ impl Runner {
                 }
                 let finals = read(&from, None).await;
                 testbed.brokers.start_process(id)?;
-                let has_damage = testbed.restart_corrupted()?;
+                let has_corruption = testbed.restart_corrupted()?;
                 testbed.brokers.wait_ready().await?;
                 testbed.wait_in_sync().await?;
-                if !has_damage {
+                if !has_corruption {
                     history.finals.extend(finals);
                     break;
                 }

@@ -200,18 +200,18 @@ impl Testbed<'_> {
     /// other brokers were up to repair it. Returns whether any was restarted. Each bit is detected
     /// only once.
     pub(super) fn restart_corrupted(&mut self) -> anyhow::Result<bool> {
-        let mut has_damage = false;
+        let mut has_corruption = false;
         for id in self.brokers.ids() {
-            let may_be_damaged = self.flipped.iter().any(|bit| bit.broker == id);
-            if may_be_damaged && let Some(why) = self.brokers.exit_reason(id) {
+            let may_be_corrupt = self.flipped.iter().any(|bit| bit.broker == id);
+            if may_be_corrupt && let Some(why) = self.brokers.exit_reason(id) {
                 self.notes.push(format!(
                     "broker {id} detected corruption while another broker was down, {why}"
                 ));
                 self.brokers.start_process(id)?;
-                has_damage = true;
+                has_corruption = true;
             }
         }
-        Ok(has_damage)
+        Ok(has_corruption)
     }
 
     /// Adds a note for each flipped bit, with the broker's log line about the file.

@@ -124,7 +124,7 @@ impl Entries {
     }
 
     /// Reinserts the operation that was removed last.
-    pub(super) fn put_back(&mut self, operation: usize) {
+    pub(super) fn reinsert(&mut self, operation: usize) {
         for position in [self.answer[operation], self.call[operation]] {
             let (previous, next) = (self.previous[position], self.next[position]);
             self.next[previous] = position;
@@ -177,7 +177,7 @@ mod tests {
             }
             assert_eq!((list.first(), list.first_return()), (None, None));
             for operation in taken.into_iter().rev() {
-                list.put_back(operation);
+                list.reinsert(operation);
             }
             assert_eq!(order(&list), all);
         }

@@ -101,13 +101,13 @@ impl<'a, M: Model> Search<'a, M> {
         for _ in 0..steps_max {
             let placed = match next {
                 Next::At(position) => match self.left.entry(position) {
-                    Entry::Call(operation) => self.place_answered(operation),
+                    Entry::Call(operation) => self.place_completed(operation),
                     Entry::Return(operation) => {
                         self.record_depth(operation);
                         false
                     }
                 },
-                Next::Alike(alike) => self.place_unanswered(alike),
+                Next::Alike(alike) => self.place_pending(alike),
             };
             if placed {
                 match self.left.first() {
@@ -133,7 +133,7 @@ impl<'a, M: Model> Search<'a, M> {
 
     /// Places a completed operation if its result fits the state and the new configuration was
     /// not visited.
-    fn place_answered(&mut self, operation: usize) -> bool {
+    fn place_completed(&mut self, operation: usize) -> bool {
         let Some(state) = (self.model).apply(&self.state, &self.calls[operation].step) else {
             return false;
         };
@@ -152,7 +152,7 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     /// Places the next operation of a group without results, if it changes the state.
-    fn place_unanswered(&mut self, alike: usize) -> bool {
+    fn place_pending(&mut self, alike: usize) -> bool {
         let operation = self.alike.get(alike);
         let operation = operation.and_then(|all| all.get(self.used[alike]));
         let Some(&operation) = operation else {
@@ -209,7 +209,7 @@ impl<'a, M: Model> Search<'a, M> {
         match last.alike {
             Some(alike) => self.used[alike] -= 1,
             None => {
-                self.left.put_back(last.operation);
+                self.left.reinsert(last.operation);
                 self.flip(last.operation);
             }
         }

@@ -35,7 +35,7 @@ pub(super) struct Links {
 struct DirectionState {
     direction: Direction,
     link: Link,
-    chance: StdRng,
+    rng: StdRng,
     in_flight: VecDeque<InFlight>,
     /// When a link of limited bandwidth will have sent all queued packets.
     busy_until: Option<Instant>,
@@ -58,7 +58,7 @@ impl Links {
             link: Link::default(),
             // Each direction has its own generator, so that other traffic does not change which
             // packets are dropped.
-            chance: StdRng::seed_from_u64(seed.wrapping_add(number)),
+            rng: StdRng::seed_from_u64(seed.wrapping_add(number)),
             in_flight: VecDeque::new(),
             busy_until: None,
             traffic: Traffic::default(),
@@ -151,7 +151,7 @@ impl Links {
 impl DirectionState {
     /// Returns whether the packet has to be delivered immediately.
     fn take(&mut self, packet: &[u8], now: Instant) -> bool {
-        if self.link.lost > 0.0 && self.chance.random::<f64>() < self.link.lost {
+        if self.link.lost > 0.0 && self.rng.random::<f64>() < self.link.lost {
             self.traffic.lost += 1;
             return false;
         }
@@ -194,7 +194,7 @@ impl DirectionState {
             return delay;
         }
         let (least, most) = (delay.saturating_sub(jitter), delay + jitter);
-        least + (most - least).mul_f64(self.chance.random())
+        least + (most - least).mul_f64(self.rng.random())
     }
 
     fn due(&self) -> Option<Instant> {

@@ -31,7 +31,7 @@ pub(super) async fn serve(client: TcpStream, shared: Arc<Shared>) -> io::Result<
     let lost = Lost::default();
     let (requested, answered) = tokio::join!(
         requests(client_reads, broker_writes, &shared, &lost),
-        answers(broker_reads, client_writes, &lost),
+        responses(broker_reads, client_writes, &lost),
     );
     requested.and(answered)
 }
@@ -54,10 +54,10 @@ async fn requests(
         if let Some(start) = frame.first_chunk::<REQUEST_START>() {
             let [_, _, _, _, key @ .., _, _, _, _, _, _] = *start;
             let [.., a, b, c, d] = *start;
-            match shared.fate(i16::from_be_bytes(key)) {
+            match shared.choose_fault(i16::from_be_bytes(key)) {
                 RequestFault::Passes => {}
                 RequestFault::Delayed(delay) => sleep(delay).await,
-                RequestFault::AnswerLost => {
+                RequestFault::ResponseLost => {
                     lost.lock()
                         .unpoisoned()
                         .insert(i32::from_be_bytes([a, b, c, d]));
@@ -80,7 +80,7 @@ async fn deliver_copy(shared: &Shared, frame: &[u8]) -> io::Result<()> {
 /// Forwards responses until the client disconnects or a response is dropped, which closes the
 /// client's connection. Later responses are still read, so that the broker continues to process the
 /// requests.
-async fn answers(broker: OwnedReadHalf, client: OwnedWriteHalf, lost: &Lost) -> io::Result<()> {
+async fn responses(broker: OwnedReadHalf, client: OwnedWriteHalf, lost: &Lost) -> io::Result<()> {
     let mut broker = BufReader::new(broker);
     let mut client = Some(client);
     loop {

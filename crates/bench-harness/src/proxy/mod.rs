@@ -74,7 +74,7 @@ struct State {
 enum RequestFault {
     Passes,
     Delayed(Duration),
-    AnswerLost,
+    ResponseLost,
     Twice,
 }
 
@@ -138,7 +138,7 @@ async fn listen(listener: TcpListener, shared: Arc<Shared>) {
 
 impl Shared {
     /// Chooses the fault for a request with this API key, and counts it.
-    fn fate(&self, api_key: i16) -> RequestFault {
+    fn choose_fault(&self, api_key: i16) -> RequestFault {
         if !AFFECTED.contains(&api_key) {
             return RequestFault::Passes;
         }
@@ -155,7 +155,7 @@ impl Shared {
         }
         if drawn < faults.delayed + faults.lost {
             affected.lost += 1;
-            return RequestFault::AnswerLost;
+            return RequestFault::ResponseLost;
         }
         if drawn < faults.delayed + faults.lost + faults.twice {
             affected.twice += 1;

@@ -241,11 +241,11 @@ fn names(time: TimeAxis, faults: &[Fault]) -> Markup {
         }
         let next = faults[index + 1..].iter().map(|next| time.at(next.from_us));
         let end = next.fold(WIDTH, f64::min);
-        let room = ((end - left) / CHARACTER).floor() as usize;
+        let chars_max = ((end - left) / CHARACTER).floor() as usize;
         let number = (index + 1).to_string();
         let name = format!("{number} {}", fault.name);
-        let text = if room >= number.len() + 6 {
-            units::cut(&name, room - 1)
+        let text = if chars_max >= number.len() + 6 {
+            units::cut(&name, chars_max - 1)
         } else {
             number
         };
@@ -296,16 +296,13 @@ mod tests {
         let scale = Scale::of([&troubled].into_iter());
         assert!(BOTTOM - scale.rates.at(500.0) >= (BOTTOM - TOP) / 4.0);
         assert_eq!(scale.rates.at(10_500.0), TOP);
-        let said = throughput(&scale, &troubled, &[]).into_string();
-        assert!(
-            said.contains("bursts of up to 10,500 are cut off"),
-            "{said}"
-        );
+        let svg = throughput(&scale, &troubled, &[]).into_string();
+        assert!(svg.contains("bursts of up to 10,500 are cut off"), "{svg}");
         // A steady run has no bursts.
         let steady = run(pace);
         let scale = Scale::of([&steady].into_iter());
-        let said = throughput(&scale, &steady, &[]).into_string();
-        assert!(!said.contains("cut off"), "{said}");
+        let svg = throughput(&scale, &steady, &[]).into_string();
+        assert!(!svg.contains("cut off"), "{svg}");
     }
 
     #[test]
@@ -328,15 +325,15 @@ mod tests {
             until_us: from_us + 500_000,
         };
         let far = [fault(1_000_000), fault(6_000_000)];
-        let said = names(time, &far).into_string();
+        let svg = names(time, &far).into_string();
         assert!(
-            said.contains(">1 kill -9 of") && said.contains(">2 kill -9 of"),
-            "{said}"
+            svg.contains(">1 kill -9 of") && svg.contains(">2 kill -9 of"),
+            "{svg}"
         );
         // Too close for names: only some numbers are shown.
         let close: Vec<Fault> = (0..200).map(|number| fault(number * 50_000)).collect();
-        let said = names(time, &close[..]).into_string();
-        let shown = said.matches("<text").count();
+        let svg = names(time, &close[..]).into_string();
+        let shown = svg.matches("<text").count();
         assert!((2..60).contains(&shown), "{shown} names");
     }
 }

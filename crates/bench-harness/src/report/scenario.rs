@@ -162,9 +162,9 @@ fn plots(run: &ScenarioReport, scale: &Scale) -> Markup {
     let timeline = &availability.timeline;
     let rates = plot::rates(availability).map(|rate| units::count(rate.round() as u64));
     let column = |values: Vec<String>| values.join(";");
-    let said = |us: Option<u64>| us.map(units::duration).unwrap_or_default();
-    let medians = timeline.buckets.iter().map(|bucket| said(bucket.p50_us));
-    let slowest = timeline.buckets.iter().map(|bucket| said(bucket.p99_us));
+    let cell = |us: Option<u64>| us.map(units::duration).unwrap_or_default();
+    let medians = timeline.buckets.iter().map(|bucket| cell(bucket.p50_us));
+    let slowest = timeline.buckets.iter().map(|bucket| cell(bucket.p99_us));
     html! {
         @if timeline.buckets.is_empty() {
             p class="quiet" { "No record was sent, so there is nothing to plot." }

@@ -385,7 +385,7 @@ mod tests {
         scenario
     }
 
-    fn said(scenarios: Vec<ScenarioReport>) -> (ScenarioResult, String) {
+    fn summarize(scenarios: Vec<ScenarioReport>) -> (ScenarioResult, String) {
         headline(&TargetReport {
             name: "drave".to_owned(),
             settings: String::new(),
@@ -454,7 +454,7 @@ mod tests {
             ),
         ];
         for (scenarios, result, sentence) in cases {
-            assert_eq!(said(scenarios), (result, sentence.to_owned()));
+            assert_eq!(summarize(scenarios), (result, sentence.to_owned()));
         }
     }
 

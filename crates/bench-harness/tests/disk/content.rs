@@ -199,7 +199,7 @@ fn torn_writes_leave_each_page_entirely_old_or_new() {
             rig.cut();
             let bytes = rig.read("file");
             assert!((40 * PAGE..=48 * PAGE).contains(&bytes.len()));
-            assert_eq!(bytes[..8 * PAGE], [1; 8 * PAGE], "nobody wrote there");
+            assert_eq!(bytes[..8 * PAGE], [1; 8 * PAGE], "unwritten pages");
             let (mut old, mut new) = (0, 0);
             for (number, chunk) in bytes.chunks(unit).enumerate().skip(8 * PAGE / unit) {
                 let before = if number * unit < 40 * PAGE { 1 } else { 0 };

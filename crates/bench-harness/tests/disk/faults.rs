@@ -134,8 +134,11 @@ fn a_full_disk_rejects_writes_until_space_is_freed() {
     let file = rig.synced("file", &[1; 8 * PAGE as usize]);
     rig.disk.set_capacity(Some(10 * PAGE + 100));
     let free = || {
-        let room = rustix::fs::statvfs(rig.disk.path()).expect("room");
-        (room.f_blocks * room.f_frsize, room.f_bavail * room.f_frsize)
+        let stats = rustix::fs::statvfs(rig.disk.path()).expect("statvfs");
+        (
+            stats.f_blocks * stats.f_frsize,
+            stats.f_bavail * stats.f_frsize,
+        )
     };
     assert_eq!(free(), (10 * PAGE, 2 * PAGE));
     // A write is truncated to the free space; the next one fails.
@@ -148,7 +151,7 @@ fn a_full_disk_rejects_writes_until_space_is_freed() {
     full(file.write_all_at(&[2; 10], 10 * PAGE));
     full(fs::write(rig.path("other"), b"bytes"));
     file.write_all_at(&[3; 100], 0)
-        .expect("there is room already");
+        .expect("the space is already allocated");
     file.sync_all().expect("synced");
     full(
         rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, 20 * PAGE)
@@ -157,11 +160,11 @@ fn a_full_disk_rejects_writes_until_space_is_freed() {
 
     file.set_len(9 * PAGE).expect("shortened");
     assert_eq!(free().1, PAGE);
-    fs::write(rig.path("other"), b"bytes").expect("there is room now");
+    fs::write(rig.path("other"), b"bytes").expect("space was freed");
     full(file.write_all_at(&[2; 10], 9 * PAGE));
     fs::remove_file(rig.path("other")).expect("removed");
     file.write_all_at(&[2; 10], 9 * PAGE)
-        .expect("there is room again");
+        .expect("space was freed again");
     rig.disk.set_capacity(None);
     file.write_all_at(&[2; 100_000], 10 * PAGE)
         .expect("no limit");
@@ -181,12 +184,12 @@ fn deleted_files_use_no_space_even_if_a_power_cut_can_restore_them() {
     rig.sync_folder("");
     rig.disk.set_capacity(Some(8 * PAGE));
     fs::remove_file(rig.path("file")).expect("removed");
-    let full = fs::write(rig.path("other"), b"bytes").expect_err("it is open still");
+    let full = fs::write(rig.path("other"), b"bytes").expect_err("the file is still open");
     assert_eq!(full.kind(), ErrorKind::StorageFull);
     drop(file);
     let begun = Instant::now();
     while fs::write(rig.path("other"), b"bytes").is_err() {
-        assert!(begun.elapsed() < Duration::from_secs(10), "no room");
+        assert!(begun.elapsed() < Duration::from_secs(10), "no free space");
     }
     rig.cut();
     assert_eq!(rig.read("file"), [1; 8 * PAGE as usize]);
@@ -260,7 +263,7 @@ fn a_mount_point_is_reusable_after_its_process_is_killed() {
     let ended = std::process::Command::new(std::env::current_exe().expect("this program"))
         .args([
             "--exact",
-            "faults::a_mount_point_can_be_used_again_when_its_owner_was_killed",
+            "faults::a_mount_point_is_reusable_after_its_process_is_killed",
         ])
         .env(OWNER, folders)
         .output()

@@ -17,8 +17,8 @@ pub(crate) enum Defect {
     Reordered,
     CorruptedEverywhere,
     CorruptedInOneReplica,
-    CorruptedOnTheWay,
-    DirtyAndGone,
+    CorruptedInTransit,
+    DirtyAndMissing,
     DirtyAndChanged,
     Backwards,
     FinalBackwards,
@@ -27,7 +27,7 @@ pub(crate) enum Defect {
     ReplicaDiffers,
     Unreadable,
     NeverRead,
-    NobodySentIt,
+    NeverSent,
     SentElsewhere,
     SentTwice,
     UnlistedProducer,
@@ -52,8 +52,8 @@ impl Defect {
         Self::Reordered,
         Self::CorruptedEverywhere,
         Self::CorruptedInOneReplica,
-        Self::CorruptedOnTheWay,
-        Self::DirtyAndGone,
+        Self::CorruptedInTransit,
+        Self::DirtyAndMissing,
         Self::DirtyAndChanged,
         Self::Backwards,
         Self::FinalBackwards,
@@ -62,7 +62,7 @@ impl Defect {
         Self::ReplicaDiffers,
         Self::Unreadable,
         Self::NeverRead,
-        Self::NobodySentIt,
+        Self::NeverSent,
         Self::SentElsewhere,
         Self::SentTwice,
         Self::UnlistedProducer,
@@ -83,15 +83,15 @@ impl Defect {
             Self::Moved => FindingKind::AcknowledgedAtAnotherOffset,
             Self::Duplicated | Self::DuplicatedGivenUp => FindingKind::Duplicated,
             Self::Reordered => FindingKind::Reordered,
-            Self::CorruptedEverywhere | Self::CorruptedInOneReplica | Self::CorruptedOnTheWay => {
+            Self::CorruptedEverywhere | Self::CorruptedInOneReplica | Self::CorruptedInTransit => {
                 FindingKind::Corrupted
             }
-            Self::DirtyAndGone | Self::DirtyAndChanged => FindingKind::DirtyRead,
+            Self::DirtyAndMissing | Self::DirtyAndChanged => FindingKind::DirtyRead,
             Self::Backwards | Self::FinalBackwards => FindingKind::OffsetsBackwards,
             Self::Skipped => FindingKind::RecordsSkipped,
             Self::ReplicaLacks | Self::ReplicaDiffers => FindingKind::ReplicasDisagree,
             Self::Unreadable | Self::NeverRead => FindingKind::Unreadable,
-            Self::NobodySentIt | Self::SentElsewhere => FindingKind::FromNowhere,
+            Self::NeverSent | Self::SentElsewhere => FindingKind::FromNowhere,
             Self::SentTwice
             | Self::UnlistedProducer
             | Self::UnlistedTransaction
@@ -200,11 +200,11 @@ impl Defect {
                 let (partition, offset, _) = choose(acknowledged(history), pick);
                 edit_replica(history, partition, pick, |log| corrupt(log, offset));
             }
-            Self::CorruptedOnTheWay => {
+            Self::CorruptedInTransit => {
                 let (_, seen) = consumer(history, pick);
                 seen[pick % 3].1.record = Err("a value of 3 bytes".to_owned());
             }
-            Self::DirtyAndGone => {
+            Self::DirtyAndMissing => {
                 let (partition, id) = choose(given_up(history, false), pick);
                 let offset = end(history, partition);
                 let record = Ok(id);
@@ -269,7 +269,7 @@ impl Defect {
                 let partition = pick as u32 % history.partitions;
                 history.finals.retain(|it| it.partition != partition);
             }
-            Self::NobodySentIt => {
+            Self::NeverSent => {
                 let producer = pick as u32 % (history.producers.len() as u32 + 1);
                 let sequence = history.writes.len() as u64;
                 let partition = pick as u32 % history.partitions;
@@ -300,13 +300,13 @@ impl Defect {
 
 /// Partition, offset and id of the records acknowledged to producer 0.
 fn acknowledged(history: &History) -> Vec<(u32, i64, RecordId)> {
-    let told = history.writes.iter().filter_map(|write| {
+    let acked = history.writes.iter().filter_map(|write| {
         let Outcome::Acknowledged { offset } = write.outcome else {
             return None;
         };
         (write.id.producer == 0).then_some((write.partition, offset?, write.id))
     });
-    told.collect()
+    acked.collect()
 }
 
 /// Partition and offsets of adjacent records of producer 0.

@@ -11,7 +11,7 @@ use crate::roundtrip::record;
 const TIMEOUT_MS: i32 = 10_000;
 
 /// Prints "CASE: OUTCOME" if the case is selected.
-fn say<T: Display>(case: &str, wanted: &[String], seen: Result<T, Error>) {
+fn report<T: Display>(case: &str, wanted: &[String], seen: Result<T, Error>) {
     if !wanted.is_empty() && !wanted.iter().any(|each| each == case) {
         return;
     }
@@ -28,8 +28,8 @@ pub(crate) async fn run(client: &Client, name: &str, wanted: &[String]) {
     let controller = client.controller_client().expect("a controller");
     let create = || controller.create_topic(&topic, 2, 3, TIMEOUT_MS);
     let done = |()| "";
-    say("create-topics", wanted, create().await.map(done));
-    say("create-topics-twice", wanted, create().await.map(done));
+    report("create-topics", wanted, create().await.map(done));
+    report("create-topics-twice", wanted, create().await.map(done));
 
     let partition = client.partition_client(&topic, 0, UnknownTopicHandling::Retry);
     let partition = partition.await.expect("a partition");
@@ -37,7 +37,7 @@ pub(crate) async fn run(client: &Client, name: &str, wanted: &[String]) {
         let found = found.into_iter().find(|found| found.name == topic);
         found.map_or(0, |found| found.partitions.len())
     });
-    say("list-topics", wanted, listed);
+    report("list-topics", wanted, listed);
 
     let records = (0..10).map(|seq| record("k", &seq.to_string())).collect();
     let offsets = partition.produce(records, Compression::NoCompression).await;
@@ -47,13 +47,13 @@ pub(crate) async fn run(client: &Client, name: &str, wanted: &[String]) {
         let last = partition.get_offset(OffsetAt::Latest).await?;
         Ok(format!("{first} {last}"))
     };
-    say("list-offsets", wanted, offsets.await);
+    report("list-offsets", wanted, offsets.await);
     let deleted = async {
         partition.delete_records(4, TIMEOUT_MS).await?;
         partition.get_offset(OffsetAt::Earliest).await
     };
-    say("delete-records", wanted, deleted.await);
+    report("delete-records", wanted, deleted.await);
 
     let deleted = controller.delete_topic(&topic, TIMEOUT_MS).await;
-    say("delete-topics", wanted, deleted.map(done));
+    report("delete-topics", wanted, deleted.map(done));
 }

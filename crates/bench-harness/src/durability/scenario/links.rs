@@ -92,7 +92,7 @@ pub(super) async fn lossy(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
         ..Link::default()
     };
     let name = "10% packet loss between brokers";
-    spoil(testbed, name.to_owned(), link).await
+    degrade(testbed, name.to_owned(), link).await
 }
 
 /// Delays packets between all brokers as between continents.
@@ -103,11 +103,11 @@ pub(super) async fn slow(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
         ..Link::default()
     };
     let name = "packets between brokers are delayed by 30 to 70 ms";
-    spoil(testbed, name.to_owned(), link).await
+    degrade(testbed, name.to_owned(), link).await
 }
 
 /// Degrades all links for 10 s, and adds a note with the packet counts.
-async fn spoil(testbed: &mut Testbed<'_>, name: String, link: Link) -> anyhow::Result<()> {
+async fn degrade(testbed: &mut Testbed<'_>, name: String, link: Link) -> anyhow::Result<()> {
     testbed.begin_fault(name);
     let before = testbed.brokers.network()?.all_traffic();
     testbed.brokers.network()?.set_all(link);

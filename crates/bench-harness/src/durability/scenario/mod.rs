@@ -229,7 +229,7 @@ impl Scenario {
                 Scenario::FailingSync => disks::failing_sync(testbed).await?,
                 Scenario::FullDisk => disks::full_disk(testbed).await?,
                 Scenario::ClockJump => clocks::clock_jump(testbed).await?,
-                Scenario::ClientRequests => requests::hurt(testbed).await?,
+                Scenario::ClientRequests => requests::inject(testbed).await?,
                 Scenario::Move => {
                     single_replica::reassign_with_restart(testbed, single_replica::Ending::Stopped)
                         .await?;

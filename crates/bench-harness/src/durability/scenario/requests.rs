@@ -38,7 +38,7 @@ pub(super) const ALL: RequestFaults = RequestFaults {
 };
 
 /// Injects each kind of request fault in turn, then all at once.
-pub(super) async fn hurt(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
+pub(super) async fn inject(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let kinds = [
         (DELAYED, "20% of client requests are delayed"),
         (LOST, "10% of responses to clients are dropped"),

@@ -69,8 +69,8 @@ pub(super) async fn restore_all(testbed: &mut Testbed<'_>) -> anyhow::Result<()>
     for id in &all {
         testbed.brokers.kill(*id);
     }
-    if let Some(told) = testbed.brokers.restore()? {
-        testbed.notes.push(told);
+    if let Some(printed) = testbed.brokers.restore()? {
+        testbed.notes.push(printed);
     }
     for id in &all {
         testbed.brokers.start_process(*id)?;

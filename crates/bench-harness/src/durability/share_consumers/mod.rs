@@ -59,7 +59,7 @@ pub(super) async fn share(
     number: u32,
     stop: watch::Receiver<bool>,
 ) -> Shares {
-    let mut sharer = ShareConsumer {
+    let mut consumer = ShareConsumer {
         number,
         chance: ActionPicker::new(number),
         member: ShareMember::new(&task.cluster, &group(&task.topic), &task.topic),
@@ -71,26 +71,26 @@ pub(super) async fn share(
         task,
     };
     while !*stop.borrow() {
-        if Instant::now() >= sharer.beat_at {
-            sharer.beat().await;
+        if Instant::now() >= consumer.beat_at {
+            consumer.beat().await;
         }
-        if sharer.leaders.is_empty() {
+        if consumer.leaders.is_empty() {
             sleep(PAUSE).await;
         }
-        for (broker, partitions) in sharer.leaders.clone() {
-            if sharer.leaders.is_empty() {
+        for (broker, partitions) in consumer.leaders.clone() {
+            if consumer.leaders.is_empty() {
                 // The member has left, and its replacement has not joined yet.
                 break;
             }
-            if sharer.take_turn(broker, &partitions).await.is_err() {
-                sharer.note_activity();
-                sharer.beat_at = Instant::now();
+            if consumer.take_turn(broker, &partitions).await.is_err() {
+                consumer.note_activity();
+                consumer.beat_at = Instant::now();
                 sleep(PAUSE).await;
             }
         }
     }
-    sharer.leave().await;
-    sharer.shares
+    consumer.leave().await;
+    consumer.shares
 }
 
 struct ShareConsumer {

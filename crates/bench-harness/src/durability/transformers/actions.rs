@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::durability::transactions::ABORTED_ONE_IN;
 
 /// Longest pause of a member in the middle of a transaction. It exceeds the session timeout.
-const STILL_MS_MAX: u64 = 8_000;
+const PAUSE_MS_MAX: u64 = 8_000;
 /// How long a member processes records before it is replaced.
 const LIFE_MS: Range<u64> = 1_000..5_000;
 /// Minimum number of transactions before a member is replaced.
@@ -19,7 +19,7 @@ const TRANSACTIONS_MIN: u32 = 3;
 
 /// The action of a member in a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Action {
     Commits,
     Aborts,
     /// The member stops without sending another request.
@@ -31,7 +31,7 @@ pub(super) enum Fate {
 }
 
 /// Makes the random choices for all members with the same transactional id.
-pub(super) struct Chance {
+pub(super) struct ActionPicker {
     rng: StdRng,
     /// Number of members that were replaced so far.
     ended: u32,
@@ -41,9 +41,9 @@ pub(super) struct Chance {
     transactions: u32,
 }
 
-impl Chance {
-    pub(super) fn new(number: u32) -> Chance {
-        Chance {
+impl ActionPicker {
+    pub(super) fn new(number: u32) -> ActionPicker {
+        ActionPicker {
             rng: StdRng::seed_from_u64(u64::from(number)),
             ended: number,
             until: Instant::now(),
@@ -59,23 +59,23 @@ impl Chance {
     }
 
     /// Chooses the action for the next transaction.
-    pub(super) fn next(&mut self) -> Fate {
+    pub(super) fn next(&mut self) -> Action {
         self.transactions += 1;
         // Even on a slow machine, each member commits, aborts, and continues after the abort.
         if Instant::now() < self.until || self.transactions <= TRANSACTIONS_MIN {
             return match self.transactions % ABORTED_ONE_IN {
-                2 => Fate::Aborts,
-                _ => Fate::Commits,
+                2 => Action::Aborts,
+                _ => Action::Commits,
             };
         }
         self.ended += 1;
         match self.ended % 3 {
-            1 => Fate::Crashes,
+            1 => Action::Crashes,
             2 => {
-                let still_ms = self.rng.random_range(0..STILL_MS_MAX);
-                Fate::Pauses(Duration::from_millis(still_ms))
+                let pause_ms = self.rng.random_range(0..PAUSE_MS_MAX);
+                Action::Pauses(Duration::from_millis(pause_ms))
             }
-            _ => Fate::Leaves,
+            _ => Action::Leaves,
         }
     }
 }

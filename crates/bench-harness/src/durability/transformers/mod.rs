@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use self::actions::{Chance, Fate};
+use self::actions::{Action, ActionPicker};
 use self::source::Source;
 pub(super) use self::source::committed;
 use super::producers::{
@@ -64,9 +64,9 @@ pub(super) async fn transform(
 ) -> ProducerHistory {
     let task = Arc::new(task);
     let id = format!("{}-{number}", group(&task.topic));
-    let mut chance = Chance::new(number);
+    let mut picker = ActionPicker::new(number);
     let mut produced = ProducerHistory::default();
-    let mut still = JoinSet::new();
+    let mut paused = JoinSet::new();
     let mut fenced: Option<u32> = None;
     while !*stop.borrow() {
         let started = tokio::select! {
@@ -78,13 +78,13 @@ pub(super) async fn transform(
                 let at_us = member.began_us;
                 produced.transforms.fenced.push(Fenced { producer, at_us });
             }
-            match member.run(&mut chance, &mut stop).await {
+            match member.run(&mut picker, &mut stop).await {
                 End::Leaves => member.leave(&mut produced).await,
                 End::Crashed => member.end(&mut produced, "crashed"),
                 End::Pauses(polls, pause) => {
-                    still.spawn(async move {
+                    paused.spawn(async move {
                         let mut produced = ProducerHistory::default();
-                        let ended = member.transact(polls, Fate::Pauses(pause)).await;
+                        let ended = member.transact(polls, Action::Pauses(pause)).await;
                         let error = ended.err().unwrap_or_else(|| "stopped".to_owned());
                         member.end(&mut produced, &error);
                         produced
@@ -94,7 +94,7 @@ pub(super) async fn transform(
         }
         sleep(PAUSE).await;
     }
-    while let Some(Ok(member)) = still.join_next().await {
+    while let Some(Ok(member)) = paused.join_next().await {
         produced.append(member);
     }
     // Ends a transaction that was left open, which would block consumers until its timeout.
@@ -151,7 +151,7 @@ impl Transformer {
     }
 
     /// Joins the group again after each rebalance, and processes the assigned partitions.
-    async fn run(&mut self, chance: &mut Chance, stop: &mut watch::Receiver<bool>) -> End {
+    async fn run(&mut self, picker: &mut ActionPicker, stop: &mut watch::Receiver<bool>) -> End {
         let mut begun = false;
         while !*stop.borrow() {
             let joined = tokio::select! {
@@ -160,9 +160,9 @@ impl Transformer {
             };
             let Ok(partitions) = joined else { break };
             if !std::mem::replace(&mut begun, true) {
-                chance.begin();
+                picker.begin();
             }
-            if let Some(end) = self.process(&partitions, chance, stop).await {
+            if let Some(end) = self.process(&partitions, picker, stop).await {
                 return end;
             }
         }
@@ -185,7 +185,7 @@ impl Transformer {
     async fn process(
         &mut self,
         partitions: &[i32],
-        chance: &mut Chance,
+        picker: &mut ActionPicker,
         stop: &watch::Receiver<bool>,
     ) -> Option<End> {
         let mut heartbeat = Instant::now() + HEARTBEAT_INTERVAL;
@@ -212,16 +212,16 @@ impl Transformer {
                 source = source.filter(|source| !source.failed);
                 continue;
             }
-            let fate = chance.next();
-            if let Fate::Pauses(pause) = fate {
+            let action = picker.next();
+            if let Action::Pauses(pause) = action {
                 return Some(End::Pauses(self.own(polls), pause));
             }
             let polls = self.own(polls);
-            match self.transact(polls, fate).await {
-                Ok(()) if fate == Fate::Aborts => source = None,
-                Ok(()) if fate == Fate::Leaves => return Some(End::Leaves),
+            match self.transact(polls, action).await {
+                Ok(()) if action == Action::Aborts => source = None,
+                Ok(()) if action == Action::Leaves => return Some(End::Leaves),
                 Ok(()) => {}
-                Err(_) if fate == Fate::Crashes => return Some(End::Crashed),
+                Err(_) if action == Action::Crashes => return Some(End::Crashed),
                 Err(_) => return Some(End::Leaves),
             }
         }
@@ -239,7 +239,7 @@ impl Transformer {
 
     /// Sends the derived records, and commits the offsets of the polled records. An error leaves
     /// the transaction open.
-    async fn transact(&mut self, mut polls: Vec<Poll>, fate: Fate) -> Result<(), String> {
+    async fn transact(&mut self, mut polls: Vec<Poll>, action: Action) -> Result<(), String> {
         let text = |error: ClientError| error.to_string();
         let task = self.task.clone();
         let number = (task.counters.next_transaction).fetch_add(1, Ordering::Relaxed);
@@ -270,17 +270,17 @@ impl Transformer {
         let (first, second) = polled.split_at(polled.len() / 2);
         self.derive(number, first, &partitions).await?;
         // Half of the members that crash do so here, the others when their offsets are pending.
-        match fate {
-            Fate::Crashes if number.is_multiple_of(2) => return Err("crashed".to_owned()),
-            Fate::Pauses(pause) => sleep(pause).await,
+        match action {
+            Action::Crashes if number.is_multiple_of(2) => return Err("crashed".to_owned()),
+            Action::Pauses(pause) => sleep(pause).await,
             _ => {}
         }
         self.derive(number, second, &partitions).await?;
         flush(&self.producer).await?;
         self.commit_offsets(number, &offsets).await.map_err(text)?;
-        match fate {
-            Fate::Crashes => Err("crashed".to_owned()),
-            Fate::Aborts => self.manager.end(false, END_TIMEOUT).await.map_err(text),
+        match action {
+            Action::Crashes => Err("crashed".to_owned()),
+            Action::Aborts => self.manager.end(false, END_TIMEOUT).await.map_err(text),
             _ => self.commit().await.map_err(text),
         }
     }
