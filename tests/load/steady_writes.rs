@@ -1,5 +1,5 @@
-//! Steady writes under retention: garbage collection keeps up on a small disk, and a large index
-//! is not rewritten again and again.
+//! Steady writes under retention: garbage collection keeps up on a small disk, and a large index is
+//! not rewritten repeatedly.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::cluster::Cluster;
 use crate::cluster::filler::{Filler, Shape};
 use crate::cluster::small_disk::{self, FileSystem, MIB};
-use crate::retention_load::say;
+use crate::print_line;
 
 /// Longest gap between acknowledgements that still counts as throttling.
 const GAP_MAX: Duration = Duration::from_secs(5);
@@ -37,7 +37,7 @@ fn on_a_busy_machine<T>(work: impl FnOnce() -> T) -> T {
 }
 
 #[test]
-fn producers_are_not_refused_for_long_with_100_mib_live_on_600_mib() {
+fn producers_stall_only_briefly_with_100_mib_of_live_data_on_a_600_mib_disk() {
     let _alone = crate::alone();
     let Some((cluster, _disk)) = small_disk::start(FileSystem::Tmpfs(600 * MIB), &[]) else {
         return;
@@ -67,7 +67,7 @@ fn producers_are_not_refused_for_long_with_100_mib_live_on_600_mib() {
         }
     });
     let seconds = began.elapsed().as_secs();
-    say(&format!(
+    print_line(&format!(
         "3,000 MiB in {seconds} s on 600 MiB, longest gap {longest_gap:.1?}"
     ));
     assert!(longest_gap <= GAP_MAX, "no write for {longest_gap:?}");
@@ -83,7 +83,7 @@ fn bytes_written(cluster: &Cluster) -> u64 {
 }
 
 #[test]
-fn retention_beside_250_mb_of_index_tables_writes_at_most_1_5_bytes_per_byte() {
+fn write_amplification_is_at_most_1_5_with_retention_and_a_250_mb_index() {
     const BYTES_PER_SECOND: f64 = 10e6;
     let _alone = crate::alone();
     let cluster = Cluster::start_with(1, &[]);
@@ -121,7 +121,7 @@ fn retention_beside_250_mb_of_index_tables_writes_at_most_1_5_bytes_per_byte() {
     let written_before = bytes_written(&cluster);
     let values = write_steadily(60);
     let amplification = (bytes_written(&cluster) - written_before) as f64 / values as f64;
-    say(&format!("{amplification:.2} bytes written per byte"));
+    print_line(&format!("{amplification:.2} bytes written per byte"));
     let start = cluster.kafka().offset("busy", 0, -2).offset;
     assert!(start > 0, "retention deleted nothing");
     assert!(amplification <= AMPLIFICATION_MAX, "{amplification:.2}");

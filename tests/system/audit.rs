@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::security::{Secured, fails, run, succeeds};
 
-/// Reads the whole audit log with `drave consume`. `None` if the command timed out while connecting.
+/// Reads the whole audit log with `drave consume`. `None` if connecting timed out.
 fn read(cluster: &Secured) -> Option<Vec<Value>> {
     let all = [
         "consume",
@@ -166,8 +166,8 @@ fn logins_denials_and_changes_are_recorded_in_a_read_only_audit_log() {
             "cleanup.policy=compact",
         ],
     ] {
-        let told = fails(&cluster.drave(change, ""));
-        assert!(told.contains("__audit"), "{told}");
+        let message = fails(&cluster.drave(change, ""));
+        assert!(message.contains("__audit"), "{message}");
     }
     let shorter = [
         "topic",

@@ -196,7 +196,7 @@ fn neither_a_lossy_nor_a_slow_network_loses_a_record() {
 }
 
 #[test]
-fn an_interrupt_stops_all_started_processes() {
+fn sigint_stops_all_processes_of_the_benchmark() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut process = command(folder.path(), &["--scenario=calm"])
         .spawn()
@@ -205,7 +205,7 @@ fn an_interrupt_stops_all_started_processes() {
         (brokers(folder.path()) >= 3).then_some(())
     });
     cluster::signal("INT", process.id());
-    let status = process.wait().expect("its end");
+    let status = process.wait().expect("an exit status");
     assert_eq!(status.code(), Some(1));
     assert_eq!(brokers(folder.path()), 0);
 }

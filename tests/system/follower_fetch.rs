@@ -167,9 +167,9 @@ fn a_follower_parks_a_fetch_that_is_ahead_and_leaves_invalid_offsets_to_the_lead
     for offset in [0, 1_000_000] {
         eventually("OFFSET_OUT_OF_RANGE from the leader only", || {
             wait_redirect(&cluster, (LEADER, FOLLOWER), &request(1));
-            let is_sent_back = redirects(&fetch(&cluster, FOLLOWER, &waiting(offset)), LEADER);
+            let is_redirected = redirects(&fetch(&cluster, FOLLOWER, &waiting(offset)), LEADER);
             let error = fetch(&cluster, LEADER, &request(offset)).error_code;
-            (is_sent_back && error == code::OFFSET_OUT_OF_RANGE).then_some(())
+            (is_redirected && error == code::OFFSET_OUT_OF_RANGE).then_some(())
         });
     }
 }
@@ -207,7 +207,7 @@ fn consumers_return_to_the_leader_when_min_insync_replicas_rises_or_the_replica_
 }
 
 #[test]
-fn a_follower_that_restarts_without_the_selector_sends_its_consumers_back() {
+fn a_follower_restarted_without_the_replica_selector_redirects_to_the_leader() {
     let mut cluster = start();
     let follower = cluster.node_mut(FOLLOWER);
     follower.kill();
@@ -228,7 +228,7 @@ fn a_follower_that_restarts_without_the_selector_sends_its_consumers_back() {
 }
 
 #[test]
-fn an_isolated_follower_sends_its_consumers_back_until_it_has_caught_up() {
+fn an_isolated_follower_redirects_to_the_leader_until_it_has_caught_up() {
     let network = match Network::new(3, 0) {
         Ok(network) => network,
         Err(why) => return skipped("an isolated follower", &why.to_string()),
@@ -248,7 +248,7 @@ fn an_isolated_follower_sends_its_consumers_back_until_it_has_caught_up() {
 }
 
 #[test]
-fn a_follower_that_shuts_down_sends_its_consumers_back_first() {
+fn a_follower_redirects_consumers_to_the_leader_before_it_shuts_down() {
     let mut cluster = start();
     read_from_follower(&cluster, &request(0), |data| count(data) == 1);
     let mut follower = connect(&cluster, FOLLOWER);

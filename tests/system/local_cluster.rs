@@ -1,5 +1,4 @@
-//! The README's commands, as a newcomer types them: a local cluster of real
-//! brokers, and the client commands against it.
+//! The README's commands: a local cluster of real brokers, and the client commands against it.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -45,10 +44,7 @@ impl Local {
             &self.data(),
         ];
         let printed = succeeds(&drave(&[&arguments[..], &["--detach"]].concat(), ""));
-        assert!(
-            printed.contains(&self.bootstrap()),
-            "it says where to connect: {printed}"
-        );
+        assert!(printed.contains(&self.bootstrap()), "no address: {printed}");
     }
 
     fn down(&self) {
@@ -231,7 +227,7 @@ fn supervised(local: &Local) -> Child {
 }
 
 #[test]
-fn ctrl_c_stops_every_broker_and_a_killed_supervisor_leaves_none_behind() {
+fn ctrl_c_or_killing_the_supervisor_stops_every_broker() {
     let local = Local::new();
     for (kill, code) in [(Signal::INT, Some(0)), (Signal::KILL, None)] {
         let mut supervisor = supervised(&local);
@@ -267,7 +263,7 @@ fn a_killed_broker_is_restarted() {
 }
 
 #[test]
-fn up_starts_the_brokers_that_have_died_and_leaves_the_others_alone() {
+fn up_restarts_only_the_dead_brokers() {
     let local = Local::new();
     local.up();
     let before = local.pids();
@@ -275,8 +271,8 @@ fn up_starts_the_brokers_that_have_died_and_leaves_the_others_alone() {
     wait_until("the broker's end", || !is_alive(before[1]));
     let again = drave(&["up", "--data", &local.data()], "");
     succeeds(&again);
-    let said = String::from_utf8_lossy(&again.stderr);
-    assert!(said.contains("starting node 2"), "{said}");
+    let message = String::from_utf8_lossy(&again.stderr);
+    assert!(message.contains("starting node 2"), "{message}");
     let now = local.pids();
     assert_eq!((now[0], now[2]), (before[0], before[2]));
     assert!(now[1] != before[1] && now.iter().all(|pid| is_alive(*pid)));
@@ -301,7 +297,7 @@ fn up_makes_a_running_supervisor_restart_a_dead_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn our_producer_sends_every_record_once_and_in_order_while_a_leader_dies() {
+async fn drave_produce_writes_each_record_once_and_in_order_across_a_leader_kill() {
     const RECORDS: usize = 30_000;
     let local = Local::new();
     local.up();

@@ -49,8 +49,8 @@ fn write(kafka: &Kafka, topic: &str, partition: i32, values: &[String]) {
     let records: Vec<(&str, &str)> = values.iter().map(|value| ("k", value.as_str())).collect();
     let batch = Batch::of(&records).encode();
     eventually("a write", || {
-        let answer = kafka.produce(topic, partition, batch.clone());
-        (answer.error_code == code::NONE).then_some(())
+        let response = kafka.produce(topic, partition, batch.clone());
+        (response.error_code == code::NONE).then_some(())
     });
 }
 
@@ -125,7 +125,7 @@ fn invalid_share_group_heartbeats_get_kafkas_errors() {
 }
 
 #[test]
-fn members_get_partitions_that_are_added_and_lose_those_of_deleted_topics() {
+fn assignments_track_added_partitions_and_deleted_topics() {
     let kafka = shared();
     let topic = unique("share-topics");
     kafka.create(&topic, 1, &[]);
@@ -198,7 +198,7 @@ const ACKNOWLEDGEMENTS: [(&str, &[Acknowledgement<'_>], i16); 14] = [
 ];
 
 #[test]
-fn records_are_acquired_by_batches_and_acknowledged_one_by_one() {
+fn records_are_acquired_in_batches_and_acknowledged_individually() {
     let kafka = shared();
     let (topic, mut member) = member(&kafka, "acknowledge");
     member.epoch = 1;
@@ -229,8 +229,7 @@ fn records_are_acquired_by_batches_and_acknowledged_one_by_one() {
     for (what, batches, expected) in ACKNOWLEDGEMENTS {
         assert_eq!(member.acknowledge(batches), expected, "{what}");
     }
-    // A released record is delivered up to 5 times. The records of a closed session are redelivered
-    // too.
+    // A released record is delivered up to 5 times. Closing a session also releases its records.
     for delivery in 2..=5 {
         assert_eq!(other.acquire(5_000), [(1, 1, delivery)]);
         assert_eq!(other.acknowledge(&[(1, 1, &[RELEASE])]), code::NONE);
@@ -246,7 +245,7 @@ fn records_are_acquired_by_batches_and_acknowledged_one_by_one() {
 }
 
 #[test]
-fn offsets_of_a_share_group_can_be_set_before_and_after_its_members() {
+fn the_offsets_of_an_empty_share_group_can_be_altered_and_deleted() {
     let kafka = shared();
     let topic = unique("share-offsets");
     kafka.create(&topic, 1, &[]);
@@ -330,7 +329,7 @@ fn a_leader_that_was_replaced_while_paused_delivers_no_records() {
     let asking = std::thread::spawn(move || member.fetch(0));
     std::thread::sleep(Duration::from_millis(200));
     signal("CONT", cluster.node(leader).pid());
-    let fetched = asking.join().expect("an answer").expect("no error");
+    let fetched = asking.join().expect("a response").expect("no error");
     assert_eq!(fetched.acquired_records, [], "{fetched:?}");
 }
 
@@ -381,9 +380,9 @@ fn three_java_consumers_share_records_until_each_is_settled() {
     assert_eq!(set, code::NONE);
     let bootstrap = cluster::shared().bootstrap();
     let mut members = java::start(&bootstrap, &topic, &topic);
-    members.tell("start one");
-    members.tell("start two max.poll.records=7");
-    members.tell("start three max.poll.records=3");
+    members.send_command("start one");
+    members.send_command("start two max.poll.records=7");
+    members.send_command("start three max.poll.records=3");
     let mut written = Vec::new();
     // Members that join within one assignment interval get partitions with their next heartbeat.
     eventually("a record for each member", || {
@@ -463,7 +462,7 @@ impl Work {
 
     /// Writes records one by one, waits until all are accepted, and checks that no accepted record
     /// is redelivered.
-    fn go_on(&mut self, round: &str) {
+    fn run_round(&mut self, round: &str) {
         let (before, settled) = (self.deliveries(), self.accepted());
         for value in values(round, 20) {
             write(&self.kafka, "work", 0, std::slice::from_ref(&value));
@@ -482,7 +481,7 @@ impl Work {
     /// Starts a process with one member.
     fn start(&mut self, bootstrap: &str, name: &str) {
         let mut members = java::start(bootstrap, "work", "workers");
-        members.tell(&format!("start {name}"));
+        members.send_command(&format!("start {name}"));
         self.processes.push(members);
     }
 }
@@ -510,12 +509,12 @@ fn member_and_broker_kills_lose_no_record_and_redeliver_no_accepted_one() {
     };
     work.start(&cluster.bootstrap(), "one");
     work.start(&cluster.bootstrap(), "two");
-    work.go_on("first");
+    work.run_round("first");
 
     // The holder of a record stalls until its lock has expired, and is killed.
     write(&work.kafka, "work", 0, &["hold".to_owned()]);
     work.written.insert("hold".to_owned());
-    let holder = eventually("somebody to hold the record", || {
+    let holder = eventually("a member to hold the record", || {
         let holds = |it: &Members| it.seen().deliveries.contains_key("hold");
         work.processes.iter().position(holds)
     });
@@ -525,20 +524,20 @@ fn member_and_broker_kills_lose_no_record_and_redeliver_no_accepted_one() {
     assert_eq!(other.seen().deliveries["hold"], [2]);
     signal("KILL", work.processes[holder].pid());
     work.start(&cluster.bootstrap(), "three");
-    work.go_on("killed-member");
+    work.run_round("killed-member");
 
     let leader = work.kafka.leaders("work").expect("metadata")[&0];
     cluster.node_mut(leader).kill();
-    work.go_on("killed-leader");
+    work.run_round("killed-leader");
     cluster.node_mut(leader).start();
     cluster.wait_ready();
     let (killed, _) = coordinator(&work.kafka, "workers").expect("a coordinator");
     cluster.node_mut(killed).kill();
-    work.go_on("killed-coordinator");
+    work.run_round("killed-coordinator");
     cluster.nodes_mut().iter_mut().for_each(Node::kill);
     cluster.nodes_mut().iter_mut().for_each(Node::start);
     cluster.wait_ready();
-    work.go_on("restarted");
+    work.run_round("restarted");
     let labels = "{group=\"workers\",topic=\"work\",partition=\"0\"}";
     let line = format!("drave_group_lag_records{labels} 0\n");
     eventually("a lag of 0 in the metrics", || {

@@ -155,15 +155,15 @@ fn assert_not_linearizable(history: &History) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn an_impossible_offset_is_the_only_finding(
+    fn an_impossible_fetched_offset_is_reported_as_not_linearizable(
         plans in plans(),
         pick in any::<prop::sample::Index>(),
         wrong in any::<prop::sample::Index>(),
     ) {
         let mut history = offset_history(&plans);
         assert_clean(&history)?;
-        let told = |it: &usize| matches!(history.operations[*it].answer, OperationResult::Offset(_));
-        let fetches: Vec<usize> = (0..history.operations.len()).filter(told).collect();
+        let is_fetch = |it: &usize| matches!(history.operations[*it].answer, OperationResult::Offset(_));
+        let fetches: Vec<usize> = (0..history.operations.len()).filter(is_fetch).collect();
         if !fetches.is_empty() {
             let fetch = *pick.get(&fetches);
             let offsets = impossible(&history.operations, &history.operations[fetch]);
@@ -173,7 +173,7 @@ proptest! {
     }
 
     #[test]
-    fn a_topic_that_is_created_too_often_is_the_only_finding(plans in plans()) {
+    fn more_creates_than_deletes_allow_are_reported_as_not_linearizable(plans in plans()) {
         let mut history = topic_history(&plans);
         assert_clean(&history)?;
         // Each delete with a lost response allows one more successful create.

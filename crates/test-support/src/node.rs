@@ -176,8 +176,7 @@ impl Node {
             .open(self.log())
             .expect("the broker's log");
         let mut command = match &self.place.namespace {
-            // `ip netns exec` replaces itself with the broker, so the process id stays the
-            // same.
+            // `ip netns exec` replaces itself with the broker, so the pid stays the same.
             Some(namespace) => {
                 let mut command = Command::new("ip");
                 command
@@ -205,7 +204,7 @@ impl Node {
         if suite() == "faults" && self.program == drave() {
             command.env("DRAVE_PACK_INTERVAL_MS", "2000");
         }
-        // Many brokers share the machine, and the tests' limits on memory growth assume this budget.
+        // Many brokers share the machine, and the tests' memory limits assume this budget.
         if self.program == drave() {
             let bytes = drave_config::memory::default_bytes(1).min(1 << 30);
             command.env("DRAVE_MEMORY_MAX_BYTES", bytes.to_string());
@@ -286,10 +285,10 @@ impl Node {
     pub fn get(&self, path: &str) -> String {
         let mut socket = TcpStream::connect(&self.place.http).expect("the http listener");
         let request = format!("GET {path} HTTP/1.1\r\nHost: drave\r\nConnection: close\r\n\r\n");
-        socket.write_all(request.as_bytes()).expect("asked");
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer).expect("answered");
-        answer
+        socket.write_all(request.as_bytes()).expect("sent");
+        let mut response = String::new();
+        socket.read_to_string(&mut response).expect("a response");
+        response
     }
 
     /// Value of a series without labels in `/metrics`.

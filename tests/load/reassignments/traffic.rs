@@ -180,7 +180,7 @@ pub(crate) struct Written {
 }
 
 impl Written {
-    /// Reads all partitions, which must have each record once and in order. Returns the bytes of the values.
+    /// Checks that every partition has each record once and in order. Returns the value bytes.
     pub(crate) fn check(&self, bootstrap: &str, topic: &str) -> u64 {
         let cluster = Cluster::new(bootstrap, "check");
         self.runtime.block_on(self.read(cluster, topic))
@@ -195,7 +195,7 @@ impl Written {
         while !missing.is_empty() {
             let fetched = timeout(READ_TIMEOUT, consumer.next()).await;
             let fetched = fetched.unwrap_or_else(|_| panic!("lost records: {missing:?}"));
-            let fetched = fetched.expect("the consumer goes on").expect("no error");
+            let fetched = fetched.expect("the consumer continues").expect("no error");
             let partition = fetched.partition as usize;
             let count = self.counts[&partition];
             for record in fetched

@@ -200,18 +200,18 @@ impl Testbed<'_> {
     /// other brokers were up to repair it. Returns whether any was restarted. Each bit is detected
     /// only once.
     pub(super) fn restart_corrupted(&mut self) -> anyhow::Result<bool> {
-        let mut has_damage = false;
+        let mut has_corruption = false;
         for id in self.brokers.ids() {
-            let may_be_damaged = self.flipped.iter().any(|bit| bit.broker == id);
-            if may_be_damaged && let Some(why) = self.brokers.exit_reason(id) {
+            let may_be_corrupt = self.flipped.iter().any(|bit| bit.broker == id);
+            if may_be_corrupt && let Some(why) = self.brokers.exit_reason(id) {
                 self.notes.push(format!(
                     "broker {id} detected corruption while another broker was down, {why}"
                 ));
                 self.brokers.start_process(id)?;
-                has_damage = true;
+                has_corruption = true;
             }
         }
-        Ok(has_damage)
+        Ok(has_corruption)
     }
 
     /// Adds a note for each flipped bit, with the broker's log line about the file.
@@ -239,7 +239,7 @@ impl FlippedBit {
     }
 }
 
-/// Waits until every partition of a topic, and of the internal ones, has a leader and all replicas are in sync.
+/// Waits until all partitions of `topic` and the internal topics have a leader and a full ISR.
 pub(super) async fn wait_in_sync(cluster: &Cluster, topic: &str) -> anyhow::Result<()> {
     wait_topics_in_sync(cluster, |name| name == topic).await
 }

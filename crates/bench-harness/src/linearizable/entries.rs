@@ -13,7 +13,7 @@ pub(super) enum Entry {
     Return(usize),
 }
 
-/// Linked list of entries. Operations are numbered by their position in the calls passed to [`Entries::new`].
+/// A linked list of entries. An operation's number is its index in the input of [`Entries::new`].
 #[derive(Debug)]
 pub(super) struct Entries {
     entries: Vec<Entry>,
@@ -115,7 +115,6 @@ impl Entries {
         Some(position)
     }
 
-    /// Removes an operation.
     pub(super) fn remove(&mut self, operation: usize) {
         for position in [self.call[operation], self.answer[operation]] {
             let (previous, next) = (self.previous[position], self.next[position]);
@@ -125,7 +124,7 @@ impl Entries {
     }
 
     /// Reinserts the operation that was removed last.
-    pub(super) fn put_back(&mut self, operation: usize) {
+    pub(super) fn reinsert(&mut self, operation: usize) {
         for position in [self.answer[operation], self.call[operation]] {
             let (previous, next) = (self.previous[position], self.next[position]);
             self.next[previous] = position;
@@ -178,7 +177,7 @@ mod tests {
             }
             assert_eq!((list.first(), list.first_return()), (None, None));
             for operation in taken.into_iter().rev() {
-                list.put_back(operation);
+                list.reinsert(operation);
             }
             assert_eq!(order(&list), all);
         }

@@ -41,8 +41,8 @@ struct PlacedOperation<T> {
 
 /// A configuration of the search, which determines whether the rest can be placed.
 ///
-/// All completed operations called before the first one that is left are placed, and none
-/// called after the first remaining return is. So only the bits in between are needed.
+/// Every completed operation called before the first unplaced one is placed, and none called after
+/// the first remaining return is placed. Only the bits in between are therefore needed.
 #[derive(PartialEq, Eq, Hash)]
 struct Configuration<T> {
     first: usize,
@@ -53,8 +53,7 @@ struct Configuration<T> {
 
 /// The next attempt of the search.
 enum Next {
-    /// Place the completed operation that is called here. At a return, no further one can come
-    /// next.
+    /// Place the completed operation whose call is at this position. A return ends the candidates.
     At(Position),
     /// Place an operation without a result from this group. After the last group, backtrack.
     Alike(usize),
@@ -102,13 +101,13 @@ impl<'a, M: Model> Search<'a, M> {
         for _ in 0..steps_max {
             let placed = match next {
                 Next::At(position) => match self.left.entry(position) {
-                    Entry::Call(operation) => self.place_answered(operation),
+                    Entry::Call(operation) => self.place_completed(operation),
                     Entry::Return(operation) => {
                         self.record_depth(operation);
                         false
                     }
                 },
-                Next::Alike(alike) => self.place_unanswered(alike),
+                Next::Alike(alike) => self.place_pending(alike),
             };
             if placed {
                 match self.left.first() {
@@ -134,7 +133,7 @@ impl<'a, M: Model> Search<'a, M> {
 
     /// Places a completed operation if its result fits the state and the new configuration was
     /// not visited.
-    fn place_answered(&mut self, operation: usize) -> bool {
+    fn place_completed(&mut self, operation: usize) -> bool {
         let Some(state) = (self.model).apply(&self.state, &self.calls[operation].step) else {
             return false;
         };
@@ -153,7 +152,7 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     /// Places the next operation of a group without results, if it changes the state.
-    fn place_unanswered(&mut self, alike: usize) -> bool {
+    fn place_pending(&mut self, alike: usize) -> bool {
         let operation = self.alike.get(alike);
         let operation = operation.and_then(|all| all.get(self.used[alike]));
         let Some(&operation) = operation else {
@@ -210,7 +209,7 @@ impl<'a, M: Model> Search<'a, M> {
         match last.alike {
             Some(alike) => self.used[alike] -= 1,
             None => {
-                self.left.put_back(last.operation);
+                self.left.reinsert(last.operation);
                 self.flip(last.operation);
             }
         }

@@ -19,8 +19,8 @@ use rand::{RngExt, SeedableRng};
 use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
 
-/// API keys of the affected requests: Produce, InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn and
-/// TxnOffsetCommit.
+/// API keys of the affected requests: Produce, InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn,
+/// EndTxn and TxnOffsetCommit.
 const AFFECTED: [i16; 6] = [0, 22, 24, 25, 26, 28];
 
 /// The probability of each fault for a request, from 0 to 1.
@@ -55,7 +55,6 @@ pub struct Proxy {
     listening: AbortHandle,
 }
 
-/// State of a proxy.
 #[derive(Debug)]
 struct Shared {
     /// Address of the broker, `HOST:PORT`.
@@ -75,7 +74,7 @@ struct State {
 enum RequestFault {
     Passes,
     Delayed(Duration),
-    AnswerLost,
+    ResponseLost,
     Twice,
 }
 
@@ -139,7 +138,7 @@ async fn listen(listener: TcpListener, shared: Arc<Shared>) {
 
 impl Shared {
     /// Chooses the fault for a request with this API key, and counts it.
-    fn fate(&self, api_key: i16) -> RequestFault {
+    fn choose_fault(&self, api_key: i16) -> RequestFault {
         if !AFFECTED.contains(&api_key) {
             return RequestFault::Passes;
         }
@@ -156,7 +155,7 @@ impl Shared {
         }
         if drawn < faults.delayed + faults.lost {
             affected.lost += 1;
-            return RequestFault::AnswerLost;
+            return RequestFault::ResponseLost;
         }
         if drawn < faults.delayed + faults.lost + faults.twice {
             affected.twice += 1;

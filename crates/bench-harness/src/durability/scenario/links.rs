@@ -17,11 +17,10 @@ pub(super) async fn isolate_leader(testbed: &mut Testbed<'_>) -> anyhow::Result<
     cut(testbed, name, &lost).await
 }
 
-/// Cuts off a leader. The other two brokers elect a new leader and acknowledge records, then crash,
-/// and come back one after the other while the old leader, which knows nothing of the election, is
-/// reachable. They must have persisted their votes, or they would follow the old leader and lose
-/// acknowledged records. Chooses a leader of records that is not the controller, because losing
-/// metadata would break the whole cluster.
+/// Isolates a leader. The other two brokers elect a new leader, acknowledge records and crash. They
+/// restart one at a time while the old leader, unaware of the election, is reachable. Unless they
+/// persisted their votes, they follow it and lose acknowledged records. The isolated broker is not
+/// the controller, because losing metadata would break the whole cluster.
 pub(super) async fn old_leader_returns(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let old = testbed.last_leader().await?;
     let mut others = testbed.shuffled();
@@ -93,7 +92,7 @@ pub(super) async fn lossy(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
         ..Link::default()
     };
     let name = "10% packet loss between brokers";
-    spoil(testbed, name.to_owned(), link).await
+    degrade(testbed, name.to_owned(), link).await
 }
 
 /// Delays packets between all brokers as between continents.
@@ -104,11 +103,11 @@ pub(super) async fn slow(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
         ..Link::default()
     };
     let name = "packets between brokers are delayed by 30 to 70 ms";
-    spoil(testbed, name.to_owned(), link).await
+    degrade(testbed, name.to_owned(), link).await
 }
 
 /// Degrades all links for 10 s, and adds a note with the packet counts.
-async fn spoil(testbed: &mut Testbed<'_>, name: String, link: Link) -> anyhow::Result<()> {
+async fn degrade(testbed: &mut Testbed<'_>, name: String, link: Link) -> anyhow::Result<()> {
     testbed.begin_fault(name);
     let before = testbed.brokers.network()?.all_traffic();
     testbed.brokers.network()?.set_all(link);
