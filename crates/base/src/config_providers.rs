@@ -40,8 +40,8 @@ enum Reason {
     Key(String, String),
 }
 
-/// Replaces the placeholders in `value`. `settings` declares the providers, and `variable` reads the
-/// environment.
+/// Replaces the placeholders in `value`. `settings` declares the providers, and `variable` reads
+/// the environment.
 pub fn resolve(
     settings: &BTreeMap<String, String>,
     value: &str,

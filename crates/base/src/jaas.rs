@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_read_as_kafka_reads_them() {
+    fn option_values_are_parsed_as_in_kafka() {
         for (options, expected) in [
             (r#"password="a b;c=d/e'f";"#, "a b;c=d/e'f"),
             (r#"password = 'a"b' ;"#, "a\"b"),
@@ -259,7 +259,7 @@ mod tests {
         #![proptest_config(corpus::config(200))]
 
         #[test]
-        fn a_quoted_value_is_read_back(value in r#"[ \\\n\r"'/;n1ä]{0,8}"#) {
+        fn a_quoted_value_round_trips(value in r#"[ \\\n\r"'/;n1ä]{0,8}"#) {
             prop_assert_eq!(password(&format!("password={};", quote(&value))), Ok(value));
         }
     }

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_read_as_java_reads_them() {
+    fn entries_are_parsed_as_in_java() {
         for (text, key, value) in [
             ("a=b", "a", "b"),
             (" \ta : b ", "a", "b "),
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_has_the_line_on_which_it_starts() {
+    fn an_entry_records_its_first_line_number() {
         let properties = parse(b"# x\r\n\r\na=1\\\r\n  2\r\nb=\\\\\rb=3\n").unwrap();
         assert_eq!(
             format!("{properties:?}"),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_escape_is_reported_by_its_line() {
+    fn a_malformed_escape_is_reported_with_its_line_number() {
         for value in [r"C:\users", r"\u00e", r"\u+0e4", r"\uD83D"] {
             let refused = parse(format!("a=b\nc={value}").as_bytes());
             assert_eq!(refused, Err(ParseError::UnicodeEscape { line: 2 }));
@@ -241,7 +241,7 @@ mod tests {
         #![proptest_config(corpus::config(200))]
 
         #[test]
-        fn an_escaped_value_is_read_back(value in r"[ \\\n\x00=#uä😀]{0,8}") {
+        fn an_escaped_value_round_trips(value in r"[ \\\n\x00=#uä😀]{0,8}") {
             prop_assert_eq!(pairs(format!("a={}", escape(&value))), [("a".into(), value)]);
         }
     }

@@ -44,8 +44,8 @@ pub const FRAME_STEP_BYTES: usize = 2 * MIB;
 pub const FRAME_CHARGE_BYTES_MIN: usize = 16 * KIB;
 /// Largest step of a request's charge to the byte budget.
 pub const FRAME_CHARGE_BYTES_MAX: usize = 256 * KIB;
-/// A request that waits this long for the byte budget may overdraw it, one request at a time:
-/// requests that are partly read could wait for each other forever.
+/// A request that waits this long for the byte budget may overdraw it, one request at a time.
+/// Otherwise partly read requests could deadlock.
 pub const BUDGET_WAIT_MS_MAX: u64 = 2_000;
 /// Size of reads from a socket between requests.
 pub const SCRATCH_BYTES: usize = 4 * KIB;
@@ -77,9 +77,9 @@ pub const ENVELOPE_BYTES_MAX: usize = MIB;
 /// Buffer size of the pipe between the console's client and the inter-broker connections.
 pub const ENVELOPE_PIPE_BYTES: usize = 256 * KIB;
 
-/// Batches in a block of remote storage, unless one batch is larger. A default fetch takes a block.
+/// Maximum size of a remote block, unless one batch is larger. A default fetch reads one block.
 pub const REMOTE_BLOCK_BYTES_MAX: usize = scaled!(MIB, 2 * KIB);
-/// An object in remote storage, if the memory budget allows that size.
+/// Maximum size of a remote object, if the memory budget allows it.
 pub const REMOTE_OBJECT_BYTES_MAX: usize = scaled!(64 * MIB, 16 * KIB);
 /// Unused bytes of a remote object that are never worth a repack.
 pub const REMOTE_WASTE_BYTES_MAX: usize = scaled!(4 * KIB, 256);
@@ -89,20 +89,20 @@ pub const REMOTE_READ_AHEAD_BYTES_MAX: usize = 64 * REMOTE_BLOCK_BYTES_MAX;
 pub const REMOTE_RUN_BYTES_MAX: usize = 8 * REMOTE_BLOCK_BYTES_MAX;
 /// The space that an eviction leaves below `local.retention.bytes`.
 pub const LOCAL_HEADROOM_BYTES_MAX: i64 = 512 * MIB as i64;
-/// A catalog of the bucket, compressed or not.
+/// Maximum size of a bucket's catalog, both compressed and decompressed.
 pub const REMOTE_CATALOG_BYTES_MAX: usize = 1024 * MIB;
 /// A smaller catalog is always written in full.
 pub const REMOTE_CATALOG_BASE_BYTES_MIN: usize = scaled!(16 * KIB, KIB);
 /// The gaps that a restore lists for one partition. The last one covers all further gaps.
 pub const RESTORE_GAPS_MAX: usize = 32;
-/// The JSON objects of a bucket, a credentials file, or a request about remote storage.
+/// Maximum size of a bucket's JSON object, a credentials file, or a remote storage request.
 pub const REMOTE_TEXT_BYTES_MAX: usize = 64 * KIB;
 /// The read buffer of an outgoing HTTP connection.
 pub const HTTP_CLIENT_BUFFER_BYTES_MAX: usize = 256 << 10;
 
-/// Mirrors of a cluster.
+/// Maximum number of mirrors in a cluster.
 pub const MIRRORS_MAX: usize = 16;
-/// A request that creates or changes a mirror, including its certificates.
+/// Maximum size of a request that creates or changes a mirror, including its certificates.
 pub const MIRROR_REQUEST_BYTES_MAX: usize = MIB;
 /// Records in one Fetch response from a mirror's source, if the memory budget allows that many.
 pub const MIRROR_FETCH_BYTES_MAX: usize = scaled!(8 * MIB, 16 * KIB);
@@ -147,7 +147,7 @@ pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 pub const DESCRIBE_PARTITIONS_MAX: i32 = 2_000;
 /// Partitions that one CreateTopics or CreatePartitions request may create.
 pub const PARTITIONS_PER_COMMAND_MAX: usize = 10_000;
-/// ACLs of the cluster.
+/// Maximum number of ACLs in a cluster.
 pub const ACLS_MAX: usize = 100_000;
 /// Delegation tokens of the cluster, which every broker has in memory.
 pub const TOKENS_MAX: usize = 100_000;
@@ -205,7 +205,7 @@ pub const REASSIGNED_GROUPS_MAX: usize = 2;
 pub const REDUNDANCY_CHECKS_MAX: usize = 128;
 /// Bytes of a coordinator's log after which it stores a checkpoint.
 pub const COORDINATOR_CHECKPOINT_BYTES: u64 = scaled!(4 * MIB as u64, 32 * KIB as u64);
-/// Members of a consumer group.
+/// Maximum number of members in a consumer group.
 pub const GROUP_MEMBERS_MAX: usize = 10_000;
 /// Recent producers for which a group coordinator fences former transaction coordinators.
 pub const FENCED_PRODUCERS_MAX: usize = 10_000;
@@ -225,13 +225,13 @@ pub const THROTTLED_USERS_MAX: usize = 1_000;
 /// Distinct regular expressions that the members of a consumer group subscribe to. Each is matched
 /// against all topics.
 pub const GROUP_PATTERNS_MAX: usize = 100;
-/// Tasks of a streams group.
+/// Maximum number of tasks in a streams group.
 pub const STREAMS_TASKS_MAX: usize = 100_000;
 /// Default of `group.coordinator.state.max.bytes` and `transaction.coordinator.state.max.bytes`.
 pub const COORDINATOR_BYTES_MAX: usize = 128 * MIB;
 /// Refused first batches of producers that a broker remembers until they are retried.
 pub const REFUSED_BATCHES_MAX: usize = 65_536;
-/// Names of the partitions and groups in one transaction.
+/// Total size of the partition and group names in one transaction.
 pub const TRANSACTION_BYTES_MAX: usize = 4 * MIB;
 /// Size of a coordinator's transactional ids above which it deletes those that were unused for
 /// `transactional.id.expiration.ms`.
@@ -305,7 +305,7 @@ pub const FETCH_DISK_BYTES_PER_MS: usize = scaled!(128 * KIB, KIB);
 pub const PREFETCHED_BYTES_MAX: usize = scaled!(8 * MIB, 64 * KIB);
 /// Threads of a broker that prefetch at the same time.
 pub const PREFETCH_THREADS_MAX: usize = 32;
-/// Prefetched reads of a broker.
+/// Maximum number of prefetched reads per broker.
 pub const PREFETCHED_READS_MAX: usize = 128;
 /// Batches up to this size are copied into one chunk of a Fetch response.
 pub const FETCH_COPIED_BYTES_MAX: usize = KIB;

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn former_paths_are_replaced_and_others_are_kept() {
+    fn former_module_paths_in_a_filter_are_translated() {
         for (filter, expected) in [
             (
                 "info, drave::partition::purge=debug",

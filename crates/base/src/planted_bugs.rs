@@ -25,7 +25,7 @@ pub const REPEAT_REQUESTS: PlantedBug = PlantedBug::named("repeat-requests");
 /// Offsets that are committed in a transaction are visible before it is committed, or aborted.
 pub const SHOW_PENDING_OFFSETS: PlantedBug = PlantedBug::named("show-pending-offsets");
 
-/// A producer can still write in transactions after another one with its transactional id was initialised.
+/// A fenced producer can still write in transactions.
 pub const ACCEPT_ZOMBIES: PlantedBug = PlantedBug::named("accept-zombies");
 
 /// A transactional offset commit checks its member before the transaction is verified, not after.

@@ -19,7 +19,6 @@ const GROUPS: u8 = 1;
 /// Version of a checkpoint that lists its parts as key-value pairs.
 const PARTS: u8 = 2;
 
-/// A decoded checkpoint.
 pub(crate) struct Restored {
     pub groups: TrackedMap<GroupState>,
     pub transactions: BTreeMap<String, TransactionRecord>,

@@ -42,7 +42,6 @@ enum CommandTag {
     CommitWithOptions = 31,
 }
 
-/// Command of a coordinator.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum GroupCommand {
     /// Stores offsets that a group has committed.

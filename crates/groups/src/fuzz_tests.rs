@@ -167,7 +167,7 @@ fn judge(bytes: &[u8]) -> bool {
     restored
 }
 
-/// As `judge`, for the checkpoint part of one group.
+/// As `check_checkpoint`, for the part of one group.
 fn judge_part(key: &[u8], value: &[u8]) -> bool {
     let group = decode_part(key, value);
     if let Ok((id, group)) = &group {
@@ -177,7 +177,7 @@ fn judge_part(key: &[u8], value: &[u8]) -> bool {
     group.is_ok()
 }
 
-/// As `judge`, for the checkpoint part of one transactional id.
+/// As `check_checkpoint`, for the part of one transactional id.
 fn judge_transaction(key: &[u8], value: &[u8]) -> bool {
     let record = stored_transactions::decode_part(key, value);
     if let Ok((id, record)) = &record {

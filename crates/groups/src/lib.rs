@@ -248,8 +248,8 @@ impl Groups {
         }
     }
 
-    /// The coordinator of a group or transactional id, if this broker has a replica of it. It refuses requests while
-    /// it does not lead.
+    /// This broker's replica of the coordinator of a group or transactional id. Only a leader
+    /// accepts requests.
     pub fn coordinator(&self, id: &str) -> Result<Arc<Coordinator>, ResponseError> {
         let count = self.image.borrow().coordinators.len();
         let position = position(id, count).ok_or(ResponseError::CoordinatorNotAvailable)?;
@@ -326,7 +326,7 @@ impl Groups {
     }
 }
 
-/// Position of the coordinator of a group or transactional id. Persisted: see the crate's documentation.
+/// Position of the coordinator of a group or transactional id. The mapping must never change.
 pub fn position(id: &str, count: usize) -> Option<usize> {
     usize::try_from(crc_fast::crc32_iscsi(id.as_bytes()))
         .ok()?
@@ -354,7 +354,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_never_changes_its_coordinator() {
+    fn the_group_to_coordinator_mapping_is_stable() {
         assert_eq!(position("123456789", 1 << 32), Some(0xe306_9283));
         assert_eq!(
             position("orders-readers", 16),

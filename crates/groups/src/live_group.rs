@@ -48,7 +48,7 @@ pub(crate) trait LiveGroup: Send + 'static {
     /// Handles the deadlines up to `now`.
     fn tick(&mut self, now: Millis);
 
-    /// Whether all its state is stored, so that it can be dropped and restored later.
+    /// Whether the group's state is fully stored, so that it can be dropped and restored later.
     fn is_idle(&self) -> bool;
 
     /// Estimated memory of its members, in bytes.

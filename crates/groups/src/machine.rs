@@ -38,7 +38,6 @@ pub(crate) struct State {
     bytes: usize,
 }
 
-/// Reply to a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// The command took effect, or there was nothing to do.
@@ -173,8 +172,8 @@ impl State {
             || known.is_some_and(|group| group.offsets.fits_in_place(&commit.topics))
     }
 
-    /// As [`State::has_capacity`], for pending offsets. They are stored in addition to the offsets that
-    /// they will replace, so partitions with committed offsets may use twice the budget.
+    /// As [`State::has_capacity`], for pending offsets. They coexist with the offsets that they
+    /// will replace, so partitions with committed offsets may use twice the budget.
     pub(crate) fn has_room_for_pending(&self, commit: &CommitOffsets, bytes_max: usize) -> bool {
         self.bytes < bytes_max * 2 && self.has_capacity(commit, bytes_max)
     }
@@ -203,7 +202,6 @@ impl State {
         true
     }
 
-    /// Updates the memory estimate of the groups.
     fn resize(&mut self, added: usize, removed: usize) {
         assert!(
             self.bytes + added >= removed,
@@ -212,7 +210,6 @@ impl State {
         self.bytes = self.bytes + added - removed;
     }
 
-    /// Returns the group, which is created if it does not exist.
     fn get_or_create(&mut self, id: String) -> &mut GroupState {
         if !self.groups.contains_key(&id) {
             self.bytes += GROUP_BYTES + id.len();

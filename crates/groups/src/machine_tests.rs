@@ -309,7 +309,7 @@ fn deleting_offsets_does_not_affect_other_topics() {
 }
 
 #[test]
-fn a_record_replaces_only_the_record_that_it_was_derived_from() {
+fn a_transaction_record_derived_from_a_stale_revision_is_refused() {
     let (mut machine, view) = new_machine();
     let (open, ends) = (TransactionState::Ongoing, TransactionState::PrepareCommit);
     assert_eq!(run(&mut machine, 1, transaction(1, open)), Outcome::Done);
@@ -411,7 +411,7 @@ fn the_encoding_of_a_checkpoint_and_of_a_group_part_is_stable() {
 }
 
 #[test]
-fn a_change_of_one_group_writes_that_group_only() {
+fn an_incremental_checkpoint_writes_only_the_changed_group() {
     let (mut machine, _) = CoordinatorMachine::new(Arc::new(AtomicBool::new(true)));
     let commit_of = |group: &str| match commit(-1, TOPIC, 1) {
         GroupCommand::CommitOffsets(commit) => GroupCommand::CommitOffsets(CommitOffsets {

@@ -98,7 +98,7 @@ impl GroupState {
         self.offsets.topics.contains_key(topic) || self.pending.has_offsets_of(topic)
     }
 
-    /// Ids of the topics with offsets, each with a metadata index at which a commit has found the topic.
+    /// Ids of the topics with offsets, each with a metadata index at which the topic existed.
     pub fn topics(&self) -> impl Iterator<Item = (&Uuid, u64)> {
         let committed = self.offsets.topics.iter();
         let committed = committed.map(|(id, topic)| (id, topic.metadata_index));
@@ -160,8 +160,8 @@ impl GroupState {
         self.pending.drop_topics(topics);
     }
 
-    /// Deletes offsets older than `retention_ms`, counted from their commit or from when the last member
-    /// left, whichever is later.
+    /// Deletes offsets older than `retention_ms`, counted from their commit or from the last
+    /// member's departure, whichever is later.
     pub(crate) fn expire_offsets(&mut self, now: i64, retention_ms: i64) {
         let empty_since = self.changed_at();
         self.offsets

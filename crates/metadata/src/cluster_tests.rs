@@ -299,7 +299,7 @@ async fn a_catch_up_sees_all_earlier_commits_and_fails_without_a_quorum() {
 
 /// Two new clusters have the same counter, like a cluster and its restored backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_same_metadata_does_not_yield_the_same_producer_ids() {
+async fn clusters_with_identical_metadata_allocate_different_producer_ids() {
     let mut ids = Vec::new();
     for _ in 0..2 {
         let node = cluster(1).await.0.pop().unwrap();

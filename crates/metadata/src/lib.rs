@@ -8,11 +8,10 @@
 //!
 //! - [`broker::bootstrap`] opens the group, bootstraps a new cluster and persists the cluster id.
 //! - [`broker::registration`] registers this broker.
-//! - [`controller::duties`] and [`controller::membership`] act only while this broker leads the
-//!   group.
+//! - [`controller::duties`] and [`controller::membership`] act only on the controller.
 //! - [`controller::internal_groups`] adds coordinator replicas and voters as the cluster grows.
-//! - [`broker::reconcile`] applies placement changes, including reassignments ([`state::reassignments`]),
-//!   to the groups that this broker leads.
+//! - [`broker::reconcile`] applies placement changes, including [`state::reassignments`], to the
+//!   groups that this broker leads.
 //! - [`broker::outage`] logs why there is no controller.
 //!
 //! [`state`] is the replicated state machine, [`placement`] plans where replicas go, and
@@ -140,8 +139,7 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// Opens the metadata group if that is possible at once, and spawns the tasks listed in the module's
-    /// documentation.
+    /// Opens the metadata group if it can be opened immediately, and spawns the background tasks.
     pub fn start(
         settings: Settings,
         raft: Arc<RaftNode>,
@@ -323,7 +321,7 @@ impl Metadata {
         broker::client::call(self, Request::ChangeMembers(change), timeout).await
     }
 
-    /// Raises the cluster's feature level, or with `validate_only` checks that every broker supports it.
+    /// Raises the feature level. `validate_only` only checks that every broker supports it.
     pub async fn raise_feature_level(
         &self,
         level: FeatureLevel,

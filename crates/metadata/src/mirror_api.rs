@@ -279,7 +279,7 @@ pub struct Verified {
     pub start: i64,
     /// Where the next query continues.
     pub next: i64,
-    /// The end of the records that the copy must have. A client stops at the first response's value.
+    /// The end offset that the copy must reach. A client stops at the first response's value.
     pub end: i64,
     /// Records that are equal on both sides, without transaction markers.
     pub equal_records: u64,

@@ -1,8 +1,8 @@
 //! Inter-broker RPCs: the service ids, and the functions that send and serve requests.
 //!
 //! A request type implements [`PeerRequest`] to name its service and its response type. The owner
-//! of a service registers it with [`serve`]. Callers use [`call`], or [`tell`] if they need no
-//! response.
+//! of a service registers it with [`serve`]. Callers use [`call`], or [`notify`] if the response is
+//! empty.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -118,7 +118,7 @@ pub trait PeerRequest: Serialize + DeserializeOwned + Send + 'static {
     }
 }
 
-/// Registers `answer` as the handler of requests from all brokers, for as long as `owner` exists.
+/// Registers `handler` for requests from all brokers, for as long as `owner` exists.
 pub fn serve<R: PeerRequest, O: Send + Sync + 'static, F>(
     raft: &RaftNode,
     owner: &Arc<O>,

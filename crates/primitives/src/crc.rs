@@ -25,7 +25,7 @@ mod tests {
     }
 
     #[test]
-    fn checksums_match_the_known_answers() {
+    fn checksums_match_published_test_vectors() {
         // The check value of the algorithm, and two examples of RFC 3720.
         assert_eq!(crc_fast::crc32_iscsi(b"123456789"), 0xe306_9283);
         assert_eq!(crc32c_append(0, &[0; 32]), 0x8a91_36aa);

@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::ApiKey as Known;
 
-/// Defines [`ApiKey`] by the names of the APIs that kafka-protocol knows, and the numbers of the others.
+/// Defines [`ApiKey`]: by name for the APIs that kafka-protocol knows, and by number otherwise.
 macro_rules! api_keys {
     ($($known:ident,)+ ; $($newer:ident = $key:literal,)+) => {
         /// A served API, by Kafka's name.

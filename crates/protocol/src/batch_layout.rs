@@ -25,7 +25,7 @@ pub const CHECKED_FROM: usize = 21;
 pub const BASE_OFFSET: Field<i64> = Field::at(0);
 /// Bytes after this field.
 pub const BATCH_LENGTH: Field<i32> = Field::at(8);
-/// Epoch of the leader that appended it; meaningless in a produced batch.
+/// Epoch of the leader that appended the batch; meaningless in a produced batch.
 pub const LEADER_EPOCH: Field<i32> = Field::at(12);
 /// The format version: 2. All formats have it at the same position.
 pub const MAGIC: Field<i8> = Field::at(16);

@@ -20,7 +20,7 @@ pub struct Batch<'a> {
 }
 
 impl Batch<'_> {
-    /// The base offset in its header. In a log, offsets are counted instead.
+    /// The base offset in the header. In a log, offsets are derived from the preceding batches.
     pub fn base_offset(&self) -> i64 {
         BASE_OFFSET.of(self.bytes)
     }
@@ -35,12 +35,12 @@ impl Batch<'_> {
         LEADER_EPOCH.of(self.bytes)
     }
 
-    /// Whether it belongs to a transaction.
+    /// Whether the batch belongs to a transaction.
     pub fn is_transactional(&self) -> bool {
         ATTRIBUTES.of(self.bytes) & TRANSACTIONAL != 0
     }
 
-    /// Whether it marks a transaction's end instead of carrying records.
+    /// Whether the batch is a control batch, which ends a transaction.
     pub fn is_control(&self) -> bool {
         ATTRIBUTES.of(self.bytes) & CONTROL != 0
     }
@@ -73,7 +73,7 @@ impl Batch<'_> {
         MAX_TIMESTAMP.of(self.bytes)
     }
 
-    /// -1 if the producer is not idempotent.
+    /// The producer id; -1 if the producer is not idempotent.
     pub fn producer_id(&self) -> i64 {
         PRODUCER_ID.of(self.bytes)
     }

@@ -100,7 +100,7 @@ fn produce_request(version: i16) -> (ProduceRequest, kp::ProduceRequest) {
 }
 
 #[test]
-fn produce_requests_agree_in_every_version() {
+fn produce_requests_match_kafka_protocol_in_every_version() {
     for version in PRODUCE_VERSION_MIN_SERVED..=PRODUCE_VERSION_MAX {
         let (our, their) = produce_request(version);
         let bytes = theirs(&their, version);
@@ -138,7 +138,7 @@ fn small_records_do_not_retain_a_large_frame() {
 }
 
 #[test]
-fn produce_responses_agree_in_every_version() {
+fn produce_responses_match_kafka_protocol_in_every_version() {
     for version in PRODUCE_VERSION_MIN_SERVED..=PRODUCE_VERSION_MAX {
         let by_id = version >= 13;
         let hints = version >= 10;
@@ -276,7 +276,7 @@ fn fetch_request(version: i16) -> (FetchRequest, kf::FetchRequest) {
 }
 
 #[test]
-fn fetch_requests_agree_in_every_version() {
+fn fetch_requests_match_kafka_protocol_in_every_version() {
     for version in FETCH_VERSION_MIN..=FETCH_VERSION_MAX {
         let (our, their) = fetch_request(version);
         let bytes = theirs(&their, version);
@@ -394,7 +394,7 @@ fn fetch_response(version: i16) -> (FetchResponse, kfr::FetchResponse) {
 }
 
 #[test]
-fn fetch_responses_agree_in_every_version() {
+fn fetch_responses_match_kafka_protocol_in_every_version() {
     for version in FETCH_VERSION_MIN..=FETCH_VERSION_MAX {
         let (our, their) = fetch_response(version);
         let bytes = ours(|writer| our.encode(writer, version));
@@ -408,7 +408,7 @@ fn fetch_responses_agree_in_every_version() {
 }
 
 #[test]
-fn fetched_records_are_passed_through_uncopied() {
+fn fetched_records_are_encoded_without_a_copy() {
     let (our, _) = fetch_response(16);
     let mut writer = Writer::new();
     our.encode(&mut writer, 16);

@@ -195,7 +195,7 @@ pub fn decode<Req: ControlRequest>(request: &Request) -> Result<Req, ControlErro
     Req::read(request.body.clone(), version).map_err(|CodecError(why)| malformed(why))
 }
 
-/// Encodes the response to the request with `header`: everything after the four-byte length, in chunks.
+/// Encodes the response to the request with `header` as chunks, without the length prefix.
 pub fn encode<Req: ControlRequest>(
     header: &RequestHeader,
     response: &Req::Response,

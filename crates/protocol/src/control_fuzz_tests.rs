@@ -112,7 +112,7 @@ fn truncated_requests_never_panic() {
 
 /// Fuzzes whole frames. A mutated header makes other APIs and versions decode the body.
 #[test]
-fn frames_with_requests() {
+fn mutated_request_frames_never_panic() {
     let frames = served().enumerate().map(|(seed, (api, version))| {
         let mut frame = [api.key as i16, version, 0, 7, 2]
             .map(i16::to_be_bytes)

@@ -16,7 +16,7 @@ const SNAPPY_HEADER_BYTES: usize = 16;
 /// Snappy's highest ratio: a copy instruction of 3 bytes yields 64.
 const SNAPPY_RATIO_MAX: usize = 22;
 
-/// The decompression limit for a batch of `packed` bytes.
+/// The decompression limit for a batch of this compressed size.
 pub fn bytes_max(packed: usize) -> u64 {
     (packed as u64)
         .saturating_mul(DECOMPRESSION_RATIO_MAX)
@@ -34,8 +34,7 @@ pub struct Decompressor<'a> {
     left: u64,
 }
 
-/// Decompresses `packed` to at most `bytes_max`. `compression` is Kafka's compression type, but not
-/// 0 (none).
+/// Decompresses to at most `bytes_max`. `compression` is Kafka's compression type, and not 0.
 pub fn records(compression: i16, packed: &[u8], bytes_max: u64) -> io::Result<Records<'_>> {
     let from: Box<dyn Read + '_> = match compression {
         1 => Box::new(flate2::bufread::MultiGzDecoder::new(packed)),

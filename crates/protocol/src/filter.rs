@@ -20,7 +20,7 @@ use super::record_batch::{
 use super::records::{self, RecordHead, Start};
 use crate::limits::DECOMPRESSED_BYTES_MAX;
 
-/// Calls `visitor` with each record of a batch, and with a copy of `hasher` that was given the record's key.
+/// Calls `visitor` with each record of a batch and a copy of `hasher` that has hashed its key.
 ///
 /// Fails if the records can't be read, or if their offsets don't ascend within those of the batch.
 pub fn visit<H: Hasher + Clone>(
@@ -287,7 +287,7 @@ impl<R: BufRead> Read for RetainedRecords<'_, R> {
     }
 }
 
-/// Returns the batch without its records. It still has its offsets and the last sequence number of its producer.
+/// Removes a batch's records, but keeps its offsets and its producer's last sequence number.
 ///
 /// # Panics
 /// When `batch` is shorter than a header.

@@ -151,7 +151,7 @@ fn walk(
             errors.extend(times.error(index, timestamp));
         }
     }
-    // Reads to the end of the stream: some consumers do, and fail if the compressed data is incomplete.
+    // Read to the end of the stream, as some consumers do. They fail on incomplete data.
     if !from.fill_buf()?.is_empty() {
         return Err(ErrorKind::InvalidData.into());
     }

@@ -170,7 +170,7 @@ fn to_batch(entry: &[u8]) -> Option<Vec<u8>> {
         .pack(&records[..], records.len() as u64, &mut batch)
         .ok()?;
     let length = i32::try_from(batch.len() - LENGTH_OVERHEAD).ok()?;
-    // Inner offsets are absolute in v0 and relative in v1. The outer one is that of the last record.
+    // Inner offsets are absolute in v0 and relative in v1. The outer offset is the last record's.
     BASE_OFFSET.put(&mut batch, outer.offset.checked_sub(last_delta.into())?);
     BATCH_LENGTH.put(&mut batch, length);
     LEADER_EPOCH.put(&mut batch, -1);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn old_messages_keep_their_offsets_and_timestamps_with_every_codec() {
+    fn legacy_messages_keep_their_offsets_and_timestamps_with_every_codec() {
         assert_eq!(
             decode(&convert(&message(7, 0, 0, 0, b"a"))),
             [(7, -1, b'a')]

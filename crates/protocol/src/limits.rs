@@ -5,7 +5,7 @@ const MIB: u64 = 1 << 20;
 /// Array elements and tagged fields in one request. Decoding allocates a bounded number of bytes
 /// for each, so this bounds the memory of a decoded request.
 pub const REQUEST_ELEMENTS_MAX: usize = 1 << 19;
-/// Byte strings up to this size are copied into a response's buffer instead of being a chunk of their own.
+/// Byte strings up to this size are copied into a response's buffer. Larger ones become chunks.
 pub const WRITE_COPY_BYTES_MAX: usize = 128;
 /// The base of the decompression limit, which every compressed batch gets.
 pub const DECOMPRESSED_BYTES_BASE: u64 = 16 * MIB;

@@ -17,7 +17,7 @@ use super::batches::Batch;
 const MARKER_ATTRIBUTES: i16 = 0x30;
 const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
-/// The record: length, attributes, timestamp and offset delta, key of four bytes, value of six, no headers.
+/// Size of the record: length, attributes, two deltas, a 4-byte key, a 6-byte value, no headers.
 const RECORD_BYTES: usize = 17;
 
 /// The end of a transaction.

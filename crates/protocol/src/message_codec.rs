@@ -208,7 +208,7 @@ pub(crate) fn encode(message: &impl Value, version: i16) -> BytesMut {
     writer.buffer().split()
 }
 
-/// Decodes a message from the front of `buffer`. A request has passed the guard, which bounds its elements.
+/// Decodes a message from the front of `buffer`. The guard has bounded a request's elements.
 pub(crate) fn decode<T: Value>(buffer: &mut impl ByteBuf, version: i16) -> Result<T, Malformed> {
     let length = buffer.remaining();
     let body = buffer.peek_bytes(0..length);

@@ -37,7 +37,7 @@ impl Default for NewBatch {
 }
 
 impl NewBatch {
-    /// Number of its records.
+    /// Number of records in the batch.
     pub fn count(&self) -> usize {
         self.count as usize
     }
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kafkas_decoder_reads_a_new_batch_and_the_broker_accepts_it() {
+    fn a_new_batch_passes_validation_and_kafka_protocol_decodes_it() {
         let mut batch = NewBatch::default();
         let headers: [(&str, &[u8]); 2] = [("topic", b"orders"), ("empty", b"")];
         let value = vec![5; 300];

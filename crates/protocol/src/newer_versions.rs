@@ -171,7 +171,7 @@ pub fn lag(partition: &DescribeShareGroupOffsetsResponsePartition) -> Option<i64
     Some(lag).filter(|lag| *lag >= 0)
 }
 
-/// Whether responses have other fields in their newest version than in the one that kafka-protocol knows.
+/// Whether the newest response version has other fields than kafka-protocol's newest one.
 pub(crate) fn has_other_fields(key: i16) -> bool {
     RESPONSES.iter().any(|(api, _)| *api as i16 == key)
 }

@@ -29,7 +29,7 @@ pub struct BatchHeader {
     pub base_offset: i64,
     /// Bytes after this field.
     pub batch_length: i32,
-    /// Epoch of the leader that appended it; meaningless in a produced batch.
+    /// Epoch of the leader that appended the batch; meaningless in a produced batch.
     pub partition_leader_epoch: i32,
     /// Version of the batch format: 2.
     pub magic: i8,
@@ -198,17 +198,17 @@ impl BatchHeader {
         self.attributes & LOG_APPEND_TIME != 0
     }
 
-    /// Whether it belongs to a transaction.
+    /// Whether the batch belongs to a transaction.
     pub fn is_transactional(&self) -> bool {
         self.attributes & TRANSACTIONAL != 0
     }
 
-    /// Whether it marks a transaction's end instead of carrying records.
+    /// Whether the batch is a control batch, which ends a transaction.
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL != 0
     }
 
-    /// Whether an idempotent producer sent it.
+    /// Whether an idempotent producer sent the batch.
     pub fn is_idempotent(&self) -> bool {
         self.producer_id >= 0
     }

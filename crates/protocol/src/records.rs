@@ -9,16 +9,16 @@ pub struct RecordHead {
     pub offset_delta: i64,
     /// Milliseconds, relative to the batch's base timestamp.
     pub timestamp_delta: i64,
-    /// Its key is not null.
+    /// Whether the key is not null.
     pub has_key: bool,
-    /// Its value is not null.
+    /// Whether the value is not null.
     pub has_value: bool,
     /// Bytes of the fields after its timestamp.
     pub(crate) bytes_left: u64,
 }
 
-/// Reads the next record to its end. Fails with [`ErrorKind::InvalidData`] if its fields are shorter
-/// or longer than its length, and with [`ErrorKind::UnexpectedEof`] if the stream ends before it.
+/// Reads the next record to its end. Fails with [`ErrorKind::InvalidData`] if its fields do not
+/// match its length, and with [`ErrorKind::UnexpectedEof`] if the stream ends first.
 pub fn next(from: &mut impl BufRead) -> io::Result<RecordHead> {
     next_with_key(from, |_| {})
 }
@@ -28,7 +28,7 @@ pub fn next_with_key(from: &mut impl BufRead, key: impl FnMut(&[u8])) -> io::Res
     next_with_fields(from, key, |_| {})
 }
 
-/// As [`next`], and calls `key` and `value` with the bytes of the record's key and value, part by part.
+/// As [`next`], and passes the record's key and value to `key` and `value` in chunks.
 pub fn next_with_fields(
     from: &mut impl BufRead,
     key: impl FnMut(&[u8]),

@@ -60,21 +60,21 @@ structures! {
     Subtopology {
         /// Unique in the topology.
         subtopology_id: StrBytes;
-        /// Topics that it reads.
+        /// Topics that the subtopology reads.
         source_topics: Vec<StrBytes>;
-        /// Patterns of topics that it reads.
+        /// Patterns of topics that the subtopology reads.
         source_topic_regex: Vec<StrBytes>;
-        /// Topics with the state of its stores.
+        /// Changelog topics of the state stores.
         state_changelog_topics: Vec<TopicInfo>;
-        /// Internal topics that it writes for other subtopologies.
+        /// Repartition topics that the subtopology writes.
         repartition_sink_topics: Vec<StrBytes>;
-        /// Internal topics that it reads from other subtopologies.
+        /// Repartition topics that the subtopology reads.
         repartition_source_topics: Vec<TopicInfo>;
         /// Topics that need the same number of partitions.
         copartition_groups: Vec<CopartitionGroup>;
     }
 
-    /// Topics that need the same number of partitions, as positions in the lists of their subtopology.
+    /// Co-partitioned topics, as indexes into the lists of their subtopology.
     CopartitionGroup {
         /// Indexes into `source_topics`.
         source_topics: Vec<i16>;
@@ -116,7 +116,7 @@ structures! {
     TaskOffset {
         /// Id of the task's subtopology.
         subtopology_id: StrBytes;
-        /// Number of the task.
+        /// The task's partition index.
         partition: i32;
         /// Sum of the offsets in all changelogs.
         offset: i64;
@@ -126,7 +126,7 @@ structures! {
     TaskIds {
         /// Id of the subtopology.
         subtopology_id: StrBytes;
-        /// Numbers of the tasks.
+        /// The tasks' partition indexes.
         partitions: Vec<i32>;
     }
 
@@ -188,7 +188,7 @@ structures! {
     TopicPartition {
         /// Name of the topic.
         topic: StrBytes;
-        /// Numbers of the partitions.
+        /// Partition indexes.
         partitions: Vec<i32>;
     }
 
@@ -250,13 +250,13 @@ structures! {
     DescribedSubtopology {
         /// Unique in the topology.
         subtopology_id: StrBytes;
-        /// Topics that it reads.
+        /// Topics that the subtopology reads.
         source_topics: Vec<StrBytes>;
-        /// Internal topics that it writes for other subtopologies.
+        /// Repartition topics that the subtopology writes.
         repartition_sink_topics: Vec<StrBytes>;
-        /// Topics with the state of its stores.
+        /// Changelog topics of the state stores.
         state_changelog_topics: Vec<TopicInfo>;
-        /// Internal topics that it reads from other subtopologies.
+        /// Repartition topics that the subtopology reads.
         repartition_source_topics: Vec<TopicInfo>;
     }
 
@@ -274,7 +274,7 @@ structures! {
         client_id: StrBytes;
         /// Host of its connection.
         client_host: StrBytes;
-        /// Epoch of the topology that it runs.
+        /// Epoch of the topology that the member runs.
         topology_epoch: i32;
         /// Members with the same id are threads of one process.
         process_id: StrBytes;
@@ -290,7 +290,7 @@ structures! {
         assignment: DescribedAssignment;
         /// The member's target tasks.
         target_assignment: DescribedAssignment;
-        /// Whether it uses the classic protocol.
+        /// Whether the member uses the classic protocol.
         is_classic: bool;
     }
 

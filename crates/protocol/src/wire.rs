@@ -46,8 +46,7 @@ pub enum TopicRef {
 }
 
 impl TopicRef {
-    /// A copy that outlives the request. A decoded name is a slice of the request's frame, and keeps
-    /// all of it in memory.
+    /// A copy that outlives the request. A decoded name would keep the whole frame in memory.
     pub fn without_frame(&self) -> TopicRef {
         match self {
             TopicRef::Name(name) => TopicRef::Name(StrBytes::from_string(name.to_string())),
@@ -126,7 +125,6 @@ impl<'a> Reader<'a> {
         self.frame.slice(begin..self.at)
     }
 
-    /// Reads all that remains.
     pub(crate) fn rest(&mut self) -> Bytes {
         self.slice(self.remaining())
     }
@@ -179,7 +177,7 @@ impl<'a> Reader<'a> {
         Err(Malformed::VarInt)
     }
 
-    /// Reads a length or count. `short`: 16 bits unless flexible, as before strings. `None` is null.
+    /// Reads a length or count; `None` is null. `short` means 16 bits in non-flexible versions.
     fn length(&mut self, short: bool) -> Result<Option<usize>, Malformed> {
         let length = if self.flexible {
             i64::from(self.unsigned_varint()?) - 1
@@ -233,7 +231,6 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Checks and skips a nullable string.
     pub(crate) fn skip_string(&mut self) -> Result<(), Malformed> {
         if let Some(length) = self.length(true)? {
             std::str::from_utf8(&self.frame[self.at..self.at + length])
@@ -243,7 +240,6 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Skips a nullable byte string.
     pub(crate) fn skip_bytes(&mut self) -> Result<(), Malformed> {
         let length = self.length(false)?.unwrap_or(0);
         self.skip(length)

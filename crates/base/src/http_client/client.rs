@@ -62,7 +62,7 @@ impl Client {
         let headers = request.headers_mut();
         // A signature covers the host as written, even with a default port.
         headers.extend(HeaderValue::from_str(host).map(|it| (HOST, it)));
-        // Some firewalls in front of identity providers refuse requests without one.
+        // Some firewalls in front of identity providers refuse requests without a user agent.
         headers.insert(USER_AGENT, HeaderValue::from_static("drave"));
         headers.extend(
             self.transport

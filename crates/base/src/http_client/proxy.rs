@@ -59,8 +59,8 @@ impl Proxies {
     }
 }
 
-/// The matcher would silently connect directly. A port is required, so that neither a word such as
-/// `true` nor the start of a password is taken for a host.
+/// The matcher would silently bypass an unsupported proxy. A port is required, so that neither a
+/// word such as `true` nor the start of a password is taken for a host.
 fn is_supported(url: &str) -> bool {
     url.parse::<Uri>().is_ok_and(|it| {
         matches!(it.scheme_str(), None | Some("http"))

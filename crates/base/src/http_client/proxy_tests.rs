@@ -125,7 +125,7 @@ async fn dropping_a_client_frees_the_body_of_a_stalled_upload() {
 }
 
 #[test]
-fn the_standard_variables_apply_only_on_request() {
+fn standard_proxy_variables_apply_only_with_drave_proxy_system() {
     for (own, url, port) in [
         ("", "https://a.test", None),
         ("system", "https://a.test", Some(1)),

@@ -30,7 +30,8 @@ impl Membership for AssignedGroup {
         topics: &[TopicCommit],
     ) -> Result<(), ResponseError> {
         let Some(member) = self.state.members.get(&committer.identity.member_id) else {
-            // After UNKNOWN_MEMBER_ID, a replaced static member would rejoin and fence its successor.
+            // After UNKNOWN_MEMBER_ID, a replaced static member would rejoin and fence its
+            // successor.
             return self.check_member(committer.identity);
         };
         let (is_classic, epoch) = (member.classic.is_some(), committer.epoch);

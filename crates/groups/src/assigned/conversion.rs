@@ -66,7 +66,7 @@ pub(crate) fn upgrade(
             .map(|(_, metadata)| metadata.clone());
         let subscription = metadata.and_then(read_subscription);
         let subscription = subscription.ok_or_else(|| refused(MALFORMED))?;
-        // A cooperative member may read what it has reported until it rejoins without it.
+        // A cooperative member may read its reported partitions until it rejoins without them.
         let mut revoking = take(&subscription.owned);
         // The image may lag. Such a partition keeps its owner, but the assignor must not see it.
         revoking.extend(assigned.iter().filter(|(topic, index)| {

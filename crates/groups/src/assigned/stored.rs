@@ -14,7 +14,7 @@ use crate::streams::client::StreamsClient;
 /// Estimated memory of a member, excluding its strings and partitions.
 const MEMBER_BYTES: usize = 512;
 
-/// A group whose partitions the broker assigns: a consumer group, a share group or a streams group. Persisted.
+/// A consumer, share or streams group with broker-side assignment. Persisted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StoredAssignedGroup {
     /// Increases with every change, so that none is applied twice or out of order; 0 if no member

@@ -89,7 +89,7 @@ fn a_returning_static_member_has_no_pending_revocation() {
 }
 
 #[test]
-fn a_new_leader_also_removes_a_member_that_sends_no_heartbeats() {
+fn session_timeouts_still_apply_after_a_coordinator_failover() {
     let mut world = World::new(&[2]);
     let (mut one, mut two) = (Client::new("one"), Client::new("two"));
     one.beat(&mut world);
@@ -104,7 +104,7 @@ fn a_new_leader_also_removes_a_member_that_sends_no_heartbeats() {
 }
 
 #[test]
-fn a_group_may_have_its_own_session_timeout() {
+fn a_group_config_overrides_the_session_timeout() {
     let mut world = World::new(&[2]);
     world.configure("consumer.session.timeout.ms", "3000");
     let mut one = Client::new("one");

@@ -5,7 +5,7 @@ use kafka_protocol::ResponseError;
 use super::{Answer, ClassicGroup, Effect, JoinRefused, OnStored, Phase};
 use crate::live_group::{LiveGroup, Millis};
 
-/// Estimated memory of a member besides [`MemberRecord::bytes`](crate::command::MemberRecord::bytes).
+/// Estimated memory of a member, excluding `MemberRecord::bytes`.
 const MEMBER_BYTES: usize = 512;
 
 impl LiveGroup for ClassicGroup {

@@ -46,7 +46,6 @@ impl Member {
     }
 }
 
-/// Members by id.
 #[derive(Debug, Default)]
 pub(super) struct Members {
     by_id: BTreeMap<String, Member>,
@@ -123,7 +122,6 @@ impl Members {
         }
     }
 
-    /// Bytes of all records.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

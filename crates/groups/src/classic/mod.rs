@@ -39,7 +39,6 @@ use super::membership::{Committer, Membership};
 /// A new member is removed if its join is not complete after this time.
 const NEW_MEMBER_JOIN_MS: Millis = 5 * 60 * 1000;
 
-/// Limits of a group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// `group.initial.rebalance.delay.ms`
@@ -126,7 +125,6 @@ pub(crate) struct ClassicGroup {
 }
 
 impl ClassicGroup {
-    /// Creates an empty group.
     pub(crate) fn new(id: &str, limits: Limits) -> ClassicGroup {
         ClassicGroup::restore(id, limits, &GroupRecord::default(), 0)
     }
@@ -204,7 +202,6 @@ impl ClassicGroup {
         self.generation
     }
 
-    /// Chosen assignment protocol.
     pub(crate) fn protocol(&self) -> Option<&str> {
         self.protocol.as_deref()
     }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::GroupRecord;
 
-/// Estimated memory of a member besides [`MemberRecord::bytes`](crate::command::MemberRecord::bytes).
+/// Estimated memory of a member, excluding `MemberRecord::bytes`.
 const MEMBER_BYTES: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -283,7 +283,7 @@ fn a_rebalance_completes_without_members_that_miss_its_timeout() {
 }
 
 #[test]
-fn a_member_that_leaves_completes_the_join_that_waited_for_it() {
+fn a_leaving_member_unblocks_the_rebalance() {
     let mut story = TestScenario::of_two();
     let token = story.join(request("fresh-a"));
     assert!(!story.answers.contains_key(&token));
@@ -522,7 +522,7 @@ fn members_without_a_common_protocol_are_refused() {
 }
 
 #[test]
-fn the_protocol_is_the_one_that_most_members_prefer() {
+fn the_group_selects_the_protocol_that_most_members_prefer() {
     let protocols = |names: &[&str]| -> Vec<(String, Bytes)> {
         names
             .iter()

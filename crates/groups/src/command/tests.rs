@@ -179,7 +179,7 @@ fn the_encoding_of_member_changes_is_stable() {
 }
 
 #[test]
-fn changes_with_details_have_each_new_topic_list_once() {
+fn member_changes_encode_each_new_topic_list_once() {
     let mut member = Member::default();
     member.subscription.topics = TopicList::new(vec!["t".into()]);
     let unchanged = Member {
@@ -273,7 +273,7 @@ fn the_encoding_of_an_unsubscribed_topic_expiry_is_stable() {
 }
 
 #[test]
-fn the_other_commands_round_trip_under_their_own_tags() {
+fn delete_and_expire_commands_round_trip_with_distinct_tags() {
     let commands = [
         (
             18,

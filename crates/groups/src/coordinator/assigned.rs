@@ -130,7 +130,7 @@ impl Coordinator {
         response(answer).await.map(drop).map_err(|why| why.error)
     }
 
-    /// Describes a group with broker-side assignment; `None` if there is no such group of this type.
+    /// Describes a group with broker-side assignment; `None` if no group of this type has the id.
     pub fn describe_assigned(
         &self,
         group: &str,

@@ -5,8 +5,8 @@
 //! [`super::machine`]. A new leader restores the live groups from that state, so members keep their
 //! generation.
 //!
-//! A coordinator has three tasks. [`leadership`] tracks the leadership, owns the single timer for all
-//! deadlines, and never waits for anything else. [`writes`] submits the commands of groups in
+//! A coordinator has three tasks. [`leadership`] tracks the leadership, owns the single timer for
+//! all deadlines, and never waits for anything else. [`writes`] submits the commands of groups in
 //! order. [`offset_cleanup`] deletes the offsets of deleted topics.
 //!
 //! Invariant: the state of a [`term`] is used only in that term, and its lock is never held across

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_is_unsubscribed_only_if_every_subscription_is_known_to_lack_it() {
+    fn a_topic_is_unsubscribed_only_if_no_member_can_be_subscribed_to_it() {
         let consumers = term("consumer", &[ORDERS]);
         assert!(is_unsubscribed(&consumers, "g", "payments"));
         assert!(!is_unsubscribed(&consumers, "g", "orders"));

@@ -10,8 +10,8 @@ use crate::transactions::TransactionRecord;
 use crate::transactions::stored::StoredTransactions;
 
 impl Coordinator {
-    /// Reads the records of all transactional ids. They may be outdated unless [`Coordinator::confirm_leadership`] has
-    /// succeeded before.
+    /// Reads the records of all transactional ids. They may be stale unless
+    /// [`Coordinator::confirm_leadership`] has succeeded.
     pub fn read_transactions<T>(
         &self,
         read: impl FnOnce(&StoredTransactions) -> T,
@@ -48,7 +48,7 @@ impl Coordinator {
             && (state.transactions).has_capacity(id, record, bytes_max)
     }
 
-    /// The groups in which a producer has pending offsets. Reads all groups, for an operator's marker.
+    /// The groups in which a producer has pending offsets. Scans all groups, for operator markers.
     pub fn groups_in_transaction(&self, producer_id: i64) -> Result<Vec<String>, ResponseError> {
         drop(self.serving()?);
         let state = self.state();

@@ -29,7 +29,6 @@ pub(crate) struct Work<'a> {
     pub members: Vec<Worker<'a>>,
 }
 
-/// A member of the group.
 pub(crate) struct Worker<'a> {
     pub client: &'a StreamsClient,
     /// The member's previous assignment.

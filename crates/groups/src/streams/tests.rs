@@ -84,7 +84,7 @@ fn the_status_reports_missing_and_incorrectly_partitioned_topics() {
 }
 
 #[test]
-fn the_number_of_tasks_is_limited() {
+fn a_topology_with_too_many_tasks_is_refused() {
     let copy = |number: usize| Subtopology {
         id: number.to_string(),
         sources: vec!["lines".to_owned()],
@@ -268,7 +268,7 @@ fn a_restarted_member_gets_the_tasks_whose_state_it_has() {
 }
 
 #[test]
-fn standbys_are_in_another_zone_if_there_is_one() {
+fn standbys_are_placed_in_another_zone_if_possible() {
     let group = Group {
         subtopologies: vec![(6, true)],
         standbys: 1,

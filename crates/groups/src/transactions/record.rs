@@ -176,8 +176,8 @@ pub struct TransactionRecord {
 }
 
 impl TransactionRecord {
-    /// The revision as participants see it, if the record was read in `coordinator_epoch`. A recovery
-    /// from a lost majority can restore an older record. It skips 2^16 terms, so the result still grows.
+    /// The revision as participants see it, if the record was read in `coordinator_epoch`. Recovery
+    /// from a lost majority can restore an older record, but skips 2^16 terms, so the result grows.
     pub fn public_revision(&self, coordinator_epoch: i32) -> u64 {
         (u64::from(coordinator_epoch.unsigned_abs()) >> 16 << 48) + self.revision
     }

@@ -129,7 +129,7 @@ impl StoredTransactions {
         true
     }
 
-    /// Replaces all records by those of a checkpoint. Unless `are_parts` is set, they are not stored as parts yet.
+    /// Replaces all records with a checkpoint's. `are_parts` means that they are stored as parts.
     pub(crate) fn restore(
         &mut self,
         records: BTreeMap<String, TransactionRecord>,
@@ -155,7 +155,7 @@ impl StoredTransactions {
     }
 }
 
-/// Encodes a record as a part of a checkpoint: key and value, `None` if the transactional id was deleted.
+/// Encodes a record as a checkpoint part. The value is `None` for a deleted transactional id.
 pub(crate) fn encode_part(id: &str, record: Option<&TransactionRecord>) -> (Bytes, Option<Bytes>) {
     let value = record.map(|record| codec::encode(PART_VERSION, record));
     (part_key::encode(PART_TAG, id), value)

@@ -118,7 +118,7 @@ impl TestScenario {
 }
 
 #[test]
-fn a_transaction_of_version_1_keeps_its_epoch() {
+fn transaction_version_1_keeps_the_producer_epoch() {
     let mut story = TestScenario::default();
     let producer = story.init(None).unwrap();
     assert_eq!(producer, Producer { id: 1, epoch: 0 });
@@ -412,7 +412,7 @@ fn revisions_grow_across_a_recovery_that_restores_an_older_record() {
 }
 
 #[test]
-fn an_epoch_bump_that_aborts_a_transaction_leaves_the_id_empty() {
+fn no_transaction_is_open_after_an_aborting_epoch_bump() {
     let mut story = TestScenario::default();
     let producer = story.init(None).unwrap();
     story.add(producer, &partition("orders", 0)).unwrap();

@@ -142,8 +142,8 @@ async fn open_with(
         .sharing(metadata.deleted.clone(), metadata.answered.clone());
     let machine = machine.leaving_behind(move |address| {
         let raft = raft.upgrade();
-        // This broker may be back at its former address. Another broker stops being left behind
-        // once it has connected.
+        // This broker may be back at its former address. Another broker's address counts as the
+        // original cluster's only until that broker connects.
         *address != own && raft.is_some_and(|raft| raft.is_left_behind(address))
     });
     metadata.raft.open_group(spec, machine).await?;
@@ -244,7 +244,7 @@ mod tests {
     use super::initial_voter_ids;
 
     #[test]
-    fn four_brokers_have_three_initial_voters_and_more_have_five() {
+    fn initial_voters_are_three_of_four_brokers_and_at_most_five() {
         assert_eq!(initial_voter_ids([1]), [1]);
         assert_eq!(initial_voter_ids([2, 1]), [1, 2]);
         assert_eq!(initial_voter_ids([3, 1, 2]), [1, 2, 3]);

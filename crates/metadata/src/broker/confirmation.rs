@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decision_about_a_partition_needs_the_same_topic_configs_and_placement() {
+    fn a_partition_decision_is_refused_if_topic_configs_or_placement_changed() {
         let premise = Premise::Partition {
             topic: "t".to_owned(),
             index: 0,
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_has_been_placed_here_again_is_not_erased() {
+    fn a_replica_that_was_reassigned_back_is_not_erased() {
         let premise = Premise::NotPlaced {
             group: GROUP,
             broker: 1,
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn decisions_share_a_catch_up_but_never_one_that_began_before_them() {
+    async fn decisions_share_only_a_catch_up_that_starts_after_them() {
         let catch_ups = CatchUps::default();
         let (end_first, first_ends) = oneshot::channel();
         let mut first = pin!(catch_ups.join(first_ends.map(|_| true)));

@@ -44,8 +44,8 @@ pub fn has_caught_up(image: &Image, raft: &RaftNode) -> bool {
 }
 
 impl Metadata {
-    /// Whether this broker's image has everything that was committed before the broker started. Until then, a
-    /// topic that it lacks may exist.
+    /// Whether the image has everything that was committed before this broker started. Until then,
+    /// a topic that the image lacks may exist.
     pub fn has_caught_up(&self) -> bool {
         has_caught_up(&self.image(), &self.raft)
     }
@@ -63,8 +63,7 @@ impl Metadata {
         self.controller().is_some() && self.has_caught_up()
     }
 
-    /// Milliseconds since a controller was last known, 0 while there is one; `None` if there was none since
-    /// the start.
+    /// Milliseconds since a controller was last known; `None` if none was known since startup.
     pub fn age_ms(&self) -> Option<u64> {
         let age = match self.controller() {
             Some(_) => Some(Duration::ZERO),

@@ -146,7 +146,7 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
 #[derive(Default)]
 pub(crate) struct IsrPublisher {
     number: u64,
-    /// The last report that each process has acknowledged.
+    /// The number of the last report that each process has acknowledged.
     heard: BTreeMap<(u32, u64), u64>,
 }
 

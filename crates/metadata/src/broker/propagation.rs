@@ -43,8 +43,7 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
     );
 }
 
-/// Waits until the image of every live broker has the entry at `index`, at most [`LAG_WAIT_MAX`] and until
-/// `deadline`.
+/// Waits until all live brokers have applied `index`, or until [`LAG_WAIT_MAX`] or `deadline`.
 pub(crate) async fn propagate(metadata: &Metadata, index: u64, deadline: Instant) {
     let timeout = LAG_WAIT_MAX.min(deadline.saturating_duration_since(Instant::now()));
     let peers = metadata.raft.watch_peers().borrow().clone();

@@ -172,8 +172,8 @@ async fn groups_without(metadata: &Metadata, broker: u32) -> Vec<u64> {
 
 async fn is_redundant(raft: &RaftNode, group: &Replica, broker: u32) -> bool {
     let give_up_at = Instant::now() + VOTERS_TIMEOUT;
-    // The barrier is confirmed by a majority without the broker, so there is no later leader, and every entry
-    // that was acknowledged with the broker's help is in this leader's log.
+    // A majority without the broker confirms the barrier. So there is no later leader, and this log
+    // has every entry that was committed with the broker's acknowledgement.
     if group.read_barrier(VOTERS_TIMEOUT).await.is_err() {
         return false;
     }
@@ -193,8 +193,8 @@ async fn is_redundant(raft: &RaftNode, group: &Replica, broker: u32) -> bool {
     }
 }
 
-/// Whether a live majority of the voters, without `broker`, has stored the log up to `last`. `peers` and
-/// `status` are those of the group's leader.
+/// Whether a live majority of the voters, without `broker`, has stored the log up to `last`.
+/// `peers` and `status` are the leader's.
 fn has_majority_without(
     broker: u32,
     last: Option<u64>,

@@ -82,8 +82,7 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
     }
 }
 
-/// Stops dialing dead peers that are only in the configuration, or that have never registered. They can still
-/// connect to this broker.
+/// Stops dialing dead peers that are not registered. They can still connect to this broker.
 fn forget_unregistered_peers(metadata: &Metadata, image: &Image) {
     let quorum = metadata.quorum();
     let votes = |broker| quorum.voters.iter().any(|voter| voter.broker == broker);

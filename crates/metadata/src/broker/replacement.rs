@@ -335,7 +335,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn two_brokers_are_replaced_one_by_one() {
+    fn each_replaced_disk_is_promoted_without_waiting_for_the_other() {
         let two = replica(2, 2);
         let placed = [NEW, two, C];
         let voters = status(&[OLD, B, C], &[NEW]);
@@ -345,7 +345,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_group_is_lost_when_no_majority_kept_its_disk() {
+    fn a_group_is_lost_if_no_majority_of_voters_has_its_data() {
         let image = |replicas: &[ReplicaId]| -> Brokers {
             let registration = |replica: &ReplicaId| BrokerRegistration {
                 replica: *replica,

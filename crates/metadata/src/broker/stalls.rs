@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_that_a_follower_was_idle_or_down_does_not_count() {
+    fn idle_time_and_downtime_do_not_count_towards_a_stall() {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let mut detector = StallDetector::new(Duration::from_secs(30));

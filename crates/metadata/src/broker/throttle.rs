@@ -86,7 +86,7 @@ mod tests {
     use crate::state::image::Move;
 
     #[test]
-    fn leaders_share_the_rate_of_a_follower() {
+    fn a_followers_throttle_rate_is_divided_among_its_leaders() {
         let id = Uuid::from_u128(5);
         let placement = |group| Placement {
             moving: Some(Move {

@@ -57,7 +57,7 @@ impl Metadata {
         Ok(configs.into_iter().collect())
     }
 
-    /// Waits for the feature level of a new cluster if a config depends on it. The error is retriable.
+    /// Waits for a new cluster's feature level if a config depends on it. The error is retriable.
     pub async fn wait_for_level<'a>(
         &self,
         mut configs: impl Iterator<Item = (&'a str, &'a str)>,

@@ -63,8 +63,7 @@ impl<'a> ClusterView<'a> {
         self.image.advertised_brokers().map(Arc::as_ref)
     }
 
-    /// Whether a broker is up, according to the controller or, while there is none, to this broker's own
-    /// view.
+    /// Whether a broker is up according to the controller, or to this broker if there is none.
     pub fn is_up(&self, broker: &BrokerRegistration) -> bool {
         !broker.fenced && (self.controller() >= 0 || self.is_alive(&broker.replica))
     }
@@ -218,7 +217,7 @@ mod tests {
     use crate::state::image::Move;
 
     #[test]
-    fn old_replicas_are_in_sync_until_a_new_one_leads() {
+    fn old_replicas_stay_in_the_isr_until_a_new_replica_leads() {
         let [old, new] = [[1, 2], [2, 3]].map(|all| all.map(|broker| replica(broker, 1)).to_vec());
         let mut placement = Placement::new(1, new);
         assert!(not_voting(&placement, 2).is_empty());

@@ -102,7 +102,7 @@ async fn a_token_is_not_created_for_a_user_that_was_deleted_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_former_controller_does_not_forward_its_decision() {
+async fn a_non_leader_does_not_forward_a_controller_command() {
     let (nodes, _) = cluster(3).await;
     let image = nodes[0].sees("three brokers", all_registered(3)).await;
     let follower = nodes

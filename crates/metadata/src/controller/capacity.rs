@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_starting_broker_counts_as_one_that_did_not_respond() {
+    fn a_starting_broker_is_reported_as_unresponsive() {
         let report = DiskReport {
             disk: Disk::new(100, 50, 0.8, false),
             replica_bytes: BTreeMap::new(),

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_brokers_are_fenced_and_those_that_return_are_unfenced() {
+    fn dead_brokers_are_fenced_and_returning_brokers_are_unfenced() {
         let image = image(&[(1, false), (2, false), (3, true), (4, true)]);
         let peers = [
             peer(1, true, 7),
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_only_the_controller_can_not_reach_is_not_fenced() {
+    fn a_broker_unreachable_only_from_the_controller_is_not_fenced() {
         let reached_by_others = |incarnation| PeerStatus {
             present: true,
             ..peer(1, false, incarnation)
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn coordinators_wait_for_the_configured_brokers_but_not_forever() {
+    fn coordinator_placement_waits_for_configured_brokers_until_a_timeout() {
         let placed = |brokers: &[(u32, bool)], configured: &[u32], late| match coordinators(
             &image(brokers),
             configured,

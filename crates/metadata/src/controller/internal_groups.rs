@@ -244,7 +244,7 @@ mod tests {
     use crate::broker::replacement::tests::{peers, replica};
 
     #[test]
-    fn a_restart_makes_a_broker_unsteady_for_a_while() {
+    fn a_restart_resets_the_observed_uptime_of_a_broker() {
         let registration = |incarnation| BrokerRegistration {
             replica: replica(1, 1),
             incarnation,

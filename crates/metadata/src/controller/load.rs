@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn no_survivor_inherits_over_a_third_of_a_brokers_leaderships() {
+    fn no_broker_inherits_over_a_third_of_a_failed_brokers_leaderships() {
         for (racks, factor) in [(12, 3), (12, 2), (12, 5), (2, 3), (3, 3), (4, 3)] {
             for per_topic in [240, 6, 1] {
                 let case = format!("{racks} racks, factor {factor}, topics of {per_topic}");

@@ -14,12 +14,12 @@ use crate::state::image::Image;
 /// Default replication factor if the cluster has enough brokers.
 pub(crate) const REPLICATION_FACTOR_DEFAULT_MAX: usize = 3;
 
-/// Default replication factor: 3, or the number of brokers if that is less, whether they are up or not.
+/// Default replication factor: 3, or the number of brokers (live or not) if that is less.
 pub fn replication_factor_default(brokers: usize) -> usize {
     brokers.clamp(1, REPLICATION_FACTOR_DEFAULT_MAX)
 }
 
-/// Whether topics get all their replicas now: the brokers of a new cluster have registered, and a majority is up.
+/// Whether the brokers of a new cluster have registered and a majority is up.
 pub(crate) fn is_ready(image: &Image) -> bool {
     let unfenced = image.brokers.values().filter(|it| !it.fenced).count();
     let factor = replication_factor_default(image.brokers.len());
@@ -108,7 +108,7 @@ mod tests {
     use crate::state::image::BrokerRegistration;
 
     #[test]
-    fn more_replicas_than_brokers_are_refused() {
+    fn a_replication_factor_above_the_broker_count_is_refused() {
         let image = image(2);
         let mut planner = planner(&image, &Disks::new(), |_| Load::default());
         let refusal = place(&image, &mut planner, 1, 3).unwrap_err();
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manual_assignment_is_checked() {
+    fn an_invalid_manual_assignment_is_refused() {
         let image = image(3);
         let placed = assign(&image, &[vec![3, 1], vec![1, 2]]).unwrap();
         assert_eq!(

@@ -151,8 +151,7 @@ pub(crate) fn plan_topic(
     })
 }
 
-/// Returns the outcome for a request that only validates. `planned` are the earlier topics of the same
-/// request.
+/// The outcome of a `validate_only` request. `planned` are the earlier topics of the same request.
 pub(crate) fn validate_topic(
     image: &Image,
     planned: &[String],

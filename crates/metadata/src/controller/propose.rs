@@ -10,9 +10,8 @@ use crate::controller::request::Response;
 use crate::state::command::Command;
 use crate::state::machine::MetadataMachine;
 
-/// Waits until a quorum has confirmed that this broker leads and its image has everything committed before;
-/// returns the image's index. Without this, a request could be refused because of an image that a newer
-/// leader has changed.
+/// Waits until a quorum has confirmed this broker's leadership and its image has all earlier
+/// commits. Returns the image's index. Without this, a stale image could cause a wrong refusal.
 pub(crate) async fn catch_up(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,

@@ -1,9 +1,8 @@
 //! Requests from a broker to the controller, and their responses.
 //!
-//! A request is retried if its response is lost. A client's request is sent as [`Request::Once`], so
-//! that it is applied once. The brokers' own requests name the incarnation or reassignment that they
-//! concern. Below feature level 11, only repeated creations, deletions and member changes are
-//! recognized.
+//! A request is retried if its response is lost. A client's request is sent as [`Request::Once`],
+//! so that it is applied once. The brokers' own requests name their incarnation or reassignment.
+//! Below feature level 11, only repeated creations, deletions and member changes are recognized.
 
 use std::time::Duration;
 

@@ -260,14 +260,14 @@ fn run_seed(seed: u64, bug: Option<PlantedBug>) -> Result<(), Violation> {
 }
 
 #[test]
-fn plans_respect_disks_racks_and_intent() {
+fn plans_respect_disk_limits_racks_and_broker_eligibility() {
     for seed in 0..SEEDS {
         assert_eq!(run_seed(seed, None), Ok(()), "seed {seed}");
     }
 }
 
 #[test]
-fn planted_bugs_are_found() {
+fn the_property_checks_detect_planted_bugs() {
     use PlantedBug::*;
     for (bug, expected) in [
         (IgnoresDiskLimit, Violation::PastDiskLimit),
@@ -291,7 +291,7 @@ fn four_brokers(percent: u64) -> Model {
 }
 
 #[test]
-fn survivors_that_are_74_percent_full_do_not_take_a_lost_brokers_replicas() {
+fn evacuation_moves_no_replica_to_a_broker_near_its_disk_limit() {
     let mut model = four_brokers(74);
     model.broker_mut(4).is_up = false;
     let unsafe_plan = (model.clone()).run(Goal::Evacuate(4), Some(PlantedBug::IgnoresDiskLimit));
@@ -302,7 +302,7 @@ fn survivors_that_are_74_percent_full_do_not_take_a_lost_brokers_replicas() {
 }
 
 #[test]
-fn survivors_take_the_replicas_that_fit_and_a_returning_broker_is_refilled() {
+fn evacuation_moves_the_replicas_that_fit_and_a_rebalance_moves_them_back() {
     for (percent, left) in [(50, 0), (63, 3)] {
         let mut model = four_brokers(percent);
         model.broker_mut(4).is_up = false;
@@ -329,7 +329,7 @@ fn a_small_new_broker_gets_only_the_replicas_that_fit() {
 }
 
 #[test]
-fn a_replica_fits_up_to_the_last_byte_of_the_limit() {
+fn the_disk_limit_is_inclusive() {
     for (bytes, stranded) in [(80 * GIB, 0), (80 * GIB + 1, 1)] {
         let mut model = Model::with_disks(&[200, 100]);
         model.add(&[1], bytes);
@@ -338,7 +338,7 @@ fn a_replica_fits_up_to_the_last_byte_of_the_limit() {
 }
 
 #[test]
-fn a_new_broker_gets_its_share_and_no_more_is_moved() {
+fn a_rebalance_moves_only_a_new_brokers_share_of_replicas() {
     let mut model = Model::with_disks(&[100; 4]);
     (0..12).for_each(|_| model.add(&[1, 2, 3], GIB));
     model.run(Goal::Rebalance, None).unwrap();
@@ -360,7 +360,7 @@ fn a_rebalance_spreads_over_racks_first() {
 }
 
 #[test]
-fn a_rebalance_leaves_partitions_of_a_broker_that_is_down_alone() {
+fn a_rebalance_skips_partitions_with_a_replica_on_a_down_broker() {
     let mut model = Model::with_disks(&[100; 3]);
     model.broker_mut(3).is_up = false;
     (0..2).for_each(|_| model.add(&[1, 3], GIB));
@@ -371,7 +371,7 @@ fn a_rebalance_leaves_partitions_of_a_broker_that_is_down_alone() {
 }
 
 #[test]
-fn a_replica_stays_if_every_other_broker_has_one() {
+fn evacuation_keeps_a_replica_if_all_other_brokers_host_the_partition() {
     let mut model = Model::with_disks(&[100; 3]);
     model.add(&[1, 2, 3], GIB);
     let stranded = model.run(Goal::Evacuate(3), None).unwrap();
@@ -379,7 +379,7 @@ fn a_replica_stays_if_every_other_broker_has_one() {
 }
 
 #[test]
-fn an_overloaded_disk_is_relieved_by_disks_with_space_whatever_their_size() {
+fn replicas_move_off_an_overloaded_disk_to_disks_of_any_size() {
     let mut model = Model::with_disks(&[100, 400, 400]);
     (0..9).for_each(|_| model.add(&[1, 2], 10 * GIB));
     model.disk_mut(3).used = 150 * GIB;
@@ -478,7 +478,7 @@ fn a_broker_that_is_down_gets_followers_only_if_too_few_brokers_are_up() {
 }
 
 #[test]
-fn a_replacement_is_in_another_rack_on_the_broker_with_the_fewest_replicas() {
+fn a_replacement_replica_goes_to_the_least_loaded_broker_of_another_rack() {
     let mut model = Model::with_disks(&[100; 5]);
     model.set_racks(&["a", "b", "b", "c", "c"]);
     model.add(&[2, 1], 0);

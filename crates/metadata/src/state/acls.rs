@@ -24,7 +24,7 @@ pub const ANY: &str = "*";
 /// Matches every user, including anonymous ones.
 pub(crate) const EVERYONE: &str = "User:*";
 
-/// Declares an enum with Kafka's numbers and names. Persisted by position: never reorder the variants.
+/// Declares an enum with Kafka's numbers and names. Persisted by position: never reorder variants.
 macro_rules! words {
     ($(#[$doc:meta])* $type:ident { $($variant:ident = $number:literal $name:literal,)+ }) => {
         $(#[$doc])*

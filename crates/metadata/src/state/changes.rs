@@ -52,7 +52,7 @@ impl Image {
         })
     }
 
-    /// Placements of each topic that differs from an older image, and of the coordinators if they differ.
+    /// The placements of the topics and coordinators that differ from an older image.
     pub(crate) fn placements_since<'a>(
         &'a self,
         before: &'a Image,

@@ -280,8 +280,8 @@ mod format1 {
                 offsets_topic: None,
                 elsewhere: Default::default(),
             };
-            // The version that wrote this format did not change placements when a broker registered another
-            // directory. Replicas that applied the same entries with a later version did.
+            // The version that wrote this format did not change placements when a broker registered
+            // another directory. Later versions do when they apply the same entries.
             image.update_placements();
             Self {
                 image: Arc::new(image),

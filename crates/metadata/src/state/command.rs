@@ -65,7 +65,7 @@ pub enum Command {
     CreatePartitions {
         /// Topic id.
         topic: Uuid,
-        /// Index of the first new partition, which is the number of partitions that the proposer saw.
+        /// Index of the first new partition: the partition count that the proposer saw.
         first: u32,
         /// Replicas of each new partition, preferred leader first.
         placements: Vec<Vec<ReplicaId>>,

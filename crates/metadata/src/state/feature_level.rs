@@ -82,13 +82,13 @@ pub const PROTOCOL_SWITCHES: FeatureLevel = FeatureLevel(11);
 pub(crate) const RECOVERY_LAG: FeatureLevel = FeatureLevel(11);
 /// The level that enables mirrors.
 pub const MIRRORS: FeatureLevel = FeatureLevel(9);
-/// From this level on the metadata has the state of each mirrored partition, and the owners of ACLs.
+/// From this level on, the metadata has the state of each mirrored partition, and ACL owners.
 pub const MIRROR_COPIES: FeatureLevel = FeatureLevel(11);
 /// From this level on catalogs have version 2, and a restore records its gaps.
 pub const CONSISTENT_BACKUPS: FeatureLevel = FeatureLevel(11);
 /// From this level on brokers use remote storage.
 pub const REMOTE_STORAGE: FeatureLevel = FeatureLevel(10);
-/// From this level on the controller applies a retried request once, and commands can be conditional.
+/// From this level on, a retried request is applied once, and commands can be conditional.
 pub(crate) const REQUESTS_ONCE: FeatureLevel = FeatureLevel(11);
 /// From this level on, the controller makes leaders repack sparse objects and replace missing ones.
 pub const REMOTE_MAINTENANCE: FeatureLevel = FeatureLevel(11);

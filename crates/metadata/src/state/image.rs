@@ -180,8 +180,8 @@ impl Image {
         (replicas > 0).then(|| format!("broker {broker} still holds {replicas} replicas: {names}"))
     }
 
-    /// Replaces the replicas of brokers that are on another directory now, in all placements. Only needed
-    /// when a broker registers as new or with another directory.
+    /// Updates all placements to the brokers' current directories. Needed only when a broker
+    /// registers for the first time or with another directory.
     pub(crate) fn update_placements(&mut self) {
         let brokers = &self.brokers;
         let is_outdated = |placed: &[Placement]| placed.iter().any(|it| it.is_outdated(brokers));

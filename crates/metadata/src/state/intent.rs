@@ -1,11 +1,11 @@
-//! What the operator and the balancer intend for a broker, recorded in its dynamic configs so that
+//! The operator's and the balancer's intent for a broker, recorded in its dynamic configs so that
 //! every controller knows it.
 //!
 //! | config | set by | meaning |
 //! | --- | --- | --- |
 //! | `cordoned.log.dirs=*` | drain | the broker gets no new replicas at all |
-//! | `balancer.fill=true` | the balancer | the broker is new or lost its replicas while it was down |
-//! | `balancer.fill=false` | a reassignment that empties the broker | the balancer leaves it empty |
+//! | `balancer.fill=true` | the balancer | the broker is new, or lost its replicas while down |
+//! | `balancer.fill=false` | a reassignment that empties the broker | the balancer keeps it empty |
 
 use crate::state::command::{Command, ConfigResource};
 use crate::state::image::Image;
@@ -47,7 +47,7 @@ impl Command {
         }
     }
 
-    /// Cordons a broker or lifts the cordon. Either replaces what `balancer.fill` recorded.
+    /// Cordons or uncordons a broker. Both override its `balancer.fill`.
     pub(crate) fn set_cordon(broker: u32, is_cordoned: bool) -> Command {
         let cordon = is_cordoned.then(|| "*".to_owned());
         Command::AlterConfigs {

@@ -21,7 +21,7 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// this small.
 pub(crate) const OFFSETS_TOPIC_ID: Uuid = Uuid::from_u128(2);
 
-/// Derives the topic for the image that is published after `before`; `None` while there are no coordinators.
+/// Derives the topic for the image that follows `before`; `None` while there are no coordinators.
 pub(crate) fn derive(image: &Image, before: &Image) -> Option<Arc<Topic>> {
     let own = image.broker_configs.get(OFFSETS_TOPIC);
     let is_same = Arc::ptr_eq(&image.coordinators, &before.coordinators);

@@ -53,7 +53,7 @@ impl MetadataMachine {
         }
     }
 
-    /// Sets the predicate on addresses by which published images mark brokers as left behind.
+    /// Sets the predicate that identifies addresses of the cluster that this one was copied from.
     pub(crate) fn leaving_behind(
         self,
         is_left_behind: impl Fn(&HostPort) -> bool + Send + Sync + 'static,
@@ -375,8 +375,8 @@ impl MetadataMachine {
         self.placements(first, placements)
     }
 
-    /// Creates placements for the groups from `first` on. Brokers may have registered another directory since
-    /// the replicas were chosen.
+    /// Creates placements for the groups from `first` on. Brokers may have registered another
+    /// directory since the replicas were chosen.
     fn placements(&self, first: u64, placements: Vec<Vec<ReplicaId>>) -> Vec<Placement> {
         let placed = (first..).zip(placements).map(|(group, replicas)| {
             let mut placement = Placement::new(group, replicas);

@@ -163,7 +163,7 @@ fn resync(copy: &CopyId) -> MirrorChange {
 }
 
 #[test]
-fn only_a_first_copy_restarts_and_only_once_for_one_event() {
+fn only_an_initial_copy_restarts_and_a_repeated_event_is_ignored() {
     let mut bench = Bench::at_level(11);
     let before = bench.copies();
     bench.observe(&before[0], CopyEvent::CaughtUp);

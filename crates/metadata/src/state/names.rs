@@ -45,7 +45,7 @@ pub fn topic_name_fault(name: &str) -> Option<String> {
     }
 }
 
-/// Two topics can't have names with equal keys, since `.` and `_` are the same in Kafka's metric names.
+/// Topic names collide if their keys are equal: Kafka's metric names treat `.` and `_` alike.
 pub(crate) fn collision_key(name: &str) -> String {
     name.replace('.', "_")
 }
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_kafka_refuses_are_refused() {
+    fn topic_names_are_validated_as_in_kafka() {
         let longest = "x".repeat(TOPIC_NAME_BYTES_MAX);
         for name in [
             "a",

@@ -1,10 +1,10 @@
-//! [`ReplyCache`]: the replies to the newest client requests, so that each request is applied once.
+//! [`ReplyCache`]: the replies to the newest client requests, so that each is applied once.
 //!
-//! A broker retries a request whose response is lost, and a stalled connection can deliver the first
-//! attempt much later. Applying either copy again would undo the changes made in between.
+//! A broker retries a request whose response is lost, and a stalled connection can deliver the
+//! first attempt much later. Applying either copy again would undo the changes made in between.
 //!
-//! The table is bounded. A request that is older than its oldest entry is refused, because the
-//! request may have been applied and forgotten.
+//! The cache is bounded. A request that is older than its oldest entry is refused, because the
+//! request may have been applied and evicted.
 
 use imbl::Vector;
 use kafka_protocol::ResponseError;
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_may_have_been_forgotten_is_refused() {
+    fn a_request_whose_reply_may_have_been_evicted_is_refused() {
         let mut answered = ReplyCache::default();
         for index in 1..=OUTCOMES_KEPT as u64 + 1 {
             assert_eq!(answered.reply(request(index, index - 1)), None);

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_have_members_a_prefix_and_a_limit() {
+    fn invalid_role_configs_are_refused() {
         for (name, value) in [
             ("member.User:alice", ""),
             ("member.User:CN=a, O=b", ""),

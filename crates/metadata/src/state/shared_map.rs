@@ -15,7 +15,7 @@ where
     serializer.collect_map(map)
 }
 
-/// imbl's own implementation would allocate by the length in the bytes before it has read the entries.
+/// imbl's own implementation would allocate by the encoded length before it reads the entries.
 pub(crate) fn deserialize<'de, D, K, V>(deserializer: D) -> Result<OrdMap<K, V>, D::Error>
 where
     D: Deserializer<'de>,

@@ -25,7 +25,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// One token. Persisted. Principals have their type, as `User:alice`; times are in milliseconds since 1970.
+/// A persisted token. Principals include their type, as in `User:alice`. Times are ms since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     /// The token id, which the client uses as its SCRAM user name.

@@ -79,7 +79,7 @@ pub fn check_internal(
     }
 }
 
-/// Refuses configs of a topic that contradict each other. A config that the topic lacks has its default on this broker.
+/// Refuses topic configs that contradict each other. Unset configs have this broker's defaults.
 pub fn check_together(
     own: &BTreeMap<String, String>,
     image: &Image,
@@ -189,7 +189,7 @@ pub enum Source {
     Group = 8,
 }
 
-/// All values that are set for a topic config, as (name, value, source). The effective one is first.
+/// All values of a topic config as (name, value, source), the effective one first.
 pub fn topic_values(
     row: &TopicConfig,
     topic: Option<&Topic>,

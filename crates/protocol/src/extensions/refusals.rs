@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_read_from_its_field_or_from_the_text_of_a_released_broker() {
+    fn a_full_disk_is_detected_from_its_field_or_an_older_brokers_message() {
         let mut fields = BTreeMap::from([(TAG, encode(&["2 down".to_owned()]))]);
         assert!(!is_disk_full(&fields));
         fields.insert(

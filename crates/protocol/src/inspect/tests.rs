@@ -54,7 +54,7 @@ fn inspected(batch: &[u8], times: TimeRange) -> Result<i64, BatchError> {
 }
 
 #[test]
-fn every_records_timestamp_is_checked_not_only_the_headers() {
+fn the_timestamp_of_every_record_is_validated() {
     let times = TimeRange::around(NOW, i64::MAX, 1_000);
     for compression in [Compression::None, Compression::Lz4, Compression::Zstd] {
         let good = batch(compression, &[5, 900, 7], &Bytes::from_static(b"abc"));

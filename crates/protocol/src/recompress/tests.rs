@@ -29,7 +29,7 @@ const COMPRESSIONS: &[Compression] = &[
     Compression::Zstd(22),
 ];
 
-/// A transactional batch whose records have keys, headers and times. Every fourth value is hard to compress.
+/// A transactional batch with keys, headers and timestamps. Every fourth value compresses poorly.
 fn batch(kind: Kind, count: i64, value_bytes: usize) -> Bytes {
     let mut noise = 7u32;
     let mut value = |at: i64| -> Bytes {

@@ -170,7 +170,7 @@ fn batches_of_every_compression_are_accepted() {
 }
 
 #[test]
-fn bad_batches_are_refused_with_kafkas_codes() {
+fn invalid_batches_are_refused_with_kafkas_error_codes() {
     let (corrupt, invalid) = (
         ResponseError::CorruptMessage.code(),
         ResponseError::InvalidRecord.code(),
@@ -292,7 +292,7 @@ proptest! {
     }
 
     #[test]
-    fn resealed_mutations_never_panic(at in CHECKED_FROM..100usize, byte: u8) {
+    fn mutated_batches_with_a_valid_crc_never_panic(at in CHECKED_FROM..100usize, byte: u8) {
         let good = batch();
         let at = at.min(good.len() - 1);
         // May be accepted or refused, but must not panic.

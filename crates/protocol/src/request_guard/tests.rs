@@ -125,7 +125,7 @@ fn a_huge_count_is_refused_before_it_is_decoded() {
 }
 
 #[test]
-fn more_elements_than_the_bound_are_refused() {
+fn a_request_above_the_element_limit_is_refused() {
     let groups = find(ApiKey::DeleteGroups as i16).unwrap();
     let count = crate::limits::REQUEST_ELEMENTS_MAX + 1;
     let mut body = BytesMut::new();
@@ -138,14 +138,14 @@ fn more_elements_than_the_bound_are_refused() {
 }
 
 #[test]
-fn null_is_left_to_the_decoder() {
+fn the_guard_accepts_a_null_array() {
     let metadata = find(ApiKey::Metadata as i16).unwrap();
     assert_eq!(check(metadata, 1, &Bytes::from_static(&[0xff; 4])), Ok(()));
 }
 
 proptest! {
     #[test]
-    fn the_tables_agree_with_the_decoders(seed: u64) {
+    fn requests_generated_from_the_field_tables_decode_completely(seed: u64) {
         for (api, version) in guarded() {
             let body = make(api, version, seed);
             prop_assert_eq!(check(api, version, &body), Ok(()), "{:?} v{}", api.key, version);

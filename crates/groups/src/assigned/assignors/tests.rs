@@ -158,7 +158,7 @@ proptest! {
     }
 
     #[test]
-    fn uniform_gives_an_owner_at_most_one_partition_more_than_other_subscribers(
+    fn uniform_assignment_sizes_differ_by_at_most_one_among_subscribers(
         mut group in groups(),
         events in events(),
     ) {

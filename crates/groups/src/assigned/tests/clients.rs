@@ -195,8 +195,8 @@ impl World {
         }
     }
 
-    /// Completes the pending proposal. If `is_told` is false, the group sees a failure even if the
-    /// proposal is stored.
+    /// Completes the pending proposal. If `is_acknowledged` is false, the group sees a failure even
+    /// if the proposal is stored.
     fn store(&mut self, is_stored: bool, is_told: bool) {
         let Some((GroupCommand::ChangeMembers(change), responses)) = self.proposed.take() else {
             return;
@@ -227,7 +227,7 @@ impl World {
         self.token
     }
 
-    /// Sends a heartbeat, and stores what it changes.
+    /// Sends a heartbeat, and stores its changes.
     pub(super) fn send(&mut self, heartbeat: Heartbeat) -> Result<Accepted, Refused> {
         let token = self.request(heartbeat);
         while self.proposed.is_some() {
@@ -540,7 +540,7 @@ impl Run {
 
 proptest! {
     #[test]
-    fn a_partition_never_has_two_readers_and_eventually_has_one(
+    fn a_partition_never_has_two_owners_and_is_eventually_assigned(
         events in events(), interval_ms in prop_oneof![Just(0), 1..300u64],
     ) {
         let mut clients = ["one", "two", "three"].map(Client::new).to_vec();

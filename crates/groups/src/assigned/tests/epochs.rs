@@ -31,7 +31,7 @@ fn restart(world: &mut World) -> usize {
 }
 
 #[test]
-fn changes_within_the_assignment_interval_get_one_target() {
+fn changes_within_the_assignment_interval_share_one_target_assignment() {
     let mut world = World::new(&[3]);
     world.group.settings.assignment_intervals.consumer_ms = 100;
     let mut clients = ["one", "two", "three"].map(Client::new);
@@ -49,7 +49,7 @@ fn changes_within_the_assignment_interval_get_one_target() {
 }
 
 #[test]
-fn a_new_leader_computes_the_target_that_was_due() {
+fn a_new_leader_computes_the_pending_target_assignment() {
     let mut world = World::new(&[2]);
     let (mut one, mut two) = (Client::new("one"), Client::new("two"));
     one.beat(&mut world);
@@ -61,7 +61,7 @@ fn a_new_leader_computes_the_target_that_was_due() {
 }
 
 #[test]
-fn a_commit_needs_an_epoch_in_which_the_member_had_the_partition() {
+fn a_commit_requires_an_epoch_in_which_the_member_owned_the_partition() {
     let mut world = World::new(&[1]);
     world.finalize();
     let mut one = Client::new("one");
@@ -93,7 +93,7 @@ fn a_commit_needs_an_epoch_in_which_the_member_had_the_partition() {
 }
 
 #[test]
-fn two_thousand_members_share_one_list_of_a_thousand_topics() {
+fn members_with_the_same_subscription_share_one_topic_list() {
     let mut world = World::new(&[4]);
     world.finalize();
     let settings = &mut world.group.settings;

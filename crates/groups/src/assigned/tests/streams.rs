@@ -97,7 +97,7 @@ fn a_commit_may_use_the_previous_epoch_for_a_retained_task() {
 }
 
 #[test]
-fn tasks_are_sent_again_only_to_a_member_that_reports_other_tasks() {
+fn the_assignment_is_resent_only_to_a_member_that_reports_different_tasks() {
     let mut world = World::of_application(&[2, 1, 2]);
     let mut one = thread("one", "a");
     one.beat(&mut world);
@@ -110,7 +110,7 @@ fn tasks_are_sent_again_only_to_a_member_that_reports_other_tasks() {
 }
 
 #[test]
-fn missed_tasks_are_sent_again_when_the_target_is_current() {
+fn a_missed_assignment_is_resent_once_the_target_is_current() {
     let mut world = World::of_application(&[2, 1, 2]);
     world.group.settings.assignment_intervals.streams_ms = 100;
     let mut one = thread("one", "a");

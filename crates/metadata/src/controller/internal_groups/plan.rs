@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn planning_waits_for_a_restarting_broker_but_not_for_one_that_stays_down() {
+    fn planning_waits_for_a_down_broker_only_until_a_timeout() {
         let mut hosts = hosts([""; 4]);
         assert!(!is_unsettled(&hosts));
         hosts[1].presence = Presence::Unsteady(MINUTE);

@@ -65,7 +65,7 @@ fn a_deny_acl_overrides_all_allow_acls() {
 }
 
 #[test]
-fn allowing_a_change_implies_describe() {
+fn allow_acls_imply_describe_but_deny_acls_do_not() {
     let allowed = acls(&["allow literal t alice write"]);
     assert!(allows(&allowed, "alice", Operation::Describe, "t"));
     assert!(!allows(&allowed, "alice", Operation::Read, "t"));
@@ -195,7 +195,7 @@ fn allow_any_needs_a_grant_that_no_denial_covers() {
 
 /// A decision takes about 1 µs in a release build on an idle machine.
 #[test]
-fn ten_thousand_acls_cost_no_more_than_a_few() {
+fn authorization_stays_fast_with_10000_acls() {
     let of_teams = (0..10_000).map(|team| {
         let words = match team % 4 {
             0 => format!("allow prefixed team-{team}. user-{team} all"),

@@ -179,7 +179,7 @@ fn a_recreated_topic_has_a_new_id_and_new_groups() {
 }
 
 #[test]
-fn a_retried_deletion_succeeds_but_a_second_request_fails() {
+fn a_retried_deletion_succeeds_but_a_new_deletion_request_fails() {
     let mut bench = bench();
     bench.create("a", 1, 2).unwrap();
     let id = Uuid::from_u128(1);
@@ -227,7 +227,7 @@ fn a_placement_that_repeats_a_broker_is_refused() {
 }
 
 #[test]
-fn partitions_are_added_once_at_the_end() {
+fn added_partitions_are_appended_exactly_once() {
     let mut bench = bench();
     bench.create("a", 1, 1).unwrap();
     bench.create("b", 2, 1).unwrap();
@@ -263,7 +263,7 @@ fn partitions_are_added_once_at_the_end() {
 }
 
 #[test]
-fn producer_id_blocks_never_overlap_not_even_after_a_restart() {
+fn producer_id_blocks_never_overlap_across_restarts() {
     let mut bench = bench();
     let mut next = 0;
     for round in 0..10 {
@@ -321,7 +321,7 @@ fn fencing_applies_only_to_the_registered_incarnation() {
 }
 
 #[test]
-fn a_cluster_is_formed_once() {
+fn the_cluster_id_is_set_only_once() {
     let mut bench = bench();
     let form = |id| Command::FormCluster {
         cluster_id: Uuid::from_u128(id),
@@ -375,7 +375,7 @@ fn on(directory: u128, broker: u32, incarnation: u64) -> Command {
 }
 
 #[test]
-fn a_broker_on_a_new_disk_takes_the_place_of_its_old_replicas() {
+fn a_new_disk_replaces_the_brokers_replicas_in_all_placements() {
     let mut bench = bench();
     for broker in 1..=3 {
         bench.apply(Command::RegisterBroker(registration(broker, 1)));

@@ -93,7 +93,7 @@ impl Tiering {
     }
 }
 
-/// Effective configs of a topic. Valid until the topic's configs or the brokers' dynamic configs change.
+/// Effective configs of a topic. Valid until the topic's or the brokers' dynamic configs change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSettings {
     /// `max.message.bytes`
@@ -136,7 +136,7 @@ impl TopicSettings {
         if needed > replicas / 2 + 1 { needed } else { 0 }
     }
 
-    /// Resolves each config: topic, then broker, then all brokers, then configuration, then default.
+    /// Resolves each config in this order: topic, broker, cluster, static configuration, default.
     pub fn of(topic: &Topic, image: &Image, config: &Config) -> Self {
         let text = |name: &str| {
             let row = topic_config(name).expect("the config is in the table");

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_rules_apply_to_tiered_topics_only() {
+    fn retention_and_cleanup_checks_apply_only_to_tiered_topics() {
         let image = Image::default();
         let config = Config {
             remote_log_storage_url: Some("s3://b".to_owned()),
