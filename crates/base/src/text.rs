@@ -155,7 +155,7 @@ pub struct TextReader<R> {
     text: Vec<u8>,
     /// Bytes of `text` that have been read.
     read: usize,
-    is_over: bool,
+    is_eof: bool,
 }
 
 impl<R: AsyncRead + Unpin> TextReader<R> {
@@ -167,7 +167,7 @@ impl<R: AsyncRead + Unpin> TextReader<R> {
             raw: vec![0; READ_BYTES].into(),
             text: Vec::new(),
             read: 0,
-            is_over: false,
+            is_eof: false,
         }
     }
 }
@@ -179,13 +179,13 @@ impl<R: AsyncRead + Unpin> AsyncRead for TextReader<R> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        while this.read == this.text.len() && !this.is_over {
+        while this.read == this.text.len() && !this.is_eof {
             this.text.clear();
             this.read = 0;
             let mut raw = ReadBuf::new(&mut this.raw);
             ready!(Pin::new(&mut this.inner).poll_read(context, &mut raw))?;
-            this.is_over = raw.filled().is_empty();
-            if this.is_over {
+            this.is_eof = raw.filled().is_empty();
+            if this.is_eof {
                 this.decoder.finish(&mut this.text)
             } else {
                 this.decoder.push(raw.filled(), &mut this.text)

@@ -157,7 +157,7 @@ fn checkpoint(commands_applied: usize) -> Vec<u8> {
 const WITHOUT_AND_WITH_TRANSACTION: [usize; 2] = [2, 3];
 
 /// Returns whether the bytes are a valid checkpoint, and checks that a valid one round-trips.
-fn judge(bytes: &[u8]) -> bool {
+fn check_checkpoint(bytes: &[u8]) -> bool {
     let (mut machine, _) = CoordinatorMachine::new(Arc::default());
     let restored = machine.restore(9, bytes).is_ok();
     if restored {
@@ -168,7 +168,7 @@ fn judge(bytes: &[u8]) -> bool {
 }
 
 /// As `check_checkpoint`, for the part of one group.
-fn judge_part(key: &[u8], value: &[u8]) -> bool {
+fn check_part(key: &[u8], value: &[u8]) -> bool {
     let group = decode_part(key, value);
     if let Ok((id, group)) = &group {
         let (key, value) = encode_part(id, Some(group));
@@ -178,7 +178,7 @@ fn judge_part(key: &[u8], value: &[u8]) -> bool {
 }
 
 /// As `check_checkpoint`, for the part of one transactional id.
-fn judge_transaction(key: &[u8], value: &[u8]) -> bool {
+fn check_transaction(key: &[u8], value: &[u8]) -> bool {
     let record = stored_transactions::decode_part(key, value);
     if let Ok((id, record)) = &record {
         let (key, value) = stored_transactions::encode_part(id, Some(record));
@@ -218,7 +218,7 @@ fn parts(commands_applied: usize) -> Parts {
     machine.take_parts().expect("parts")
 }
 
-fn judge_command(tag: u8, payload: &[u8]) -> Option<Outcome> {
+fn check_command(tag: u8, payload: &[u8]) -> Option<Outcome> {
     let payload = Bytes::copy_from_slice(payload);
     apply(
         &mut CoordinatorMachine::new(Arc::default()).0,
@@ -231,12 +231,12 @@ fn judge_command(tag: u8, payload: &[u8]) -> Option<Outcome> {
 fn regression_inputs_are_rejected() {
     for (name, bytes) in known("group_command") {
         println!("{name}");
-        let outcome = judge_command(bytes[0], &bytes[1..]);
+        let outcome = check_command(bytes[0], &bytes[1..]);
         assert_eq!(outcome, None, "{name}");
     }
     for (name, bytes) in known("group_checkpoint") {
         println!("{name}");
-        assert!(!judge(&bytes), "{name}");
+        assert!(!check_checkpoint(&bytes), "{name}");
     }
 }
 
@@ -244,18 +244,18 @@ fn regression_inputs_are_rejected() {
 fn unmutated_seed_inputs_are_valid() {
     for (version, commands_applied) in (1..).zip(WITHOUT_AND_WITH_TRANSACTION) {
         let checkpoint = checkpoint(commands_applied);
-        assert!(judge(&checkpoint));
+        assert!(check_checkpoint(&checkpoint));
         let (key, value) = part(commands_applied);
-        assert!(judge_part(&key, &value));
+        assert!(check_part(&key, &value));
         assert_eq!((checkpoint[0], value[0]), (version, version));
     }
     let (key, value) = transaction_part();
-    assert!(judge_transaction(&key, &value));
+    assert!(check_transaction(&key, &value));
     let (key, value) = consumer_part();
-    assert!(judge_part(&key, &value));
+    assert!(check_part(&key, &value));
     assert_eq!(value[0], 3);
     let (key, value) = streams_part();
-    assert!(judge_part(&key, &value));
+    assert!(check_part(&key, &value));
     assert_eq!(value[0], 5);
 }
 
@@ -264,32 +264,32 @@ proptest! {
 
     #[test]
     fn random_bytes_cause_no_panic(bytes in noise(200), tag in 16u8..32) {
-        judge(&bytes);
+        check_checkpoint(&bytes);
         for version in [1, 2, 3, 5, 6] {
-            judge(&[&[version], &bytes[..]].concat());
-            judge_part(b"\x01g", &[&[version], &bytes[..]].concat());
+            check_checkpoint(&[&[version], &bytes[..]].concat());
+            check_part(b"\x01g", &[&[version], &bytes[..]].concat());
         }
-        judge_transaction(b"\x02x", &[&[1], &bytes[..]].concat());
-        judge_part(&bytes, &part(2).1);
-        judge_command(tag, &bytes);
-        judge_command(tag, &[&[1], &bytes[..]].concat());
+        check_transaction(b"\x02x", &[&[1], &bytes[..]].concat());
+        check_part(&bytes, &part(2).1);
+        check_command(tag, &bytes);
+        check_command(tag, &[&[1], &bytes[..]].concat());
     }
 
     #[test]
     fn mutated_checkpoints_and_commands_cause_no_panic(edits in edits()) {
         for commands_applied in WITHOUT_AND_WITH_TRANSACTION {
-            judge(&edited(&checkpoint(commands_applied), &edits));
+            check_checkpoint(&edited(&checkpoint(commands_applied), &edits));
             let (key, value) = part(commands_applied);
-            judge_part(&edited(&key, &edits), &edited(&value, &edits));
+            check_part(&edited(&key, &edits), &edited(&value, &edits));
         }
-        judge(&edited(&checkpoint(commands().len()), &edits));
+        check_checkpoint(&edited(&checkpoint(commands().len()), &edits));
         for (key, value) in [consumer_part(), streams_part()] {
-            judge_part(&edited(&key, &edits), &edited(&value, &edits));
+            check_part(&edited(&key, &edits), &edited(&value, &edits));
         }
         let (key, value) = transaction_part();
-        judge_transaction(&edited(&key, &edits), &edited(&value, &edits));
+        check_transaction(&edited(&key, &edits), &edited(&value, &edits));
         for (tag, payload) in commands() {
-            judge_command(tag, &edited(&payload, &edits));
+            check_command(tag, &edited(&payload, &edits));
         }
     }
 }

@@ -19,9 +19,9 @@ pub(crate) enum Group {
     Assigned(Box<AssignedGroup>),
 }
 
-pub(crate) enum Answer {
-    Classic(classic::Answer),
-    Assigned(assigned::Answer),
+pub(crate) enum Response {
+    Classic(classic::Response),
+    Assigned(assigned::Response),
 }
 
 pub(crate) enum OnStored {
@@ -69,25 +69,25 @@ impl Group {
 
 fn effects_of<G: LiveGroup>(
     group: &mut G,
-    answer: fn(G::Answer) -> Answer,
+    wrap: fn(G::Response) -> Response,
     on_stored: fn(G::OnStored) -> OnStored,
-) -> Vec<Effect<Answer, OnStored>> {
+) -> Vec<Effect<Response, OnStored>> {
     let effects = group.take_effects().into_iter().map(|effect| match effect {
-        Effect::Answer(token, response) => Effect::Answer(token, answer(response)),
+        Effect::Response(token, response) => Effect::Response(token, wrap(response)),
         Effect::Propose(command, then) => Effect::Propose(command, on_stored(then)),
     });
     effects.collect()
 }
 
 impl LiveGroup for Group {
-    type Answer = Answer;
+    type Response = Response;
     type OnStored = OnStored;
 
-    fn take_effects(&mut self) -> Vec<Effect<Answer, OnStored>> {
+    fn take_effects(&mut self) -> Vec<Effect<Response, OnStored>> {
         match self {
-            Group::Classic(group) => effects_of(&mut **group, Answer::Classic, OnStored::Classic),
+            Group::Classic(group) => effects_of(&mut **group, Response::Classic, OnStored::Classic),
             Group::Assigned(group) => {
-                effects_of(&mut **group, Answer::Assigned, OnStored::Assigned)
+                effects_of(&mut **group, Response::Assigned, OnStored::Assigned)
             }
         }
     }

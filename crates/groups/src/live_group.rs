@@ -16,9 +16,9 @@ pub(crate) type Token = u64;
 
 /// Action that the coordinator carries out for a group.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Effect<Answer, OnStored> {
+pub(crate) enum Effect<Response, OnStored> {
     /// Respond to a waiting request.
-    Answer(Token, Answer),
+    Response(Token, Response),
     /// Propose the command, then call [`LiveGroup::stored`].
     Propose(GroupCommand, OnStored),
 }
@@ -26,12 +26,12 @@ pub(crate) enum Effect<Answer, OnStored> {
 /// A group while its coordinator leads.
 pub(crate) trait LiveGroup: Send + 'static {
     /// Response to a waiting request.
-    type Answer: Send;
+    type Response: Send;
     /// Continuation after a proposal.
     type OnStored: Send;
 
     /// Returns the effects of the last calls, in order.
-    fn take_effects(&mut self) -> Vec<Effect<Self::Answer, Self::OnStored>>;
+    fn take_effects(&mut self) -> Vec<Effect<Self::Response, Self::OnStored>>;
 
     /// Called when a proposed command has been committed or has failed.
     fn stored(&mut self, then: Self::OnStored, outcome: Result<(), ResponseError>, now: Millis);

@@ -174,7 +174,7 @@ impl State {
 
     /// As [`State::has_capacity`], for pending offsets. They coexist with the offsets that they
     /// will replace, so partitions with committed offsets may use twice the budget.
-    pub(crate) fn has_room_for_pending(&self, commit: &CommitOffsets, bytes_max: usize) -> bool {
+    pub(crate) fn can_store_pending(&self, commit: &CommitOffsets, bytes_max: usize) -> bool {
         self.bytes < bytes_max * 2 && self.has_capacity(commit, bytes_max)
     }
 

@@ -282,13 +282,13 @@ fn offsets_of_an_unsubscribed_topic_expire_while_the_group_has_members() {
     run(&mut machine, 10, commit(3, TOPIC, 42));
     assert_eq!([99, 100, 109, 110].map(old_topics), [0, 1, 1, 2]);
     run(&mut machine, 109, expire(1));
-    assert!(offset(&view, TOPIC).is_some(), "it is 99 ms old");
+    assert!(offset(&view, TOPIC).is_some(), "the offset is 99 ms old");
     run(&mut machine, 109, store(2, 4, &["a", "b"]));
     run(&mut machine, 110, expire(1));
     assert!(offset(&view, TOPIC).is_some(), "the members have changed");
     run(&mut machine, 110, expire(2));
     assert_eq!(offset(&view, TOPIC), None);
-    assert!(offset(&view, RECREATED).is_some(), "it is subscribed to");
+    assert!(offset(&view, RECREATED).is_some(), "still subscribed");
 }
 
 #[test]
@@ -407,7 +407,7 @@ fn the_encoding_of_a_checkpoint_and_of_a_group_part_is_stable() {
     let (mut restored, copy) = new_machine();
     restored.restore_parts(9, vec![golden_part()]).unwrap();
     assert_eq!(groups(&copy), groups(&view));
-    assert_eq!(restored.take_parts(), Some(vec![]), "it stays so");
+    assert_eq!(restored.take_parts(), Some(vec![]), "still in parts");
 }
 
 #[test]

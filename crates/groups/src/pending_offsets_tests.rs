@@ -125,7 +125,7 @@ fn the_latest_offset_commit_wins_whichever_transaction_ends_last() {
     group.commit_by(7, 10);
     group.commit(11);
     group.end(7, 3, COMMITTED);
-    assert_eq!(group.committed(), Some(11), "it was committed later");
+    assert_eq!(group.committed(), Some(11), "the later commit wins");
 
     let ends = [
         ([(7, COMMITTED), (8, COMMITTED)], 13),

@@ -255,7 +255,7 @@ async fn three_brokers_form_one_cluster_that_survives_a_controller_failure() {
     let back = Node::start(controller, listener, &peers, store).await;
     // The restarted broker first has the image from when it stopped.
     let caught_up = |image: &Arc<Image>| !image.topics.contains_key("t-0-0");
-    back.sees("what it missed", caught_up).await;
+    back.sees("the missed changes", caught_up).await;
     back.sees("all brokers", all_registered(3)).await;
     nodes.push(back);
     for node in nodes {
@@ -277,8 +277,8 @@ async fn a_catch_up_sees_all_earlier_commits_and_fails_without_a_quorum() {
             placements: vec![vec![nodes[0].raft.replica()]],
             configs: vec![],
         }]);
-        let asked = nodes[n % 3].metadata.submit(created).await;
-        assert!(matches!(asked, Ok(Reply::Topics(_))), "{asked:?}");
+        let result = nodes[n % 3].metadata.submit(created).await;
+        assert!(matches!(result, Ok(Reply::Topics(_))), "{result:?}");
         let other = &nodes[(n + 1) % 3].metadata;
         assert_eq!(other.catch_up(PATIENCE).await, Ok(()));
         assert!(other.image().topics.contains_key(&format!("t-{n}")));
@@ -292,8 +292,8 @@ async fn a_catch_up_sees_all_earlier_commits_and_fails_without_a_quorum() {
     assert!(last.metadata.catch_up(within).await.is_err());
     // The broker's image has this topic, but the broker cannot know whether it still exists.
     let again = vec![topic("t-0", 1, 1)];
-    let asked = last.metadata.create_topics(again, false, within).await;
-    assert!(asked.is_err(), "{asked:?}");
+    let result = last.metadata.create_topics(again, false, within).await;
+    assert!(result.is_err(), "{result:?}");
     last.stop().await;
 }
 

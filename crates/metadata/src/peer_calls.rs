@@ -122,16 +122,16 @@ pub trait PeerRequest: Serialize + DeserializeOwned + Send + 'static {
 pub fn serve<R: PeerRequest, O: Send + Sync + 'static, F>(
     raft: &RaftNode,
     owner: &Arc<O>,
-    answer: impl Fn(Arc<O>, ReplicaId, R) -> F + Clone + Send + Sync + 'static,
+    handler: impl Fn(Arc<O>, ReplicaId, R) -> F + Clone + Send + Sync + 'static,
 ) where
     F: Future<Output = R::Response> + Send + 'static,
 {
     let owner = Arc::downgrade(owner);
     let handle = move |from, request: Bytes| {
-        let (owner, answer) = (owner.upgrade(), answer.clone());
+        let (owner, handler) = (owner.upgrade(), handler.clone());
         async move {
             let response = match (owner, R::decode(&request)) {
-                (Some(owner), Ok(request)) => answer(owner, from, request).await,
+                (Some(owner), Ok(request)) => handler(owner, from, request).await,
                 (None, _) => R::refuse(None),
                 (Some(_), Err(error)) => {
                     warn!(broker = %from, service = ?R::SERVICE, %error, "refusing a malformed request from another broker");
@@ -167,7 +167,7 @@ pub async fn call<R: PeerRequest>(
 }
 
 /// As `call`, for a request whose response is empty.
-pub(crate) async fn tell<R: PeerRequest<Response = ()>>(
+pub(crate) async fn notify<R: PeerRequest<Response = ()>>(
     raft: &RaftNode,
     broker: u32,
     request: &R,

@@ -54,7 +54,7 @@ fn sealed(mut batch: Vec<u8>) -> Vec<u8> {
 }
 
 /// Checks a batch, and uses an accepted one as the broker does.
-fn judge(records: &[u8]) -> bool {
+fn is_accepted(records: &[u8]) -> bool {
     walk(records);
     let Ok(header) = validate(records, 9, MESSAGE_BYTES_MAX) else {
         return false;
@@ -74,7 +74,9 @@ fn judge(records: &[u8]) -> bool {
         decompressed_bytes,
         batch_bytes_max: MESSAGE_BYTES_MAX,
     };
-    let packed = recompression.of(records).expect("it was unpacked before");
+    let packed = recompression
+        .of(records)
+        .expect("validation has decompressed the batch");
     let header = BatchHeader::parse(&packed).expect("a batch");
     let again = inspect::check_records(&packed, &header, TimeRange::ANY, decompressed_bytes);
     assert_eq!(again, checked);
@@ -96,7 +98,7 @@ fn walk(payload: &[u8]) {
 
 #[test]
 fn the_unmodified_seed_batch_is_valid() {
-    assert!(judge(&good()));
+    assert!(is_accepted(&good()));
 }
 
 #[test]
@@ -108,7 +110,7 @@ fn counts_and_lengths_beyond_the_batch_are_refused() {
             batch[at..at + 4].copy_from_slice(&claim.to_be_bytes());
             let crc = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
             CRC.put(&mut batch, crc);
-            assert!(!judge(&batch), "{claim} at {at}");
+            assert!(!is_accepted(&batch), "{claim} at {at}");
         }
     }
 }
@@ -118,15 +120,15 @@ proptest! {
 
     #[test]
     fn random_batches_never_panic(bytes in noise(200)) {
-        judge(&bytes);
-        judge(&sealed([&good()[..HEADER_BYTES], &bytes].concat()));
+        is_accepted(&bytes);
+        is_accepted(&sealed([&good()[..HEADER_BYTES], &bytes].concat()));
     }
 
     #[test]
     fn mutated_batches_never_panic(edits in edits()) {
         let batch = edited(&good(), &edits);
-        judge(&batch);
-        judge(&sealed(batch));
+        is_accepted(&batch);
+        is_accepted(&sealed(batch));
     }
 
     #[test]
@@ -136,7 +138,7 @@ proptest! {
         for records in [bytes, edited(&packed, &edits)] {
             let mut batch = [&good[..HEADER_BYTES], &records].concat();
             batch[22] = compression;
-            judge(&sealed(batch));
+            is_accepted(&sealed(batch));
         }
     }
 

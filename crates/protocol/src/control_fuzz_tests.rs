@@ -34,7 +34,7 @@ fn cpu_time() -> Duration {
 }
 
 /// Decodes a body as its handler does. Returns whether it is accepted.
-fn judge(api: &Api, api_version: i16, body: Bytes) -> bool {
+fn is_accepted(api: &Api, api_version: i16, body: Bytes) -> bool {
     match api.key {
         ApiKey::Produce => ProduceRequest::decode(&body, api_version).is_ok(),
         ApiKey::Fetch => FetchRequest::decode(&body, api_version).is_ok(),
@@ -67,7 +67,7 @@ fn good(api: &Api, version: i16, seed: u64) -> Bytes {
 fn the_unmodified_seed_requests_are_valid() {
     for (api, version) in served() {
         let body = good(api, version, 3);
-        assert!(judge(api, version, body), "{:?} v{version}", api.key);
+        assert!(is_accepted(api, version, body), "{:?} v{version}", api.key);
     }
 }
 
@@ -87,7 +87,7 @@ fn a_wrong_length_in_any_field_causes_no_allocation() {
             for at in 0..body.len().min(160) {
                 for claim in huge {
                     let end = body.len().min(at + claim.len());
-                    judge(
+                    is_accepted(
                         api,
                         version,
                         [&body[..at], claim, &body[end..]].concat().into(),
@@ -105,7 +105,7 @@ fn truncated_requests_never_panic() {
     for (api, version) in served() {
         let body = good(api, version, 5);
         for end in 0..body.len() {
-            judge(api, version, body.slice(..end));
+            is_accepted(api, version, body.slice(..end));
         }
     }
 }
@@ -123,17 +123,17 @@ fn mutated_request_frames_never_panic() {
         frame
     });
     let frames: Vec<Vec<u8>> = frames.collect();
-    let is_taken = |frame: &[u8]| {
+    let accepts_frame = |frame: &[u8]| {
         let request = header::decode(&Bytes::copy_from_slice(frame));
         request.is_ok_and(|Request { header, body }| {
             let api = api_versions::find(header.api_key).expect("a served API");
             // The body of an unknown ApiVersions version is not read.
-            !api.serves(header.api_version) || judge(api, header.api_version, body)
+            !api.serves(header.api_version) || is_accepted(api, header.api_version, body)
         })
     };
-    assert!(frames.iter().all(|frame| is_taken(frame)));
+    assert!(frames.iter().all(|frame| accepts_frame(frame)));
     fuzz("requests", &frames, 20_000, |frame| {
-        is_taken(frame);
+        accepts_frame(frame);
     });
 }
 
@@ -143,7 +143,7 @@ proptest! {
     #[test]
     fn mutated_requests_never_panic(seed: u64, edits in edits()) {
         for (api, version) in served() {
-            judge(api, version, edited(&good(api, version, seed), &edits).into());
+            is_accepted(api, version, edited(&good(api, version, seed), &edits).into());
         }
     }
 
@@ -151,7 +151,7 @@ proptest! {
     fn random_requests_never_panic(body in noise(120)) {
         let body = Bytes::from(body);
         for (api, version) in served() {
-            judge(api, version, body.clone());
+            is_accepted(api, version, body.clone());
         }
     }
 }

@@ -17,8 +17,8 @@ const SNAPPY_HEADER_BYTES: usize = 16;
 const SNAPPY_RATIO_MAX: usize = 22;
 
 /// The decompression limit for a batch of this compressed size.
-pub fn bytes_max(packed: usize) -> u64 {
-    (packed as u64)
+pub fn bytes_max(compressed: usize) -> u64 {
+    (compressed as u64)
         .saturating_mul(DECOMPRESSION_RATIO_MAX)
         .saturating_add(DECOMPRESSED_BYTES_BASE)
         .min(DECOMPRESSED_BYTES_MAX)
@@ -35,16 +35,16 @@ pub struct Decompressor<'a> {
 }
 
 /// Decompresses to at most `bytes_max`. `compression` is Kafka's compression type, and not 0.
-pub fn records(compression: i16, packed: &[u8], bytes_max: u64) -> io::Result<Records<'_>> {
+pub fn records(compression: i16, compressed: &[u8], bytes_max: u64) -> io::Result<Records<'_>> {
     let from: Box<dyn Read + '_> = match compression {
-        1 => Box::new(flate2::bufread::MultiGzDecoder::new(packed)),
-        2 => Box::new(Snappy::new(packed, bytes_max)),
+        1 => Box::new(flate2::bufread::MultiGzDecoder::new(compressed)),
+        2 => Box::new(Snappy::new(compressed, bytes_max)),
         // Some clients fail on bytes after the lz4 frame.
-        3 if lz4_frame_bytes(packed) != Some(packed.len()) => {
+        3 if lz4_frame_bytes(compressed) != Some(compressed.len()) => {
             return Err(ErrorKind::InvalidData.into());
         }
-        3 => Box::new(Lz4(Some(lz4::Decoder::new(packed)?))),
-        4 => Box::new(zstd::stream::read::Decoder::with_buffer(packed)?),
+        3 => Box::new(Lz4(Some(lz4::Decoder::new(compressed)?))),
+        4 => Box::new(zstd::stream::read::Decoder::with_buffer(compressed)?),
         _ => return Err(ErrorKind::InvalidInput.into()),
     };
     let left = bytes_max;
@@ -73,17 +73,17 @@ impl Read for Decompressor<'_> {
 }
 
 /// Size of the first lz4 frame; `None` if it is incomplete. See the LZ4 frame format, version 1.6.
-fn lz4_frame_bytes(packed: &[u8]) -> Option<usize> {
-    let flags = *packed.get(4)?;
+fn lz4_frame_bytes(compressed: &[u8]) -> Option<usize> {
+    let flags = *compressed.get(4)?;
     let has = |bit: u8, bytes: usize| usize::from(flags >> bit & 1) * bytes;
     let (content_size, dictionary) = (has(3, 8), has(0, 4));
     let (block_checksum, content_checksum) = (has(4, 4), has(2, 4));
     let mut at = 7 + content_size + dictionary;
     loop {
-        let length = packed.get(at..at.checked_add(4)?)?.try_into().ok()?;
+        let length = compressed.get(at..at.checked_add(4)?)?.try_into().ok()?;
         // The highest bit marks an uncompressed block.
         match u32::from_le_bytes(length) & 0x7fff_ffff {
-            0 => return Some(at + 4 + content_checksum).filter(|end| *end <= packed.len()),
+            0 => return Some(at + 4 + content_checksum).filter(|end| *end <= compressed.len()),
             length => at = at.checked_add(4 + length as usize + block_checksum)?,
         }
     }
@@ -111,7 +111,7 @@ impl Read for Lz4<'_> {
 
 /// Snappy blocks in the framing of Java's clients, or a single block without framing.
 struct Snappy<'a> {
-    packed: &'a [u8],
+    compressed: &'a [u8],
     framed: bool,
     bytes_max: u64,
     block: Vec<u8>,
@@ -119,15 +119,16 @@ struct Snappy<'a> {
 }
 
 impl<'a> Snappy<'a> {
-    fn new(packed: &'a [u8], bytes_max: u64) -> Snappy<'a> {
-        let framed = packed.starts_with(SNAPPY_MAGIC) && packed.len() >= SNAPPY_HEADER_BYTES;
-        let packed = if framed {
-            &packed[SNAPPY_HEADER_BYTES..]
+    fn new(compressed: &'a [u8], bytes_max: u64) -> Snappy<'a> {
+        let framed =
+            compressed.starts_with(SNAPPY_MAGIC) && compressed.len() >= SNAPPY_HEADER_BYTES;
+        let compressed = if framed {
+            &compressed[SNAPPY_HEADER_BYTES..]
         } else {
-            packed
+            compressed
         };
         Snappy {
-            packed,
+            compressed,
             framed,
             bytes_max,
             block: Vec::new(),
@@ -138,17 +139,17 @@ impl<'a> Snappy<'a> {
     fn next_block(&mut self) -> io::Result<()> {
         let block = if self.framed {
             let (length, rest) = self
-                .packed
+                .compressed
                 .split_first_chunk::<4>()
                 .ok_or(ErrorKind::UnexpectedEof)?;
             let length = u32::from_be_bytes(*length) as usize;
             let (block, rest) = rest
                 .split_at_checked(length)
                 .ok_or(ErrorKind::UnexpectedEof)?;
-            self.packed = rest;
+            self.compressed = rest;
             block
         } else {
-            std::mem::take(&mut self.packed)
+            std::mem::take(&mut self.compressed)
         };
         let invalid = |error| io::Error::new(ErrorKind::InvalidData, error);
         let bytes = snap::raw::decompress_len(block).map_err(invalid)?;
@@ -171,7 +172,7 @@ impl<'a> Snappy<'a> {
 impl Read for Snappy<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.at == self.block.len() {
-            if self.packed.is_empty() {
+            if self.compressed.is_empty() {
                 return Ok(0);
             }
             self.next_block()?;

@@ -32,8 +32,8 @@ pub fn visit<H: Hasher + Clone>(
     match header.compression() {
         0 => walk(&mut body, &header, hasher, visitor),
         compression => {
-            let mut unpacked = decompress::records(compression, body, DECOMPRESSED_BYTES_MAX)?;
-            walk(&mut unpacked, &header, hasher, visitor)
+            let mut decompressed = decompress::records(compression, body, DECOMPRESSED_BYTES_MAX)?;
+            walk(&mut decompressed, &header, hasher, visitor)
         }
     }
 }
@@ -165,8 +165,8 @@ impl Selection {
                 compression.pack(staying, bytes, &mut written)?;
             }
             number => {
-                let unpacked = decompress::records(number, body, DECOMPRESSED_BYTES_MAX)?;
-                let staying = RetainedRecords::new(self, &header, base_timestamp, unpacked);
+                let decompressed = decompress::records(number, body, DECOMPRESSED_BYTES_MAX)?;
+                let staying = RetainedRecords::new(self, &header, base_timestamp, decompressed);
                 compression.pack(staying, bytes, &mut written)?;
             }
         }

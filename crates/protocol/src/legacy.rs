@@ -14,7 +14,7 @@ use crate::batch_layout::{
 };
 use crate::compress::Compression;
 use crate::decompress;
-use crate::limits::LEGACY_UNPACKED_BYTES_MAX;
+use crate::limits::LEGACY_DECOMPRESSED_BYTES_MAX;
 use crate::new_batch::write_nullable;
 use crate::records::{Start, write_varint};
 
@@ -115,23 +115,23 @@ fn decompress(outer: &Message<'_>, codec: Compression) -> Option<Vec<u8>> {
                 .is_ok()
         })?;
     }
-    let bytes_max = decompress::bytes_max(packed.len()).min(LEGACY_UNPACKED_BYTES_MAX);
-    let mut unpacked = Vec::new();
+    let bytes_max = decompress::bytes_max(packed.len()).min(LEGACY_DECOMPRESSED_BYTES_MAX);
+    let mut decompressed = Vec::new();
     decompress::records(codec.number(), &packed, bytes_max)
         .ok()?
-        .read_to_end(&mut unpacked)
+        .read_to_end(&mut decompressed)
         .ok()?;
-    Some(unpacked)
+    Some(decompressed)
 }
 
 fn to_batch(entry: &[u8]) -> Option<Vec<u8>> {
     let outer = parse(entry)?;
     let codec = *CODECS.get(usize::from(outer.attributes & CODEC))?;
-    let unpacked = match codec {
+    let decompressed = match codec {
         Compression::Uncompressed => None,
         _ => Some(decompress(&outer, codec)?),
     };
-    let mut inner = unpacked.as_deref().unwrap_or(entry);
+    let mut inner = decompressed.as_deref().unwrap_or(entry);
     let append_time = if outer.magic == 0 {
         0
     } else {

@@ -14,7 +14,7 @@ pub const DECOMPRESSION_RATIO_MAX: u64 = 256;
 /// The upper bound of the decompression limit.
 pub const DECOMPRESSED_BYTES_MAX: u64 = 1024 * MIB;
 /// Decompressed bytes of a message in format v0 or v1, which is converted in memory.
-pub(crate) const LEGACY_UNPACKED_BYTES_MAX: u64 = 32 * MIB;
+pub(crate) const LEGACY_DECOMPRESSED_BYTES_MAX: u64 = 32 * MIB;
 /// The base-2 logarithm of the zstd window for recompression. With a larger window, the highest
 /// levels use up to 700 MB, and decoders need not support it (RFC 8878).
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 23;

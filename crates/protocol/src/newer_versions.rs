@@ -382,7 +382,7 @@ mod tests {
 
     /// Translates a random response to kafka-protocol's newest version, decodes it with that crate,
     /// and translates it back.
-    fn there_and_back<Req: ControlRequest>(seed: u64) -> Result<(), TestCaseError>
+    fn round_trip<Req: ControlRequest>(seed: u64) -> Result<(), TestCaseError>
     where
         Req::Response: Decodable + Encodable,
     {
@@ -404,13 +404,13 @@ mod tests {
     proptest! {
         #[test]
         fn newer_responses_survive_a_round_trip(seed: u64) {
-            there_and_back::<OffsetCommitRequest>(seed)?;
-            there_and_back::<OffsetFetchRequest>(seed)?;
-            there_and_back::<TxnOffsetCommitRequest>(seed)?;
-            there_and_back::<DescribeLogDirsRequest>(seed)?;
-            there_and_back::<DeleteGroupsRequest>(seed)?;
-            there_and_back::<ShareAcknowledgeRequest>(seed)?;
-            there_and_back::<DescribeShareGroupOffsetsRequest>(seed)?;
+            round_trip::<OffsetCommitRequest>(seed)?;
+            round_trip::<OffsetFetchRequest>(seed)?;
+            round_trip::<TxnOffsetCommitRequest>(seed)?;
+            round_trip::<DescribeLogDirsRequest>(seed)?;
+            round_trip::<DeleteGroupsRequest>(seed)?;
+            round_trip::<ShareAcknowledgeRequest>(seed)?;
+            round_trip::<DescribeShareGroupOffsetsRequest>(seed)?;
         }
     }
 }

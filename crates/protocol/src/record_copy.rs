@@ -28,9 +28,9 @@ pub fn copy(
     match header.compression() {
         0 => walk(&mut body, &header, bytes_max, wanted, visitor),
         compression => {
-            let unpacked_max = decompress::bytes_max(body.len());
-            let mut unpacked = decompress::records(compression, body, unpacked_max)?;
-            walk(&mut unpacked, &header, bytes_max, wanted, visitor)
+            let decompressed_max = decompress::bytes_max(body.len());
+            let mut decompressed = decompress::records(compression, body, decompressed_max)?;
+            walk(&mut decompressed, &header, bytes_max, wanted, visitor)
         }
     }
 }

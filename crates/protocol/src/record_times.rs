@@ -54,9 +54,9 @@ fn visit<T>(
     match header.compression() {
         0 => walk(&mut body, header, visitor),
         compression => {
-            let mut unpacked =
+            let mut decompressed =
                 decompress::records(compression, body, decompress::bytes_max(body.len()))?;
-            walk(&mut unpacked, header, visitor)
+            walk(&mut decompressed, header, visitor)
         }
     }
 }

@@ -90,7 +90,7 @@ mod tests {
     }
 
     /// Compares the field as written here with the codec's, in all versions. Returns the API.
-    fn check<Req: ControlRequest>(told: impl Fn(&mut Req::Response)) -> i16
+    fn check<Req: ControlRequest>(set_field: impl Fn(&mut Req::Response)) -> i16
     where
         Req::Response: Default,
     {
@@ -100,7 +100,7 @@ mod tests {
             let mut response = Req::Response::default();
             let mut written = encode::<Req>(&header, &response).expect("a response");
             set(&header, &mut written, 21);
-            told(&mut response);
+            set_field(&mut response);
             let expected = encode::<Req>(&header, &response).expect("a response");
             assert_eq!(
                 written.concat(),
@@ -183,10 +183,10 @@ mod tests {
         .to_vec();
         checked.extend([ApiKey::Produce as i16, ApiKey::Fetch as i16]);
         for api in APIS {
-            let is_told = offset(api.key, i16::MAX).is_some() || api.key == ApiKey::Produce;
+            let has_field = offset(api.key, i16::MAX).is_some() || api.key == ApiKey::Produce;
             assert_eq!(
                 checked.contains(&(api.key as i16)),
-                is_told,
+                has_field,
                 "{:?}",
                 api.key
             );

@@ -53,11 +53,11 @@ impl Site {
 
     /// Fetches a path relative to the URL.
     pub async fn get(&self, below: &str) -> anyhow::Result<Vec<u8>> {
-        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, self.ask(below)).await;
-        answer.context("the request timed out")?
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, self.fetch(below)).await;
+        response.context("the request timed out")?
     }
 
-    async fn ask(&self, below: &str) -> anyhow::Result<Vec<u8>> {
+    async fn fetch(&self, below: &str) -> anyhow::Result<Vec<u8>> {
         let mut url = self.uri.to_string();
         if !below.is_empty() {
             url = format!("{}/{below}", url.trim_end_matches('/'));
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     /// Reads from a server that sends this response.
-    async fn read(answer: String) -> anyhow::Result<Vec<u8>> {
+    async fn read(response: String) -> anyhow::Result<Vec<u8>> {
         let mut ca = CertificateParams::default();
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         ca.distinguished_name.push(DnType::CommonName, "CA");
@@ -133,7 +133,7 @@ mod tests {
             assert!(String::from_utf8_lossy(&request).contains("\r\nhost: localhost"));
             assert!(String::from_utf8_lossy(&request).contains("\r\naccept: a/b\r\n"));
             // The client may have disconnected already.
-            drop(stream.write_all(answer.as_bytes()).await);
+            drop(stream.write_all(response.as_bytes()).await);
             drop(stream.shutdown().await);
         });
         let truststore = tempfile::NamedTempFile::new().unwrap();
@@ -152,7 +152,7 @@ mod tests {
     #[tokio::test]
     async fn redirects_and_truncated_or_oversized_responses_are_errors() {
         assert_eq!(read(ok(4, "keys")).await.unwrap(), b"keys");
-        let refused = async |answer| format!("{:#}", read(answer).await.unwrap_err());
+        let refused = async |response| format!("{:#}", read(response).await.unwrap_err());
         let moved = "HTTP/1.1 302 Found\r\nlocation: /other\r\ncontent-length: 0\r\n\r\n";
         assert!(refused(moved.to_owned()).await.contains("302"));
         assert!(refused(ok(5, "keys")).await.contains("cut off"));

@@ -7,7 +7,7 @@ use kafka_protocol::ResponseError;
 
 use super::kind::Kind;
 use super::stored::Changes;
-use super::{Accepted, Answer, AssignedGroup, Effect, Heartbeat, Responses, reconcile};
+use super::{Accepted, AssignedGroup, Effect, Heartbeat, Response, Responses, reconcile};
 use crate::command::{ChangeMembers, GroupCommand};
 use crate::live_group::{LiveGroup, Millis, Token};
 
@@ -38,7 +38,7 @@ impl AssignedGroup {
             member_id: id.clone(),
             epoch: heartbeat.epoch,
             assignment: None,
-            streams: self.streams_answer(heartbeat),
+            streams: self.streams_response(heartbeat),
         })
     }
 
@@ -74,8 +74,8 @@ impl AssignedGroup {
             self.update_target(now);
         }
         for (token, heartbeat, admitted) in admitted {
-            let answer = admitted.and_then(|()| self.respond(&heartbeat, now));
-            self.responses.push((token, answer));
+            let response = admitted.and_then(|()| self.respond(&heartbeat, now));
+            self.responses.push((token, response));
         }
         self.save();
     }
@@ -139,16 +139,16 @@ impl AssignedGroup {
     fn send(&mut self, responses: Responses) {
         let responses = responses.into_iter();
         self.effects
-            .extend(responses.map(|(token, answer)| Effect::Answer(token, answer)));
+            .extend(responses.map(|(token, response)| Effect::Response(token, response)));
     }
 
     /// Removes members whose session or revocation timeout has expired.
     fn expire_sessions(&mut self, now: Millis) {
-        let is_over = |session: &super::Session| {
+        let is_expired = |session: &super::Session| {
             session.ends_at <= now || session.revoked_by.is_some_and(|by| by <= now)
         };
         let sessions = self.sessions.iter();
-        let expired = sessions.filter(|(_, session)| is_over(session));
+        let expired = sessions.filter(|(_, session)| is_expired(session));
         let expired: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
         for id in expired {
             self.remove(&id);
@@ -157,7 +157,7 @@ impl AssignedGroup {
 }
 
 impl LiveGroup for AssignedGroup {
-    type Answer = Answer;
+    type Response = Response;
     type OnStored = Responses;
 
     fn take_effects(&mut self) -> Vec<Effect> {

@@ -40,8 +40,8 @@ impl AssignedGroup {
             _ => (None, Some(self.find(heartbeat)?)),
         };
         let before = before.cloned().unwrap_or_default();
-        if let Some(told) = heartbeat.streams() {
-            self.hear(id, told, now)?;
+        if let Some(request) = heartbeat.streams() {
+            self.record_streams_heartbeat(id, request, now)?;
         }
         let subscription = heartbeat.subscription(&before.subscription);
         if subscription.pattern != before.subscription.pattern {
@@ -63,7 +63,7 @@ impl AssignedGroup {
             ..before.clone()
         };
         if after.streams != before.streams || after.subscription != before.subscription {
-            self.check_room(&before, &after)?;
+            self.check_capacity(&before, &after)?;
         }
         if replaced.is_some() || before.epoch == AWAY {
             (after.epoch, after.previous_epoch) = (self.state.epoch, 0);
@@ -181,8 +181,8 @@ impl AssignedGroup {
         } else {
             self.remove(&heartbeat.member_id);
         }
-        if let Some(told) = heartbeat.streams() {
-            self.record_shutdown_request(&heartbeat.member_id, told);
+        if let Some(request) = heartbeat.streams() {
+            self.record_shutdown_request(&heartbeat.member_id, request);
         }
         Ok(())
     }
@@ -197,7 +197,7 @@ impl AssignedGroup {
     }
 
     /// Checks that the group stays within its size limit when a member changes.
-    fn check_room(&self, before: &Member, after: &Member) -> Result<(), Refused> {
+    fn check_capacity(&self, before: &Member, after: &Member) -> Result<(), Refused> {
         let total = |bytes: fn(&Member) -> usize| {
             self.state.members.values().map(bytes).sum::<usize>() + bytes(after) - bytes(before)
         };
@@ -282,7 +282,7 @@ impl AssignedGroup {
         if !assert_progress || heartbeat.classic.is_some() {
             self.watch_revocation(id, now);
         }
-        accepted.streams = self.streams_answer(heartbeat);
+        accepted.streams = self.streams_response(heartbeat);
         Ok(accepted)
     }
 

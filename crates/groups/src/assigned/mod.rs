@@ -95,10 +95,10 @@ pub(crate) struct Settings {
     pub bytes_max: usize,
 }
 
-pub(crate) type Answer = Result<Accepted, Refused>;
+pub(crate) type Response = Result<Accepted, Refused>;
 /// Responses that are sent once the changes are stored.
-pub(crate) type Responses = Vec<(Token, Answer)>;
-type Effect = super::live_group::Effect<Answer, Responses>;
+pub(crate) type Responses = Vec<(Token, Response)>;
+type Effect = super::live_group::Effect<Response, Responses>;
 
 /// A member's state that only the leader has.
 #[derive(Clone, Debug, Default, PartialEq)]

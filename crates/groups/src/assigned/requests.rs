@@ -72,8 +72,8 @@ impl Heartbeat {
         match &self.kind {
             MemberKind::Consumer => Kind::Consumer,
             MemberKind::Share => Kind::Share,
-            MemberKind::Streams(told) => {
-                (told.topology.clone()).map_or(Kind::Consumer, Kind::Streams)
+            MemberKind::Streams(request) => {
+                (request.topology.clone()).map_or(Kind::Consumer, Kind::Streams)
             }
         }
     }
@@ -81,7 +81,7 @@ impl Heartbeat {
     /// The request fields specific to streams groups.
     pub(crate) fn streams(&self) -> Option<&StreamsHeartbeat> {
         match &self.kind {
-            MemberKind::Streams(told) => Some(told),
+            MemberKind::Streams(request) => Some(request),
             MemberKind::Consumer | MemberKind::Share => None,
         }
     }

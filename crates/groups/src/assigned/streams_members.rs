@@ -64,8 +64,8 @@ impl AssignedGroup {
 
     /// Converts the tasks that a member still owns.
     pub(crate) fn read_tasks(&self, heartbeat: &mut Heartbeat) -> Result<(), Refused> {
-        let told = heartbeat.streams();
-        let owned = told.and_then(|told| told.owned.as_ref());
+        let request = heartbeat.streams();
+        let owned = request.and_then(|request| request.owned.as_ref());
         let (Some(owned), Some(topology)) = (owned, self.state.kind.topology()) else {
             return Ok(());
         };
@@ -79,13 +79,13 @@ impl AssignedGroup {
 
     /// Validates the heartbeat of a streams group member, and records the fields that are not
     /// persisted.
-    pub(super) fn hear(
+    pub(super) fn record_streams_heartbeat(
         &mut self,
         id: &str,
-        told: &StreamsHeartbeat,
+        request: &StreamsHeartbeat,
         now: Millis,
     ) -> Result<(), Refused> {
-        if let (Some(topology), Some(known)) = (&told.topology, self.state.kind.topology()) {
+        if let (Some(topology), Some(known)) = (&request.topology, self.state.kind.topology()) {
             let invalid = |message| Refused::new(ResponseError::StreamsInvalidTopology, message);
             if topology.bytes() > self.settings.bytes_max {
                 return Err(Refused::full("subtopologies"));
@@ -104,8 +104,8 @@ impl AssignedGroup {
             let delay = Millis::from(delay);
             self.streams.assigns_at = (delay > 0).then_some(now + delay);
         }
-        self.record_shutdown_request(id, told);
-        if let (Some(offsets), Some(topology)) = (&told.offsets, self.state.kind.topology()) {
+        self.record_shutdown_request(id, request);
+        if let (Some(offsets), Some(topology)) = (&request.offsets, self.state.kind.topology()) {
             let counts = self.streams.plan.tasks.as_deref().unwrap_or_default();
             let known = offsets.iter().filter_map(|(subtopology, task, offset)| {
                 let position = topology.position(subtopology)?;
@@ -118,8 +118,8 @@ impl AssignedGroup {
     }
 
     /// Records a member's request to shut down the application. A leaving member may send it too.
-    pub(super) fn record_shutdown_request(&mut self, id: &str, told: &StreamsHeartbeat) {
-        if told.requests_shutdown {
+    pub(super) fn record_shutdown_request(&mut self, id: &str, request: &StreamsHeartbeat) {
+        if request.requests_shutdown {
             self.streams.shutdown_requested_by = Some(id.to_owned());
         }
     }
@@ -164,8 +164,8 @@ impl AssignedGroup {
     }
 
     /// The streams-specific response fields other than the member's tasks.
-    pub(super) fn streams_answer(&self, heartbeat: &Heartbeat) -> Option<StreamsResponse> {
-        let told = heartbeat.streams()?;
+    pub(super) fn streams_response(&self, heartbeat: &Heartbeat) -> Option<StreamsResponse> {
+        let request = heartbeat.streams()?;
         let topology = self.state.kind.topology()?;
         let member = self.state.members.get(&heartbeat.member_id)?;
         let mut clients = self.state.members.values().flat_map(|it| &it.streams);
@@ -176,10 +176,10 @@ impl AssignedGroup {
             0
         };
         let members = self.state.members.values();
-        let answering =
+        let with_endpoints =
             members.filter_map(|member| Some((member.streams.as_ref()?, &member.assigned)));
-        let endpoints = (told.endpoints_epoch != endpoints_epoch)
-            .then(|| endpoints::partitions(topology, &self.image, answering));
+        let endpoints = (request.endpoints_epoch != endpoints_epoch)
+            .then(|| endpoints::partitions(topology, &self.image, with_endpoints));
         let missing = if self.knows_topics() {
             self.streams.plan.missing.clone()
         } else {
@@ -187,14 +187,14 @@ impl AssignedGroup {
         };
         Some(StreamsResponse {
             topology: topology.clone(),
-            statuses: self.statuses(told, member),
+            statuses: self.statuses(request, member),
             missing,
             endpoints_epoch,
             endpoints,
         })
     }
 
-    fn statuses(&self, told: &StreamsHeartbeat, member: &Member) -> Vec<Status> {
+    fn statuses(&self, request: &StreamsHeartbeat, member: &Member) -> Vec<Status> {
         let (Some(client), Some(topology)) = (&member.streams, self.state.kind.topology()) else {
             return Vec::new();
         };
@@ -227,7 +227,7 @@ impl AssignedGroup {
             .into_iter()
             .filter(|tag| !client.tags.contains_key(*tag));
         let missing: Vec<&str> = missing.collect();
-        if told.knows_all_codes && !missing.is_empty() {
+        if request.knows_all_codes && !missing.is_empty() {
             let detail = format!(
                 "The member lacks client tags (client.tag.*) that are required for rack-aware \
                  standby assignment: {}.",

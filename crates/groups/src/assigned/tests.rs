@@ -29,15 +29,15 @@ fn a_second_member_gets_partitions_only_after_the_first_has_revoked_them() {
     one.beat(&mut world);
     assert_eq!((one.epoch, &one.owned), (2, &partitions(0..4)));
     two.beat(&mut world);
-    assert_eq!((two.epoch, &two.owned), (3, &partitions(0..0)), "it waits");
+    assert_eq!((two.epoch, &two.owned), (3, &partitions(0..0)), "pending");
     one.beat(&mut world);
     assert_eq!(
         (one.epoch, &one.owned),
         (2, &partitions(0..2)),
-        "it gives up two"
+        "the first member revokes two partitions"
     );
     two.beat(&mut world);
-    assert_eq!(two.owned, partitions(0..0), "they may still be read");
+    assert_eq!(two.owned, partitions(0..0), "revocation is pending");
     one.beat(&mut world);
     assert_eq!(one.epoch, 3);
     two.beat(&mut world);
@@ -78,7 +78,7 @@ fn a_returning_static_member_has_no_pending_revocation() {
     one.beat(&mut world);
     two.beat(&mut world);
     one.beat(&mut world);
-    world.send(one.leaving(AWAY)).expect("it leaves");
+    world.send(one.leaving(AWAY)).expect("the member leaves");
     (one.epoch, one.owned) = (0, partitions(0..0));
     for _ in 0..=10 {
         one.beat(&mut world);
@@ -119,11 +119,11 @@ fn a_group_config_overrides_the_session_timeout() {
 fn heartbeats_with_a_wrong_epoch_or_member_id_are_rejected() {
     let mut world = World::new(&[2]);
     let mut one = Client::new("one");
-    let nobody = Heartbeat {
+    let unknown = Heartbeat {
         epoch: 1,
         ..one.heartbeat()
     };
-    assert_eq!(error(&mut world, nobody), ResponseError::UnknownMemberId);
+    assert_eq!(error(&mut world, unknown), ResponseError::UnknownMemberId);
     one.beat(&mut world);
     for epoch in [3, 100] {
         let newer = Heartbeat {

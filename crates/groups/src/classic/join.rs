@@ -16,7 +16,7 @@ impl ClassicGroup {
         let member_id = join.identity.member_id.clone();
         if let Err(refused) = self.try_join(join, token, now) {
             let member_id = refused.member_id.unwrap_or(member_id);
-            self.answer_join(
+            self.respond_to_join(
                 token,
                 Err(JoinRefused {
                     error: refused.error,
@@ -80,7 +80,7 @@ impl ClassicGroup {
         } else {
             self.extend_session(&id, now);
             let joined = self.joined(&id);
-            self.answer_join(token, Ok(joined));
+            self.respond_to_join(token, Ok(joined));
         }
         Ok(())
     }
@@ -144,7 +144,7 @@ impl ClassicGroup {
             self.refuse_join(waiter, ResponseError::FencedInstanceId, old);
         }
         if let Some(waiter) = sync_waiter {
-            self.answer_sync(waiter, Err(ResponseError::FencedInstanceId));
+            self.respond_to_sync(waiter, Err(ResponseError::FencedInstanceId));
         }
         self.members.change(old, |record| record.id = id.clone());
         if let Some(instance) = &join.identity.instance_id {
@@ -167,7 +167,7 @@ impl ClassicGroup {
                 joined.leader = old.to_string();
                 joined.members.clear();
             }
-            self.store(None, OnStored::Answer(token, joined));
+            self.store(None, OnStored::Response(token, joined));
             return;
         }
         if let Some(member) = self.members.get_mut(&id) {
@@ -196,7 +196,7 @@ impl ClassicGroup {
     }
 
     pub(super) fn refuse_join(&mut self, token: Token, error: ResponseError, id: &str) {
-        self.answer_join(
+        self.respond_to_join(
             token,
             Err(JoinRefused {
                 error,

@@ -2,14 +2,14 @@
 
 use kafka_protocol::ResponseError;
 
-use super::{Answer, ClassicGroup, Effect, JoinRefused, OnStored, Phase};
+use super::{ClassicGroup, Effect, JoinRefused, OnStored, Phase, Response};
 use crate::live_group::{LiveGroup, Millis};
 
 /// Estimated memory of a member, excluding `MemberRecord::bytes`.
 const MEMBER_BYTES: usize = 512;
 
 impl LiveGroup for ClassicGroup {
-    type Answer = Answer;
+    type Response = Response;
     type OnStored = OnStored;
 
     fn take_effects(&mut self) -> Vec<Effect> {
@@ -20,9 +20,9 @@ impl LiveGroup for ClassicGroup {
         self.stores_in_flight = self.stores_in_flight.saturating_sub(1);
         match (on_stored, outcome) {
             (OnStored::Nothing, _) => {}
-            (OnStored::Answer(token, joined), Ok(())) => self.answer_join(token, Ok(joined)),
-            (OnStored::Answer(token, joined), Err(error)) => {
-                self.answer_join(
+            (OnStored::Response(token, joined), Ok(())) => self.respond_to_join(token, Ok(joined)),
+            (OnStored::Response(token, joined), Err(error)) => {
+                self.respond_to_join(
                     token,
                     Err(JoinRefused {
                         error,
@@ -36,7 +36,7 @@ impl LiveGroup for ClassicGroup {
             (OnStored::Assign { assignments, .. }, Ok(())) => {
                 self.members.assign(assignments);
                 self.phase = Phase::Stable;
-                self.answer_syncs(now);
+                self.respond_to_syncs(now);
             }
             (OnStored::Assign { .. }, Err(error)) => {
                 self.fail_syncs(error);

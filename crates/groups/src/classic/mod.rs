@@ -30,7 +30,7 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 
 use self::members::{Member, Members};
-pub use self::requests::{Answer, Join, JoinRefused, Joined, JoinedMember, Sync, Synced};
+pub use self::requests::{Join, JoinRefused, Joined, JoinedMember, Response, Sync, Synced};
 use super::command::{GroupCommand, GroupRecord, MemberRecord, StoreGroup, TopicCommit};
 use super::live_group::{Millis, Token};
 pub use super::membership::Identity;
@@ -61,10 +61,10 @@ pub(crate) enum OnStored {
         assignments: BTreeMap<String, Bytes>,
     },
     /// Respond to a static member that has rejoined without a rebalance.
-    Answer(Token, Joined),
+    Response(Token, Joined),
 }
 
-type Effect = super::live_group::Effect<Answer, OnStored>;
+type Effect = super::live_group::Effect<Response, OnStored>;
 
 /// Kafka's state of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -229,14 +229,14 @@ impl ClassicGroup {
         }
     }
 
-    fn answer_join(&mut self, token: Token, answer: Result<Joined, JoinRefused>) {
+    fn respond_to_join(&mut self, token: Token, response: Result<Joined, JoinRefused>) {
         self.effects
-            .push(Effect::Answer(token, Answer::Join(answer)));
+            .push(Effect::Response(token, Response::Join(response)));
     }
 
-    fn answer_sync(&mut self, token: Token, answer: Result<Synced, ResponseError>) {
+    fn respond_to_sync(&mut self, token: Token, response: Result<Synced, ResponseError>) {
         self.effects
-            .push(Effect::Answer(token, Answer::Sync(answer)));
+            .push(Effect::Response(token, Response::Sync(response)));
     }
 
     /// Proposes the group's record, with new assignments if there are any.

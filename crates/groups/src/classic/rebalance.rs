@@ -104,7 +104,7 @@ impl ClassicGroup {
             member.synced = false;
             member.deadline = now + millis(member.record().session_timeout_ms);
             if let Some(token) = member.join_waiter.take() {
-                self.answer_join(token, Ok(joined));
+                self.respond_to_join(token, Ok(joined));
             }
         }
     }
@@ -145,7 +145,7 @@ impl ClassicGroup {
             self.refuse_join(token, ResponseError::UnknownMemberId, id);
         }
         if let Some(token) = member.sync_waiter {
-            self.answer_sync(token, Err(ResponseError::UnknownMemberId));
+            self.respond_to_sync(token, Err(ResponseError::UnknownMemberId));
         }
         if self.leader.as_deref() == Some(id) {
             self.leader = self.members.keys().next().cloned();
@@ -192,7 +192,7 @@ impl ClassicGroup {
             .filter_map(|member| member.sync_waiter.take())
             .collect();
         for token in waiters {
-            self.answer_sync(token, Err(error));
+            self.respond_to_sync(token, Err(error));
         }
     }
 

@@ -121,7 +121,7 @@ pub struct Synced {
 
 /// Response to a request that may wait.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum Response {
     /// Response to JoinGroup.
     Join(Result<Joined, JoinRefused>),
     /// Response to SyncGroup.

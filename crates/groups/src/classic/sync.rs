@@ -12,7 +12,7 @@ impl ClassicGroup {
     /// assignments are stored.
     pub(crate) fn sync(&mut self, sync: Sync, token: Token, now: Millis) {
         if let Err(error) = self.try_sync(sync, token, now) {
-            self.answer_sync(token, Err(error));
+            self.respond_to_sync(token, Err(error));
         }
     }
 
@@ -33,7 +33,7 @@ impl ClassicGroup {
             Phase::Stable => {
                 self.record_sync(&id, None, now);
                 let synced = self.synced(&id);
-                self.answer_sync(token, Ok(synced));
+                self.respond_to_sync(token, Ok(synced));
                 Ok(())
             }
             Phase::Completing { storing } => {
@@ -63,7 +63,7 @@ impl ClassicGroup {
         }
     }
 
-    pub(super) fn answer_syncs(&mut self, now: Millis) {
+    pub(super) fn respond_to_syncs(&mut self, now: Millis) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
             let waiter = self
@@ -73,7 +73,7 @@ impl ClassicGroup {
             if let Some(token) = waiter {
                 self.extend_session(&id, now);
                 let synced = self.synced(&id);
-                self.answer_sync(token, Ok(synced));
+                self.respond_to_sync(token, Ok(synced));
             }
         }
     }
@@ -87,7 +87,7 @@ impl ClassicGroup {
         member.synced = true;
         let earlier = std::mem::replace(&mut member.sync_waiter, waiter);
         if let Some(token) = earlier {
-            self.answer_sync(token, Err(ResponseError::RebalanceInProgress));
+            self.respond_to_sync(token, Err(ResponseError::RebalanceInProgress));
         }
         if self.members.values().all(|member| member.synced) {
             self.sync_deadline = None;

@@ -22,7 +22,7 @@ struct TestScenario {
     group: ClassicGroup,
     now: Millis,
     last_token: Token,
-    answers: BTreeMap<Token, Answer>,
+    responses: BTreeMap<Token, Response>,
     stores: Vec<(GroupRecord, OnStored)>,
     /// The newest stored record, from which a new leader starts.
     stored: GroupRecord,
@@ -73,7 +73,7 @@ impl TestScenario {
             group: ClassicGroup::restore("g", limits, &stored, 0),
             now: 0,
             last_token: 0,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             stores: Vec::new(),
             stored,
         }
@@ -82,16 +82,16 @@ impl TestScenario {
     fn collect(&mut self) {
         for effect in self.group.take_effects() {
             match effect {
-                Effect::Answer(token, answer) => {
+                Effect::Response(token, response) => {
                     assert!(
-                        self.answers.insert(token, answer).is_none(),
-                        "answered twice"
+                        self.responses.insert(token, response).is_none(),
+                        "duplicate response"
                     );
                 }
                 Effect::Propose(GroupCommand::StoreGroup(store), then) => {
                     self.stores.push((store.record, then));
                 }
-                Effect::Propose(command, _) => panic!("not of this kind: {command:?}"),
+                Effect::Propose(command, _) => panic!("unexpected command: {command:?}"),
             }
         }
     }
@@ -145,57 +145,57 @@ impl TestScenario {
     }
 
     fn joined(&self, token: Token) -> Joined {
-        match self.answers.get(&token) {
-            Some(Answer::Join(Ok(joined))) => joined.clone(),
+        match self.responses.get(&token) {
+            Some(Response::Join(Ok(joined))) => joined.clone(),
             other => panic!("not joined: {other:?}"),
         }
     }
 
     fn refused(&self, token: Token) -> JoinRefused {
-        match self.answers.get(&token) {
-            Some(Answer::Join(Err(refused))) => refused.clone(),
+        match self.responses.get(&token) {
+            Some(Response::Join(Err(refused))) => refused.clone(),
             other => panic!("not refused: {other:?}"),
         }
     }
 
     fn synced(&self, token: Token) -> Result<Bytes, ResponseError> {
-        match self.answers.get(&token) {
-            Some(Answer::Sync(answer)) => answer.clone().map(|synced| synced.assignment),
-            other => panic!("no sync answer: {other:?}"),
+        match self.responses.get(&token) {
+            Some(Response::Sync(response)) => response.clone().map(|synced| synced.assignment),
+            other => panic!("no SyncGroup response: {other:?}"),
         }
     }
 
     /// A stable group of two members in generation 2, with `fresh-a` as leader.
     fn of_two() -> TestScenario {
-        let mut story = TestScenario::new();
+        let mut sim = TestScenario::new();
         let join = |name: &str| Join {
             fresh_id: format!("fresh-{name}"),
             ..request("")
         };
-        let first = story.join(join("a"));
-        assert_eq!(story.joined(first).generation, 1);
-        story.sync("fresh-a", 1, &[("fresh-a", "all")]);
-        story.store_all();
-        story.join(join("b"));
+        let first = sim.join(join("a"));
+        assert_eq!(sim.joined(first).generation, 1);
+        sim.sync("fresh-a", 1, &[("fresh-a", "all")]);
+        sim.store_all();
+        sim.join(join("b"));
         assert_eq!(
-            story.heartbeat("fresh-a", 1),
+            sim.heartbeat("fresh-a", 1),
             Err(ResponseError::RebalanceInProgress)
         );
-        story.join(request("fresh-a"));
-        story.settle(2);
-        story
+        sim.join(request("fresh-a"));
+        sim.settle(2);
+        sim
     }
 
     /// Sends SyncGroup for both members of [`TestScenario::of_two`].
     fn settle(&mut self, generation: i32) {
         let b = self.sync("fresh-b", generation, &[]);
-        assert!(!self.answers.contains_key(&b), "waits for the leader");
+        assert!(!self.responses.contains_key(&b), "waits for the leader");
         let a = self.sync(
             "fresh-a",
             generation,
             &[("fresh-a", "one"), ("fresh-b", "two")],
         );
-        assert!(!self.answers.contains_key(&a), "waits for the log");
+        assert!(!self.responses.contains_key(&a), "waits for the log");
         self.store_all();
         assert_eq!(self.synced(a), Ok("one".into()));
         assert_eq!(self.synced(b), Ok("two".into()));
@@ -205,26 +205,26 @@ impl TestScenario {
 
 #[test]
 fn the_remaining_member_rebalances_when_the_other_leaves() {
-    let mut story = TestScenario::of_two();
-    story.leave("fresh-b");
+    let mut sim = TestScenario::of_two();
+    sim.leave("fresh-b");
     assert_eq!(
-        story.heartbeat("fresh-a", 2),
+        sim.heartbeat("fresh-a", 2),
         Err(ResponseError::RebalanceInProgress)
     );
-    let again = story.join(request("fresh-a"));
-    let joined = story.joined(again);
+    let again = sim.join(request("fresh-a"));
+    let joined = sim.joined(again);
     assert_eq!((joined.generation, joined.members.len()), (3, 1));
     assert_eq!(joined.leader, "fresh-a");
 }
 
 #[test]
 fn only_the_leader_receives_the_member_list() {
-    let story = TestScenario::of_two();
-    let joins: Vec<Joined> = story
-        .answers
+    let sim = TestScenario::of_two();
+    let joins: Vec<Joined> = sim
+        .responses
         .values()
-        .filter_map(|answer| match answer {
-            Answer::Join(Ok(joined)) if joined.generation == 2 => Some(joined.clone()),
+        .filter_map(|response| match response {
+            Response::Join(Ok(joined)) if joined.generation == 2 => Some(joined.clone()),
             _ => None,
         })
         .collect();
@@ -241,169 +241,163 @@ fn only_the_leader_receives_the_member_list() {
 
 #[test]
 fn a_new_member_gets_member_id_required_if_its_client_supports_it() {
-    let mut story = TestScenario::new();
-    let token = story.join(Join {
+    let mut sim = TestScenario::new();
+    let token = sim.join(Join {
         knows_member_id_required: true,
         ..request("")
     });
-    let refused = story.refused(token);
+    let refused = sim.refused(token);
     assert_eq!(refused.error, ResponseError::MemberIdRequired);
     assert_eq!(refused.member_id, "fresh-");
-    let token = story.join(request("fresh-"));
-    assert_eq!(story.joined(token).member_id, "fresh-");
-    let unknown = story.join(request("somebody"));
-    assert_eq!(story.refused(unknown).error, ResponseError::UnknownMemberId);
+    let token = sim.join(request("fresh-"));
+    assert_eq!(sim.joined(token).member_id, "fresh-");
+    let unknown = sim.join(request("somebody"));
+    assert_eq!(sim.refused(unknown).error, ResponseError::UnknownMemberId);
 }
 
 #[test]
 fn a_rebalance_completes_when_the_last_member_has_rejoined() {
-    let mut story = TestScenario::of_two();
-    let leader = story.join(request("fresh-a"));
-    story.wait(100);
-    assert!(!story.answers.contains_key(&leader));
-    let other = story.join(request("fresh-b"));
-    assert_eq!(story.joined(leader).generation, 3);
-    assert_eq!(story.joined(other).generation, 3);
+    let mut sim = TestScenario::of_two();
+    let leader = sim.join(request("fresh-a"));
+    sim.wait(100);
+    assert!(!sim.responses.contains_key(&leader));
+    let other = sim.join(request("fresh-b"));
+    assert_eq!(sim.joined(leader).generation, 3);
+    assert_eq!(sim.joined(other).generation, 3);
 }
 
 #[test]
 fn a_rebalance_completes_without_members_that_miss_its_timeout() {
-    let mut story = TestScenario::of_two();
-    let token = story.join(request("fresh-a"));
+    let mut sim = TestScenario::of_two();
+    let token = sim.join(request("fresh-a"));
     // The other member keeps sending heartbeats, but does not rejoin.
     for _ in 0..4 {
-        story.wait(9_000);
-        let _alive = story.heartbeat("fresh-b", 2);
+        sim.wait(9_000);
+        let _alive = sim.heartbeat("fresh-b", 2);
     }
-    assert_eq!(story.joined(token).members.len(), 1);
+    assert_eq!(sim.joined(token).members.len(), 1);
     assert_eq!(
-        story.heartbeat("fresh-b", 3),
+        sim.heartbeat("fresh-b", 3),
         Err(ResponseError::UnknownMemberId)
     );
 }
 
 #[test]
 fn a_leaving_member_unblocks_the_rebalance() {
-    let mut story = TestScenario::of_two();
-    let token = story.join(request("fresh-a"));
-    assert!(!story.answers.contains_key(&token));
-    story.leave("fresh-b");
-    assert_eq!(story.joined(token).members.len(), 1);
+    let mut sim = TestScenario::of_two();
+    let token = sim.join(request("fresh-a"));
+    assert!(!sim.responses.contains_key(&token));
+    sim.leave("fresh-b");
+    assert_eq!(sim.joined(token).members.len(), 1);
 }
 
 #[test]
 fn a_session_timeout_removes_the_member_and_the_empty_group_is_stored() {
-    let mut story = TestScenario::of_two();
-    story.wait(SESSION - 1);
-    assert_eq!(story.heartbeat("fresh-a", 2), Ok(()));
-    story.wait(1);
+    let mut sim = TestScenario::of_two();
+    sim.wait(SESSION - 1);
+    assert_eq!(sim.heartbeat("fresh-a", 2), Ok(()));
+    sim.wait(1);
     assert_eq!(
-        story.heartbeat("fresh-b", 2),
+        sim.heartbeat("fresh-b", 2),
         Err(ResponseError::UnknownMemberId)
     );
     assert_eq!(
-        story.heartbeat("fresh-a", 2),
+        sim.heartbeat("fresh-a", 2),
         Err(ResponseError::RebalanceInProgress)
     );
-    assert_eq!(story.group.next_deadline(), Some(story.now + SESSION));
-    story.wait(SESSION);
-    assert_eq!(story.group.phase(), Phase::Empty);
+    assert_eq!(sim.group.next_deadline(), Some(sim.now + SESSION));
+    sim.wait(SESSION);
+    assert_eq!(sim.group.phase(), Phase::Empty);
     assert_eq!(
-        story.group.next_deadline(),
+        sim.group.next_deadline(),
         None,
-        "nothing ticks without members"
+        "an empty group has no deadline"
     );
-    story.store_all();
-    assert_eq!(
-        (story.stored.generation, story.stored.members.len()),
-        (3, 0)
-    );
-    assert!(story.group.is_idle());
+    sim.store_all();
+    assert_eq!((sim.stored.generation, sim.stored.members.len()), (3, 0));
+    assert!(sim.group.is_idle());
 }
 
 #[test]
 fn members_that_join_but_never_sync_are_removed() {
-    let mut story = TestScenario::of_two();
-    story.join(request("fresh-a"));
-    story.join(request("fresh-b"));
+    let mut sim = TestScenario::of_two();
+    sim.join(request("fresh-a"));
+    sim.join(request("fresh-b"));
     for _ in 0..4 {
-        story.wait(9_000);
-        let _alive = (story.heartbeat("fresh-a", 3), story.heartbeat("fresh-b", 3));
+        sim.wait(9_000);
+        let _alive = (sim.heartbeat("fresh-a", 3), sim.heartbeat("fresh-b", 3));
     }
-    assert_eq!(story.group.phase(), Phase::Empty);
+    assert_eq!(sim.group.phase(), Phase::Empty);
 }
 
 #[test]
 fn a_static_member_that_restarts_keeps_its_assignment_without_a_rebalance() {
-    let mut story = TestScenario::new();
-    story.join(static_request("i", "first"));
-    story.sync("first", 1, &[("first", "all")]);
-    story.store_all();
-    let token = story.join(static_request("i", "second"));
+    let mut sim = TestScenario::new();
+    sim.join(static_request("i", "first"));
+    sim.sync("first", 1, &[("first", "all")]);
+    sim.store_all();
+    let token = sim.join(static_request("i", "second"));
     assert!(
-        !story.answers.contains_key(&token),
+        !sim.responses.contains_key(&token),
         "its new id must be stored first"
     );
-    story.store_all();
-    let joined = story.joined(token);
+    sim.store_all();
+    let joined = sim.joined(token);
     assert_eq!((joined.generation, joined.skip_assignment), (1, true));
     assert_eq!(
         (joined.leader.as_str(), joined.members.len()),
         ("second", 1)
     );
-    let sync = story.sync("second", 1, &[]);
-    assert_eq!(story.synced(sync), Ok("all".into()));
-    assert_eq!(story.stored.members[0].id, "second");
+    let sync = sim.sync("second", 1, &[]);
+    assert_eq!(sim.synced(sync), Ok("all".into()));
+    assert_eq!(sim.stored.members[0].id, "second");
 }
 
 #[test]
 fn a_rejoining_static_leader_with_an_old_client_is_not_reported_as_leader() {
-    let mut story = TestScenario::new();
-    story.join(static_request("i", "first"));
-    story.sync("first", 1, &[("first", "all")]);
-    story.store_all();
+    let mut sim = TestScenario::new();
+    sim.join(static_request("i", "first"));
+    sim.sync("first", 1, &[("first", "all")]);
+    sim.store_all();
     let older = Join {
         knows_skip_assignment: false,
         ..static_request("i", "second")
     };
-    let token = story.join(older);
-    story.store_all();
-    let joined = story.joined(token);
+    let token = sim.join(older);
+    sim.store_all();
+    let joined = sim.joined(token);
     assert_eq!((joined.leader.as_str(), joined.members.len()), ("first", 0));
 }
 
 #[test]
 fn the_replaced_static_member_is_fenced() {
-    let mut story = TestScenario::new();
-    story.join(static_request("i", "first"));
-    story.sync("first", 1, &[("first", "all")]);
-    story.store_all();
-    story.join(static_request("i", "second"));
+    let mut sim = TestScenario::new();
+    sim.join(static_request("i", "first"));
+    sim.sync("first", 1, &[("first", "all")]);
+    sim.store_all();
+    sim.join(static_request("i", "second"));
     let old = Identity {
         member_id: "first".into(),
         instance_id: Some("i".into()),
     };
     let fenced = Err(ResponseError::FencedInstanceId);
-    assert_eq!(story.group.heartbeat(&old, 1, story.now), fenced);
+    assert_eq!(sim.group.heartbeat(&old, 1, sim.now), fenced);
+    assert_eq!(sim.group.check_commit(Committer::new(&old, 1), &[]), fenced);
     assert_eq!(
-        story.group.check_commit(Committer::new(&old, 1), &[]),
-        fenced
-    );
-    assert_eq!(
-        story.group.leave(&old, story.now),
+        sim.group.leave(&old, sim.now),
         Err(ResponseError::FencedInstanceId)
     );
     let rejoin = Join {
         identity: old,
         ..static_request("i", "x")
     };
-    let token = story.join(rejoin);
-    assert_eq!(story.refused(token).error, ResponseError::FencedInstanceId);
+    let token = sim.join(rejoin);
+    assert_eq!(sim.refused(token).error, ResponseError::FencedInstanceId);
     let by_admin = Identity {
         member_id: String::new(),
         instance_id: Some("i".into()),
     };
-    assert_eq!(story.group.leave(&by_admin, story.now), Ok(()));
+    assert_eq!(sim.group.leave(&by_admin, sim.now), Ok(()));
 }
 
 #[test]
@@ -443,82 +437,81 @@ fn a_rebalance_lost_in_a_failover_is_repeated() {
 
 #[test]
 fn commits_need_the_current_generation_and_fail_while_assignments_are_pending() {
-    let mut story = TestScenario::of_two();
-    let (a, nobody) = (member("fresh-a"), Identity::default());
-    assert_eq!(story.group.check_commit(Committer::new(&a, 2), &[]), Ok(()));
+    let mut sim = TestScenario::of_two();
+    let (a, non_member) = (member("fresh-a"), Identity::default());
+    assert_eq!(sim.group.check_commit(Committer::new(&a, 2), &[]), Ok(()));
     assert_eq!(
-        story.group.check_commit(Committer::new(&a, 1), &[]),
+        sim.group.check_commit(Committer::new(&a, 1), &[]),
         Err(ResponseError::IllegalGeneration)
     );
     assert_eq!(
-        story.group.check_commit(Committer::new(&nobody, -1), &[]),
+        sim.group.check_commit(Committer::new(&non_member, -1), &[]),
         Err(ResponseError::UnknownMemberId)
     );
     assert_eq!(
-        story
-            .group
-            .check_commit(Committer::new(&member("x"), 2), &[]),
+        sim.group.check_commit(Committer::new(&member("x"), 2), &[]),
         Err(ResponseError::UnknownMemberId)
     );
-    story.join(request("fresh-a"));
+    sim.join(request("fresh-a"));
     assert_eq!(
-        story.group.check_commit(Committer::new(&a, 2), &[]),
+        sim.group.check_commit(Committer::new(&a, 2), &[]),
         Ok(()),
         "a last commit while others join"
     );
-    story.join(request("fresh-b"));
+    sim.join(request("fresh-b"));
     assert_eq!(
-        story.group.check_commit(Committer::new(&a, 3), &[]),
+        sim.group.check_commit(Committer::new(&a, 3), &[]),
         Err(ResponseError::RebalanceInProgress)
     );
     let empty = TestScenario::new();
     assert_eq!(
-        empty.group.check_commit(Committer::new(&nobody, -1), &[]),
+        empty
+            .group
+            .check_commit(Committer::new(&non_member, -1), &[]),
         Ok(())
     );
 }
 
 #[test]
 fn an_assignment_that_cannot_be_stored_restarts_the_rebalance() {
-    let mut story = TestScenario::of_two();
-    story.join(request("fresh-a"));
-    story.join(request("fresh-b"));
-    let b = story.sync("fresh-b", 3, &[]);
-    story.sync("fresh-a", 3, &[("fresh-a", "one")]);
-    let (_, then) = story.stores.remove(0);
-    story
-        .group
-        .stored(then, Err(ResponseError::CoordinatorNotAvailable), story.now);
-    story.collect();
-    assert_eq!(story.synced(b), Err(ResponseError::CoordinatorNotAvailable));
+    let mut sim = TestScenario::of_two();
+    sim.join(request("fresh-a"));
+    sim.join(request("fresh-b"));
+    let b = sim.sync("fresh-b", 3, &[]);
+    sim.sync("fresh-a", 3, &[("fresh-a", "one")]);
+    let (_, then) = sim.stores.remove(0);
+    sim.group
+        .stored(then, Err(ResponseError::CoordinatorNotAvailable), sim.now);
+    sim.collect();
+    assert_eq!(sim.synced(b), Err(ResponseError::CoordinatorNotAvailable));
     assert_eq!(
-        story.heartbeat("fresh-b", 3),
+        sim.heartbeat("fresh-b", 3),
         Err(ResponseError::RebalanceInProgress)
     );
 }
 
 #[test]
 fn members_without_a_common_protocol_are_refused() {
-    let mut story = TestScenario::of_two();
+    let mut sim = TestScenario::of_two();
     let other = Join {
         protocols: vec![("sticky".into(), Bytes::new())],
         ..request("")
     };
-    let token = story.join(other);
+    let token = sim.join(other);
     assert_eq!(
-        story.refused(token).error,
+        sim.refused(token).error,
         ResponseError::InconsistentGroupProtocol
     );
     let connect = Join {
         protocol_type: "connect".into(),
         ..request("")
     };
-    let token = story.join(connect);
+    let token = sim.join(connect);
     assert_eq!(
-        story.refused(token).error,
+        sim.refused(token).error,
         ResponseError::InconsistentGroupProtocol
     );
-    assert_eq!(story.heartbeat("fresh-a", 2), Ok(()), "nobody else notices");
+    assert_eq!(sim.heartbeat("fresh-a", 2), Ok(()), "no rebalance starts");
 }
 
 #[test]
@@ -533,7 +526,7 @@ fn the_group_selects_the_protocol_that_most_members_prefer() {
         initial_rebalance_delay_ms: 100,
         ..LIMITS
     };
-    let mut story = TestScenario::from(limits, GroupRecord::default());
+    let mut sim = TestScenario::from(limits, GroupRecord::default());
     let wishes: [&[&str]; 3] = [
         &["range", "sticky"],
         &["sticky", "range"],
@@ -542,49 +535,43 @@ fn the_group_selects_the_protocol_that_most_members_prefer() {
     let mut tokens = Vec::new();
     for (position, names) in wishes.iter().enumerate() {
         let fresh_id = format!("m{position}");
-        tokens.push(story.join(Join {
+        tokens.push(sim.join(Join {
             fresh_id,
             protocols: protocols(names),
             ..request("")
         }));
     }
-    story.wait(100);
-    story.wait(100);
-    assert_eq!(story.joined(tokens[0]).protocol, "sticky");
+    sim.wait(100);
+    sim.wait(100);
+    assert_eq!(sim.joined(tokens[0]).protocol, "sticky");
     assert_eq!(
-        story.joined(tokens[0]).members.len(),
+        sim.joined(tokens[0]).members.len(),
         3,
-        "the delay lets all three in at once"
+        "all three join during the initial delay"
     );
 }
 
 #[test]
 fn a_group_never_exceeds_its_size_limits() {
-    let mut story = TestScenario::new();
+    let mut sim = TestScenario::new();
     for position in 0..LIMITS.members_max {
-        story.join(Join {
+        sim.join(Join {
             fresh_id: format!("m{position}"),
             ..request("")
         });
     }
-    let token = story.join(Join {
+    let token = sim.join(Join {
         fresh_id: "more".into(),
         ..request("")
     });
-    assert_eq!(
-        story.refused(token).error,
-        ResponseError::GroupMaxSizeReached
-    );
-    let mut story = TestScenario::new();
+    assert_eq!(sim.refused(token).error, ResponseError::GroupMaxSizeReached);
+    let mut sim = TestScenario::new();
     let huge = vec![("range".into(), Bytes::from(vec![0; 1000]))];
-    let token = story.join(Join {
+    let token = sim.join(Join {
         protocols: huge,
         ..request("")
     });
-    assert_eq!(
-        story.refused(token).error,
-        ResponseError::GroupMaxSizeReached
-    );
+    assert_eq!(sim.refused(token).error, ResponseError::GroupMaxSizeReached);
 }
 
 #[derive(Clone, Debug)]
@@ -615,11 +602,11 @@ fn acts() -> impl Strategy<Value = Vec<Act>> {
 }
 
 /// Checks the invariants that hold after every step.
-fn check_invariants(story: &TestScenario, generation_before: i32) {
-    let group = &story.group;
+fn check_invariants(sim: &TestScenario, generation_before: i32) {
+    let group = &sim.group;
     assert!(
         group.generation >= generation_before,
-        "generation went back"
+        "the generation decreased"
     );
     for (instance, id) in &group.instances {
         assert_eq!(
@@ -647,12 +634,12 @@ fn check_invariants(story: &TestScenario, generation_before: i32) {
         for member in group.members.values() {
             assert!(
                 member.sync_waiter.is_none(),
-                "somebody waits in a stable group"
+                "a stable group has a pending SyncGroup"
             );
             assert_eq!(
                 member.record().assignment,
                 "work",
-                "somebody has no assignment"
+                "a member has no assignment"
             );
         }
     }
@@ -683,8 +670,8 @@ fn check_sums(members: &Members) {
     for one in &records {
         let others = records.iter().filter(|other| other.id != one.id);
         let others: Vec<&&MemberRecord> = others.collect();
-        let said = others.iter().map(|it| it.bytes() - it.assignment.len());
-        assert_eq!(members.bytes_besides(&one.id), said.sum::<usize>());
+        let sizes = others.iter().map(|it| it.bytes() - it.assignment.len());
+        assert_eq!(members.bytes_besides(&one.id), sizes.sum::<usize>());
         let supports = |record: &MemberRecord, name: &str| {
             let mut protocols = record.protocols.iter();
             protocols.any(|(own, _)| own == name)
@@ -706,12 +693,12 @@ proptest! {
     #[test]
     fn no_sequence_of_requests_violates_the_group_invariants(acts in acts(), delay in prop_oneof![Just(0), Just(3_000)]) {
         let limits = Limits { initial_rebalance_delay_ms: delay, ..LIMITS };
-        let mut story = TestScenario::from(limits, GroupRecord::default());
+        let mut sim = TestScenario::from(limits, GroupRecord::default());
         let mut fresh = 0;
         for act in acts {
-            let generation = story.group.generation;
+            let generation = sim.group.generation;
             let pick = |who: usize| -> Identity {
-                let members: Vec<&Member> = story.group.members.values().collect();
+                let members: Vec<&Member> = sim.group.members.values().collect();
                 match members.get(who) {
                     Some(member) => Identity {
                         member_id: member.record().id.clone(),
@@ -726,56 +713,56 @@ proptest! {
                     let knows_member_id_required = who % 2 == 0;
                     let fresh_id = format!("m{fresh}");
                     let protocols = offered(fresh);
-                    story.join(Join { fresh_id, knows_member_id_required, protocols, ..request("") });
+                    sim.join(Join { fresh_id, knows_member_id_required, protocols, ..request("") });
                 }
                 Act::JoinStatic(who) => {
-                    story.join(static_request(&format!("i{who}"), &format!("s{fresh}")));
+                    sim.join(static_request(&format!("i{who}"), &format!("s{fresh}")));
                 }
                 Act::JoinAgain(who) => {
-                    let identity = match story.group.pending.keys().nth(who) {
+                    let identity = match sim.group.pending.keys().nth(who) {
                         Some(id) => member(id),
                         None => pick(who),
                     };
                     let protocols = offered(fresh);
-                    story.join(Join { identity, protocols, ..request("") });
+                    sim.join(Join { identity, protocols, ..request("") });
                 }
                 Act::Sync(who) => {
                     let identity = pick(who);
-                    let everybody = story.group.members.keys();
+                    let everybody = sim.group.members.keys();
                     let assignments = everybody.map(|id| (id.clone(), "work".into())).collect();
                     let sync = Sync { identity, generation, assignments, ..Sync::default() };
-                    story.last_token += 1;
-                    story.group.sync(sync, story.last_token, story.now);
+                    sim.last_token += 1;
+                    sim.group.sync(sync, sim.last_token, sim.now);
                 }
                 Act::Heartbeat(who) => {
                     let identity = pick(who);
-                    let _any = story.group.heartbeat(&identity, generation, story.now);
+                    let _any = sim.group.heartbeat(&identity, generation, sim.now);
                 }
                 Act::Leave(who) => {
                     let identity = pick(who);
-                    let _any = story.group.leave(&identity, story.now);
+                    let _any = sim.group.leave(&identity, sim.now);
                 }
-                Act::Wait(ms) => story.wait(ms),
-                Act::Stored(ok) if !story.stores.is_empty() => {
-                    let (record, then) = story.stores.remove(0);
+                Act::Wait(ms) => sim.wait(ms),
+                Act::Stored(ok) if !sim.stores.is_empty() => {
+                    let (record, then) = sim.stores.remove(0);
                     let outcome = if ok { Ok(()) } else { Err(ResponseError::CoordinatorNotAvailable) };
                     if ok {
-                        prop_assert!(record.revision > story.stored.revision);
-                        story.stored = record;
+                        prop_assert!(record.revision > sim.stored.revision);
+                        sim.stored = record;
                     }
-                    story.group.stored(then, outcome, story.now);
+                    sim.group.stored(then, outcome, sim.now);
                 }
                 Act::Stored(_) => {}
             }
-            story.collect();
-            check_invariants(&story, generation);
+            sim.collect();
+            check_invariants(&sim, generation);
         }
         // Every pending request eventually gets a response.
         for _ in 0..200 {
-            story.store_all();
-            story.wait(5_000);
+            sim.store_all();
+            sim.wait(5_000);
         }
-        prop_assert_eq!(story.answers.len() as u64, story.last_token);
-        prop_assert_eq!(story.group.phase(), Phase::Empty);
+        prop_assert_eq!(sim.responses.len() as u64, sim.last_token);
+        prop_assert_eq!(sim.group.phase(), Phase::Empty);
     }
 }

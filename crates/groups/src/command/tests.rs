@@ -313,10 +313,10 @@ fn unknown_tags_versions_and_truncated_records_are_refused() {
         group: "group".into(),
     });
     let (tag, payload) = good.encode();
-    let judge = |tag, payload: &Bytes| GroupCommand::decode(tag, payload).unwrap_err();
-    assert_eq!(judge(99, &payload), FormatError::Tag(99));
+    let decode_error = |tag, payload: &Bytes| GroupCommand::decode(tag, payload).unwrap_err();
+    assert_eq!(decode_error(99, &payload), FormatError::Tag(99));
     let newer = Bytes::from_static(&[200, 0]);
-    assert_eq!(judge(tag, &newer), FormatError::Version(200));
+    assert_eq!(decode_error(tag, &newer), FormatError::Version(200));
     let cut = payload.slice(..3);
-    assert!(matches!(judge(tag, &cut), FormatError::Malformed(_)));
+    assert!(matches!(decode_error(tag, &cut), FormatError::Malformed(_)));
 }

@@ -11,7 +11,7 @@ use crate::assigned::conversion::upgrade;
 use crate::assigned::kind::Kind;
 use crate::assigned::stored::StoredAssignedGroup;
 use crate::assigned::{Accepted, AssignedGroup, Heartbeat, MemberKind, Refused};
-use crate::group::{Answer, Group};
+use crate::group::{Group, Response};
 use crate::group_type::GroupType;
 use crate::live_group::Token;
 use crate::membership::Membership;
@@ -37,17 +37,17 @@ impl Coordinator {
         group: &str,
         mut heartbeat: Heartbeat,
     ) -> Result<Accepted, Refused> {
-        let answer = {
+        let response = {
             let mut locked = self.lock(group)?;
             if heartbeat.epoch == 0 {
                 self.check_join_pause(group)?;
-                self.check_room(&locked, true, 0)?;
+                self.check_capacity(&locked, true, 0)?;
                 self.convert_classic(&mut locked, &heartbeat)?;
             }
-            let asked = heartbeat.group_type();
+            let requested = heartbeat.group_type();
             let live = match locked.group() {
-                Group::Assigned(live) if live.state().kind.group_type() == asked => live,
-                _ => return Err(not_found(&mut locked, asked)),
+                Group::Assigned(live) if live.state().kind.group_type() == requested => live,
+                _ => return Err(not_found(&mut locked, requested)),
             };
             live.observe(&self.image.borrow());
             live.read_tasks(&mut heartbeat)?;
@@ -59,7 +59,7 @@ impl Coordinator {
                 live.heartbeat(heartbeat, token, self.now())
             })
         };
-        response(answer).await
+        receive(response).await
     }
 
     /// Passes a request that waits for its response to a group with broker-side assignment.
@@ -67,14 +67,14 @@ impl Coordinator {
         self: &Arc<Self>,
         locked: &mut Locked<'_>,
         call: impl FnOnce(&mut AssignedGroup, Token),
-    ) -> Receiver<Answer> {
-        let (token, answer) = locked.entry().wait();
+    ) -> Receiver<Response> {
+        let (token, response) = locked.entry().wait();
         let Group::Assigned(live) = locked.group() else {
             unreachable!("the caller has checked the group's type under the same lock");
         };
         call(live, token);
         self.flush(locked);
-        answer
+        response
     }
 
     /// Converts a classic group, or creates a group, if the type of the joining member allows that.
@@ -113,9 +113,9 @@ impl Coordinator {
 
     /// Creates an empty share group. Fails if a group with this id exists.
     pub async fn create_share_group(self: &Arc<Self>, group: &str) -> Result<(), ResponseError> {
-        let answer = {
+        let response = {
             let mut locked = self.lock(group)?;
-            self.check_room(&locked, true, 0)?;
+            self.check_capacity(&locked, true, 0)?;
             if locked.exists() || locked.group().group_type() != GroupType::Classic {
                 return Err(ResponseError::GroupIdNotFound);
             }
@@ -127,7 +127,7 @@ impl Coordinator {
                 .map_err(|why| why.error)?;
             self.request(&mut locked, AssignedGroup::store_empty)
         };
-        response(answer).await.map(drop).map_err(|why| why.error)
+        receive(response).await.map(drop).map_err(|why| why.error)
     }
 
     /// Describes a group with broker-side assignment; `None` if no group of this type has the id.
@@ -166,16 +166,16 @@ impl Coordinator {
     }
 }
 
-async fn response(answer: Receiver<Answer>) -> Result<Accepted, Refused> {
-    match answer.await {
-        Ok(Answer::Assigned(answer)) => answer,
+async fn receive(response: Receiver<Response>) -> Result<Accepted, Refused> {
+    match response.await {
+        Ok(Response::Assigned(response)) => response,
         _ => Err(ResponseError::NotCoordinator.into()),
     }
 }
 
-fn not_found(locked: &mut Locked<'_>, asked: GroupType) -> Refused {
+fn not_found(locked: &mut Locked<'_>, requested: GroupType) -> Refused {
     let message = if locked.exists() {
-        format!("Group {} is not a {} group.", locked.id, asked.name())
+        format!("Group {} is not a {} group.", locked.id, requested.name())
     } else {
         format!("Group {} not found.", locked.id)
     };

@@ -10,7 +10,7 @@ use super::locked::Locked;
 use crate::assigned::classic_members::CONSUMER;
 use crate::assigned::{Heartbeat, LEAVE};
 use crate::classic::{self, ClassicGroup, Join, JoinRefused, Joined, Sync, Synced};
-use crate::group::{Answer, Group};
+use crate::group::{Group, Response};
 use crate::group_type::GroupType;
 use crate::live_group::LiveGroup;
 use crate::membership::{Identity, Membership};
@@ -21,8 +21,8 @@ impl Coordinator {
         let member_id = join.identity.member_id.clone();
         let protocol = join.protocols.first().map(|(name, _)| name.clone());
         match self.begin_join(group, join)?.await {
-            Ok(Answer::Classic(classic::Answer::Join(answer))) => answer,
-            Ok(Answer::Assigned(Ok(accepted))) => Ok(Joined {
+            Ok(Response::Classic(classic::Response::Join(response))) => response,
+            Ok(Response::Assigned(Ok(accepted))) => Ok(Joined {
                 generation: accepted.epoch,
                 protocol_type: CONSUMER.to_owned(),
                 protocol: protocol.unwrap_or_default(),
@@ -32,7 +32,7 @@ impl Coordinator {
                 skip_assignment: false,
                 members: Vec::new(),
             }),
-            Ok(Answer::Assigned(Err(refused))) => Err(refused.error.into()),
+            Ok(Response::Assigned(Err(refused))) => Err(refused.error.into()),
             _ => Err(JoinRefused {
                 error: ResponseError::NotCoordinator,
                 member_id,
@@ -44,7 +44,7 @@ impl Coordinator {
         self: &Arc<Self>,
         group: &str,
         join: Join,
-    ) -> Result<Receiver<Answer>, JoinRefused> {
+    ) -> Result<Receiver<Response>, JoinRefused> {
         let member_id = &join.identity.member_id;
         let refused = |error| JoinRefused {
             error,
@@ -54,7 +54,7 @@ impl Coordinator {
         if !member_id.is_empty() && !locked.exists() {
             return Err(refused(ResponseError::UnknownMemberId));
         }
-        self.check_room(&locked, member_id.is_empty(), join.bytes())
+        self.check_capacity(&locked, member_id.is_empty(), join.bytes())
             .map_err(refused)?;
         let live = locked.group();
         match (live.group_type(), live.membership().has_members()) {
@@ -70,7 +70,7 @@ impl Coordinator {
             }
         }
         let entry = locked.entry();
-        let (token, answer) = entry.wait();
+        let (token, response) = entry.wait();
         match &mut entry.group {
             Group::Classic(classic) => classic.join(join, token, self.now()),
             Group::Assigned(consumer) => {
@@ -78,18 +78,18 @@ impl Coordinator {
                 match consumer.as_heartbeat(join) {
                     Ok(heartbeat) => consumer.heartbeat(heartbeat, token, self.now()),
                     Err(why) => {
-                        entry.answer(token, Answer::Classic(classic::Answer::Join(Err(why))))
+                        entry.respond(token, Response::Classic(classic::Response::Join(Err(why))))
                     }
                 }
             }
         }
         self.flush(&mut locked);
-        Ok(answer)
+        Ok(response)
     }
 
     /// Checks that a member's request fits in `coordinator_bytes_max`. Existing members may use
     /// twice as much, so that a full coordinator refuses only new ones.
-    pub(super) fn check_room(
+    pub(super) fn check_capacity(
         &self,
         locked: &Locked<'_>,
         is_new: bool,
@@ -108,25 +108,25 @@ impl Coordinator {
 
     /// Returns the member's assignment. In a classic group, waits for the leader to send it.
     pub async fn sync(self: &Arc<Self>, group: &str, sync: Sync) -> Result<Synced, ResponseError> {
-        let answer = {
+        let response = {
             let mut locked = self.lock(group)?;
             let assigned = sync.assignments.values().map(|bytes| bytes.len()).sum();
-            self.check_room(&locked, false, assigned)?;
+            self.check_capacity(&locked, false, assigned)?;
             let entry = locked.entry();
-            let (token, answer) = entry.wait();
+            let (token, response) = entry.wait();
             match &mut entry.group {
                 Group::Classic(classic) => classic.sync(sync, token, self.now()),
                 Group::Assigned(consumer) => {
                     consumer.observe(&self.image.borrow());
                     let synced = consumer.classic_sync(sync, self.now());
-                    entry.answer(token, Answer::Classic(classic::Answer::Sync(synced)));
+                    entry.respond(token, Response::Classic(classic::Response::Sync(synced)));
                 }
             }
             self.flush(&mut locked);
-            answer
+            response
         };
-        match answer.await {
-            Ok(Answer::Classic(classic::Answer::Sync(answer))) => answer,
+        match response.await {
+            Ok(Response::Classic(classic::Response::Sync(response))) => response,
             _ => Err(ResponseError::NotCoordinator),
         }
     }
@@ -144,9 +144,9 @@ impl Coordinator {
             Group::Classic(classic) => classic.heartbeat(identity, generation, self.now()),
             Group::Assigned(consumer) => {
                 consumer.observe(&self.image.borrow());
-                let answer = consumer.classic_heartbeat(identity, generation, self.now());
+                let response = consumer.classic_heartbeat(identity, generation, self.now());
                 self.flush(&mut locked);
-                answer
+                response
             }
         }
     }
@@ -186,7 +186,7 @@ impl Coordinator {
         }
         for removed in removals {
             match removed.await.map_err(|_| ResponseError::NotCoordinator)? {
-                Answer::Assigned(Err(why)) if why.error != ResponseError::UnknownMemberId => {
+                Response::Assigned(Err(why)) if why.error != ResponseError::UnknownMemberId => {
                     return Err(why.error);
                 }
                 _ => {}

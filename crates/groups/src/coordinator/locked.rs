@@ -86,7 +86,7 @@ impl Coordinator {
     pub(super) fn flush(self: &Arc<Self>, locked: &mut Locked<'_>) {
         for effect in locked.group().take_effects() {
             match effect {
-                Effect::Answer(token, answer) => locked.entry().answer(token, answer),
+                Effect::Response(token, response) => locked.entry().respond(token, response),
                 Effect::Propose(command, then) => self.store_members(locked, command, then),
             }
         }

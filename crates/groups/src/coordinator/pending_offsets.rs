@@ -114,7 +114,7 @@ impl Coordinator {
         }
         let term = self.serving()?.number;
         let bytes_max = self.limits.coordinator_bytes_max;
-        if !self.state().has_room_for_pending(commit, bytes_max) {
+        if !self.state().can_store_pending(commit, bytes_max) {
             return Err(self.refuse_full(group, ResponseError::InvalidCommitOffsetSize));
         }
         let confirmation = self

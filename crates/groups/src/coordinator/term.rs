@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::command::GroupCommand;
-use crate::group::{Answer, Group};
+use crate::group::{Group, Response};
 use crate::live_group::{LiveGroup, Millis, Token};
 use crate::machine::Outcome;
 
@@ -45,7 +45,7 @@ pub(super) struct Entry {
     pub conversions: u64,
     /// Membership records in flight. Until they complete, the stored state is outdated.
     pub writes: usize,
-    waiting: BTreeMap<Token, oneshot::Sender<Answer>>,
+    waiting: BTreeMap<Token, oneshot::Sender<Response>>,
     last_token: Token,
     deadline: Option<Millis>,
     bytes: usize,
@@ -58,17 +58,17 @@ impl Entry {
     }
 
     /// Registers a request that waits for its response.
-    pub(super) fn wait(&mut self) -> (Token, oneshot::Receiver<Answer>) {
+    pub(super) fn wait(&mut self) -> (Token, oneshot::Receiver<Response>) {
         let (sender, receiver) = oneshot::channel();
         self.last_token += 1;
         self.waiting.insert(self.last_token, sender);
         (self.last_token, receiver)
     }
 
-    pub(super) fn answer(&mut self, token: Token, answer: Answer) {
+    pub(super) fn respond(&mut self, token: Token, response: Response) {
         if let Some(waiting) = self.waiting.remove(&token) {
             // Fails if the client has disconnected.
-            drop(waiting.send(answer));
+            drop(waiting.send(response));
         }
     }
 

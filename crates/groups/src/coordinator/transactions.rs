@@ -28,7 +28,7 @@ impl Coordinator {
         record: TransactionRecord,
         bytes_max: usize,
     ) -> Result<(), ResponseError> {
-        if !self.has_room_for(id, &record, bytes_max) {
+        if !self.has_capacity_for(id, &record, bytes_max) {
             return Err(self.refuse_full(id, ResponseError::PolicyViolation));
         }
         let _admitted = self.commit_gate.admit(record.state).await;
@@ -42,7 +42,7 @@ impl Coordinator {
         }
     }
 
-    fn has_room_for(&self, id: &str, record: &TransactionRecord, bytes_max: usize) -> bool {
+    fn has_capacity_for(&self, id: &str, record: &TransactionRecord, bytes_max: usize) -> bool {
         let state = self.state();
         id.len() + record.participants.bytes() <= TRANSACTION_BYTES_MAX
             && (state.transactions).has_capacity(id, record, bytes_max)

@@ -42,8 +42,8 @@ pub(crate) fn assign(work: &Work<'_>) -> Vec<Partitions> {
         return Vec::new();
     }
     let mut division = Division::new(work);
-    division.share_out(work.tasks(true));
-    division.share_out(work.tasks(false));
+    division.distribute(work.tasks(true));
+    division.distribute(work.tasks(false));
     division.copy(&work.tasks(true));
     division.tasks
 }
@@ -138,7 +138,7 @@ impl<'a> Division<'a> {
     }
 
     /// Assigns these tasks as active, balanced together with the tasks assigned earlier.
-    fn share_out(&mut self, tasks: Vec<Task>) {
+    fn distribute(&mut self, tasks: Vec<Task>) {
         let count = tasks.len();
         let mut had: Vec<Vec<Task>> = vec![Vec::new(); self.loads.len()];
         let mut free = Vec::new();
@@ -150,11 +150,11 @@ impl<'a> Division<'a> {
         }
         let shares = self.shares(count, &had);
         for (member, mut tasks) in had.into_iter().enumerate() {
-            let room = shares[member] - self.loads[member];
-            if tasks.len() > room {
+            let spare = shares[member] - self.loads[member];
+            if tasks.len() > spare {
                 // The member first releases the tasks whose state other members have.
                 tasks.sort_by_key(|task| Reverse(self.best_copy(*task)));
-                free.extend(tasks.drain(room..));
+                free.extend(tasks.drain(spare..));
             }
             for task in tasks {
                 self.give(Role::Active, task, member);
@@ -162,11 +162,11 @@ impl<'a> Division<'a> {
         }
         free.sort_by_key(|task| (self.best_copy(*task), *task));
         for task in free {
-            let room = |member: &usize| shares[*member] - self.loads[*member];
+            let spare = |member: &usize| shares[*member] - self.loads[*member];
             let mut copies = self.states(task).iter().map(|(_, member)| *member);
-            let heir = copies.find(|member| room(member) > 0);
-            let heir = heir.or_else(|| (0..shares.len()).rev().max_by_key(room));
-            self.give(Role::Active, task, heir.expect("there are members"));
+            let recipient = copies.find(|member| spare(member) > 0);
+            let recipient = recipient.or_else(|| (0..shares.len()).rev().max_by_key(spare));
+            self.give(Role::Active, task, recipient.expect("there are members"));
         }
     }
 

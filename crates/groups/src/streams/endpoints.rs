@@ -24,7 +24,7 @@ pub(crate) fn partitions<'a>(
     image: &Image,
     members: impl Iterator<Item = (&'a StreamsClient, &'a Partitions)>,
 ) -> Vec<EndpointPartitions> {
-    let answering = members.filter_map(|(client, tasks)| {
+    let with_endpoints = members.filter_map(|(client, tasks)| {
         let mut found = EndpointPartitions {
             endpoint: client.endpoint.clone()?,
             active: Vec::new(),
@@ -52,5 +52,5 @@ pub(crate) fn partitions<'a>(
         }
         Some(found)
     });
-    answering.collect()
+    with_endpoints.collect()
 }

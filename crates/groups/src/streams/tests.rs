@@ -84,7 +84,7 @@ fn the_status_reports_missing_and_incorrectly_partitioned_topics() {
 }
 
 #[test]
-fn a_topology_with_too_many_tasks_is_refused() {
+fn a_topology_above_the_task_limit_gets_no_tasks() {
     let copy = |number: usize| Subtopology {
         id: number.to_string(),
         sources: vec!["lines".to_owned()],
@@ -223,7 +223,7 @@ proptest! {
         let none = Offsets::new();
         let first = group.assign(&[], &none);
         group.check(&first)?;
-        prop_assert_eq!(&group.assign(&first, &none), &first, "it is not stable");
+        prop_assert_eq!(&group.assign(&first, &none), &first, "the assignment is not stable");
         let mut changed = group.clone();
         let mut before = first;
         changed.members.extend(joined);
@@ -233,7 +233,7 @@ proptest! {
         }
         let second = changed.assign(&before, &none);
         changed.check(&second)?;
-        prop_assert_eq!(&changed.assign(&second, &none), &second, "it is not stable");
+        prop_assert_eq!(&changed.assign(&second, &none), &second, "the assignment is not stable");
     }
 
     #[test]
@@ -276,5 +276,5 @@ fn standbys_are_placed_in_another_zone_if_possible() {
     };
     let assigned = group.assign(&[], &Offsets::new());
     let copied = |member: usize| assigned[member].of(id(Role::Standby, 0)).map(BTreeSet::len);
-    assert_eq!(copied(2), Some(4), "those of the two others");
+    assert_eq!(copied(2), Some(4), "the standbys of the other two members");
 }

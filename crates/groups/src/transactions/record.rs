@@ -126,9 +126,9 @@ impl Participants {
     pub fn contains(&self, others: &Participants) -> bool {
         let mut partitions = others.partitions.iter();
         others.groups.is_subset(&self.groups)
-            && partitions.all(|(topic, asked)| {
+            && partitions.all(|(topic, requested)| {
                 let known = self.partitions.get(topic);
-                known.is_some_and(|known| asked.is_subset(known))
+                known.is_some_and(|known| requested.is_subset(known))
             })
     }
 

@@ -40,7 +40,7 @@ impl TestScenario {
         match step {
             Step::Store(record) => self.store(record),
             Step::Known => {}
-            Step::NeedsProducerId => panic!("it has got one"),
+            Step::NeedsProducerId => panic!("a producer id was provided"),
         }
         Ok(self.stored.clone().expect("a record"))
     }
@@ -57,7 +57,10 @@ impl TestScenario {
         let Some(prepared) = self.stored.clone().filter(TransactionRecord::is_prepared) else {
             return;
         };
-        assert!(!prepared.participants.is_empty(), "nobody gets a marker");
+        assert!(
+            !prepared.participants.is_empty(),
+            "a prepared transaction has no participants"
+        );
         self.markers
             .push((prepared.producer, prepared.is_committed()));
         self.store(complete(&prepared, self.now));
@@ -119,160 +122,161 @@ impl TestScenario {
 
 #[test]
 fn transaction_version_1_keeps_the_producer_epoch() {
-    let mut story = TestScenario::default();
-    let producer = story.init(None).unwrap();
+    let mut sim = TestScenario::default();
+    let producer = sim.init(None).unwrap();
     assert_eq!(producer, Producer { id: 1, epoch: 0 });
     assert_eq!(
-        story.end(1, producer, true),
+        sim.end(1, producer, true),
         Err(ResponseError::InvalidTxnState),
-        "none is open"
+        "no transaction is open"
     );
-    story.add(producer, &partition("orders", 0)).unwrap();
-    story.add(producer, &partition("orders", 1)).unwrap();
-    story.add(producer, &Participants::of_group("g")).unwrap();
-    let revision = story.stored.as_ref().unwrap().revision;
-    story.add(producer, &partition("orders", 1)).unwrap();
-    assert_eq!(story.stored.as_ref().unwrap().revision, revision);
+    sim.add(producer, &partition("orders", 0)).unwrap();
+    sim.add(producer, &partition("orders", 1)).unwrap();
+    sim.add(producer, &Participants::of_group("g")).unwrap();
+    let revision = sim.stored.as_ref().unwrap().revision;
+    sim.add(producer, &partition("orders", 1)).unwrap();
+    assert_eq!(sim.stored.as_ref().unwrap().revision, revision);
     for _ in 0..2 {
-        assert_eq!(story.end(1, producer, true), Ok(producer), "a repetition");
+        assert_eq!(sim.end(1, producer, true), Ok(producer), "a retry");
     }
     assert_eq!(
-        story.end(1, producer, false),
+        sim.end(1, producer, false),
         Err(ResponseError::InvalidTxnState)
     );
-    assert_eq!(story.markers, [(producer, true)]);
-    story.add(producer, &partition("orders", 2)).unwrap();
-    let open = &story.stored.as_ref().unwrap().participants;
-    assert_eq!(*open, partition("orders", 2), "only those of this one");
-    assert_eq!(story.end(1, producer, false), Ok(producer));
-    assert_eq!(story.state(), TransactionState::CompleteAbort);
+    assert_eq!(sim.markers, [(producer, true)]);
+    sim.add(producer, &partition("orders", 2)).unwrap();
+    let open = &sim.stored.as_ref().unwrap().participants;
+    assert_eq!(
+        *open,
+        partition("orders", 2),
+        "earlier participants are cleared"
+    );
+    assert_eq!(sim.end(1, producer, false), Ok(producer));
+    assert_eq!(sim.state(), TransactionState::CompleteAbort);
 }
 
 #[test]
 fn transaction_version_2_bumps_the_epoch_after_each_transaction() {
-    let mut story = TestScenario::default();
-    let first = story.init(None).unwrap();
-    story.add(first, &partition("orders", 0)).unwrap();
-    let second = story.end(2, first, true).unwrap();
+    let mut sim = TestScenario::default();
+    let first = sim.init(None).unwrap();
+    sim.add(first, &partition("orders", 0)).unwrap();
+    let second = sim.end(2, first, true).unwrap();
     assert_eq!((second.id, second.epoch), (first.id, 1));
     assert_eq!(
-        story.markers,
+        sim.markers,
         [(second, true)],
-        "which fences the first one"
+        "the marker fences the first epoch"
     );
-    assert_eq!(story.end(2, first, true), Ok(second), "a repetition");
+    assert_eq!(sim.end(2, first, true), Ok(second), "a retry");
     assert_eq!(
-        story.end(2, first, false),
+        sim.end(2, first, false),
         Err(ResponseError::InvalidTxnState)
     );
     // The producer cannot know whether a partition accepted a record, so it may abort an empty
     // transaction.
-    let third = story.end(2, second, false).unwrap();
-    assert_eq!((third.epoch, story.markers.len()), (2, 1));
-    assert_eq!(
-        story.end(2, third, true),
-        Err(ResponseError::InvalidTxnState)
-    );
-    story.add(third, &partition("orders", 0)).unwrap();
+    let third = sim.end(2, second, false).unwrap();
+    assert_eq!((third.epoch, sim.markers.len()), (2, 1));
+    assert_eq!(sim.end(2, third, true), Err(ResponseError::InvalidTxnState));
+    sim.add(third, &partition("orders", 0)).unwrap();
     for late in [first, second] {
-        let added = story.add(late, &partition("orders", 0));
+        let added = sim.add(late, &partition("orders", 0));
         assert_eq!(added, Err(ResponseError::ProducerFenced));
-        let ended = story.end(2, late, true);
+        let ended = sim.end(2, late, true);
         assert_eq!(ended, Err(ResponseError::ProducerFenced));
     }
 }
 
 #[test]
 fn a_new_producer_aborts_the_open_transaction_of_its_predecessor() {
-    let mut story = TestScenario::default();
-    let zombie = story.init(None).unwrap();
-    story.add(zombie, &partition("orders", 0)).unwrap();
-    let producer = story.init(None).unwrap();
+    let mut sim = TestScenario::default();
+    let zombie = sim.init(None).unwrap();
+    sim.add(zombie, &partition("orders", 0)).unwrap();
+    let producer = sim.init(None).unwrap();
     assert!(producer.id == zombie.id && producer.epoch > zombie.epoch);
-    let (fence, committed) = story.markers[0];
+    let (fence, committed) = sim.markers[0];
     assert!(!committed && fence.epoch > zombie.epoch && fence.epoch < producer.epoch);
     for version in [1, 2] {
-        let ended = story.end(version, zombie, true);
+        let ended = sim.end(version, zombie, true);
         assert_eq!(ended, Err(ResponseError::ProducerFenced));
     }
     let stranger = Producer { id: 77, epoch: 0 };
     assert_eq!(
-        story.add(stranger, &partition("orders", 0)),
+        sim.add(stranger, &partition("orders", 0)),
         Err(ResponseError::InvalidProducerIdMapping)
     );
 }
 
 #[test]
 fn a_recovering_producer_may_retry_its_epoch_bump() {
-    let mut story = TestScenario::default();
-    let first = story.init(None).unwrap();
-    let second = story.init(Some(first)).unwrap();
-    assert_eq!(story.init(Some(first)), Ok(second));
-    story.add(second, &partition("orders", 0)).unwrap();
+    let mut sim = TestScenario::default();
+    let first = sim.init(None).unwrap();
+    let second = sim.init(Some(first)).unwrap();
+    assert_eq!(sim.init(Some(first)), Ok(second));
+    sim.add(second, &partition("orders", 0)).unwrap();
     assert_eq!(
-        story.init(Some(first)),
+        sim.init(Some(first)),
         Err(ResponseError::ProducerFenced),
-        "it has got its epoch, and used it"
+        "the producer has already used its new epoch"
     );
-    assert!(story.markers.is_empty());
+    assert!(sim.markers.is_empty());
     // The bump aborts the producer's own open transaction.
-    let third = story.init(Some(second)).unwrap();
-    assert_eq!(
-        (third.epoch, &story.markers[..]),
-        (2, &[(third, false)][..])
-    );
-    assert_eq!(story.init(Some(second)), Ok(third));
-    let other = story.init(None).unwrap();
-    assert_eq!(story.init(Some(third)), Err(ResponseError::ProducerFenced));
-    assert_eq!(story.init(Some(other)).unwrap().epoch, other.epoch + 1);
+    let third = sim.init(Some(second)).unwrap();
+    assert_eq!((third.epoch, &sim.markers[..]), (2, &[(third, false)][..]));
+    assert_eq!(sim.init(Some(second)), Ok(third));
+    let other = sim.init(None).unwrap();
+    assert_eq!(sim.init(Some(third)), Err(ResponseError::ProducerFenced));
+    assert_eq!(sim.init(Some(other)).unwrap().epoch, other.epoch + 1);
 }
 
 #[test]
 fn a_producer_gets_a_new_id_when_its_epochs_are_exhausted() {
     let at_last_epoch = || {
-        let mut story = TestScenario::default();
-        let mut producer = story.init(None).unwrap();
+        let mut sim = TestScenario::default();
+        let mut producer = sim.init(None).unwrap();
         producer.epoch = LAST_EPOCH;
-        story.stored.as_mut().unwrap().producer = producer;
-        story.add(producer, &partition("orders", 0)).unwrap();
-        (story, producer)
+        sim.stored.as_mut().unwrap().producer = producer;
+        sim.add(producer, &partition("orders", 0)).unwrap();
+        (sim, producer)
     };
     let next = Producer { id: 2, epoch: 0 };
     let fence = |last: Producer| Producer {
         epoch: i16::MAX,
         ..last
     };
-    let (mut story, last) = at_last_epoch();
+    let (mut sim, last) = at_last_epoch();
     for _ in 0..2 {
-        assert_eq!(story.end(2, last, true), Ok(next), "a repetition");
+        assert_eq!(sim.end(2, last, true), Ok(next), "a retry");
     }
-    assert_eq!(story.markers, [(fence(last), true)]);
-    story.add(next, &partition("orders", 0)).unwrap();
+    assert_eq!(sim.markers, [(fence(last), true)]);
+    sim.add(next, &partition("orders", 0)).unwrap();
     for expected in [true, false] {
-        let (mut story, last) = at_last_epoch();
+        let (mut sim, last) = at_last_epoch();
         let expected = expected.then_some(last);
-        assert_eq!(story.init(expected), Ok(next));
-        assert_eq!(story.markers, [(fence(last), false)]);
+        assert_eq!(sim.init(expected), Ok(next));
+        assert_eq!(sim.markers, [(fence(last), false)]);
         if expected.is_some() {
-            assert_eq!(story.init(expected), Ok(next), "a repetition");
+            assert_eq!(sim.init(expected), Ok(next), "a retry");
         }
     }
 }
 
 #[test]
 fn a_transaction_is_aborted_after_its_timeout_and_an_unused_id_is_deleted() {
-    let mut story = TestScenario::default();
-    let producer = story.init(None).unwrap();
-    assert!(!story.wait(10 * i64::from(TIMEOUT_MS)), "none is open");
-    story.add(producer, &partition("orders", 0)).unwrap();
-    assert!(!story.wait(i64::from(TIMEOUT_MS) - 1));
-    story.add(producer, &partition("orders", 1)).unwrap();
-    assert!(story.wait(1), "counted from its begin");
+    let mut sim = TestScenario::default();
+    let producer = sim.init(None).unwrap();
+    assert!(
+        !sim.wait(10 * i64::from(TIMEOUT_MS)),
+        "no transaction is open"
+    );
+    sim.add(producer, &partition("orders", 0)).unwrap();
+    assert!(!sim.wait(i64::from(TIMEOUT_MS) - 1));
+    sim.add(producer, &partition("orders", 1)).unwrap();
+    assert!(sim.wait(1), "the timeout counts from the transaction start");
     let fence = Producer {
         epoch: 1,
         ..producer
     };
-    assert_eq!(story.markers, [(fence, false)]);
+    assert_eq!(sim.markers, [(fence, false)]);
     let ends = [
         (1, true, Err(ResponseError::ProducerFenced)),
         (1, false, Err(ResponseError::ProducerFenced)),
@@ -280,52 +284,52 @@ fn a_transaction_is_aborted_after_its_timeout_and_an_unused_id_is_deleted() {
         (2, false, Ok(fence)),
     ];
     for (version, committed, expected) in ends {
-        assert_eq!(story.end(version, producer, committed), expected);
+        assert_eq!(sim.end(version, producer, committed), expected);
     }
-    assert_eq!(story.init(Some(producer)), Ok(fence), "it goes on");
-    assert!(!story.wait(EXPIRATION_MS - 1));
-    assert!(story.wait(1));
-    assert_eq!(story.state(), TransactionState::Dead);
+    assert_eq!(sim.init(Some(producer)), Ok(fence), "the producer recovers");
+    assert!(!sim.wait(EXPIRATION_MS - 1));
+    assert!(sim.wait(1));
+    assert_eq!(sim.state(), TransactionState::Dead);
 }
 
 #[test]
 fn only_partitions_of_the_open_transaction_pass_verification() {
-    let mut story = TestScenario::default();
-    let producer = story.init(None).unwrap();
-    let check = |story: &TestScenario, producer, index| {
-        verify(story.stored.as_ref(), producer, &partition("orders", index))
+    let mut sim = TestScenario::default();
+    let producer = sim.init(None).unwrap();
+    let check = |sim: &TestScenario, producer, index| {
+        verify(sim.stored.as_ref(), producer, &partition("orders", index))
     };
     let not_in = Err(ResponseError::TransactionAbortable);
-    assert_eq!(check(&story, producer, 0), not_in);
-    story.add(producer, &partition("orders", 0)).unwrap();
-    assert_eq!(check(&story, producer, 0), Ok(()));
-    assert_eq!(check(&story, producer, 1), not_in);
+    assert_eq!(check(&sim, producer, 0), not_in);
+    sim.add(producer, &partition("orders", 0)).unwrap();
+    assert_eq!(check(&sim, producer, 0), Ok(()));
+    assert_eq!(check(&sim, producer, 1), not_in);
     let fenced = Producer {
         epoch: 5,
         ..producer
     };
-    assert_eq!(check(&story, fenced, 0), Err(ResponseError::ProducerFenced));
-    story.end(1, producer, true).unwrap();
-    assert_eq!(check(&story, producer, 0), not_in);
+    assert_eq!(check(&sim, fenced, 0), Err(ResponseError::ProducerFenced));
+    sim.end(1, producer, true).unwrap();
+    assert_eq!(check(&sim, producer, 0), not_in);
 }
 
 #[test]
 fn a_prepared_transaction_blocks_all_requests_and_never_expires() {
-    let mut story = TestScenario::default();
-    let producer = story.init(None).unwrap();
-    story.add(producer, &partition("orders", 0)).unwrap();
+    let mut sim = TestScenario::default();
+    let producer = sim.init(None).unwrap();
+    sim.add(producer, &partition("orders", 0)).unwrap();
     let request = EndTransaction {
         producer,
         committed: true,
         bumps_epoch: false,
     };
-    let prepared = story.step(|stored, id, now| end(stored, request, id, now));
+    let prepared = sim.step(|stored, id, now| end(stored, request, id, now));
     assert!(prepared.unwrap().is_prepared());
     let concurrent = ResponseError::ConcurrentTransactions;
-    assert_eq!(story.init(None), Err(concurrent));
-    assert_eq!(story.add(producer, &partition("t", 0)), Err(concurrent));
-    assert_eq!(story.end(1, producer, true), Err(concurrent));
-    assert!(!story.wait(10 * EXPIRATION_MS));
+    assert_eq!(sim.init(None), Err(concurrent));
+    assert_eq!(sim.add(producer, &partition("t", 0)), Err(concurrent));
+    assert_eq!(sim.end(1, producer, true), Err(concurrent));
+    assert!(!sim.wait(10 * EXPIRATION_MS));
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -358,35 +362,35 @@ proptest! {
     fn only_the_newest_producer_writes_and_no_epoch_is_issued_twice(
         deeds in prop::collection::vec(deeds(), 1..60),
     ) {
-        let mut story = TestScenario::default();
-        let mut producers = vec![story.init(None).unwrap()];
+        let mut sim = TestScenario::default();
+        let mut producers = vec![sim.init(None).unwrap()];
         for (deed, age) in deeds {
             let producer = producers[producers.len() - 1 - age.min(producers.len() - 1)];
-            let newest = story.stored.as_ref().unwrap().producer;
+            let newest = sim.stored.as_ref().unwrap().producer;
             let next = match deed {
-                TestAction::Start => story.init(None),
-                TestAction::GoOn => story.init(Some(producer)),
+                TestAction::Start => sim.init(None),
+                TestAction::GoOn => sim.init(Some(producer)),
                 TestAction::Add => {
-                    let added = story.add(producer, &partition("orders", age as i32));
+                    let added = sim.add(producer, &partition("orders", age as i32));
                     prop_assert_eq!(added.is_ok(), producer == newest);
                     continue;
                 }
                 TestAction::End { version, committed } => {
-                    let markers = story.markers.len();
-                    let ended = story.end(version, producer, committed);
-                    if story.markers.len() > markers {
+                    let markers = sim.markers.len();
+                    let ended = sim.end(version, producer, committed);
+                    if sim.markers.len() > markers {
                         prop_assert_eq!(producer, newest);
-                        prop_assert_eq!(story.markers[markers].1, committed);
+                        prop_assert_eq!(sim.markers[markers].1, committed);
                     }
                     ended
                 }
                 TestAction::Wait(ms) => {
-                    story.wait(ms);
+                    sim.wait(ms);
                     continue;
                 }
             };
             let Ok(next) = next else { continue };
-            prop_assert_eq!(next, story.stored.as_ref().unwrap().producer);
+            prop_assert_eq!(next, sim.stored.as_ref().unwrap().producer);
             let is_new = !producers.contains(&next);
             if matches!(deed, TestAction::Start) {
                 prop_assert!(is_new, "{:?} was given to another one", next);
@@ -413,12 +417,12 @@ fn revisions_grow_across_a_recovery_that_restores_an_older_record() {
 
 #[test]
 fn no_transaction_is_open_after_an_aborting_epoch_bump() {
-    let mut story = TestScenario::default();
-    let producer = story.init(None).unwrap();
-    story.add(producer, &partition("orders", 0)).unwrap();
-    let bumped = story.init(Some(producer)).unwrap();
+    let mut sim = TestScenario::default();
+    let producer = sim.init(None).unwrap();
+    sim.add(producer, &partition("orders", 0)).unwrap();
+    let bumped = sim.init(Some(producer)).unwrap();
     assert_eq!(
-        story.end(1, bumped, false),
+        sim.end(1, bumped, false),
         Err(ResponseError::InvalidTxnState)
     );
 }

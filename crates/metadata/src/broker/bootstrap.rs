@@ -152,25 +152,25 @@ async fn open_with(
 
 /// Registers the service that reports whether this broker has metadata state.
 fn serve(metadata: &Arc<Metadata>, empty_at_start: bool) {
-    let answer = move |metadata: Arc<Metadata>, _, asked: InitialVoterRequest| async move {
+    let handler = move |metadata: Arc<Metadata>, _, request: InitialVoterRequest| async move {
         let status = metadata.quorum();
         let is_untouched = status.last_index.is_none() && status.leadership.is_none();
         if !(empty_at_start && is_untouched) {
             InitialVoterStatus::NotEmpty
-        } else if initial_voters(&metadata) == asked.initial_voters {
+        } else if initial_voters(&metadata) == request.initial_voters {
             InitialVoterStatus::Empty
         } else {
             InitialVoterStatus::OtherInitialVoters
         }
     };
-    peer_calls::serve(&metadata.raft, metadata, answer);
+    peer_calls::serve(&metadata.raft, metadata, handler);
 }
 
 /// Returns the initial voters once all are connected, have no state and are configured alike.
 /// Returns an empty list as soon as any broker has state, because the cluster then exists.
 async fn wait_for_initial_voters(metadata: &Metadata, initial_voters: &[u32]) -> Vec<ReplicaId> {
     let me = metadata.raft.replica();
-    let asked = InitialVoterRequest {
+    let request = InitialVoterRequest {
         initial_voters: initial_voters.to_vec(),
     };
     let mut warned = Vec::new();
@@ -180,7 +180,7 @@ async fn wait_for_initial_voters(metadata: &Metadata, initial_voters: &[u32]) ->
         let peers = metadata.raft.peers().into_iter();
         for peer in peers.filter(|peer| peer.alive && peer.broker != me.broker) {
             let broker = peer.broker;
-            match peer_calls::call(&metadata.raft, broker, &asked, CALL_TIMEOUT).await {
+            match peer_calls::call(&metadata.raft, broker, &request, CALL_TIMEOUT).await {
                 Ok(InitialVoterStatus::NotEmpty) => {
                     info!(
                         broker,

@@ -55,13 +55,13 @@ pub(crate) async fn discover(metadata: &Metadata) {
     let me = metadata.raft.replica().broker;
     let peers = metadata.raft.peers().into_iter();
     for peer in peers.filter(|peer| peer.alive && peer.broker != me) {
-        let asked = peer_calls::call(
+        let response = peer_calls::call(
             &metadata.raft,
             peer.broker,
             &ListBrokersRequest,
             CALL_TIMEOUT,
         );
-        if let Ok(brokers) = asked.await {
+        if let Ok(brokers) = response.await {
             metadata.raft.set_registered(brokers);
         }
     }

@@ -316,7 +316,7 @@ mod tests {
         assert_eq!(third.as_mut().now_or_never(), None);
         end_first.send(()).expect("the first catch-up runs");
         assert!(first.await);
-        assert!(!second.await, "it runs its own catch-up");
-        assert_eq!(third.now_or_never(), Some(false), "it shares the second");
+        assert!(!second.await, "the second decision runs a new catch-up");
+        assert_eq!(third.now_or_never(), Some(false), "shared catch-up");
     }
 }

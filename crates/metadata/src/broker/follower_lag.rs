@@ -106,7 +106,7 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
     let mut groups_won = metadata.raft.groups_won();
     let mut followers = Followers::default();
     let mut stalls = StallDetector::new(lag_max);
-    let mut teller = IsrPublisher::default();
+    let mut publisher = IsrPublisher::default();
     let mut next = Instant::now();
     let mut checked_all: Option<(Instant, Arc<Image>)> = None;
     loop {
@@ -162,7 +162,7 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
             nodes: nodes.values().map(|(node, _)| *node).collect(),
             out_of_sync: checked.out_of_sync,
         };
-        teller.publish(&metadata, findings, &peers).await;
+        publisher.publish(&metadata, findings, &peers).await;
     }
 }
 

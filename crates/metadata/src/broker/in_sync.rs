@@ -55,7 +55,7 @@ pub(crate) struct InSync {
     /// The out-of-sync replicas of `here`, excluding those that are only behind a recent election.
     lagging: ArcSwap<BTreeSet<(u64, ReplicaId)>>,
     /// The last report of each broker, with the sender's incarnation.
-    told: ArcSwap<BTreeMap<u32, (u64, Arc<IsrReport>)>>,
+    reports: ArcSwap<BTreeMap<u32, (u64, Arc<IsrReport>)>>,
 }
 
 impl InSync {
@@ -76,15 +76,15 @@ impl InSync {
 
     /// Whether no broker has found any replica out of sync.
     pub(crate) fn has_no_lagging_replica(&self) -> bool {
-        let told = self.told.load();
-        let mut findings = told.values().map(|(_, told)| &told.findings);
+        let reports = self.reports.load();
+        let mut findings = reports.values().map(|(_, report)| &report.findings);
         self.here.load().out_of_sync.is_empty() && findings.all(|it| it.out_of_sync.is_empty())
     }
 
     /// Whether another broker has found a replica out of sync, when it last led the group.
     pub(crate) fn was_behind(&self, group: GroupId, replica: ReplicaId) -> bool {
-        let told = self.told.load();
-        let mut findings = told.values().map(|(_, told)| &told.findings);
+        let reports = self.reports.load();
+        let mut findings = reports.values().map(|(_, report)| &report.findings);
         findings.any(|findings| findings.out_of_sync.contains(&(group.0, replica)))
     }
 
@@ -98,22 +98,22 @@ impl InSync {
         if leader.levels.max <= LAST_LEVEL_WITHOUT_REPORTS {
             return true;
         }
-        let told = self.told.load();
-        let told = told.get(&leader.broker);
-        let told = told.filter(|(incarnation, _)| *incarnation == leader.incarnation);
+        let reports = self.reports.load();
+        let report = reports.get(&leader.broker);
+        let report = report.filter(|(incarnation, _)| *incarnation == leader.incarnation);
         replica.broker == leader.broker
-            || told.is_some_and(|(_, told)| told.findings.has_in_sync(group, replica))
+            || report.is_some_and(|(_, report)| report.findings.has_in_sync(group, replica))
     }
 
-    fn hear(&self, broker: u32, incarnation: u64, told: IsrReport) {
-        let told = Arc::new(told);
-        self.told.rcu(|before| {
+    fn receive(&self, broker: u32, incarnation: u64, report: IsrReport) {
+        let report = Arc::new(report);
+        self.reports.rcu(|before| {
             let mut all = BTreeMap::clone(before);
             let last = all.get(&broker);
             let is_late = last
-                .is_some_and(|(known, last)| *known == incarnation && last.number >= told.number);
+                .is_some_and(|(known, last)| *known == incarnation && last.number >= report.number);
             if !is_late {
-                all.insert(broker, (incarnation, told.clone()));
+                all.insert(broker, (incarnation, report.clone()));
             }
             all
         });
@@ -132,11 +132,11 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
     peer_calls::serve(
         &metadata.raft,
         metadata,
-        |metadata, from, told| async move {
+        |metadata, from, report| async move {
             let peers = metadata.raft.peers();
             let sender = peers.iter().find(|peer| peer.broker == from.broker);
             if let Some(sender) = sender {
-                (metadata.in_sync).hear(from.broker, sender.incarnation, told);
+                (metadata.in_sync).receive(from.broker, sender.incarnation, report);
             }
         },
     );
@@ -147,7 +147,7 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
 pub(crate) struct IsrPublisher {
     number: u64,
     /// The number of the last report that each process has acknowledged.
-    heard: BTreeMap<(u32, u64), u64>,
+    acked: BTreeMap<(u32, u64), u64>,
 }
 
 impl IsrPublisher {
@@ -168,10 +168,10 @@ impl IsrPublisher {
             .filter(|peer| peer.alive && peer.broker != me)
             .map(|peer| (peer.broker, peer.incarnation))
             .collect();
-        self.heard.retain(|process, _| processes.contains(process));
-        let has_heard = |process: &(u32, u64)| self.heard.get(process) == Some(&self.number);
+        self.acked.retain(|process, _| processes.contains(process));
+        let has_acked = |process: &(u32, u64)| self.acked.get(process) == Some(&self.number);
         let uninformed: Vec<_> = (processes.into_iter())
-            .filter(|process| !has_heard(process))
+            .filter(|process| !has_acked(process))
             .collect();
         if uninformed.is_empty() {
             return;
@@ -188,16 +188,16 @@ impl IsrPublisher {
             });
             calls.spawn(async move {
                 // A broker that is starting lacks the service too, but needs the findings.
-                let is_told =
-                    match peer_calls::tell(&raft, process.0, &*message, CALL_TIMEOUT).await {
+                let is_delivered =
+                    match peer_calls::notify(&raft, process.0, &*message, CALL_TIMEOUT).await {
                         Ok(_) => true,
                         Err(error) => is_old && matches!(error, CallError::UnknownService(..)),
                     };
-                is_told.then_some(process)
+                is_delivered.then_some(process)
             });
         }
         for process in calls.join_all().await.into_iter().flatten() {
-            self.heard.insert(process, self.number);
+            self.acked.insert(process, self.number);
         }
     }
 }
@@ -221,7 +221,7 @@ mod tests {
         }
     }
 
-    fn told(number: u64, out_of_sync: &[ReplicaId]) -> IsrReport {
+    fn isr_report(number: u64, out_of_sync: &[ReplicaId]) -> IsrReport {
         IsrReport {
             number,
             findings: Findings {
@@ -237,17 +237,17 @@ mod tests {
         let follower = replica(2, 1);
         let is_in_sync =
             |replica, incarnation| known.is_in_sync(&leader(incarnation, 7), GROUP, replica);
-        assert!(!is_in_sync(follower, 1), "the leader has said nothing");
+        assert!(!is_in_sync(follower, 1), "the leader has not reported");
         assert!(is_in_sync(replica(1, 1), 1), "the leader itself");
-        known.hear(1, 1, told(1, &[]));
+        known.receive(1, 1, isr_report(1, &[]));
         assert!(is_in_sync(follower, 1));
-        assert!(!is_in_sync(replica(2, 2), 1), "it has got another disk");
-        assert!(!is_in_sync(follower, 2), "the leader was started again");
-        known.hear(1, 1, told(3, &[follower]));
-        known.hear(1, 1, told(2, &[]));
+        assert!(!is_in_sync(replica(2, 2), 1), "the follower has a new disk");
+        assert!(!is_in_sync(follower, 2), "the leader has restarted");
+        known.receive(1, 1, isr_report(3, &[follower]));
+        known.receive(1, 1, isr_report(2, &[]));
         assert!(!is_in_sync(follower, 1), "the older message came later");
         assert!(known.was_behind(GROUP, follower));
-        known.hear(1, 2, told(1, &[]));
+        known.receive(1, 2, isr_report(1, &[]));
         assert!(is_in_sync(follower, 2));
     }
 

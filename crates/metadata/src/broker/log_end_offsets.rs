@@ -53,12 +53,12 @@ fn known(metadata: &Metadata) -> ReplicaEnds {
 }
 
 /// Requests the log ends from the leader. Falls back to this broker's view if there is no response.
-pub async fn ask(metadata: &Metadata) -> ReplicaEnds {
+pub async fn fetch(metadata: &Metadata) -> ReplicaEnds {
     let here = known(metadata);
     let Some(leadership) = metadata.quorum().leadership else {
         return here;
     };
     let leader = leadership.leader.broker;
-    let asked = peer_calls::call(&metadata.raft, leader, &LogEndsRequest, TIMEOUT);
-    asked.await.unwrap_or(here)
+    let response = peer_calls::call(&metadata.raft, leader, &LogEndsRequest, TIMEOUT);
+    response.await.unwrap_or(here)
 }

@@ -129,7 +129,7 @@ impl MembershipRun {
                 Step::ChangeVoters(voters) => {
                     leader_term.change_voters(voters, CHANGE_TIMEOUT).await
                 }
-                Step::HandOver(to) => {
+                Step::Transfer(to) => {
                     let handed =
                         raft.transfer_group_leadership(group.id(), Some(to), CHANGE_TIMEOUT);
                     handed.await;

@@ -30,7 +30,7 @@ pub fn name_brokers(ids: &[u32]) -> String {
 #[derive(Debug, PartialEq, Eq)]
 enum Missing {
     /// The cluster is not bootstrapped yet, which requires every initial voter.
-    Founders {
+    InitialVoters {
         initial_voters: Vec<u32>,
         absent: Vec<u32>,
     },
@@ -47,7 +47,7 @@ enum Missing {
 impl Missing {
     fn sentence(&self) -> String {
         match self {
-            Missing::Founders {
+            Missing::InitialVoters {
                 initial_voters,
                 absent,
             } => format!(
@@ -104,7 +104,7 @@ impl Metadata {
             let initial_voters = initial_voters(self);
             let absent = absent_of(&initial_voters);
             return Some(match self.raft.cluster_id() {
-                None if !absent.is_empty() => Missing::Founders {
+                None if !absent.is_empty() => Missing::InitialVoters {
                     initial_voters,
                     absent,
                 },
@@ -183,7 +183,7 @@ mod tests {
             voters.sentence(),
             "brokers 2, 3 can't be reached, and a majority of brokers 1, 2, 3 is needed"
         );
-        let initial_voters = Missing::Founders {
+        let initial_voters = Missing::InitialVoters {
             initial_voters: all,
             absent: vec![3],
         };

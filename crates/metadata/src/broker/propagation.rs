@@ -51,7 +51,7 @@ pub(crate) async fn propagate(metadata: &Metadata, index: u64, deadline: Instant
     for peer in peers.into_iter().filter(|peer| peer.alive) {
         let raft = metadata.raft.clone();
         calls.spawn(async move {
-            peer_calls::tell(&raft, peer.broker, &WaitApplied(index), timeout).await
+            peer_calls::notify(&raft, peer.broker, &WaitApplied(index), timeout).await
         });
     }
     // Errors are ignored: a broker that does not respond is dying or far behind.

@@ -358,7 +358,7 @@ mod tests {
         let mut last = GroupId(0);
         let mut taken = Vec::new();
         for _ in 0..4 {
-            let next = take_next(&mut queue, &mut last).expect("one of three");
+            let next = take_next(&mut queue, &mut last).expect("a queued group");
             taken.push(next.0);
             // The group is blocked, and is queued again.
             queue.insert(next);

@@ -275,17 +275,17 @@ mod tests {
 
     #[test]
     fn data_can_be_discarded_if_a_live_majority_of_other_voters_has_every_entry() {
-        let can_go = |there: &[ReplicaId], stored: &[(ReplicaId, u64)]| {
+        let can_discard = |there: &[ReplicaId], stored: &[(ReplicaId, u64)]| {
             has_majority_without(1, Some(9), &peers(there), &status(stored))
         };
         let all = [(A, 9), (B, 9), (C, 9)];
-        assert!(can_go(&[B, C], &all));
-        assert!(!can_go(&[C], &all), "another one is down");
+        assert!(can_discard(&[B, C], &all));
+        assert!(!can_discard(&[C], &all), "another voter is down");
         let renewed = [replica(2, 2), C];
-        assert!(!can_go(&renewed, &all), "another one is being rebuilt");
+        assert!(!can_discard(&renewed, &all), "a voter has a new disk");
         // The entry was acknowledged by the broker and one other voter.
-        assert!(!can_go(&[B, C], &[(A, 9), (B, 8), (C, 9)]));
-        assert!(!can_go(&[B], &[(A, 9), (B, 9)]), "one of two");
-        assert!(!can_go(&[], &[(A, 9)]), "the only one");
+        assert!(!can_discard(&[B, C], &[(A, 9), (B, 8), (C, 9)]));
+        assert!(!can_discard(&[B], &[(A, 9), (B, 9)]), "one of two voters");
+        assert!(!can_discard(&[], &[(A, 9)]), "the only voter");
     }
 }

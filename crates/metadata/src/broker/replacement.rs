@@ -22,7 +22,7 @@ pub(crate) enum Step {
     AddLearners(Vec<ReplicaId>),
     ChangeVoters(Vec<ReplicaId>),
     /// This leader is being removed from the group, and first transfers its leadership.
-    HandOver(ReplicaId),
+    Transfer(ReplicaId),
     RemoveLearners(Vec<ReplicaId>),
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn next_step(
         return Step::ChangeVoters(next.into_iter().collect());
     }
     if leaves && let Some(successor) = placed.iter().find(|it| is_alive(it)) {
-        return Step::HandOver(*successor);
+        return Step::Transfer(*successor);
     }
     let old: Vec<_> = (learners.iter().filter(|learner| !placed.contains(learner)))
         .copied()
@@ -252,7 +252,7 @@ pub(crate) mod tests {
             let step = step_of(&placed, &there, &status(&[OLD, B, C], &[]));
             assert_eq!(step, Step::ReplicaDown);
             let step = step_of(&placed, &there, &status(&[OLD, B, C], &[NEW]));
-            assert_eq!(step, Step::ReplicaDown, "whatever it has learnt");
+            assert_eq!(step, Step::ReplicaDown, "even if the learner has caught up");
         }
     }
 
@@ -301,7 +301,7 @@ pub(crate) mod tests {
         let mut joint = status(&[old, new].concat(), &[]);
         joint.next_voters = Some(both.clone());
         assert_eq!(step(old[0], &joint), change);
-        assert_eq!(step(old[0], &status(&both, &[])), Step::HandOver(new[0]));
+        assert_eq!(step(old[0], &status(&both, &[])), Step::Transfer(new[0]));
         let last = Step::ChangeVoters(new.to_vec());
         assert_eq!(step(new[0], &status(&both, &[])), last);
         let mut done = status(&new, &[]);

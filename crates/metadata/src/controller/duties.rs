@@ -307,7 +307,7 @@ mod tests {
         assert_eq!(
             placed(&[(1, false), (2, false)], &[1, 2, 3], true),
             None,
-            "never fewer copies"
+            "the replication factor is not reduced"
         );
         assert_eq!(
             placed(&[(1, false), (2, false), (3, false)], &[1, 2, 3], false),

@@ -141,11 +141,11 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
     };
     if !wanted.contains(&metadata.raft.replica().broker) {
         // The next controller continues the change.
-        let handed_over =
+        let transfer =
             metadata
                 .raft
                 .transfer_group_leadership(METADATA_GROUP, None, CHANGE_TIMEOUT);
-        handed_over.await;
+        transfer.await;
         return;
     }
     let peers = metadata.raft.peers();

@@ -178,12 +178,12 @@ impl Members<'_> {
         }
         if voter == self.metadata.raft.replica() {
             // The next leader removes this broker.
-            let handed_over = self.metadata.raft.transfer_group_leadership(
+            let transfer = self.metadata.raft.transfer_group_leadership(
                 METADATA_GROUP,
                 None,
                 self.time_left(),
             );
-            handed_over.await;
+            transfer.await;
             return Err(Fault::NotLeader);
         }
         let leader_term = self.group.leader_term()?;
@@ -314,6 +314,6 @@ mod tests {
         let lost = fault(&[1, 2], &[1]).expect("one of two is no majority");
         assert_eq!(lost, "only 1 of 2 voters are up, which is not a majority");
         assert!(fault(&[1, 2, 3, 4], &[1, 2]).is_some());
-        assert_eq!(fault(&[], &[]).expect("nobody"), "no voters remain");
+        assert_eq!(fault(&[], &[]).expect("a fault"), "no voters remain");
     }
 }

@@ -138,7 +138,7 @@ mod tests {
         let unchanged = [peer(1, 1, true), peer(2, 1, true), peer(3, 1, false)];
         assert_eq!(new_voters(&unchanged, &status), None);
         let dead = [peer(1, 1, true), peer(2, 1, true), peer(3, 9, false)];
-        assert_eq!(new_voters(&dead, &status), None, "only a live one");
+        assert_eq!(new_voters(&dead, &status), None, "the new replica is down");
         let wiped = [peer(1, 1, true), peer(2, 1, true), peer(3, 9, true)];
         let wanted = vec![replica(1, 1), replica(2, 1), replica(3, 9)];
         assert_eq!(new_voters(&wiped, &status), Some(wanted));

@@ -125,6 +125,6 @@ mod tests {
         let missing = refusal(&seen[..1], 2).expect_err("a broker is missing");
         assert!(missing.contains("Broker 2 is not up"), "{missing}");
         seen[1].incarnation = 7;
-        assert_eq!(highest(&image, &seen), Err(2), "another process of it");
+        assert_eq!(highest(&image, &seen), Err(2), "another incarnation");
     }
 }

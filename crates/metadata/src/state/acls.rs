@@ -135,15 +135,15 @@ struct Entry {
 impl Entry {
     /// Whether the entry applies to an operation from a host. Allowing Read, Write, Delete or Alter
     /// implies Describe, and AlterConfigs implies DescribeConfigs.
-    fn applies_to(&self, host: IpAddr, asked: Operation) -> bool {
+    fn applies_to(&self, host: IpAddr, requested: Operation) -> bool {
         use Operation::*;
-        let implied = match asked {
+        let implied = match requested {
             _ if self.permission == Permission::Deny => false,
             Describe => matches!(self.operation, Read | Write | Delete | Alter),
             DescribeConfigs => self.operation == AlterConfigs,
             _ => false,
         };
-        (implied || self.operation == asked || self.operation == All)
+        (implied || self.operation == requested || self.operation == All)
             && hosts::covers(&self.host, host)
     }
 }
@@ -320,7 +320,7 @@ impl Acls {
         let mut all = Vec::with_capacity(self.count);
         for ((of, pattern), names) in &self.by_type {
             for (name, entries) in &names.entries {
-                for (principal, said) in entries.iter() {
+                for (principal, rules) in entries.iter() {
                     let found = |entry| Found {
                         resource_type: *of,
                         pattern: *pattern,
@@ -328,7 +328,7 @@ impl Acls {
                         principal,
                         entry,
                     };
-                    all.extend(said.iter().map(|entry| found(entry).to_acl()));
+                    all.extend(rules.iter().map(|entry| found(entry).to_acl()));
                 }
             }
         }
@@ -364,10 +364,10 @@ impl Acls {
         for (pattern, name, entries) in self.about(resource_type, resource) {
             has_any = true;
             for principal in subject.names(roles) {
-                let Some((principal, said)) = entries.get_key_value(principal) else {
+                let Some((principal, rules)) = entries.get_key_value(principal) else {
                     continue;
                 };
-                for entry in said {
+                for entry in rules {
                     if !entry.applies_to(subject.host, operation) {
                         continue;
                     }
@@ -401,11 +401,11 @@ impl Acls {
         of: ResourceType,
     ) -> bool {
         let is_denied = |entries: &Arc<Entries>| {
-            let mut said = subject
+            let mut rules = subject
                 .names(roles)
                 .filter_map(|it| entries.get(it))
                 .flatten();
-            said.any(|it| {
+            rules.any(|it| {
                 it.permission == Permission::Deny && it.applies_to(subject.host, operation)
             })
         };
@@ -414,11 +414,11 @@ impl Acls {
         let wildcard = self.by_type.get(&(of, PatternType::Literal));
         let wildcard = wildcard.and_then(|names| names.get(ANY));
         let is_allowed = wildcard.is_some_and(|(_, entries)| {
-            let mut said = subject
+            let mut rules = subject
                 .names(roles)
                 .filter_map(|it| entries.get(it))
                 .flatten();
-            said.any(|it| it.applies_to(subject.host, operation))
+            rules.any(|it| it.applies_to(subject.host, operation))
         });
         is_allowed && !names.flat_map(|it| it.entries.values()).any(is_denied)
     }
@@ -431,26 +431,26 @@ impl Acls {
         operation: Operation,
         of: ResourceType,
     ) -> bool {
-        let said = |pattern: PatternType, permission: Permission| {
+        let rules = |pattern: PatternType, permission: Permission| {
             let names = self.by_type.get(&(of, pattern)).into_iter();
             let names = names.flat_map(|names| &names.entries);
             let principals = subject.names(roles);
             names.filter_map(move |(name, entries)| {
-                let mut said = (principals.clone())
+                let mut rules = (principals.clone())
                     .filter_map(|it| entries.get(it))
                     .flatten();
-                let is_said = said.any(|entry| {
+                let applies = rules.any(|entry| {
                     let operations = [operation, Operation::All];
                     entry.permission == permission
                         && operations.contains(&entry.operation)
                         && hosts::covers(&entry.host, subject.host)
                 });
-                is_said.then_some(&name[..])
+                applies.then_some(&name[..])
             })
         };
-        let denied: BTreeSet<&str> = said(PatternType::Literal, Permission::Deny).collect();
+        let denied: BTreeSet<&str> = rules(PatternType::Literal, Permission::Deny).collect();
         let denied_prefixes: BTreeSet<&str> =
-            said(PatternType::Prefixed, Permission::Deny).collect();
+            rules(PatternType::Prefixed, Permission::Deny).collect();
         if denied.contains(ANY) {
             return false;
         }
@@ -459,8 +459,8 @@ impl Acls {
                 .iter()
                 .any(|prefix| name.starts_with(prefix))
         };
-        let mut literal = said(PatternType::Literal, Permission::Allow);
-        let mut prefixed = said(PatternType::Prefixed, Permission::Allow);
+        let mut literal = rules(PatternType::Literal, Permission::Allow);
+        let mut prefixed = rules(PatternType::Prefixed, Permission::Allow);
         literal.any(|name| name == ANY || !denied.contains(name) && is_free(name))
             || prefixed.any(is_free)
     }

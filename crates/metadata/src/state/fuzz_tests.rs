@@ -99,7 +99,7 @@ fn checkpoint() -> Vec<u8> {
 }
 
 /// Returns whether the bytes are a valid checkpoint, and re-encodes a valid one.
-fn judge(bytes: &[u8]) -> bool {
+fn check_checkpoint(bytes: &[u8]) -> bool {
     let mut machine = machine();
     let restored = machine.restore(9, bytes).is_ok();
     if restored {
@@ -110,7 +110,7 @@ fn judge(bytes: &[u8]) -> bool {
 }
 
 /// Applies the bytes, if they are a command, to an empty machine and to one with topics.
-fn judge_record(bytes: &[u8], restored: &[u8]) {
+fn check_record(bytes: &[u8], restored: &[u8]) {
     decode::<Request>(bytes).ok();
     decode::<Reply>(bytes).ok();
     if let Ok(command) = decode::<Command>(bytes) {
@@ -118,7 +118,7 @@ fn judge_record(bytes: &[u8], restored: &[u8]) {
         other.restore(9, restored).expect("our own checkpoint");
         for mut machine in [machine(), other] {
             apply(&mut machine, command.clone());
-            judge(&machine.checkpoint());
+            check_checkpoint(&machine.checkpoint());
         }
     }
 }
@@ -127,13 +127,13 @@ fn judge_record(bytes: &[u8], restored: &[u8]) {
 fn regression_inputs_are_rejected() {
     for (name, bytes) in known("metadata_checkpoint") {
         println!("{name}");
-        assert!(!judge(&bytes), "{name}");
+        assert!(!check_checkpoint(&bytes), "{name}");
     }
 }
 
 #[test]
 fn the_unmutated_seed_checkpoint_is_valid() {
-    assert!(judge(&checkpoint()));
+    assert!(check_checkpoint(&checkpoint()));
 }
 
 proptest! {
@@ -142,19 +142,19 @@ proptest! {
     #[test]
     fn random_bytes_cause_no_panic(bytes in noise(200)) {
         let good = checkpoint();
-        judge(&bytes);
-        judge(&[&[1], &bytes[..]].concat());
-        judge(&[&[2], &bytes[..]].concat());
-        judge_record(&bytes, &good);
-        judge_record(&[&[1], &bytes[..]].concat(), &good);
+        check_checkpoint(&bytes);
+        check_checkpoint(&[&[1], &bytes[..]].concat());
+        check_checkpoint(&[&[2], &bytes[..]].concat());
+        check_record(&bytes, &good);
+        check_record(&[&[1], &bytes[..]].concat(), &good);
     }
 
     #[test]
     fn mutated_records_cause_no_panic(edits in edits()) {
         let good = checkpoint();
-        judge(&edited(&good, &edits));
+        check_checkpoint(&edited(&good, &edits));
         for command in commands() {
-            judge_record(&edited(&encode(&command), &edits), &good);
+            check_record(&edited(&encode(&command), &edits), &good);
             let request = encode(&Request::Submit(command));
             decode::<Request>(&edited(&request, &edits)).ok();
         }

@@ -438,7 +438,7 @@ mod tests {
     #[test]
     fn clients_get_the_endpoint_of_the_listener_that_they_connected_to() {
         use SecurityProtocol::{Plaintext, SaslSsl};
-        let told = |broker: &BrokerRegistration, name: &str, protocol, is_like_first| {
+        let lookup = |broker: &BrokerRegistration, name: &str, protocol, is_like_first| {
             let name = name.to_owned();
             let listener = ClientListener {
                 name,
@@ -454,17 +454,17 @@ mod tests {
             ("INSIDE", Plaintext, "i:3"),
             ("TOOLS", Plaintext, "t:4"),
         ]);
-        assert_eq!(told(&both, "OUTSIDE", SaslSsl, true), at("o:2"));
-        assert_eq!(told(&both, "TOOLS", Plaintext, false), at("t:4"));
+        assert_eq!(lookup(&both, "OUTSIDE", SaslSsl, true), at("o:2"));
+        assert_eq!(lookup(&both, "TOOLS", Plaintext, false), at("t:4"));
         // Listener names may change in a rolling restart, but a client never gets an endpoint with
         // another protocol.
-        assert_eq!(told(&both, "PLAINTEXT", Plaintext, true), at("i:3"));
-        assert_eq!(told(&both, "INSIDE", SecurityProtocol::Ssl, true), None);
+        assert_eq!(lookup(&both, "PLAINTEXT", Plaintext, true), at("i:3"));
+        assert_eq!(lookup(&both, "INSIDE", SecurityProtocol::Ssl, true), None);
         let before_levels = broker(&[]);
         assert_eq!(
-            told(&before_levels, "SASL_SSL", SaslSsl, true),
+            lookup(&before_levels, "SASL_SSL", SaslSsl, true),
             at("first:1")
         );
-        assert_eq!(told(&before_levels, "SASL_SSL", SaslSsl, false), None);
+        assert_eq!(lookup(&before_levels, "SASL_SSL", SaslSsl, false), None);
     }
 }

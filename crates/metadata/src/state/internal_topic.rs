@@ -135,7 +135,7 @@ mod tests {
         assert_eq!(topic.partitions, *image.coordinators);
         assert_eq!(image.topic_by_id(&topic.id), Some(topic));
         assert!(image.all_topics().eq([topic]));
-        assert!(image.topics.is_empty(), "nobody has created it");
+        assert!(image.topics.is_empty(), "the topic is not stored");
         assert_eq!(topic.place(2), Place::Coordinator(2));
         assert_eq!(image.seen_as(Place::Coordinator(2)), Some((topic, 2)));
         let none = derive(&Image::default(), &Image::default());

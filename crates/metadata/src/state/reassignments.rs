@@ -201,9 +201,9 @@ mod tests {
         assert_eq!(holders(&placed), [4, 2, 1, 3]);
         assert!(placed.adding().eq(&on(&[4])));
         assert_eq!(placed.initial_voters(), on(&[1, 2, 3]));
-        assert!(placed.end_move(6).is_err(), "an earlier one");
+        assert!(placed.end_move(6).is_err(), "an earlier reassignment");
         assert_eq!(placed.end_move(7), Ok(()));
-        assert_eq!(placed.end_move(7), Ok(()), "once more");
+        assert_eq!(placed.end_move(7), Ok(()), "a retry");
         assert_eq!(holders(&placed), [4, 2]);
         assert!(placed.first_voters(replica(2, 1)).is_empty());
     }
@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(placed.replicas, on(&[1, 2, 3]));
         // The added replicas may have become voters, so the group's leader must remove them first.
         assert_eq!(holders(&placed), [1, 2, 3, 5, 7, 4, 6]);
-        assert!(placed.cancel_move(10).is_err(), "it is cancelled");
+        assert!(placed.cancel_move(10).is_err(), "already cancelled");
         assert_eq!(placed.end_move(9), Ok(()));
         assert_eq!(placed.moving, None);
     }

@@ -20,7 +20,7 @@ const OUTCOMES_KEPT: usize = 4_096;
 const REPLIES_KEPT: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Answer {
+struct CachedReply {
     request: Uuid,
     index: u64,
     reply: Reply,
@@ -31,29 +31,26 @@ struct Answer {
 #[serde(from = "Stored", into = "Stored")]
 pub(crate) struct ReplyCache {
     /// Oldest first.
-    answers: Vector<Answer>,
+    replies: Vector<CachedReply>,
     outcomes: usize,
     /// Log index of the newest reply that was dropped.
     forgotten_index: u64,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored(u64, Vec<Answer>);
+struct Stored(u64, Vec<CachedReply>);
 
 impl From<ReplyCache> for Stored {
-    fn from(answered: ReplyCache) -> Stored {
-        Stored(
-            answered.forgotten_index,
-            answered.answers.into_iter().collect(),
-        )
+    fn from(cache: ReplyCache) -> Stored {
+        Stored(cache.forgotten_index, cache.replies.into_iter().collect())
     }
 }
 
 impl From<Stored> for ReplyCache {
-    fn from(Stored(forgotten_index, answers): Stored) -> ReplyCache {
+    fn from(Stored(forgotten_index, replies): Stored) -> ReplyCache {
         ReplyCache {
-            outcomes: answers.iter().map(|it| it.reply.outcomes()).sum(),
-            answers: answers.into(),
+            outcomes: replies.iter().map(|it| it.reply.outcomes()).sum(),
+            replies: replies.into(),
             forgotten_index,
         }
     }
@@ -67,15 +64,15 @@ pub(crate) fn unknown_outcome() -> Reply {
 
 impl ReplyCache {
     pub(crate) fn is_empty(&self) -> bool {
-        self.answers.is_empty()
+        self.replies.is_empty()
     }
 
     /// The reply to a request that must not be applied; `None` if the request is new.
     pub(crate) fn reply(&self, request: RequestId) -> Option<Reply> {
-        let newest_first = self.answers.iter().rev();
+        let newest_first = self.replies.iter().rev();
         let mut since_sent = newest_first.take_while(|it| it.index > request.sent_after);
         match since_sent.find(|it| it.request == request.id) {
-            Some(answer) => Some(answer.reply.clone()),
+            Some(cached) => Some(cached.reply.clone()),
             None => (request.sent_after < self.forgotten_index).then(unknown_outcome),
         }
     }
@@ -83,14 +80,14 @@ impl ReplyCache {
     pub(crate) fn add(&mut self, request: RequestId, index: u64, reply: Reply) {
         self.outcomes += reply.outcomes();
         let request = request.id;
-        self.answers.push_back(Answer {
+        self.replies.push_back(CachedReply {
             request,
             index,
             reply,
         });
         while self.outcomes > OUTCOMES_KEPT
-            && self.answers.len() > REPLIES_KEPT
-            && let Some(oldest) = self.answers.pop_front()
+            && self.replies.len() > REPLIES_KEPT
+            && let Some(oldest) = self.replies.pop_front()
         {
             self.outcomes -= oldest.reply.outcomes();
             self.forgotten_index = oldest.index;
@@ -109,15 +106,15 @@ mod tests {
 
     #[test]
     fn a_request_whose_reply_may_have_been_evicted_is_refused() {
-        let mut answered = ReplyCache::default();
+        let mut cache = ReplyCache::default();
         for index in 1..=OUTCOMES_KEPT as u64 + 1 {
-            assert_eq!(answered.reply(request(index, index - 1)), None);
-            answered.add(request(index, index - 1), index, Reply::Done);
+            assert_eq!(cache.reply(request(index, index - 1)), None);
+            cache.add(request(index, index - 1), index, Reply::Done);
         }
-        assert_eq!(answered.reply(request(1, 0)), Some(unknown_outcome()));
-        assert_eq!(answered.reply(request(2, 0)), Some(Reply::Done));
-        assert_eq!(answered.reply(request(2, 1)), Some(Reply::Done));
-        assert_eq!(answered.reply(request(0, 1)), None);
-        assert_eq!(ReplyCache::from(Stored::from(answered.clone())), answered);
+        assert_eq!(cache.reply(request(1, 0)), Some(unknown_outcome()));
+        assert_eq!(cache.reply(request(2, 0)), Some(Reply::Done));
+        assert_eq!(cache.reply(request(2, 1)), Some(Reply::Done));
+        assert_eq!(cache.reply(request(0, 1)), None);
+        assert_eq!(ReplyCache::from(Stored::from(cache.clone())), cache);
     }
 }

@@ -54,14 +54,14 @@ fn resealed(batch: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
 }
 
 /// Checks header and records, as Produce does.
-fn judge(records: &[u8], version: i16, bytes_max: usize) -> Result<BatchHeader, BatchError> {
+fn check_all(records: &[u8], version: i16, bytes_max: usize) -> Result<BatchHeader, BatchError> {
     let header = validate(records, version, bytes_max)?;
     inspect::check_records(records, &header, TimeRange::ANY, u64::MAX)?;
     Ok(header)
 }
 
 fn refusal(records: &[u8]) -> i16 {
-    judge(records, 9, LARGE).unwrap_err().code()
+    check_all(records, 9, LARGE).unwrap_err().code()
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn batches_of_every_compression_are_accepted() {
         Compression::Zstd,
     ] {
         let bytes = encode(&records(&[b"one", b"two", b"three"]), compression);
-        let header = judge(&bytes, 9, LARGE).unwrap();
+        let header = check_all(&bytes, 9, LARGE).unwrap();
         assert_eq!(header.record_count, 3);
         assert_eq!(header.compression(), compression as i16);
         assert_eq!((header.producer_id, header.base_sequence), (7, 100));
@@ -262,7 +262,7 @@ fn non_consecutive_offset_deltas_are_rejected() {
     let bytes = encode(&gap, Compression::None);
     let bytes = resealed(&bytes, 23, &1i32.to_be_bytes());
     assert_eq!(
-        judge(&bytes, 9, LARGE),
+        check_all(&bytes, 9, LARGE),
         Err(BatchError::Invalid(
             "offset deltas are not consecutive from 0"
         ))
@@ -296,7 +296,7 @@ proptest! {
         let good = batch();
         let at = at.min(good.len() - 1);
         // May be accepted or refused, but must not panic.
-        let verdict = judge(&resealed(&good, at, &[byte]), 9, LARGE);
+        let verdict = check_all(&resealed(&good, at, &[byte]), 9, LARGE);
         if let Ok(header) = verdict {
             prop_assert_eq!(header.record_count, 3);
         }

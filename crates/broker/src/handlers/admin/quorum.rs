@@ -118,7 +118,7 @@ pub(crate) async fn describe_quorum(
     context: Context,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
-    let ends = log_end_offsets::ask(&broker.metadata).await;
+    let ends = log_end_offsets::fetch(&broker.metadata).await;
     let quorum = broker.metadata.quorum();
     let end = |last: Option<u64>| last.map_or(0, |index| index as i64 + 1);
     let state = |replica: &ReplicaId| {

@@ -13,13 +13,13 @@ use super::{Class, Partitions, Task};
 pub(super) fn assign(task: &Task<'_>) -> Vec<Partitions> {
     let mut assigned = vec![Partitions::default(); task.members.len()];
     for class in task.classes() {
-        share_out(task, &class, &mut assigned);
+        distribute(task, &class, &mut assigned);
     }
     assigned
 }
 
 /// Divides the partitions of a class of topics among the members that are subscribed to them.
-fn share_out(task: &Task<'_>, class: &Class, assigned: &mut [Partitions]) {
+fn distribute(task: &Task<'_>, class: &Class, assigned: &mut [Partitions]) {
     let topics = class.topics.iter();
     let partitions = topics.flat_map(|topic| (0..task.topics[topic]).map(|at| (*topic, at)));
     let mut members_of: BTreeMap<(Uuid, i32), usize> = partitions.map(|at| (at, 0)).collect();

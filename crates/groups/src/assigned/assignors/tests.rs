@@ -158,7 +158,7 @@ proptest! {
     }
 
     #[test]
-    fn uniform_assignment_sizes_differ_by_at_most_one_among_subscribers(
+    fn uniform_moves_a_partition_if_a_subscriber_has_two_fewer_than_its_owner(
         mut group in groups(),
         events in events(),
     ) {

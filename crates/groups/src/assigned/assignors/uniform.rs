@@ -23,7 +23,7 @@ pub(super) fn assign(task: &Task<'_>) -> Vec<Partitions> {
         share.keep(task, &mut loads);
     }
     for share in &mut shares {
-        share.hand_out(task, &mut loads);
+        share.assign_unowned(task, &mut loads);
     }
     for _ in 0..ROUNDS_MAX {
         let mut moved = false;
@@ -78,7 +78,7 @@ impl Share {
     }
 
     /// Assigns the unassigned partitions to the least loaded members.
-    fn hand_out(&mut self, task: &Task<'_>, loads: &mut [usize]) {
+    fn assign_unowned(&mut self, task: &Task<'_>, loads: &mut [usize]) {
         let taken: BTreeSet<(Uuid, i32)> = self.held.iter().flatten().copied().collect();
         let mut by_load = self.by_load(loads);
         for topic in &self.class.topics {

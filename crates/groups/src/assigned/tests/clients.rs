@@ -91,7 +91,7 @@ pub(super) struct World {
     image: Arc<Image>,
     /// Changes that are being stored.
     proposed: Option<(GroupCommand, Responses)>,
-    answers: BTreeMap<Token, Result<Accepted, Refused>>,
+    responses: BTreeMap<Token, Result<Accepted, Refused>>,
     token: Token,
     now: Millis,
 }
@@ -122,7 +122,7 @@ impl World {
             image,
             written_bytes: 0,
             proposed: None,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             token: 0,
             now: 0,
         };
@@ -183,7 +183,7 @@ impl World {
     fn work(&mut self) {
         for effect in self.group.take_effects() {
             match effect {
-                Effect::Answer(token, answer) => drop(self.answers.insert(token, answer)),
+                Effect::Response(token, response) => drop(self.responses.insert(token, response)),
                 Effect::Propose(command, responses) => {
                     assert!(self.proposed.is_none(), "two changes at the same time");
                     let (tag, payload) = command.encode();
@@ -195,19 +195,19 @@ impl World {
         }
     }
 
-    /// Completes the pending proposal. If `is_acknowledged` is false, the group sees a failure even
+    /// Completes the pending proposal. If `is_acked` is false, the group sees a failure even
     /// if the proposal is stored.
-    fn store(&mut self, is_stored: bool, is_told: bool) {
+    fn store(&mut self, is_stored: bool, is_acked: bool) {
         let Some((GroupCommand::ChangeMembers(change), responses)) = self.proposed.take() else {
             return;
         };
         if is_stored {
             assert!(
                 self.stored.apply(change.changes, 0),
-                "it does not follow on what is stored"
+                "the changes do not follow the stored revision"
             );
         }
-        let outcome = if is_stored && is_told {
+        let outcome = if is_stored && is_acked {
             Ok(())
         } else {
             Err(ResponseError::CoordinatorNotAvailable)
@@ -220,7 +220,7 @@ impl World {
         self.token += 1;
         self.group.observe(&self.image);
         match self.group.keep_alive(&heartbeat, self.now) {
-            Some(accepted) => drop(self.answers.insert(self.token, Ok(accepted))),
+            Some(accepted) => drop(self.responses.insert(self.token, Ok(accepted))),
             None => self.group.heartbeat(heartbeat, self.token, self.now),
         }
         self.work();
@@ -233,7 +233,7 @@ impl World {
         while self.proposed.is_some() {
             self.store(true, true);
         }
-        self.answers.remove(&token).expect("a response")
+        self.responses.remove(&token).expect("a response")
     }
 
     /// Advances the clock, and handles the group's deadlines.
@@ -261,7 +261,7 @@ impl World {
         self.group =
             AssignedGroup::restore("group", self.group.settings, &self.stored, image, self.now);
         self.proposed = None;
-        self.answers.clear();
+        self.responses.clear();
     }
 }
 
@@ -353,19 +353,19 @@ impl Client {
             instance_id: None,
         };
         world.group.observe(&world.image);
-        let answer = world
+        let response = world
             .group
             .classic_heartbeat(&identity, self.epoch, world.now);
         world.work();
         let must_give_up = matches!(
-            answer,
+            response,
             Err(ResponseError::UnknownMemberId | ResponseError::IllegalGeneration)
         );
         if must_give_up {
             self.owned = Partitions::default();
         }
         // The client has revoked partitions since it joined.
-        answer.is_err() || self.has_changed
+        response.is_err() || self.has_changed
     }
 
     pub(super) fn leaving(&self, epoch: i32) -> Heartbeat {
@@ -378,14 +378,14 @@ impl Client {
     }
 
     pub(super) fn beat(&mut self, world: &mut World) {
-        let answer = world.send(self.heartbeat());
-        self.receive(answer);
+        let response = world.send(self.heartbeat());
+        self.receive(response);
     }
 
-    fn receive(&mut self, answer: Result<Accepted, Refused>) {
+    fn receive(&mut self, response: Result<Accepted, Refused>) {
         self.waits_for = None;
-        let Ok(accepted) = answer else {
-            let error = answer.expect_err("no success").error;
+        let Ok(accepted) = response else {
+            let error = response.expect_err("no success").error;
             self.has_failed = true;
             if error != ResponseError::CoordinatorNotAvailable {
                 self.epoch = 0;
@@ -414,7 +414,7 @@ pub(super) enum Event {
     Crash(usize),
     Store {
         is_stored: bool,
-        is_told: bool,
+        is_acked: bool,
     },
     ChangeLeader,
     Finalize,
@@ -428,8 +428,8 @@ pub(super) fn events() -> impl Strategy<Value = Vec<Event>> {
         8 => (0..3usize).prop_map(Event::Receive),
         1 => (0..3usize).prop_map(Event::Fail),
         1 => (0..3usize).prop_map(Event::Crash),
-        8 => Just(Event::Store { is_stored: true, is_told: true }),
-        1 => any::<bool>().prop_map(|is_stored| Event::Store { is_stored, is_told: false }),
+        8 => Just(Event::Store { is_stored: true, is_acked: true }),
+        1 => any::<bool>().prop_map(|is_stored| Event::Store { is_stored, is_acked: false }),
         1 => Just(Event::ChangeLeader),
         1 => (0..3u8).prop_map(|it| if it == 0 { Event::Finalize } else { Event::Pass(1) }),
         1 => (0..3usize, 0..5usize).prop_map(|(topic, count)| Event::Resize(topic, count)),
@@ -458,11 +458,11 @@ impl Run {
             }
             Event::Receive(client) => {
                 let client = &mut self.clients[client];
-                if let Some(answer) = client
+                if let Some(response) = client
                     .waits_for
-                    .and_then(|token| world.answers.remove(&token))
+                    .and_then(|token| world.responses.remove(&token))
                 {
-                    client.receive(answer);
+                    client.receive(response);
                 }
             }
             Event::Fail(client) => {
@@ -478,7 +478,10 @@ impl Run {
                     ..Client::new(&format!("after-crash-{}", self.crashes))
                 };
             }
-            Event::Store { is_stored, is_told } => world.store(is_stored, is_told),
+            Event::Store {
+                is_stored,
+                is_acked,
+            } => world.store(is_stored, is_acked),
             Event::ChangeLeader => {
                 // The pending proposal may still be committed.
                 if let Some((GroupCommand::ChangeMembers(change), _)) = world.proposed.take()
@@ -518,7 +521,7 @@ impl Run {
             for _ in 0..2 {
                 self.happen(Event::Store {
                     is_stored: true,
-                    is_told: true,
+                    is_acked: true,
                 });
             }
             self.happen(Event::Receive(client));

@@ -27,13 +27,13 @@ fn tasks(client: &Client, role: Role) -> Vec<i32> {
     found.copied().collect()
 }
 
-fn answer(world: &mut World, client: &Client) -> StreamsResponse {
+fn streams_response(world: &mut World, client: &Client) -> StreamsResponse {
     let accepted = world.send(client.heartbeat()).expect("a member");
     accepted.streams.expect("a member of a streams group")
 }
 
-fn codes(answer: &StreamsResponse) -> Vec<StatusCode> {
-    answer.statuses.iter().map(|status| status.code).collect()
+fn codes(response: &StreamsResponse) -> Vec<StatusCode> {
+    response.statuses.iter().map(|status| status.code).collect()
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_commit_may_use_the_previous_epoch_for_a_retained_task() {
         world.may_commit("one", epoch, &[commit])
     };
     assert!(may_commit(kept, one.epoch - 1));
-    assert!(!may_commit(1 - kept, one.epoch - 1), "it has given it up");
+    assert!(!may_commit(1 - kept, one.epoch - 1), "the task was revoked");
     assert!(!may_commit(kept, one.epoch + 1));
 }
 
@@ -132,7 +132,7 @@ fn a_new_group_waits_for_more_members() {
     one.beat(&mut world);
     assert_eq!((one.epoch, one.owned.is_empty()), (1, true));
     assert_eq!(
-        codes(&answer(&mut world, &one)),
+        codes(&streams_response(&mut world, &one)),
         [StatusCode::AssignmentDelayed]
     );
     world.pass(499);
@@ -141,7 +141,7 @@ fn a_new_group_waits_for_more_members() {
     world.pass(1);
     one.beat(&mut world);
     assert_eq!(tasks(&one, Role::Active), [0, 1]);
-    assert!(codes(&answer(&mut world, &one)).is_empty());
+    assert!(codes(&streams_response(&mut world, &one)).is_empty());
 }
 
 #[test]
@@ -149,9 +149,9 @@ fn tasks_are_assigned_once_all_topics_exist() {
     let mut world = World::of_application(&[2, 1]);
     let mut one = thread("one", "a");
     one.beat(&mut world);
-    let told = answer(&mut world, &one);
-    assert_eq!(codes(&told), [StatusCode::MissingInternalTopics]);
-    let missing: Vec<_> = told
+    let response = streams_response(&mut world, &one);
+    assert_eq!(codes(&response), [StatusCode::MissingInternalTopics]);
+    let missing: Vec<_> = response
         .missing
         .iter()
         .map(|it| (&*it.name, it.partitions))
@@ -170,12 +170,12 @@ fn a_member_with_a_different_topology_is_rejected() {
     let mut world = World::of_application(&[2, 1, 2]);
     thread("one", "a").beat(&mut world);
     let mut other = thread("two", "b").heartbeat();
-    let MemberKind::Streams(told) = &mut other.kind else {
-        panic!("no member of a streams group");
+    let MemberKind::Streams(streams) = &mut other.kind else {
+        panic!("not a streams member");
     };
-    let mut topology = told.topology.as_deref().cloned().expect("it joins");
+    let mut topology = streams.topology.as_deref().cloned().expect("topology");
     topology.subtopologies[1].sources.push("more".to_owned());
-    told.topology = Some(topology.into());
+    streams.topology = Some(topology.into());
     let refused = world.send(other).expect_err("a refusal");
     assert_eq!(refused.error, ResponseError::InvalidRequest);
 }
@@ -190,7 +190,7 @@ fn a_static_member_that_restarts_gets_its_tasks_back() {
         two.beat(&mut world);
     }
     let before = tasks(&one, Role::Active);
-    world.send(one.leaving(AWAY)).expect("it leaves");
+    world.send(one.leaving(AWAY)).expect("the member leaves");
     let mut again = thread("again", "c");
     again.instance_id = one.instance_id;
     again.beat(&mut world);
@@ -205,7 +205,7 @@ fn a_rejoining_member_has_no_pending_revocation() {
     two.beat(&mut world);
     let before = one.owned.clone();
     one.beat(&mut world);
-    assert!(one.owned != before, "it is to give up tasks");
+    assert!(one.owned != before, "the member must revoke tasks");
     (one.epoch, one.owned) = (0, Partitions::default());
     for _ in 0..=10 {
         one.beat(&mut world);

@@ -219,7 +219,7 @@ mod tests {
         assert!(!is_unsettled(&hosts));
         assert_eq!(planned(&placed(&[&[1]]), &hosts), [(0, vec![1, 3, 4])]);
         let complete = placed(&[&[1, 2, 3]]);
-        assert_eq!(planned(&complete, &hosts), [], "what it has stays with it");
+        assert_eq!(planned(&complete, &hosts), [], "no replica is moved");
     }
 
     #[test]
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(five, Some(vec![1, 2, 3, 4, 5]));
         let mut one_away = hosts([""; 3]);
         one_away[2].presence = Presence::Unsteady(MISSED_AFTER);
-        assert_eq!(plan_voters(&[1], &one_away), None, "two bear less than one");
+        assert_eq!(plan_voters(&[1], &one_away), None, "never two voters");
     }
 
     #[test]

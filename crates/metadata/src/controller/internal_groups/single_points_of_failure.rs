@@ -149,15 +149,15 @@ mod tests {
             controller (see `drave cluster add-voter`)";
         assert_eq!(weak_voters(&three, &[1, 2]).as_deref(), Some(chosen));
         let pair = weak_voters(&image(2, &[]), &[1, 2]);
-        assert!(pair.is_some_and(|told| told.ends_with("(start a third broker)")));
+        assert!(pair.is_some_and(|warning| warning.ends_with("(start a third broker)")));
     }
 
     #[test]
     fn coordinators_are_a_single_point_of_failure_until_their_reassignment_completes() {
         let mut image = image(3, &[&[1], &[1, 2, 3]]);
-        let told = |image: &Image| weak_coordinators(image).unwrap_or_default();
-        assert!(told(&image).starts_with("1 of 2 coordinator groups have too few"));
-        assert!(told(&image).contains("without broker 1, "));
+        let warning = |image: &Image| weak_coordinators(image).unwrap_or_default();
+        assert!(warning(&image).starts_with("1 of 2 coordinator groups have too few"));
+        assert!(warning(&image).contains("without broker 1, "));
         let first = &mut Arc::make_mut(&mut image.coordinators)[0];
         first.replicas = [1, 2, 3].map(|broker| replica(broker, 1)).to_vec();
         first.moving = Some(Move {
@@ -165,7 +165,7 @@ mod tests {
             leaving: vec![],
             origin: Some(vec![replica(1, 1), replica(2, 1)]),
         });
-        assert!(told(&image).contains("without any of brokers 1, 2, "));
+        assert!(warning(&image).contains("without any of brokers 1, 2, "));
         Arc::make_mut(&mut image.coordinators)[0].moving = None;
         assert_eq!(weak_coordinators(&image), None);
     }

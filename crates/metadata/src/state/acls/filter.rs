@@ -35,8 +35,8 @@ pub struct Filter {
 impl Filter {
     /// Whether the ACL satisfies every field of the filter.
     pub fn matches(&self, acl: &Acl) -> bool {
-        fn is<T: PartialEq>(asked: &Option<T>, has: &T) -> bool {
-            asked.as_ref().is_none_or(|asked| asked == has)
+        fn is<T: PartialEq>(wanted: &Option<T>, has: &T) -> bool {
+            wanted.as_ref().is_none_or(|wanted| wanted == has)
         }
         is(&self.resource_type, &acl.resource_type)
             && self.matches_name(acl)

@@ -44,9 +44,9 @@ fn acls(lines: &[&str]) -> Acls {
 }
 
 fn allows(acls: &Acls, user: &str, operation: Operation, name: &str) -> bool {
-    let asked = (ResourceType::Topic, name);
+    let resource = (ResourceType::Topic, name);
     matches!(
-        acls.decide(&subject(user), &[], operation, asked),
+        acls.decide(&subject(user), &[], operation, resource),
         Answer::Allowed(_)
     )
 }
@@ -89,14 +89,14 @@ fn hosts_are_compared_as_ip_addresses() {
         host: host.to_owned(),
         ..topic("allow literal t alice read")
     };
-    let asked = (ResourceType::Topic, "t");
+    let resource = (ResourceType::Topic, "t");
     let allows = |host: &str, client: IpAddr| {
         let acls: Acls = [at(host)].into_iter().collect();
         let subject = Subject {
             host: client,
             ..subject("alice")
         };
-        acls.decide(&subject, &[], Operation::Read, asked) != Answer::NoMatchingAcl
+        acls.decide(&subject, &[], Operation::Read, resource) != Answer::NoMatchingAcl
     };
     assert!(allows("10.0.0.1", [10, 0, 0, 1].into()));
     assert!(!allows("10.0.0.1", [10, 0, 0, 2].into()));
@@ -120,20 +120,20 @@ fn the_acls_of_a_role_apply_to_its_members() {
     ]
     .into_iter()
     .collect();
-    let (nobody, team) = (subject("alice"), ["Role:team".to_owned()]);
+    let (non_member, team) = (subject("alice"), ["Role:team".to_owned()]);
     let by_provider = Subject {
         roles: team.clone().into(),
         ..subject("alice")
     };
     let may = |subject: &Subject, roles: &[String], name| {
-        let asked = (ResourceType::Topic, name);
-        let answer = acls.decide(subject, roles, Operation::Write, asked);
+        let resource = (ResourceType::Topic, name);
+        let answer = acls.decide(subject, roles, Operation::Write, resource);
         matches!(answer, Answer::Allowed(_))
     };
-    assert!(!may(&nobody, &[], "team.a") && may(&nobody, &[], "team.b"));
-    assert!(may(&nobody, &team, "team.a") && !may(&nobody, &team, "team.b"));
+    assert!(!may(&non_member, &[], "team.a") && may(&non_member, &[], "team.b"));
+    assert!(may(&non_member, &team, "team.a") && !may(&non_member, &team, "team.b"));
     assert!(may(&by_provider, &[], "team.a") && !may(&by_provider, &[], "team.b"));
-    let any = |roles| acls.allow_any(&nobody, roles, Operation::Write, ResourceType::Topic);
+    let any = |roles| acls.allow_any(&non_member, roles, Operation::Write, ResourceType::Topic);
     assert!(any(&team) && any(&[]));
 }
 
@@ -215,7 +215,7 @@ fn authorization_stays_fast_with_10000_acls() {
             )
         })
         .collect();
-    let ask = |batch: &[(Subject, String)]| {
+    let measure = |batch: &[(Subject, String)]| {
         let started = Instant::now();
         let allowed = batch.iter().filter(|(subject, name)| {
             let answer = acls.decide(subject, &[], Operation::Write, (ResourceType::Topic, name));
@@ -228,7 +228,7 @@ fn authorization_stays_fast_with_10000_acls() {
     let mut fastest = [Duration::MAX; 500];
     for _ in 0..10 {
         for (fastest, batch) in fastest.iter_mut().zip(questions.chunks(20)) {
-            *fastest = ask(batch).min(*fastest);
+            *fastest = measure(batch).min(*fastest);
         }
     }
     let each = fastest.iter().sum::<Duration>() / 10_000;
@@ -246,7 +246,7 @@ fn slow(all: &BTreeSet<Acl>, subject: &Subject, operation: Operation, name: &str
             PatternType::Prefixed => name.starts_with(&acl.name),
         })
         .collect();
-    let said = about.iter().filter(|acl| {
+    let matching = about.iter().filter(|acl| {
         let is_theirs = [&*subject.principal, EVERYONE].contains(&&*acl.principal);
         let entry = Entry {
             host: acl.host.clone(),
@@ -255,7 +255,7 @@ fn slow(all: &BTreeSet<Acl>, subject: &Subject, operation: Operation, name: &str
         };
         is_theirs && entry.applies_to(subject.host, operation)
     });
-    let permissions: Vec<Permission> = said.map(|acl| acl.permission).collect();
+    let permissions: Vec<Permission> = matching.map(|acl| acl.permission).collect();
     let is_allowed = !permissions.is_empty() && !permissions.contains(&Permission::Deny);
     (is_allowed, about.is_empty())
 }

@@ -131,7 +131,7 @@ mod tests {
         let mut config = Config::default();
         assert_eq!(value(&config, SESSION_TIMEOUT_MS), 45_000);
         assert_eq!(value(&config, SHARE_LOCKS_MAX), 4_000);
-        assert_eq!(value(&config, HEARTBEAT_INTERVAL_MS), 5_000, "the broker's");
+        assert_eq!(value(&config, HEARTBEAT_INTERVAL_MS), 5_000, "the default");
         // A broker's own value is always allowed.
         config.group_consumer_session_timeout_ms = 8_000;
         assert_eq!(value(&config, SESSION_TIMEOUT_MS), 10_000);

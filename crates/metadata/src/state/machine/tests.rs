@@ -125,7 +125,7 @@ fn only_a_fenced_broker_without_replicas_can_be_unregistered() {
     }
     bench.create("a", 1, 2).unwrap();
     let harmful = ResponseError::PolicyViolation.code();
-    assert_eq!(refused(bench.apply(forget(4, 7))), harmful, "it is alive");
+    assert_eq!(refused(bench.apply(forget(4, 7))), harmful, "live broker");
     for broker in [3, 4] {
         let incarnation = 7;
         bench.apply(Command::FenceBroker {
@@ -133,13 +133,13 @@ fn only_a_fenced_broker_without_replicas_can_be_unregistered() {
             incarnation,
         });
     }
-    assert_eq!(refused(bench.apply(forget(4, 6))), harmful, "another one");
+    assert_eq!(refused(bench.apply(forget(4, 6))), harmful, "stale epoch");
     let Reply::Refused(holds) = bench.apply(forget(3, 7)) else {
-        panic!("it holds replicas")
+        panic!("the broker has replicas")
     };
     assert_eq!(holds.message, "broker 3 still holds 2 replicas: a-0, a-1");
     assert_eq!(bench.apply(forget(4, 7)), Reply::Done);
-    assert_eq!(bench.apply(forget(4, 7)), Reply::Done, "once more");
+    assert_eq!(bench.apply(forget(4, 7)), Reply::Done, "a retry");
     let image = bench.image();
     assert!(image.brokers.keys().eq([&3]));
 }
@@ -188,7 +188,7 @@ fn a_retried_deletion_succeeds_but_a_new_deletion_request_fails() {
         bench.apply(Command::DeleteTopicOnce { id, request })
     };
     assert_eq!(delete(7), Reply::Done);
-    assert_eq!(delete(7), Reply::Done, "its answer was lost");
+    assert_eq!(delete(7), Reply::Done, "a retry");
     assert_eq!(refused(delete(8)), ResponseError::UnknownTopicId.code());
 }
 
@@ -292,8 +292,8 @@ fn fencing_applies_only_to_the_registered_incarnation() {
         assert_eq!(bench.apply(register), Reply::Done);
     }
     let registered = bench.image().brokers[&1].clone();
-    assert_eq!(registered.incarnation, 5, "the last one stands");
-    assert!(!registered.fenced, "it said that it is there");
+    assert_eq!(registered.incarnation, 5, "the last registration wins");
+    assert!(!registered.fenced, "registration unfences the broker");
     let stale = bench.apply(Command::FenceBroker {
         broker: 1,
         incarnation: 4,
@@ -401,7 +401,7 @@ fn a_new_disk_replaces_the_brokers_replicas_in_all_placements() {
             assert_eq!(
                 now.first_voters(placed[1]),
                 [],
-                "an empty disk forms nothing"
+                "a new disk is not an initial voter"
             );
             assert_eq!(now.first_voters(replicas(&[3])[0]), then.replicas);
         }
@@ -581,7 +581,7 @@ fn a_replica_that_is_reassigned_back_gets_a_new_id() {
 
     bench.apply(Command::RaiseFeatureLevel(ARRIVALS));
     let away = move_to(&mut bench, &[3, 2], true);
-    assert_eq!(away[1], replicas(&[2])[0], "it has stayed");
+    assert_eq!(away[1], replicas(&[2])[0], "the id is unchanged");
     assert!(away[0] != replicas(&[3])[0] && away[0].is_on(replicas(&[3])[0]));
     let back = move_to(&mut bench, &[1, 2], false);
     assert!(back[0] != replicas(&[1])[0] && back[0].is_on(replicas(&[1])[0]));
