@@ -20,7 +20,7 @@ use super::record_batch::{
 use super::records::{self, RecordHead, Start};
 use crate::limits::DECOMPRESSED_BYTES_MAX;
 
-/// Calls `visitor` with each record of a batch, and with a copy of `hasher` that was given the record's key.
+/// Calls `visitor` with each record of a batch and a copy of `hasher` that has hashed its key.
 ///
 /// Fails if the records can't be read, or if their offsets don't ascend within those of the batch.
 pub fn visit<H: Hasher + Clone>(
@@ -32,8 +32,8 @@ pub fn visit<H: Hasher + Clone>(
     match header.compression() {
         0 => walk(&mut body, &header, hasher, visitor),
         compression => {
-            let mut unpacked = decompress::records(compression, body, DECOMPRESSED_BYTES_MAX)?;
-            walk(&mut unpacked, &header, hasher, visitor)
+            let mut decompressed = decompress::records(compression, body, DECOMPRESSED_BYTES_MAX)?;
+            walk(&mut decompressed, &header, hasher, visitor)
         }
     }
 }
@@ -165,8 +165,8 @@ impl Selection {
                 compression.pack(staying, bytes, &mut written)?;
             }
             number => {
-                let unpacked = decompress::records(number, body, DECOMPRESSED_BYTES_MAX)?;
-                let staying = RetainedRecords::new(self, &header, base_timestamp, unpacked);
+                let decompressed = decompress::records(number, body, DECOMPRESSED_BYTES_MAX)?;
+                let staying = RetainedRecords::new(self, &header, base_timestamp, decompressed);
                 compression.pack(staying, bytes, &mut written)?;
             }
         }
@@ -287,7 +287,7 @@ impl<R: BufRead> Read for RetainedRecords<'_, R> {
     }
 }
 
-/// Returns the batch without its records. It still has its offsets and the last sequence number of its producer.
+/// Removes a batch's records, but keeps its offsets and its producer's last sequence number.
 ///
 /// # Panics
 /// When `batch` is shorter than a header.

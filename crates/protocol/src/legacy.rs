@@ -14,7 +14,7 @@ use crate::batch_layout::{
 };
 use crate::compress::Compression;
 use crate::decompress;
-use crate::limits::LEGACY_UNPACKED_BYTES_MAX;
+use crate::limits::LEGACY_DECOMPRESSED_BYTES_MAX;
 use crate::new_batch::write_nullable;
 use crate::records::{Start, write_varint};
 
@@ -115,23 +115,23 @@ fn decompress(outer: &Message<'_>, codec: Compression) -> Option<Vec<u8>> {
                 .is_ok()
         })?;
     }
-    let bytes_max = decompress::bytes_max(packed.len()).min(LEGACY_UNPACKED_BYTES_MAX);
-    let mut unpacked = Vec::new();
+    let bytes_max = decompress::bytes_max(packed.len()).min(LEGACY_DECOMPRESSED_BYTES_MAX);
+    let mut decompressed = Vec::new();
     decompress::records(codec.number(), &packed, bytes_max)
         .ok()?
-        .read_to_end(&mut unpacked)
+        .read_to_end(&mut decompressed)
         .ok()?;
-    Some(unpacked)
+    Some(decompressed)
 }
 
 fn to_batch(entry: &[u8]) -> Option<Vec<u8>> {
     let outer = parse(entry)?;
     let codec = *CODECS.get(usize::from(outer.attributes & CODEC))?;
-    let unpacked = match codec {
+    let decompressed = match codec {
         Compression::Uncompressed => None,
         _ => Some(decompress(&outer, codec)?),
     };
-    let mut inner = unpacked.as_deref().unwrap_or(entry);
+    let mut inner = decompressed.as_deref().unwrap_or(entry);
     let append_time = if outer.magic == 0 {
         0
     } else {
@@ -170,7 +170,7 @@ fn to_batch(entry: &[u8]) -> Option<Vec<u8>> {
         .pack(&records[..], records.len() as u64, &mut batch)
         .ok()?;
     let length = i32::try_from(batch.len() - LENGTH_OVERHEAD).ok()?;
-    // Inner offsets are absolute in v0 and relative in v1. The outer one is that of the last record.
+    // Inner offsets are absolute in v0 and relative in v1. The outer offset is the last record's.
     BASE_OFFSET.put(&mut batch, outer.offset.checked_sub(last_delta.into())?);
     BATCH_LENGTH.put(&mut batch, length);
     LEADER_EPOCH.put(&mut batch, -1);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn old_messages_keep_their_offsets_and_timestamps_with_every_codec() {
+    fn legacy_messages_keep_their_offsets_and_timestamps_with_every_codec() {
         assert_eq!(
             decode(&convert(&message(7, 0, 0, 0, b"a"))),
             [(7, -1, b'a')]

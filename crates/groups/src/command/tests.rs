@@ -179,7 +179,7 @@ fn the_encoding_of_member_changes_is_stable() {
 }
 
 #[test]
-fn changes_with_details_have_each_new_topic_list_once() {
+fn member_changes_encode_each_new_topic_list_once() {
     let mut member = Member::default();
     member.subscription.topics = TopicList::new(vec!["t".into()]);
     let unchanged = Member {
@@ -273,7 +273,7 @@ fn the_encoding_of_an_unsubscribed_topic_expiry_is_stable() {
 }
 
 #[test]
-fn the_other_commands_round_trip_under_their_own_tags() {
+fn delete_and_expire_commands_round_trip_with_distinct_tags() {
     let commands = [
         (
             18,
@@ -313,10 +313,10 @@ fn unknown_tags_versions_and_truncated_records_are_refused() {
         group: "group".into(),
     });
     let (tag, payload) = good.encode();
-    let judge = |tag, payload: &Bytes| GroupCommand::decode(tag, payload).unwrap_err();
-    assert_eq!(judge(99, &payload), FormatError::Tag(99));
+    let decode_error = |tag, payload: &Bytes| GroupCommand::decode(tag, payload).unwrap_err();
+    assert_eq!(decode_error(99, &payload), FormatError::Tag(99));
     let newer = Bytes::from_static(&[200, 0]);
-    assert_eq!(judge(tag, &newer), FormatError::Version(200));
+    assert_eq!(decode_error(tag, &newer), FormatError::Version(200));
     let cut = payload.slice(..3);
-    assert!(matches!(judge(tag, &cut), FormatError::Malformed(_)));
+    assert!(matches!(decode_error(tag, &cut), FormatError::Malformed(_)));
 }

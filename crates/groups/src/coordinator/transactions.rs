@@ -10,8 +10,8 @@ use crate::transactions::TransactionRecord;
 use crate::transactions::stored::StoredTransactions;
 
 impl Coordinator {
-    /// Reads the records of all transactional ids. They may be outdated unless [`Coordinator::confirm_leadership`] has
-    /// succeeded before.
+    /// Reads the records of all transactional ids. They may be stale unless
+    /// [`Coordinator::confirm_leadership`] has succeeded.
     pub fn read_transactions<T>(
         &self,
         read: impl FnOnce(&StoredTransactions) -> T,
@@ -28,7 +28,7 @@ impl Coordinator {
         record: TransactionRecord,
         bytes_max: usize,
     ) -> Result<(), ResponseError> {
-        if !self.has_room_for(id, &record, bytes_max) {
+        if !self.has_capacity_for(id, &record, bytes_max) {
             return Err(self.refuse_full(id, ResponseError::PolicyViolation));
         }
         let _admitted = self.commit_gate.admit(record.state).await;
@@ -42,13 +42,13 @@ impl Coordinator {
         }
     }
 
-    fn has_room_for(&self, id: &str, record: &TransactionRecord, bytes_max: usize) -> bool {
+    fn has_capacity_for(&self, id: &str, record: &TransactionRecord, bytes_max: usize) -> bool {
         let state = self.state();
         id.len() + record.participants.bytes() <= TRANSACTION_BYTES_MAX
             && (state.transactions).has_capacity(id, record, bytes_max)
     }
 
-    /// The groups in which a producer has pending offsets. Reads all groups, for an operator's marker.
+    /// The groups in which a producer has pending offsets. Scans all groups, for operator markers.
     pub fn groups_in_transaction(&self, producer_id: i64) -> Result<Vec<String>, ResponseError> {
         drop(self.serving()?);
         let state = self.state();

@@ -126,9 +126,9 @@ impl Participants {
     pub fn contains(&self, others: &Participants) -> bool {
         let mut partitions = others.partitions.iter();
         others.groups.is_subset(&self.groups)
-            && partitions.all(|(topic, asked)| {
+            && partitions.all(|(topic, requested)| {
                 let known = self.partitions.get(topic);
-                known.is_some_and(|known| asked.is_subset(known))
+                known.is_some_and(|known| requested.is_subset(known))
             })
     }
 
@@ -176,8 +176,8 @@ pub struct TransactionRecord {
 }
 
 impl TransactionRecord {
-    /// The revision as participants see it, if the record was read in `coordinator_epoch`. A recovery
-    /// from a lost majority can restore an older record. It skips 2^16 terms, so the result still grows.
+    /// The revision as participants see it, if the record was read in `coordinator_epoch`. Recovery
+    /// from a lost majority can restore an older record, but skips 2^16 terms, so the result grows.
     pub fn public_revision(&self, coordinator_epoch: i32) -> u64 {
         (u64::from(coordinator_epoch.unsigned_abs()) >> 16 << 48) + self.revision
     }

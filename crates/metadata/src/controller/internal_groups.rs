@@ -141,11 +141,11 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
     };
     if !wanted.contains(&metadata.raft.replica().broker) {
         // The next controller continues the change.
-        let handed_over =
+        let transfer =
             metadata
                 .raft
                 .transfer_group_leadership(METADATA_GROUP, None, CHANGE_TIMEOUT);
-        handed_over.await;
+        transfer.await;
         return;
     }
     let peers = metadata.raft.peers();
@@ -244,7 +244,7 @@ mod tests {
     use crate::broker::replacement::tests::{peers, replica};
 
     #[test]
-    fn a_restart_makes_a_broker_unsteady_for_a_while() {
+    fn a_restart_resets_the_observed_uptime_of_a_broker() {
         let registration = |incarnation| BrokerRegistration {
             replica: replica(1, 1),
             incarnation,

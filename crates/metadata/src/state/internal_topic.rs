@@ -21,7 +21,7 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// this small.
 pub(crate) const OFFSETS_TOPIC_ID: Uuid = Uuid::from_u128(2);
 
-/// Derives the topic for the image that is published after `before`; `None` while there are no coordinators.
+/// Derives the topic for the image that follows `before`; `None` while there are no coordinators.
 pub(crate) fn derive(image: &Image, before: &Image) -> Option<Arc<Topic>> {
     let own = image.broker_configs.get(OFFSETS_TOPIC);
     let is_same = Arc::ptr_eq(&image.coordinators, &before.coordinators);
@@ -135,7 +135,7 @@ mod tests {
         assert_eq!(topic.partitions, *image.coordinators);
         assert_eq!(image.topic_by_id(&topic.id), Some(topic));
         assert!(image.all_topics().eq([topic]));
-        assert!(image.topics.is_empty(), "nobody has created it");
+        assert!(image.topics.is_empty(), "the topic is not stored");
         assert_eq!(topic.place(2), Place::Coordinator(2));
         assert_eq!(image.seen_as(Place::Coordinator(2)), Some((topic, 2)));
         let none = derive(&Image::default(), &Image::default());

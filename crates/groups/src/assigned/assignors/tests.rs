@@ -158,7 +158,7 @@ proptest! {
     }
 
     #[test]
-    fn uniform_gives_an_owner_at_most_one_partition_more_than_other_subscribers(
+    fn uniform_moves_a_partition_if_a_subscriber_has_two_fewer_than_its_owner(
         mut group in groups(),
         events in events(),
     ) {
