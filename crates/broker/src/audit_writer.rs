@@ -41,7 +41,6 @@ const CONFIGS: [(&str, &str); 3] = [
     ("max.message.bytes", "2097152"),
 ];
 
-/// Spawns the task if auditing is enabled.
 pub(crate) fn start(broker: &Arc<Broker>) -> Option<JoinHandle<()>> {
     let broker = Arc::clone(broker);
     broker.audit.is_on().then(|| {

@@ -15,7 +15,7 @@ use crate::broker::Broker;
 
 /// The version of Produce whose rules the records follow.
 const PRODUCE_VERSION: i16 = 13;
-/// Time for a quorum to store the records.
+/// The timeout for a quorum to store the records.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The RPC timeout, which exceeds `APPEND_TIMEOUT`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
@@ -29,7 +29,7 @@ pub(crate) struct Target {
     pub group: GroupId,
 }
 
-/// A batch for a partition. Sent between brokers; the response is Kafka's error code, 0 if it is appended.
+/// An inter-broker append request. The response is Kafka's error code, or 0 on success.
 #[derive(Debug, Serialize, Deserialize)]
 struct Request {
     topic: Uuid,
@@ -49,7 +49,6 @@ impl PeerRequest for Request {
     }
 }
 
-/// Registers the service.
 pub(crate) fn serve(broker: &Arc<Broker>) {
     peer_calls::serve(
         &broker.raft,

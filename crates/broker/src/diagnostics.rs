@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_busiest_thread_comes_first() {
+    fn busy_threads_are_sorted_by_cpu_time() {
         let thread = |id: &str, name: &str, spent| (id.to_owned(), name.to_owned(), spent);
         let before = [thread("1", "main", 50), thread("2", "raft", 7)];
         let after = [thread("1", "main", 51), thread("2", "raft", 90)];
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_text_is_truncated_to_its_end() {
+    fn truncation_keeps_the_end_of_a_long_text() {
         let text = end_of(format!("{}end", "é".repeat(REPORT_FILE_BYTES_MAX)));
         assert!(text.ends_with("end") && text.len() <= REPORT_FILE_BYTES_MAX + 5);
     }

@@ -109,7 +109,7 @@ pub(crate) fn placement_state(broker: &Broker) -> PlacementState {
     }
 }
 
-/// Polls the disks of all live brokers, and checks for unreadable tables, until the task is aborted.
+/// Polls the disks of live brokers, and checks for unreadable tables, until the task is aborted.
 pub fn start(broker: Arc<Broker>) -> JoinHandle<()> {
     tokio::spawn(async move {
         tokio::join!(run(broker.clone()), unreadable_tables::run(broker));
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_available_only_after_it_has_had_space_for_a_while() {
+    fn a_full_disk_becomes_available_after_30_s_with_free_space() {
         let (mut history, start) = (History::default(), Instant::now());
         let mut at = |seconds, is_full| {
             let disks = Disks::from([(1, Disk::new(100, 5, 0.8, is_full))]);

@@ -46,12 +46,12 @@ struct Envelope {
     /// Includes the principal type, as in ACLs.
     principal: String,
     address: IpAddr,
-    /// Header and body.
+    /// The encoded request header and body.
     request: Bytes,
 }
 
 impl PeerRequest for Envelope {
-    /// Header and body; `None` where a client's connection would be closed.
+    /// The response header and body; `None` if the broker would close a client's connection.
     type Response = Option<Bytes>;
     const SERVICE: Service = Service::Envelope;
 
@@ -60,7 +60,7 @@ impl PeerRequest for Envelope {
     }
 }
 
-/// Registers the service.
+/// Registers the inter-broker service for envelopes.
 pub fn serve(broker: &Arc<Broker>) {
     peer_calls::serve(&broker.raft, broker, |broker, _, envelope: Envelope| {
         answer(broker, envelope)
@@ -139,7 +139,6 @@ pub fn cluster_for(broker: &Arc<Broker>, sender: Sender, older: &Older) -> Clust
     Cluster::secured(&bootstrap, client_id, RETRY_TIMEOUT, security)
 }
 
-/// A broker's advertised address.
 fn address_of(broker: &Broker, id: u32) -> Option<String> {
     let image = broker.metadata.image();
     let (host, port) = image.brokers.get(&id)?.endpoint(&listener(broker))?;
@@ -159,8 +158,7 @@ fn is_older(peers: &[PeerStatus], broker: u32) -> bool {
         .any(|peer| peer.broker == broker && peer.levels.max <= OLDER_LEVEL_MAX)
 }
 
-/// Forwards a connection's requests in order, until the client closes it or the broker would close
-/// it.
+/// Forwards a connection's requests in order, until the client or the broker closes it.
 async fn carry(
     (broker, older): (Arc<Broker>, Older),
     sender: Sender,

@@ -10,10 +10,10 @@ use drave_config::remote::Location;
 use tokio::sync::{Semaphore, oneshot};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// A network mount can hang. That must cost one thread, and must not delay a shutdown.
+/// Limits the check to one thread. A network mount can hang, and must not delay a shutdown.
 static THREAD: Semaphore = Semaphore::const_new(1);
 
-/// The settings that name such a directory; `None` if a file system does not respond.
+/// Returns the settings that name exposed directories; `None` if a file system does not respond.
 pub(crate) async fn exposed_directories(config: &Config) -> Option<Vec<String>> {
     let mut directories = vec![("data", config.data.clone())];
     let url = config.remote_log_storage_url.as_deref();
@@ -34,7 +34,7 @@ pub(crate) async fn exposed_directories(config: &Config) -> Option<Vec<String>> 
     tokio::time::timeout(TIMEOUT, check).await.ok()?
 }
 
-/// All data is in subdirectories. An open root alone, such as that of a volume, reveals nothing.
+/// Only subdirectories hold data, so a readable root alone, as on a volume, reveals nothing.
 fn is_exposed(root: &Path) -> bool {
     let is_open =
         |path: &Path| fs::metadata(path).is_ok_and(|it| it.is_dir() && it.mode() & 0o001 != 0);

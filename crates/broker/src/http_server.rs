@@ -64,7 +64,7 @@ pub struct Health {
     /// Single points of failure, and stalled replicas in the groups that this broker leads. Neither
     /// affects `ready`.
     pub degraded: Vec<String>,
-    /// Reasons why producers are refused, such as a full disk. The broker can be ready all the same.
+    /// Reasons why producers are refused, such as a full disk. They do not affect `ready`.
     pub refuses_records: Vec<String>,
     /// Why the broker is not ready.
     pub reasons: Vec<String>,
@@ -76,7 +76,7 @@ pub enum Readiness {
     /// The default: the broker knows a controller, has caught up with the metadata and is not
     /// fenced, and its disk is not stalled.
     Serves,
-    /// `?in-sync`: its replicas have caught up too, so that the next broker can be stopped.
+    /// `?in-sync`: the broker's replicas have also caught up, so the next broker can be stopped.
     InSync,
 }
 

@@ -40,7 +40,7 @@ pub struct Lag {
     pub group: Arc<str>,
     /// The committed offset, or a share group's start offset.
     pub position: Position,
-    /// `None` if no replica reports it.
+    /// The unread records; `None` if no replica reports them.
     pub unread: Option<Unread>,
 }
 

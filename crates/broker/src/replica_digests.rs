@@ -1,4 +1,4 @@
-//! The broker's side of `drave cluster verify`: digests of what its replica would serve.
+//! The broker's side of `drave cluster verify`: digests of the batches that a replica would serve.
 //!
 //! A scan uses the read path of Fetch, on leaders and followers alike, so it also finds offsets
 //! whose records are stored but can't be located.
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_of_a_compacted_batch_depends_on_its_records_and_not_on_their_compression() {
+    fn a_compacted_batch_digest_covers_records_but_not_compression() {
         let digest = |records: &[u8], level| {
             let mut header = vec![0; HEADER_BYTES];
             ATTRIBUTES.put(&mut header, 1);

@@ -49,7 +49,7 @@ pub struct SimulatedBroker {
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// A replica of a partition. Replicas that have applied the same entries and cleaned the same rounds are equal.
+/// The state of a replica. Replicas with the same applied entries and compaction rounds are equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaState {
     /// Offset of the first record.
@@ -305,8 +305,7 @@ impl SimulatedBroker {
         Some([status.applied, status.last_index])
     }
 
-    /// Makes a replica purge the records that its leader has deleted or compacted, as on a full
-    /// disk.
+    /// Makes a replica purge records that its leader has deleted or compacted, as on a full disk.
     pub async fn purge_obsolete(&self, topic: &str, partition: i32) {
         if let Ok(replica) = self.open_replica(topic, partition) {
             self.broker.partitions.adopt_early(&replica).await;

@@ -28,7 +28,7 @@ use crate::restart::{can_be_rebuilt, restart_process};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const TRANSFER_AFTER: u64 = 3;
-/// A replacement copies all data again, so it waits out a short outage of network storage.
+/// Failures before replacement. It recopies all data, so a short storage outage must not cause it.
 const REPLACE_AFTER: u64 = 30;
 const TIMEOUT: Duration = Duration::from_secs(1);
 const TRANSFERS_MAX: usize = 64;

@@ -109,7 +109,6 @@ impl Connection {
     }
 }
 
-/// A request that was read and has not started.
 struct Received {
     request: Request,
     /// The size, including the four-byte length.
@@ -202,7 +201,6 @@ async fn login_overdue(connection: &Connection, visitor: Option<ConnectionPermit
     }
 }
 
-/// Why reading from a client ended.
 enum ReadEnd {
     Frame(FrameError),
     Header(header::HeaderError),
@@ -429,7 +427,7 @@ fn poll_in_flight(in_flight: &mut VecDeque<InFlight>, context: &mut Context<'_>)
     }
 }
 
-/// Waits until clients have read enough of their responses for `unsent` to be below its limit.
+/// Waits until `unsent` is below its limit.
 async fn wait_for_room(unsent: &UnsentBytes) {
     while unsent.is_full() {
         tokio::time::sleep(Duration::from_millis(RESPONSE_MEMORY_POLL_MS)).await;

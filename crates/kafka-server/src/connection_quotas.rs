@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_address_has_its_own_quota_and_dropped_permits_are_released() {
+    fn connection_quotas_are_per_address_and_released_on_drop() {
         let quotas = ConnectionQuotas::new(3, 2);
         let one: IpAddr = [192, 0, 2, 1].into();
         let mapped = std::net::Ipv4Addr::new(192, 0, 2, 1).to_ipv6_mapped();

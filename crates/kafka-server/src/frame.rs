@@ -27,7 +27,6 @@ use super::budget::{Budget, Charges};
 use super::pace::{Pace, Progress};
 use super::pool::Pool;
 
-/// Size of the length field before each frame.
 pub(crate) const LENGTH_BYTES: usize = 4;
 /// Size of the API key, the first field of a request.
 const API_KEY_BYTES: usize = 2;
@@ -66,7 +65,6 @@ impl OtherProtocol {
     }
 }
 
-/// Why reading a frame failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
     /// The client disconnected between frames, which is the normal case.

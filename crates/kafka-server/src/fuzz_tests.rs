@@ -13,8 +13,7 @@ use super::pace::Pace;
 
 const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// Reads frames and their headers until there is an error; returns the number of frames and
-/// the error.
+/// Reads frames and their headers until an error. Returns the frame count and the error.
 fn read_all(bytes: &[u8], bytes_max: usize) -> (usize, FrameError) {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().build().expect("a runtime");
@@ -67,10 +66,10 @@ fn tls_and_http_clients_are_recognised() {
     }
 }
 
-/// The budget could hold one frame of this length, and memory a few. Neither may be used for bytes
-/// that don't arrive.
+/// The budget fits one frame of this length, and memory a few. Bytes that never arrive must consume
+/// neither.
 #[test]
-fn nothing_is_allocated_or_charged_by_length_alone() {
+fn a_length_prefix_alone_allocates_and_charges_nothing() {
     let bytes_max = i32::MAX as usize;
     for length in [i32::MAX, i32::MAX - 1, 1 << 30] {
         for _ in 0..300 {
@@ -87,7 +86,7 @@ proptest! {
     #![proptest_config(config(2_000))]
 
     #[test]
-    fn random_bytes_never_panic(bytes in noise(300)) {
+    fn the_frame_reader_never_panics_on_random_bytes(bytes in noise(300)) {
         read_all(&bytes, FRAME_BYTES_MAX);
         // With a valid length, so that the header is decoded too.
         let length = (bytes.len() as u32).to_be_bytes();
@@ -96,7 +95,7 @@ proptest! {
     }
 
     #[test]
-    fn mutated_streams_never_panic(edits in edits()) {
+    fn the_frame_reader_never_panics_on_mutated_streams(edits in edits()) {
         read_all(&edited(&good(), &edits), FRAME_BYTES_MAX);
     }
 }

@@ -53,7 +53,7 @@ impl Progress {
         }
     }
 
-    /// When to give up waiting for the next bytes.
+    /// The deadline for the next bytes.
     pub(crate) fn deadline(&self) -> Instant {
         self.window_end.min(self.total_end)
     }

@@ -84,7 +84,7 @@ impl ResponseQueue {
         self.chunks.is_empty()
     }
 
-    /// Writes some of the queue; the caller passes the returned number of bytes to [`Self::advance`].
+    /// Writes part of the queue. The caller passes the returned byte count to [`Self::advance`].
     pub(crate) async fn write_to<W: AsyncWrite + Unpin>(
         &self,
         writer: &mut W,

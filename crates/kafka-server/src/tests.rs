@@ -163,7 +163,7 @@ async fn dispatched_when_stalled(echo: &Echo) -> usize {
 }
 
 #[tokio::test]
-async fn size_and_duration_of_a_request_are_reported_when_it_is_complete() {
+async fn a_completed_request_reports_its_size_and_duration() {
     let (server, echo) = start(options()).await;
     let budget = server.budget();
     let mut client = TcpStream::connect(server.address()).await.unwrap();
@@ -226,7 +226,7 @@ async fn produce_requests_overlap_and_their_responses_are_in_order() {
 }
 
 #[tokio::test]
-async fn requests_in_flight_are_limited() {
+async fn in_flight_requests_are_limited_per_connection() {
     let (server, echo) = start(options()).await;
     let mut client = TcpStream::connect(server.address()).await.unwrap();
     let burst: Vec<u8> = (0..100)
@@ -244,7 +244,7 @@ async fn requests_in_flight_are_limited() {
 }
 
 #[tokio::test]
-async fn a_client_that_reads_nothing_is_disconnected_when_others_wait() {
+async fn a_stalled_reader_is_disconnected_when_it_blocks_other_clients() {
     let options = Options {
         response_bytes_max: 1 << 20,
         ..options()
@@ -265,7 +265,7 @@ async fn a_client_that_reads_nothing_is_disconnected_when_others_wait() {
 }
 
 #[tokio::test]
-async fn a_request_that_needs_no_response_gets_none() {
+async fn no_response_is_sent_if_the_handler_returns_none() {
     let (server, _) = start(options()).await;
     let mut client = TcpStream::connect(server.address()).await.unwrap();
     client
@@ -295,7 +295,7 @@ async fn a_large_request_is_read_completely() {
 }
 
 #[tokio::test]
-async fn bad_frames_close_their_own_connection_only() {
+async fn a_malformed_frame_closes_only_its_own_connection() {
     let (server, _) = start(options()).await;
     let mut bystander = TcpStream::connect(server.address()).await.unwrap();
     let unknown_api = frame(999, 1, b"");
@@ -367,7 +367,7 @@ async fn an_incomplete_frame_blocks_no_other_client() {
 }
 
 #[tokio::test]
-async fn sockets_are_not_read_while_the_byte_budget_is_in_use() {
+async fn sockets_are_not_read_while_the_request_budget_is_exhausted() {
     let mut options = options();
     options.in_flight_bytes_max = 1 << 20;
     let (server, echo) = start(options).await;
@@ -439,7 +439,7 @@ async fn connections_above_the_limit_are_refused_until_others_close() {
 }
 
 #[tokio::test]
-async fn connections_above_the_limit_of_their_address_are_refused() {
+async fn connections_above_the_per_address_limit_are_refused() {
     let mut options = options();
     options.connections_per_address_max = 1;
     let (server, _) = start(options).await;
@@ -481,7 +481,7 @@ async fn incomplete_frames_are_charged_only_for_bytes_that_arrived() {
 }
 
 #[tokio::test]
-async fn a_client_that_sends_too_slowly_is_closed_and_a_steady_one_is_not() {
+async fn a_slow_sender_is_disconnected_but_a_steady_one_is_not() {
     let mut options = options();
     options.pace = Pace {
         window: Duration::from_secs(3),
@@ -556,7 +556,7 @@ async fn connections_use_tcp_keepalive() {
 }
 
 #[tokio::test]
-async fn a_port_in_use_is_refused() {
+async fn binding_a_port_in_use_fails() {
     let (server, _) = start(options()).await;
     let error = bind(server.address()).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::AddrInUse);

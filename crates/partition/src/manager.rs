@@ -54,7 +54,6 @@ async fn erase(raft: &RaftNode, erasure: Confirmed<Erasure>) {
     raft.retries().forget(erasure.group);
 }
 
-/// A finished change of a replica.
 enum Finished {
     Opened(GroupId, anyhow::Result<Arc<Partition>>),
     Closed(GroupId),
@@ -194,7 +193,7 @@ impl Manager {
         for partition in replaced {
             self.close(partition);
         }
-        // In the same order on every broker: a group can elect a leader when a majority has opened it.
+        // All brokers use the same order, because an election needs a majority of open replicas.
         for group in changed {
             self.open(group);
         }
@@ -234,8 +233,7 @@ impl Manager {
         self.caught_up && !self.placed.contains_key(&group) && !self.displaced.contains(&group)
     }
 
-    /// Whether the open replica was reassigned away, and the group now has a new replica on this
-    /// broker.
+    /// Whether the open replica was reassigned away, and this broker now has a new replica.
     fn is_replaced(&self, group: GroupId) -> bool {
         let open = self.open.get(&group).zip(self.placed.get(&group));
         open.is_some_and(|(open, placed)| open.group.replica() != placed.replica)

@@ -19,9 +19,8 @@ use uuid::Uuid;
 use crate::broker::Broker;
 use crate::broker_records::Target;
 
-/// Time for this broker's image to catch up with the controller.
+/// The timeout for this broker's image to catch up with the controller.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for the topic to be created.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A partition of a dead-letter queue.

@@ -32,11 +32,9 @@ use crate::broker::Broker;
 
 /// The poll interval for dead letters, which bounds the delay before their writer starts.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
-/// The rounds between two polls when no group has a dead-letter queue. Letters may still be
-/// pending.
+/// The rounds between polls if no group has a dead-letter queue. Dead letters may still be pending.
 const ROUNDS_WITHOUT_QUEUES: usize = 40;
 
-/// Spawns the task that polls for dead letters.
 pub(crate) fn start(broker: &Arc<Broker>) -> JoinHandle<()> {
     tokio::spawn(run(Arc::clone(broker)))
 }
@@ -69,8 +67,7 @@ async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Returns the partitions that this broker leads, with each share group that has dead letters
-/// there.
+/// Returns each partition that this broker leads, with each group that has dead letters there.
 fn search(broker: &Broker) -> Vec<(Arc<Partition>, String)> {
     let registry = broker.partitions.registry();
     let slots = registry.topics().flat_map(|topic| &topic.partitions);

@@ -17,7 +17,6 @@ use tracing::debug;
 const REJECTED: &str = "Offset rejected by client.";
 const EXHAUSTED: &str = "Offset delivery count exceeded the threshold.";
 
-/// The source of dead letters.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub group: String,
@@ -25,7 +24,6 @@ pub(super) struct Source {
     pub partition: i32,
 }
 
-/// Original records.
 #[derive(Debug, Default)]
 pub(super) struct Originals {
     by_offset: BTreeMap<i64, Copy>,

@@ -29,7 +29,7 @@ pub(super) fn of(time: Duration) -> String {
 }
 
 fn profile(time: Duration) -> anyhow::Result<String> {
-    /// Each profile holds the symbol table in memory.
+    /// Serializes profiles, because each one holds the symbol table in memory.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _turn = ONE_AT_A_TIME.lock().unpoisoned();
     describe(&watch(time)?)

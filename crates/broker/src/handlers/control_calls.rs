@@ -19,8 +19,7 @@ use super::records::record_reads::keep_until_sent;
 /// A response, with the permit that is released when it is sent.
 type Handled<T> = Result<(T, Option<BudgetPermit>), CloseConnection>;
 
-/// A handler's result: a response, a response with records and their permit, or a closed
-/// connection.
+/// A handler's result: a response, a response with a budget permit, or a closed connection.
 pub(crate) trait IntoHandled<T> {
     fn into_handled(self) -> Handled<T>;
 }
@@ -197,7 +196,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn records_hold_their_budget_until_they_are_sent() {
+    async fn response_records_hold_their_budget_permit_until_sent() {
         let mut body = BytesMut::new();
         ShareFetchRequest::default()
             .encode(&mut body, 1)

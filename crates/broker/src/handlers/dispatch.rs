@@ -101,7 +101,6 @@ impl Dispatch for Handlers {
 }
 
 impl Broker {
-    /// Builds the context of a request.
     fn context(&self, connection: &Connection, request: &Request) -> Context {
         let rights = if (self.authorizer).allows_everything(|| self.metadata.has_caught_up()) {
             Permissions::everything()
@@ -113,8 +112,7 @@ impl Broker {
     }
 }
 
-/// Delays the request of a client with limited permissions until a starting broker has loaded the
-/// ACLs.
+/// Delays a restricted client's request until a starting broker has loaded the ACLs.
 #[expect(
     clippy::async_yields_async,
     reason = "the connection awaits both futures, and can start other requests in between"

@@ -46,8 +46,7 @@ pub(super) fn readable_topic<'a>(
     found.ok_or_else(|| registry.missing(unknown))
 }
 
-/// Rejects a client that is not authorized for this operation on a topic, whether or not the topic
-/// exists.
+/// Rejects a client that is not authorized for the operation, even if the topic does not exist.
 pub(super) fn granted<'a>(
     rights: &Permissions,
     operation: Operation,

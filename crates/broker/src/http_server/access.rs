@@ -25,7 +25,6 @@ use super::login_cache::{LoginAttempt, LoginCache};
 use crate::broker::Broker;
 use crate::handlers::security::authentication::is_password;
 
-/// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refused {
     /// No user, or the wrong password.

@@ -22,7 +22,7 @@ const CASES: u64 = 5_000;
 const PIPE_BYTES: usize = 1 << 16;
 
 #[test]
-fn requests_over_http() {
+fn mutated_http_requests_never_panic_the_server() {
     let good = [
         "GET /health HTTP/1.1\r\nHost: localhost:9644\r\n\r\n",
         "GET /metrics?by=topic HTTP/1.1\r\nHost: [::1]\r\nAccept: application/openmetrics-text;q=0.5\r\n\r\n",

@@ -19,7 +19,6 @@ const FOR: Duration = Duration::from_secs(60);
 /// A user's credentials in the metadata, by mechanism; `None` for a user that is defined in a file.
 type Credentials = Option<BTreeMap<String, String>>;
 
-/// An authentication attempt.
 #[derive(Clone, Copy)]
 pub(super) struct LoginAttempt<'a> {
     pub(super) user: &'a str,
@@ -50,7 +49,7 @@ impl LoginCache {
             password,
             address,
         } = said;
-        // Neither an address nor the length has a line break.
+        // The line breaks are unambiguous, because neither the address nor the length contains one.
         let text = format!("{address}\n{}\n{user}{password}", user.len());
         Mechanism::Sha256.sign(self.key.as_bytes(), text.as_bytes())
     }
@@ -122,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_size_is_bounded() {
+    fn the_login_cache_size_is_bounded() {
         let remembered = LoginCache::default();
         let now = Instant::now();
         let note = |number: usize, now| {

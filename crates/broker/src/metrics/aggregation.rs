@@ -114,7 +114,6 @@ impl Snapshot {
     }
 }
 
-/// The label of a partition.
 pub(super) fn label(partition: Option<usize>) -> Cow<'static, str> {
     partition.map_or(ALL.into(), |partition| partition.to_string().into())
 }

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_value_can_be_read() {
+    fn all_process_metrics_are_read_from_proc() {
         let process = Process::this();
         assert!(
             process

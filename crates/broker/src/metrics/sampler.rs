@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_blocked_read_yields_the_previous_value_and_holds_one_thread() {
+    async fn a_blocked_sampler_returns_the_previous_value_and_uses_one_thread() {
         let (sampler, (release, released)) = (Sampler::default(), std::sync::mpsc::channel());
         while sampler.sample(|| 1).await != 1 {}
         assert_eq!(sampler.sample(move || released.recv().unwrap()).await, 1);

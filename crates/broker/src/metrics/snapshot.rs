@@ -72,7 +72,7 @@ pub(crate) struct Snapshot {
     pub data_directory: String,
     pub is_disk_stalled: bool,
     pub has_unreadable_table: bool,
-    /// Work of the rounds that clean compacted logs.
+    /// Totals of log compaction.
     pub cleaned: CompactionTotals,
     pub cleaner_postponements: u64,
     /// Space on the file system of the data directory.
@@ -289,7 +289,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_counts_for_each_of_its_problems() {
+    fn an_unhealthy_partition_is_counted_in_every_matching_metric() {
         let mut unhealthy = UnhealthyPartitions::default();
         let view = |leader: Option<u32>, in_sync: &[i32], offline: &[i32]| PartitionInfo {
             leader: leader.map(|leader| (leader, 1)),

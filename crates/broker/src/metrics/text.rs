@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn every_sample_has_its_own_line() {
+    fn a_snapshot_is_encoded_as_one_openmetrics_line_per_sample() {
         let text = snapshot().into_text(TextFormat::OpenMetrics);
         for line in [
             "# HELP drave_requests Client requests completed.",

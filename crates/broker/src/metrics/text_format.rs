@@ -43,7 +43,7 @@ impl TextFormat {
         }
     }
 
-    /// Converts what `prometheus-client` has written, which is OpenMetrics.
+    /// Converts the OpenMetrics output of `prometheus-client` to this format.
     pub(super) fn convert(self, written: String) -> String {
         match self {
             TextFormat::Classic => classic(&written),
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_is_described_under_the_name_of_its_samples() {
+    fn the_classic_format_adds_total_to_counter_metadata() {
         let written = "# HELP drave_requests Client requests completed.\n\
                        # TYPE drave_requests counter\n\
                        drave_requests_total{api=\"Fetch\"} 0\n\

@@ -13,7 +13,7 @@ const PROCESS: &str = "process_";
 
 /// A metric, with one sample for each combination of labels.
 pub struct Series {
-    /// Without `drave_` and a counter's `_total`.
+    /// The name, without `drave_` and a counter's `_total`.
     pub name: &'static str,
     /// Counter, gauge or histogram.
     pub kind: MetricType,

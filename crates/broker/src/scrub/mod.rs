@@ -183,8 +183,8 @@ impl Scrubber {
         pause_after(step.bytes, step.stored_bytes, self.interval, rate_max)
     }
 
-    /// Handles a corrupt table. A broker that stops to replace its data directory stays down if the
-    /// others can't rebuild it, which would be worse than corruption that no client has met yet.
+    /// Handles a corrupt table. A broker that stops to replace its data directory stays down if its
+    /// peers can't rebuild it, which is worse than corruption that no client has read yet.
     async fn handle_table(
         &mut self,
         damage: StorageError,

@@ -14,7 +14,7 @@ use tracing::warn;
 /// A pass is planned to take this share of the interval. The rest is for the reads themselves.
 const PLANNED_SHARE: f64 = 0.8;
 
-/// Persisted as JSON.
+/// The scrubber's progress, persisted as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
     /// When the current or last pass began, in ms since 1970.
@@ -48,7 +48,7 @@ impl Progress {
         })
     }
 
-    /// A crash leaves the old or the new file. Blocks.
+    /// Saves the progress atomically. Blocks.
     pub(super) fn save(&self, path: &Path) -> io::Result<()> {
         let next = path.with_extension("new");
         let mut file = File::create(&next)?;
@@ -57,7 +57,7 @@ impl Progress {
         fs::rename(next, path)
     }
 
-    /// Returns the cursor of the next step, starting a pass if one is due; else the time until then.
+    /// Returns the next step's cursor, starting a pass if one is due; else the time until then.
     pub(super) fn next_step(
         &mut self,
         now_ms: i64,
@@ -97,7 +97,7 @@ mod tests {
     const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
     #[test]
-    fn a_pass_is_spread_over_the_interval_within_the_rate_limits() {
+    fn a_scrub_pass_is_spread_over_the_interval_within_the_rate_limits() {
         let pass = |stored: u64, max| pause_after(stored, stored, WEEK, max).as_secs();
         assert_eq!(pass(4 << 40, 64 << 20), WEEK.as_secs() * 4 / 5);
         assert_eq!(pass(100 << 20, 64 << 20), 100);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_begins_one_interval_after_the_last_one_began() {
+    fn scrub_passes_start_one_interval_apart() {
         let (mut progress, interval) = (Progress::default(), Duration::from_secs(10));
         assert!(progress.next_step(5_000, interval).is_ok());
         assert!(progress.next_step(9_000, interval).is_ok());
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_is_read_back_and_a_corrupt_file_starts_a_new_pass() {
+    fn scrub_progress_is_restored_unless_its_file_is_corrupt() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("progress");
         let mut progress = Progress::load(&path, 7);

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_lock_is_exclusive_and_is_removed_after_its_last_user() {
+    async fn an_id_lock_is_exclusive_and_is_removed_after_its_last_user() {
         let locks = Arc::new(IdLocks::default());
         let first = locks.lock("a").await;
         assert!(locks.try_lock("a").is_none());

@@ -147,8 +147,7 @@ impl Transactions {
             .await
     }
 
-    /// Verifies with the coordinator that a group's offsets belong to the producer's open
-    /// transaction.
+    /// Verifies with the coordinator that a group belongs to the producer's open transaction.
     pub(crate) async fn verify_group(
         &self,
         producer: &TransactionalProducer,
@@ -164,8 +163,7 @@ impl Transactions {
         (self.metadata.image().feature_level >= NAMED_MARKERS).then_some(revision)
     }
 
-    /// The coordinator of a transactional id, if this broker leads it and the cluster supports
-    /// transactions.
+    /// The coordinator of a transactional id, if this broker leads it and transactions are enabled.
     fn coordinator(&self, id: &str) -> Result<Arc<Coordinator>, ResponseError> {
         match self.groups.has_transactions() {
             Some(true) => {}

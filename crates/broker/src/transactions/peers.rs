@@ -80,7 +80,6 @@ impl PeerRequest for Request {
     }
 }
 
-/// Registers the service.
 pub(super) fn serve(transactions: &Arc<Transactions>) {
     let raft = &transactions.raft;
     peer_calls::serve(raft, transactions, |transactions, _, request| async move {
@@ -132,8 +131,7 @@ async fn handle(transactions: &Arc<Transactions>, request: Request) -> Response 
 }
 
 impl Transactions {
-    /// Sends a verification to the coordinator of a transactional id, which may be remote or about
-    /// to change.
+    /// Sends a verification to the id's coordinator, which may be remote or about to change.
     pub(super) async fn verify_with_coordinator(
         &self,
         producer: &TransactionalProducer,

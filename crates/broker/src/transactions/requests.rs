@@ -20,8 +20,7 @@ use super::{TransactionalProducer, Transactions, markers};
 
 /// How long a request waits for the transactional id's lock.
 const TURN_WAIT: Duration = Duration::from_secs(2);
-/// EndTxn responds after this time even if markers are missing, because the outcome is already
-/// decided.
+/// EndTxn responds after this time even if markers are missing, since the outcome is decided.
 const MARKERS_WAIT: Duration = Duration::from_millis(50);
 
 /// Exclusive access to a transactional id, until it is dropped.
@@ -40,7 +39,7 @@ impl Transactions {
         id: &str,
         request: InitProducer,
     ) -> Result<Producer, ResponseError> {
-        // Once for the open transaction, once for the new epoch.
+        // The first iteration aborts the open transaction, and the second bumps the epoch.
         for _ in 0..2 {
             let turn = self.turn(id).await?;
             let step = |stored: Option<&_>, new_producer_id, now| {

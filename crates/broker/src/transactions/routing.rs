@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_partition_that_the_image_may_lack_ends_a_confirmation() {
+    fn only_a_possibly_unknown_partition_invalidates_a_confirmation() {
         let topic = Topic {
             id: Uuid::from_u128(1),
             name: "t".to_owned(),

@@ -24,7 +24,6 @@ const ID: &str = "payments";
 const TOPIC: &str = "orders";
 const LONG: Duration = Duration::from_secs(20);
 
-/// The parts of a broker that take part in transactions.
 struct Broker {
     metadata: Arc<Metadata>,
     groups: Arc<Groups>,

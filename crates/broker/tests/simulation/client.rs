@@ -25,7 +25,6 @@ const IMPATIENT: u64 = 40;
 const METADATA_VERSION: i16 = 9;
 const FIND_COORDINATOR_VERSION: i16 = 4;
 
-/// The destination of a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum To {
     Any,
@@ -34,7 +33,6 @@ pub(crate) enum To {
     TransactionCoordinator(String),
 }
 
-/// A final response.
 pub(crate) struct FinalResponse<T> {
     pub(crate) response: T,
     pub(crate) error: Option<ResponseError>,

@@ -32,7 +32,6 @@ const HEALTH_POLL: Duration = Duration::from_millis(500);
 /// The acquisition lock duration of share groups.
 pub(crate) const SHARE_LOCK_MS: u64 = 1_000;
 
-/// Topic and partition.
 pub(crate) type TopicPartition = (&'static str, i32);
 
 /// A topic that keeps everything, and one that is compacted.
@@ -47,7 +46,6 @@ pub(crate) const TRIMMED: TopicPartition = ("trimmed", 0);
 pub(crate) const EXPIRING: TopicPartition = ("expiring", 0);
 pub(crate) const AGEING: [TopicPartition; 2] = [TRIMMED, EXPIRING];
 
-/// Every partition.
 pub(crate) fn all_places() -> impl Iterator<Item = TopicPartition> {
     PLACES.into_iter().chain([COPIES]).chain(AGEING)
 }

@@ -26,7 +26,6 @@ const POLL: Duration = Duration::from_millis(20);
 /// Smaller than a log, so that reading it takes several fetches.
 const FETCHED: i32 = 20_000;
 
-/// The result of a fetch.
 pub(crate) struct Fetched {
     pub(crate) records: Vec<ReadRecord>,
     pub(crate) next_offset: i64,

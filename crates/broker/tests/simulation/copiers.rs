@@ -27,7 +27,7 @@ struct Copied {
     offsets: Vec<(i32, i64)>,
 }
 
-/// Copies records while clients write. `driver` is the number of this client, and `id` its transactional id.
+/// Copies records while clients write. `driver` is the client number, `id` its transactional id.
 pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize, id: &'static str) {
     let mut member = Member::new(&cluster, COPIERS);
     let mut client = Client::new(&cluster);
@@ -42,7 +42,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize, id: &'static str) 
     }
 }
 
-/// Takes part in a generation.
+/// Copies records for one generation of the group.
 async fn copy(
     member: &mut Member,
     client: &mut Client,

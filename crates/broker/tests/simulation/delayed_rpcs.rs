@@ -1,7 +1,7 @@
-//! A scenario in which every second inter-broker RPC is delayed or duplicated, while leaders change.
+//! A scenario that delays or duplicates every second inter-broker RPC while leaders change.
 //!
 //! Two instances of one static member fence each other. Each transaction increments a committed
-//! offset, and writes the new value as a record. An operator changes a topic config and reads it back.
+//! offset, and writes the new value as a record. An operator alters and describes a topic config.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

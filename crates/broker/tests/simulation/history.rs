@@ -82,7 +82,7 @@ impl History {
     }
 }
 
-/// Records of a batch; markers have none.
+/// Returns the records of a batch; a marker has none.
 pub(crate) fn records_of(batch: &Batch) -> Vec<ReadRecord> {
     if batch.is_control() {
         return Vec::new();

@@ -1,5 +1,5 @@
-//! Checks `/health?in-sync`, the gate of a rolling restart: a broker that returns from an outage must
-//! not report that it is in sync before it has the entries that were committed meanwhile.
+//! Checks `/health?in-sync`, the gate of a rolling restart. After an outage, a broker must not
+//! report that it is in sync before it has the entries that were committed meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -35,7 +35,7 @@ pub(crate) struct Links {
 
 #[derive(Default)]
 struct State {
-    /// By sender and receiver.
+    /// The links by sender and receiver.
     links: BTreeMap<(usize, usize), Link>,
     /// Every connection that was ever dialed. The position is its id.
     connections: Vec<Connection>,
@@ -84,7 +84,6 @@ impl Links {
         }
     }
 
-    /// Number of connections that were dialed.
     pub(crate) fn dialed_count(&self) -> usize {
         self.state().connections.len()
     }

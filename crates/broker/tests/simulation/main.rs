@@ -52,7 +52,7 @@ fn seeds_uphold_all_client_guarantees() {
 }
 
 #[test]
-fn the_same_seed_twice_gives_the_same_trace() {
+fn a_seed_produces_the_same_trace_on_every_run() {
     assert_deterministic(1..=1);
 }
 

@@ -64,7 +64,7 @@ pub(crate) struct Member {
     pub(crate) generation: i32,
 }
 
-/// Commits offsets of the group [`READERS`] while clients write. `driver` is the number of this client.
+/// Commits offsets of the group [`READERS`] while clients write. `driver` is the client number.
 pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize) {
     let mut member = Member::new(&cluster, READERS);
     while cluster.is_writing() {
@@ -75,7 +75,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize) {
     }
 }
 
-/// Takes part in a generation.
+/// Commits offsets for one generation of the group.
 async fn read(member: &mut Member, driver: usize) -> Result<(), ResponseError> {
     let cluster = member.client.cluster.clone();
     let mut offsets = member.join().await?;

@@ -52,7 +52,6 @@ impl Oracle {
         self.violation.get_or_insert(what);
     }
 
-    /// The first violation.
     pub(crate) fn violation(&self) -> Option<&str> {
         self.violation.as_deref()
     }
@@ -209,7 +208,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks that the records before the committed offset of a partition were copied once, in order, and no others.
+    /// Checks that exactly the records before the committed offset were copied, once and in order.
     fn check_copies(&self) -> Result<(), String> {
         for (partition, end) in &self.copied {
             let place = (LEDGER, *partition);
@@ -326,13 +325,11 @@ impl Oracle {
         Ok(())
     }
 
-    /// Acknowledged records.
     pub(crate) fn acknowledged_count(&self) -> usize {
         let writes = self.history.writes.values();
         writes.filter(|written| written.is_acknowledged).count()
     }
 
-    /// Records that members of a group have copied.
     pub(crate) fn copied_count(&self) -> usize {
         self.left.get(&COPIES).map_or(0, Vec::len)
     }

@@ -31,7 +31,6 @@ const GIVEN_UP: u64 = 60;
 /// The longest time before a client abandons a batch.
 const GIVE_UP_MS: u64 = 100;
 
-/// The transaction parameters of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TransactionContext {
     pub(crate) transactional_id: &'static str,
@@ -39,7 +38,6 @@ pub(crate) struct TransactionContext {
     pub(crate) version: i16,
 }
 
-/// A record to be sent.
 pub(crate) struct Outgoing {
     pub(crate) id: RecordId,
     pub(crate) key: Bytes,

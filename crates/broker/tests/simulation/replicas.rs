@@ -45,8 +45,7 @@ pub(crate) fn check_internal_groups(cluster: &Cluster) -> Result<(), String> {
     }
 }
 
-/// Checks that a read at each offset of a settled partition, on each replica, returns the batch that
-/// a read of the whole log has there.
+/// Checks on each replica that a read at any offset returns the same batch as a full read.
 pub(crate) fn check_every_offset(
     cluster: &Cluster,
     place: TopicPartition,

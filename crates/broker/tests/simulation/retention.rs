@@ -58,7 +58,6 @@ const NO_TIMESTAMP: i64 = -1;
 /// Less than `message.timestamp.after.max.ms`.
 const FUTURE_MS: i64 = 30 * 60 * 1_000;
 
-/// Name and value.
 type Config = (&'static str, &'static str);
 
 /// The records written to a topic, and the deletions that its client has requested.
@@ -206,8 +205,8 @@ impl Operator {
         self.write(producer).await
     }
 
-    /// On a slow topic, each record is kept for `retention.ms` and no longer. That also holds after a
-    /// record from the future was deleted, and for a record without a timestamp.
+    /// Checks that a low-volume topic keeps each record for `retention.ms` and no longer, even
+    /// after a record with a future timestamp was deleted, and for a record without a timestamp.
     async fn check_retention_by_time(&mut self, producer: &mut Producer) -> Result<(), String> {
         let configs = vec![
             ("cleanup.policy", "delete"),

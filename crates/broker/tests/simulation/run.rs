@@ -56,7 +56,6 @@ const COPIERS: [&str; 2] = ["copier one", "copier two"];
 /// The number of clients whose progress is checked.
 const DRIVERS: usize =
     PRODUCERS + TRANSACTIONAL_IDS.len() + MEMBERS + COPIERS.len() + SHARERS + AGEING.len();
-/// Names and values.
 type Configs = &'static [(&'static str, &'static str)];
 const AGEING_CONFIGS: Configs = &[
     ("cleanup.policy", "compact,delete"),
@@ -79,7 +78,6 @@ const TOPICS: [(&str, i32, Configs); 5] = [
     ),
 ];
 
-/// Outcome of a run.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     seed: u64,
@@ -289,8 +287,8 @@ impl Run<'_> {
         self.settle(&settled).map(drop)
     }
 
-    /// Keeps one broker down while the others write, delete and purge. In half of the runs the others
-    /// restart when it returns, so that no broker remembers its lag.
+    /// Keeps one broker down while its peers write, delete and purge. In half of the runs the peers
+    /// restart when it returns, so that no broker has a record of its lag.
     fn outage(&mut self, faults: &mut Faults) -> Result<(), String> {
         let cluster = self.cluster.clone();
         let node = cluster.random(0..cluster.shape.nodes as u64) as usize;

@@ -35,11 +35,11 @@ impl Protocol {
 /// Offsets that a transaction commits for a group.
 pub(crate) struct Offsets<'a> {
     pub(crate) group: &'a str,
-    /// -1 if no member commits them.
+    /// The group generation; -1 for a commit without a member.
     pub(crate) generation: i32,
     pub(crate) member_id: StrBytes,
     pub(crate) instance_id: Option<StrBytes>,
-    /// By partition of the ledger.
+    /// The offsets by ledger partition.
     pub(crate) offsets: Vec<(i32, i64)>,
 }
 

@@ -108,7 +108,7 @@ async fn responses_of_every_size_arrive_intact_over_tls() {
 }
 
 #[tokio::test]
-async fn a_flooding_principal_leaves_half_of_the_memory_to_others() {
+async fn one_principal_can_use_at_most_half_of_the_request_memory() {
     let access = Access {
         tls: None,
         login: Rule::Private,

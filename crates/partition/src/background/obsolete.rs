@@ -37,7 +37,7 @@ pub(crate) fn releases_deleted(error: &ReadError) -> bool {
 /// deleted records of this replica, which can copy the result instead. If no replica has that
 /// result, the round stays pending, and must not block the purging of later deletions.
 pub(crate) fn release_deleted(replica: &Partition) {
-    // Read first: a round that is ordered after the next check starts at this offset or later.
+    // Read the offset first: a round ordered after the next check starts there or later.
     let start = replica.view.local_start_offset();
     let rounds = replica.view.read().rounds;
     if rounds.unconfirmed().is_none() && rounds.last() > replica.log.prefix().round {
@@ -45,8 +45,7 @@ pub(crate) fn release_deleted(replica: &Partition) {
     }
 }
 
-/// Requests the log start offsets of `followers` from their leaders. Returns the groups that have
-/// more obsolete records.
+/// Requests the log start offsets of `followers`. Returns the groups with more obsolete records.
 pub(crate) async fn request_all(
     partitions: Arc<Partitions>,
     followers: Vec<Arc<Partition>>,

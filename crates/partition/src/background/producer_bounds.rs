@@ -63,7 +63,6 @@ async fn propose(replica: Arc<Partition>, producers_max: u32) {
     }
 }
 
-/// Bounds on the producers of a partition.
 #[derive(Debug, PartialEq, Eq)]
 struct Bounds {
     /// The configured bound.
@@ -110,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_with_the_most_producers_get_a_lower_bound_until_all_fit() {
+    fn the_partitions_with_the_most_producers_are_limited_until_the_total_fits() {
         let counts = vec![10, 500, 90, 700];
         let bounds = Bounds::new(1_000, 600, counts.clone());
         assert_eq!(bounds.fair, 250);

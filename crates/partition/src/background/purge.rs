@@ -75,7 +75,7 @@ impl Purger {
         replica: &Arc<Partition>,
         is_full: bool,
     ) -> Result<(), ReadError> {
-        // Read first: a round that is ordered after the next check starts at this offset or later.
+        // Read the offset first: a round ordered after the next check starts there or later.
         let start = replica.view.local_start_offset();
         let group = replica.group();
         if is_full && replica.group.refuses_entries() {
@@ -156,8 +156,7 @@ impl Purger {
         Ok(())
     }
 
-    /// Returns the groups that have a new checkpoint or more obsolete records. They are to be purged
-    /// again.
+    /// Returns the groups to purge again, which have a new checkpoint or more obsolete records.
     pub(crate) fn take_due(&mut self) -> Vec<GroupId> {
         let mut due = Vec::new();
         for tasks in [&mut self.rebuilding, &mut self.requesting] {
@@ -175,7 +174,7 @@ impl Purger {
         due
     }
 
-    /// Starts to find out which records of the followers that refuse entries are obsolete.
+    /// Starts requesting the obsolete offsets for the followers that refuse entries.
     pub(crate) fn request_obsolete(&mut self, partitions: &Arc<Partitions>) {
         let followers = std::mem::take(&mut self.refusing);
         if !followers.is_empty() && self.requesting.is_empty() {

@@ -46,7 +46,7 @@ struct Round {
 impl Round {
     fn new(number: u64, by_time: bool, is_full: bool) -> Round {
         Round {
-            // Only a full round visits the idle partitions, and it can have any number.
+            // Only a full round visits idle partitions, and it can have any round number.
             by_size: is_full || number.is_multiple_of(SIZE_CHECK_ROUNDS),
             by_time,
             is_full,

@@ -180,8 +180,7 @@ impl Appender {
         self.queue.lock().unpoisoned()
     }
 
-    /// Queues a validated batch. Batches are appended in the order of these calls. Must be called
-    /// within the runtime.
+    /// Queues a validated batch; batches are appended in call order. Needs the async runtime.
     pub(crate) fn push(self: &Arc<Self>, batch: Bytes, answer: Answer) -> Result<(), AppendError> {
         let mut queue = self.lock();
         let all = self.shared.queued_bytes.load(Ordering::Relaxed) + batch.len();
@@ -207,7 +206,6 @@ impl Appender {
         Ok(())
     }
 
-    /// Fails all queued batches.
     pub(crate) fn fail_queued(&self, error: AppendError) {
         let mut queue = self.lock();
         let bytes = std::mem::take(&mut queue.bytes);
@@ -382,7 +380,7 @@ impl Appender {
     fn fail(&self, batches: Vec<QueuedBatch>, error: &ProposeError) {
         let error = match error {
             ProposeError::NotLeader { .. } | ProposeError::Closed => AppendError::NotLeader,
-            // The leader has lost its quorum. The next leader knows whether the entry was committed.
+            // The leader has lost its quorum. The next leader decides whether the entry commits.
             ProposeError::Unknown if self.group.ready_term().is_none() => AppendError::NotLeader,
             ProposeError::Unknown => AppendError::TimedOut,
             ProposeError::TooLarge => AppendError::Overloaded,

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stalled_consumers_timestamp_stays_cached_while_another_consumer_advances() {
+    fn the_timestamp_of_a_stalled_consumer_stays_cached_while_another_advances() {
         let times = Times::default();
         times.keep(7, Some(70));
         for offset in 100..200 {

@@ -140,8 +140,7 @@ impl<T: Send + 'static> MinInsync<T> {
             let never_blocks = log.store().never_blocks();
             match blocking::run(never_blocks, move || log.offset_at(index)).await {
                 Ok(Ok(offset)) => first = Some(first.map_or(offset.0, |it| it.min(offset.0))),
-                // The records are committed, so exposing them is better than blocking clients
-                // permanently.
+                // The records are committed, so exposing them is better than blocking clients.
                 Ok(Err(error)) => {
                     warn!(
                         group = %self.group.id(), %error,
@@ -161,15 +160,14 @@ impl<T: Send + 'static> MinInsync<T> {
         }
     }
 
-    /// Commits a hold at offset `from`, or ends the hold. Returns whether the command was
-    /// committed.
+    /// Commits a hold at offset `from`, or ends the hold. Returns whether the commit succeeded.
     async fn note(&self, from: Option<i64>) -> bool {
         let command = Command::Withhold { from };
         let noted = async { self.group.submit(command).await?.await };
         noted.await.is_ok()
     }
 
-    /// Called before an entry with records is proposed. Returns `false` if this replica doesn't lead.
+    /// Called before an entry with records is proposed. Returns `false` on a follower.
     pub(crate) fn prepare(self: &Arc<Self>) -> bool {
         if self.needed() == 0 {
             return true;

@@ -18,8 +18,7 @@ pub struct DelayedFetch {
 }
 
 impl DelayedFetch {
-    /// Waits for `bytes` more readable bytes over all partitions, counted from each given end
-    /// offset.
+    /// Waits for `bytes` more readable bytes in all partitions, counted from their end offsets.
     pub fn register(
         seen: Vec<(Arc<PartitionView>, i64)>,
         isolation: Isolation,

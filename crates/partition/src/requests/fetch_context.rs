@@ -267,7 +267,7 @@ impl FetchContext {
         self.waiter.woken().await;
     }
 
-    /// Makes an idle partition of a session count the requests that skip it as the client's fetches.
+    /// Counts the session's requests that skip an idle partition as fetches by the client.
     pub fn note_idle_reader(&mut self, replica: &Partition, client: (&str, IpAddr), now_ms: i64) {
         let last_fetch = self.last_fetch.get_or_insert_default();
         (replica.readers).follow(client.0, client.1, now_ms, last_fetch);

@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_epoch_and_a_concurrent_request_are_refused() {
+    fn a_stale_epoch_or_a_concurrent_request_in_a_session_is_rejected() {
         let (sessions, id) = with_session(1, 1);
         let error = |id, epoch| sessions.open(&request(id, epoch, &[]), BY_NAME).err();
         let running = sessions
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_served_without_a_session_beyond_either_limit() {
+    fn a_fetch_beyond_the_session_or_partition_limit_gets_no_session() {
         for (sessions_max, partitions_max) in [(1, 2), (2, 1)] {
             let (sessions, _) = with_session(sessions_max, partitions_max);
             let served = run(&sessions, &request(0, 0, &[("b", 0, 5)]));
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_keeps_no_oversized_topic_name() {
+    fn an_oversized_topic_name_is_never_stored_in_a_session() {
         let (sessions, id) = with_session(2, 10);
         let longest = "a".repeat(TOPIC_NAME_BYTES_MAX);
         let oversized = format!("{longest}a");

@@ -128,8 +128,7 @@ fn check_writable(topic: &TopicHandle, replica: &Partition) -> Result<(), Refuse
 }
 
 impl Incoming {
-    /// Refuses a batch if this broker does not lead its partition, or too few replicas are
-    /// available.
+    /// Refuses a batch if this broker is not the leader, or too few replicas are available.
     pub fn new(
         partitions: &Partitions,
         (topic, slot): (&Arc<TopicHandle>, &Arc<PartitionSlot>),
@@ -321,8 +320,7 @@ impl Checked {
 }
 
 impl Queued {
-    /// Waits for the append. `lacks_replicas` returns whether too few replicas are in sync for
-    /// acks=all.
+    /// Waits for the append. `lacks_replicas` returns whether acks=all lacks in-sync replicas.
     pub async fn appended(
         self,
         deadline: Instant,

@@ -25,7 +25,6 @@ use crate::state::log::read::{ReadRange, Records};
 const LIFETIME: Duration = Duration::from_secs(3);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Identifies a read.
 struct Key {
     replica: Weak<Partition>,
     /// A compaction or a snapshot invalidates the read.

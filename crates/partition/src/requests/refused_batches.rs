@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_without_a_retry_is_freed_when_it_expires() {
+    fn a_refused_batch_without_a_retry_is_forgotten_on_expiry() {
         let batches = RefusedBatches::default();
         let batch = Sequenced {
             partition: 0,

@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn the_index_by_group_follows_created_extended_replaced_and_deleted_topics() {
+    fn the_group_index_tracks_created_extended_replaced_and_deleted_topics() {
         let mut image = Image::default();
         create_with_groups(&mut image, "same", 1, &[10, 11]);
         create_with_groups(&mut image, "extended", 2, &[20]);

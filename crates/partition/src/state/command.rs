@@ -165,7 +165,7 @@ mod tests {
     use crate::state::share::stored::{RecordState, ShareChange};
 
     #[test]
-    fn tags_and_payloads_never_change() {
+    fn command_tags_and_payload_encodings_never_change() {
         let spans = [
             (5, 8, RecordState::Available { deliveries: 1 }),
             (8, 9, RecordState::Settled),

@@ -119,7 +119,7 @@ fn the_seed_checkpoints_are_valid() {
 }
 
 #[test]
-fn a_forged_length_allocates_nothing() {
+fn a_forged_length_in_a_checkpoint_allocates_nothing() {
     for good in [
         checkpoint(),
         checkpoint_with_transactions(),

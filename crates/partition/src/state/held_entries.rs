@@ -13,7 +13,7 @@ use drave_raft::Applied;
 use drave_storage::Unpoisoned;
 use serde::{Deserialize, Serialize};
 
-/// Further entries are merged, because writes continue while a replica is down for a long time.
+/// The limit above which entries are merged, because writes continue while a replica is down.
 const ENTRIES_MAX: usize = 4096;
 
 /// A limit on the high watermark. It is recorded in the log, so every later leader respects it.
@@ -57,8 +57,7 @@ impl HeldEntries {
         self.term.load(Ordering::Acquire)
     }
 
-    /// Holds back the entries of `term` that are not applied yet. Returns `false` if the term is
-    /// already tracked.
+    /// Holds back the unapplied entries of `term`. Returns `false` if the term is already tracked.
     pub(crate) fn begin(&self, term: u64) -> bool {
         if self.term() == term {
             return false;
@@ -96,8 +95,7 @@ impl HeldEntries {
         self.lock().entries.front().map(|(index, _)| *index)
     }
 
-    /// Whether enough replicas have synced an entry of `term`; `None` if that term is not being
-    /// tracked.
+    /// Whether enough replicas have synced an entry of `term`; `None` if that term is not tracked.
     pub(crate) fn is_released(&self, index: u64, term: u64) -> Option<bool> {
         let queue = self.lock();
         (self.term() == term).then_some(index < queue.synced_end)
@@ -191,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_stays_bounded_while_a_replica_is_down() {
+    fn held_entries_use_bounded_memory_while_a_replica_is_down() {
         let withheld = HeldEntries::default();
         withheld.begin(TERM);
         let last = 3 * ENTRIES_MAX as u64;

@@ -50,7 +50,6 @@ mod version {
 /// Encodes that the log has set no bound on producers.
 const NO_BOUND: i64 = -1;
 
-/// Outcome of one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BatchOutcome {
     Appended {
@@ -68,7 +67,7 @@ pub(crate) enum BatchOutcome {
 /// Reply to an append.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Appended {
-    /// One for each batch of the command, in order.
+    /// The outcome of each batch of the command, in order.
     pub outcomes: Vec<BatchOutcome>,
     pub log_start_offset: i64,
 }
@@ -76,21 +75,21 @@ pub(crate) struct Appended {
 /// Reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
-    /// To [`Command::Append`].
+    /// Reply to [`Command::Append`].
     Appended(Appended),
-    /// To [`Command::TrimPrefix`]: the log start offset.
+    /// Reply to [`Command::TrimPrefix`]: the log start offset.
     LogStart(i64),
-    /// To [`Command::BoundProducers`].
+    /// Reply to [`Command::BoundProducers`].
     Bounded,
-    /// To [`Command::Clean`] and [`Command::ConfirmRound`]: whether the command took effect.
+    /// Reply to [`Command::Clean`] and [`Command::ConfirmRound`]: whether the command took effect.
     Cleaning(bool),
-    /// To [`Command::Share`]: whether each change was made.
+    /// Reply to [`Command::Share`]: whether each change was made.
     Shared(Vec<bool>),
-    /// To [`Command::Withhold`].
+    /// Reply to [`Command::Withhold`].
     Noted,
-    /// To the commands of an import: whether the whole command took effect.
+    /// Reply to an import command: whether the whole command took effect.
     Imported(bool),
-    /// To [`Command::Tiers`]: whether it took effect.
+    /// Reply to [`Command::Tiers`]: whether the command took effect.
     Tiered(bool),
 }
 
@@ -127,8 +126,7 @@ pub(crate) struct PartitionMachine {
     keys: Keys,
     /// Live bytes since waiting fetches were last notified.
     appended_bytes: i64,
-    /// Live bytes since there was last no open transaction: the most that can become stable at
-    /// once.
+    /// Live bytes since no transaction was open: the most that can become stable at once.
     unstable_bytes: i64,
     /// Last stable offset when waiting fetches were last notified.
     last_stable_offset: i64,
@@ -200,8 +198,7 @@ impl PartitionMachine {
         self.has_aborted |= !aborted.is_empty();
         log.add_aborted(aborted, &mut self.keys);
         if appended.bytes < payload.len() {
-            // The leader has validated the payload, so this is a fault. Readers stop at the same
-            // byte.
+            // A fault, since the leader validated the payload. Readers stop here too.
             outcomes.push(BatchOutcome::Refused(BatchRefusal::Malformed));
         }
         self.appended_bytes += appended.live_bytes as i64;
@@ -233,8 +230,7 @@ impl PartitionMachine {
         is_valid
     }
 
-    /// Begins a compaction round. Stores its input, from which this replica runs it in the
-    /// background.
+    /// Begins a compaction round, and stores the input for this replica's background task.
     fn clean(&mut self, shared: &mut Shared, order: Order) -> bool {
         let offsets = shared.offsets();
         // A round would remove the tombstones of keys whose values are in remote storage.
@@ -265,7 +261,6 @@ impl PartitionMachine {
     }
 }
 
-/// Encodes a checkpoint.
 pub(crate) fn encode(shared: &Shared) -> Bytes {
     let (log, producers) = (shared.log.checkpoint(), &shared.producers);
     let (transactions, aborted_end) = (&producers.transactions, log.aborted_end);

@@ -29,7 +29,7 @@ fn a_duplicate_batch_is_acknowledged_with_its_original_offset() {
 }
 
 #[test]
-fn only_the_last_five_batches_of_a_producer_are_remembered() {
+fn only_the_last_five_batches_of_a_producer_are_deduplicated() {
     let mut replica = Replica::new();
     for sequence in 0..6 {
         replica.append_one(idempotent(7, 0, sequence, 1));
@@ -83,7 +83,7 @@ fn an_unknown_producer_may_start_at_any_sequence_number() {
 }
 
 #[test]
-fn a_newer_epoch_starts_at_zero_and_fences_the_older_one() {
+fn a_newer_producer_epoch_starts_at_sequence_0_and_fences_the_older_one() {
     let mut replica = Replica::new();
     replica.append_one(idempotent(7, 1, 0, 1));
     assert_eq!(replica.append_one(idempotent(7, 2, 1, 1)), OUT_OF_ORDER);
@@ -114,7 +114,7 @@ fn sequence_numbers_wrap_to_zero_after_the_maximum() {
 }
 
 #[test]
-fn a_producer_expires_after_an_idle_day_of_entry_timestamps() {
+fn an_idle_producer_expires_after_one_day_of_entry_timestamps() {
     let mut replica = Replica::new();
     replica.append_one(idempotent(7, 0, 0, 1));
     replica.clock += PRODUCER_IDLE_MAX_MS - 1;

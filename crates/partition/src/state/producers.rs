@@ -27,17 +27,17 @@ const SWEEP_EVERY_MS: i64 = 10 * 60 * 1000;
 /// Why a batch is refused. The decision is the same on every replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchRefusal {
-    /// Its first sequence number does not follow the producer's last batch.
+    /// The batch's first sequence number does not follow the producer's last batch.
     OutOfOrderSequence,
-    /// Its producer epoch is fenced by a newer one, or it is the marker of an earlier transaction.
+    /// The producer epoch is fenced, or the batch is the marker of an earlier transaction.
     InvalidProducerEpoch,
-    /// It is outside of a transaction while its producer has one open, or belongs to one that has ended.
+    /// The batch is outside its producer's open transaction, or belongs to one that has ended.
     InvalidTransactionState,
     /// The batch would exceed the limit on open transactions.
     TooManyTransactions,
-    /// It is a marker from a coordinator that was replaced.
+    /// The batch is a marker from a coordinator that was replaced.
     CoordinatorFenced,
-    /// Its bytes are not a batch.
+    /// The bytes are not a valid batch.
     Malformed,
     /// The partition is being imported.
     Importing,
@@ -122,8 +122,7 @@ impl Producers {
         }
     }
 
-    /// Whether a batch's epoch and revision are newer than its producer's; `None` if the batch has
-    /// no revision.
+    /// Whether a batch's epoch and revision are newer than its producer's; `None` without revision.
     fn is_newest(&self, batch: &Batch<'_>) -> Option<bool> {
         let name = (batch.producer_epoch(), revision_of(batch)?);
         let known = self.by_id.get(&batch.producer_id());
@@ -251,8 +250,7 @@ impl Producers {
         }
     }
 
-    /// Records a batch that is appended at `base_offset`. Returns the transaction that it aborts,
-    /// if any.
+    /// Records a batch that is appended at `base_offset`. Returns any transaction that it aborts.
     pub fn record(&mut self, batch: &Batch<'_>, base_offset: i64, clock: i64) -> Option<Aborted> {
         let (id, epoch) = (batch.producer_id(), batch.producer_epoch());
         if id < 0 {
@@ -285,7 +283,6 @@ impl Producers {
         self.remove(self.by_id.keys().copied().collect::<Vec<_>>());
     }
 
-    /// Sets the maximum number of producers.
     pub(crate) fn set_bound(&mut self, producers_max: u32) {
         self.bound = Some(producers_max);
         self.remove_surplus();

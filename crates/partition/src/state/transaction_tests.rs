@@ -48,7 +48,7 @@ fn marker(producer_id: i64, producer_epoch: i16, committed: bool) -> Marker {
 }
 
 #[test]
-fn only_a_confirmed_batch_begins_a_transaction() {
+fn only_a_verified_batch_begins_a_transaction() {
     let mut replica = Replica::new();
     assert_eq!(replica.append_one(within(7, 0, 0)), OUTSIDE);
     assert_eq!(replica.append_one(first(7, 0, 0, 0)), appended(0));
@@ -108,7 +108,7 @@ fn a_late_marker_does_not_end_the_next_transaction() {
 }
 
 #[test]
-fn a_late_marker_is_refused_by_a_partition_that_never_had_its_transaction() {
+fn a_partition_rejects_a_late_marker_of_an_unknown_transaction() {
     // The topic was recreated, or the producer had expired.
     let mut replica = Replica::new();
     replica.append_bytes(named(&bytes_of(within(7, 1, 0)), 5));
@@ -124,7 +124,7 @@ fn a_late_marker_is_refused_by_a_partition_that_never_had_its_transaction() {
 }
 
 #[test]
-fn a_non_transactional_batch_is_refused_while_its_producer_has_an_open_transaction() {
+fn a_producer_with_an_open_transaction_cannot_append_outside_it() {
     let mut replica = Replica::new();
     replica.append_one(first(7, 0, 0, 0));
     assert_eq!(replica.append_one(idempotent(7, 0, 1, 1)), OUTSIDE);
@@ -134,7 +134,7 @@ fn a_non_transactional_batch_is_refused_while_its_producer_has_an_open_transacti
 }
 
 #[test]
-fn the_last_stable_offset_is_where_the_oldest_open_transaction_begins() {
+fn the_last_stable_offset_is_the_start_of_the_oldest_open_transaction() {
     let mut replica = Replica::new();
     let stable = |replica: &Replica| replica.view.last_stable_offset();
     replica.append_one(PLAIN);
@@ -363,14 +363,14 @@ fn the_encoding_of_a_checkpoint_with_transactions_never_changes() {
         "ffffffffffffffff", // no bound on producers
         "00000002",         // transactional producers
         "0000000000000007",
-        "ffffffffffffffff", // nothing open
+        "ffffffffffffffff", // no open transaction
         "0000000000000001", // marker
         "00000001",         // epoch of its coordinator
         "0000000000000008",
-        "0000000000000002", // open from here on
+        "0000000000000002", // first offset of the open transaction
         "ffffffffffffffff",
         "ffffffff",
-        "0000000000000002", // after the last aborted one's marker
+        "0000000000000002", // offset after the last abort marker
     );
     assert_eq!(checkpoint[0], 3);
     let added = checkpoint.slice(checkpoint.len() - golden.len() / 2..);

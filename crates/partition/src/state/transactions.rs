@@ -125,7 +125,6 @@ impl Transactions {
         known.unwrap_or_default()
     }
 
-    /// Number of open transactions.
     pub(crate) fn open_count(&self) -> usize {
         self.open.len()
     }
@@ -190,7 +189,6 @@ impl Transactions {
     }
 }
 
-/// Transactions in a checkpoint.
 #[derive(Deserialize)]
 struct StoredTransactions {
     #[serde(with = "List::<u32>")]

@@ -133,8 +133,7 @@ impl PartitionView {
 
     /// Reads the offsets without taking the lock, so they may stem from different entries.
     pub fn offsets(&self) -> Offsets {
-        // The greatest offset is read last, so it stays the greatest if an entry is applied
-        // meanwhile.
+        // The greatest offset is read last, so it stays the greatest despite concurrent entries.
         Offsets {
             log_start_offset: self.log_start_offset(),
             last_stable_offset: self.last_stable_offset(),

@@ -16,13 +16,12 @@ use tokio::sync::Notify;
 
 use super::isolation::Isolation;
 
-/// Bytes that have become readable since the last notification. An overestimate wakes readers
-/// early.
+/// Bytes that became readable since the last notification. An overestimate wakes readers early.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NewBytes {
-    /// Below the high watermark.
+    /// New bytes below the high watermark.
     pub committed: i64,
-    /// Below the last stable offset.
+    /// New bytes below the last stable offset.
     pub stable: i64,
 }
 
@@ -225,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_without_bytes_marks_a_waiting_fetch_but_does_not_wake_it() {
+    fn a_change_without_new_bytes_marks_a_waiter_without_waking_it() {
         let (waiters, waiter) = (Waiters::default(), Arc::default());
         waiters.add(&waiter, 0);
         waiter.begin_wait(Isolation::ReadUncommitted, 1);

@@ -146,8 +146,8 @@ pub(crate) fn is_disabled(image: &Image, feature: &str) -> bool {
     disabled.is_some_and(|disabled| disabled.contains_key(feature))
 }
 
-/// The cluster's level of one of Kafka's own features while it is enabled; `None` if the feature
-/// needs a higher `drave.version`, or is unknown.
+/// The cluster's level of a Kafka feature when enabled; `None` if the feature is unknown or needs a
+/// higher `drave.version`.
 pub(crate) fn level_of(image: &Image, feature: &str) -> Option<i16> {
     match feature {
         TRANSACTION_VERSION if image.feature_level >= TRANSACTIONS => Some(TRANSACTION_VERSION_MAX),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn every_supported_version_lists_all_apis() {
+    fn every_api_versions_response_version_lists_all_apis() {
         for version in 0..=4 {
             let mut reply = ask(version, body("kcat", version));
             let response = ApiVersionsResponse::decode(&mut reply, version).unwrap();

@@ -91,7 +91,7 @@ pub(crate) async fn describe_cluster(
         .with_cluster_id(StrBytes::from_string(kafka_uuid(view.image.cluster_id)))
         .with_controller_id(controller)
         .with_brokers(brokers);
-    // For `drave cluster`; other tools skip these fields. They take time in proportion to the partitions.
+    // Only `drave cluster` reads these fields. Their cost is proportional to the partitions.
     if include_fenced && (context.rights).have(Operation::Describe, Resource::Cluster) {
         let fields = &mut response.unknown_tagged_fields;
         fields.insert(metadata_state::TAG, broker.metadata.state().encode());

@@ -104,7 +104,6 @@ pub(crate) fn check_listener(broker: &Broker, context: &Context) -> Result<(), C
     )))
 }
 
-/// A requested topic.
 enum RequestedTopic {
     Name(TopicName),
     Id(Uuid),

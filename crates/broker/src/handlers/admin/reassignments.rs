@@ -30,7 +30,7 @@ use crate::handlers::duplicates::distinct_by;
 use crate::handlers::lookup::{missing_topic, not_hosted};
 use crate::handlers::outcome::nullable_text;
 
-/// Client id of the balancer, whose reassignments express no intent of an operator.
+/// Client id of the balancer, which distinguishes its reassignments from an operator's.
 pub const BALANCER_CLIENT_ID: &str = "drave-balancer";
 /// First version with `allow_replication_factor_change`; before, the factor may always change.
 const FACTOR_IS_GUARDED: i16 = 1;
@@ -106,8 +106,7 @@ pub(crate) async fn alter(
     response
 }
 
-/// Brokers that the partitions are assigned to before the reassignments. A cancellation empties no
-/// broker.
+/// The brokers that host the partitions before the reassignments. Cancellations are ignored.
 fn sources(image: &Image, moves: &[RequestedMove]) -> BTreeSet<u32> {
     let reassigned = moves
         .iter()

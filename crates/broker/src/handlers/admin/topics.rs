@@ -63,7 +63,7 @@ pub(crate) async fn create_topics(
     let deadline = Instant::now() + timeout;
     let configs = request.topics.iter().flat_map(|topic| &topic.configs);
     let configs = configs.map(|it| (&*it.name, it.value.as_deref().unwrap_or_default()));
-    // Only the topics that need the level get the error, when their configs are checked.
+    // A timeout is ignored here: config validation rejects the topics that need the level.
     drop(broker.metadata.wait_for_level(configs, deadline).await);
     let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.clone()));
     let mut wanted = Vec::new();

@@ -25,13 +25,12 @@ mod transactions;
 
 pub(super) use self::topics::may_create;
 
-/// Authorization error codes.
 const TOPIC_DENIED: i16 = ResponseError::TopicAuthorizationFailed.code();
 const GROUP_DENIED: i16 = ResponseError::GroupAuthorizationFailed.code();
 const CLUSTER_DENIED: i16 = ResponseError::ClusterAuthorizationFailed.code();
 const TRANSACTION_DENIED: i16 = ResponseError::TransactionalIdAuthorizationFailed.code();
 
-/// Completes a response.
+/// Amends or filters a handler's response.
 type Completion<Response> = Box<dyn FnOnce(&mut Response) + Send>;
 
 /// The result of authorizing a request.
@@ -88,7 +87,6 @@ fn on_transaction(rights: &Permissions, operation: Operation, id: &Transactional
     rights.may(operation, Resource::TransactionalId(id))
 }
 
-/// The message for an error code.
 fn message(code: i16) -> Option<StrBytes> {
     nullable_text(match code {
         TOPIC_DENIED => "Topic authorization failed.",

@@ -55,7 +55,7 @@ impl Authorize for InitProducerIdRequest {
     }
 }
 
-/// Results of topics that are not added.
+/// Builds the error results for topics that are not added to the transaction.
 fn not_added(
     topics: &[AddPartitionsToTxnTopic],
     code: impl Fn(&AddPartitionsToTxnTopic) -> i16,

@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn possible_secrets_are_omitted() {
+    fn audit_events_omit_values_that_may_be_secrets() {
         let altered = [
             config("ssl.keystore.password", SECRET),
             config("log.retention.ms", "5"),
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn long_lists_are_truncated() {
+    fn audit_events_truncate_long_lists() {
         let told = list(0..1_000);
         assert_eq!(told.as_array().unwrap().len(), LISTED_MAX + 1);
         assert_eq!(told[LISTED_MAX], "and 900 more");

@@ -1,5 +1,5 @@
-//! Builds responses that fail a whole request with one error, for requests about topics, records,
-//! configs, groups and tokens. [`super::super::authorization`] has those for cluster-level requests.
+//! Builds responses that fail a whole request about topics, records, configs, groups or tokens.
+//! [`super::super::authorization`] builds those for cluster-level requests.
 
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;

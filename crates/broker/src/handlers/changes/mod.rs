@@ -34,7 +34,6 @@ use crate::broker::Broker;
 /// The timeout for this broker's image to catch up with the controller.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A mutating request.
 pub(crate) trait Mutating: Authorize + Refusable {
     /// Whether the controller applies the changes, and not a partition leader or a coordinator.
     const IS_BY_CONTROLLER: bool;
@@ -70,9 +69,8 @@ impl Operator {
         }
     }
 
-    /// Catches up with the controller if the client's permissions or credentials can be revoked, so
-    /// that an isolated broker never uses stale ones. Returns `Some` error if no change is allowed
-    /// now.
+    /// Catches up with the controller if the client's permissions or credentials are revocable, so
+    /// that an isolated broker never uses stale ones. Returns an error if changes are blocked.
     pub(super) async fn catch_up(
         &self,
         context: &Context,

@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn each_operation_gives_the_value_that_kafka_would_store() {
+    fn config_operations_produce_the_same_values_as_kafka() {
         let invalid = Err(ResponseError::InvalidConfig.code());
         assert_eq!(
             changed("retention.ms", SET, Some("5")),
@@ -544,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn append_and_subtract_change_a_list() {
+    fn append_and_subtract_modify_a_list_config() {
         assert_eq!(merge_list("a,b", "c,a", true), "a,b,c");
         assert_eq!(merge_list("a, b", "b", false), "a");
         assert_eq!(merge_list("", "x", true), "x");

@@ -424,7 +424,6 @@ pub(crate) fn parsed(kind: Kind, value: &str) -> String {
     parsed.unwrap_or_else(|| value.to_owned())
 }
 
-/// Describes the log level of a module.
 fn level((module, level): (String, LevelFilter)) -> DescribeConfigsResourceResult {
     DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_string(module))

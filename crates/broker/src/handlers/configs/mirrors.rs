@@ -24,7 +24,7 @@ use crate::handlers::context::Context;
 /// The tagged fields of a resource.
 pub(crate) type Tags = BTreeMap<i32, Bytes>;
 
-/// The error omits the parser's message, which can quote a credential.
+/// Parses the tagged message. The error omits the parser's text, which can quote a credential.
 pub(super) fn message<T: DeserializeOwned>(tags: &Tags) -> Result<T, Refusal> {
     let invalid = |message: String| Refusal::new(ResponseError::InvalidRequest, message);
     let field = tags.get(&RESOURCE_MESSAGE).cloned().unwrap_or_default();

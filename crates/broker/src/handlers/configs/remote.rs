@@ -16,7 +16,7 @@ use super::mirrors::Tags;
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 
-/// A restore writes ACLs, users and configs, and can copy any topic.
+/// Authorizes actions, of which a restore writes ACLs, users and configs, and can copy any topic.
 pub(crate) fn may_operate(context: &Context) -> bool {
     let may = |operation| context.rights.may(operation, Resource::Cluster);
     may(Operation::Alter) && may(Operation::AlterConfigs)
@@ -37,7 +37,7 @@ fn message<T: DeserializeOwned>(tags: &Tags) -> Result<T, Refusal> {
 
 /// Describes an action for the audit log.
 pub(crate) fn audited(tags: &Tags) -> Value {
-    /// An invalid URL can contain a password or a signature.
+    /// Redacts URLs, because an invalid URL can contain a password or a signature.
     fn redact(value: &mut Value) {
         match value {
             Value::String(text) if split_region(text).0.contains(['@', '?']) => {

@@ -34,9 +34,9 @@ const TRANSACTION_KEY: i8 = 1;
 const SHARE_KEY: i8 = 2;
 /// First version with the share key type.
 const SHARE_KEYS: i16 = 6;
-/// Sent with CLUSTER_AUTHORIZATION_FAILED below the feature level that has transactions. It is the one
-/// error of FindCoordinator that is fatal for the transactional producers of both Java and librdkafka,
-/// which report it with its message. They retry after most other errors, for a minute.
+/// Sent with CLUSTER_AUTHORIZATION_FAILED below the feature level of transactions. That is the only
+/// FindCoordinator error that both Java and librdkafka producers treat as fatal and report with its
+/// message. They retry most other errors for a minute.
 const NO_TRANSACTIONS: &str =
     "transactions need feature level 3 of the cluster: run `drave cluster upgrade finalize`";
 /// First version of DeleteGroups with error messages.

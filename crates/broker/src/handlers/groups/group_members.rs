@@ -203,8 +203,7 @@ pub(crate) fn coordinator_of(
     groups.coordinator(group)
 }
 
-/// Groups keep these bytes for as long as the member exists. A slice would keep the whole request
-/// in memory.
+/// Copies bytes that a group retains. A slice would keep the whole request in memory.
 fn copy(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }

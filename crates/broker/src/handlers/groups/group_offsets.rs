@@ -33,7 +33,6 @@ use crate::handlers::duplicates::distinct_by;
 
 /// Requested partitions by topic.
 type Partitions = Vec<(TopicRef, Vec<i32>)>;
-/// The request for one group.
 #[derive(Clone)]
 struct GroupRequest {
     /// `None` for all partitions that have a committed offset.
@@ -419,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_that_an_open_transaction_may_change_is_not_stable() {
+    fn an_offset_with_a_pending_transactional_commit_is_unstable() {
         let mut state = committed(1);
         let partition = PartitionCommit {
             partition: 0,

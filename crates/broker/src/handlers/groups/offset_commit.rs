@@ -32,7 +32,7 @@ use crate::transactions::TransactionalProducer;
 const MEMBER_EPOCHS: i16 = 9;
 /// First version of TxnOffsetCommit with topic ids, STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND.
 pub(crate) const TXN_TOPIC_IDS: i16 = 6;
-/// First version whose clients know TRANSACTION_ABORTABLE.
+/// First version whose clients support TRANSACTION_ABORTABLE.
 const KNOWS_ABORTABLE: i16 = 4;
 /// First version that adds the group to the transaction (KIP-890). Older clients send
 /// AddOffsetsToTxn first.
@@ -81,7 +81,7 @@ pub(crate) async fn offset_commit(
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// The offsets are committed when the transaction is.
+/// Handles TxnOffsetCommit. The offsets take effect when the transaction commits.
 pub(crate) async fn txn_offset_commit(
     broker: Arc<Broker>,
     context: Context,
@@ -244,7 +244,7 @@ impl Offsets<'_> {
         topics.collect()
     }
 
-    /// Error codes by topic and partition. A missing partition takes precedence over an error of the group.
+    /// Error codes by topic and partition. A missing partition overrides a group error.
     fn results(
         &self,
         committed: Result<(), ResponseError>,

@@ -215,7 +215,7 @@ async fn a_starting_broker_does_not_report_transactions_as_unsupported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_continues_at_its_committed_offset_after_a_failover() {
+async fn a_consumer_resumes_at_its_committed_offset_after_a_failover() {
     let mut cluster = Cluster::start(3).await;
     let first = cluster.coordinator().await;
     let groups = cluster.nodes[&first].groups.clone();
@@ -307,7 +307,7 @@ async fn the_group_lifecycle_works_in_every_api_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn errors_can_be_encoded_in_every_version() {
+async fn group_errors_can_be_encoded_in_every_api_version() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let unknown = ResponseError::UnknownMemberId.code();
@@ -513,7 +513,7 @@ async fn groups_are_stored_separately_from_feature_level_2_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offsets_are_looked_up_in_an_image_that_is_as_new_as_their_commits() {
+async fn offset_fetch_waits_for_metadata_as_new_as_the_commit() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let nobody = StrBytes::default();
@@ -568,7 +568,7 @@ async fn a_static_member_is_removed_by_its_instance_id_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commits_of_a_deleted_topic_are_dropped_but_not_those_of_a_recreated_one() {
+async fn deleting_a_topic_drops_its_offsets_but_not_those_of_a_recreated_topic() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let nobody = StrBytes::default();

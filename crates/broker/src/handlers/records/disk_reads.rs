@@ -50,7 +50,7 @@ impl DiskReads {
         self.used > 0
     }
 
-    /// Reads are not cut down to a remainder, because small reads are expensive.
+    /// Whether the limit is reached. A read is never shrunk to fit, because small reads are costly.
     fn is_exhausted(&self) -> bool {
         self.used >= self.bytes_max / 4 * 3
     }

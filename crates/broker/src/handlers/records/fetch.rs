@@ -86,7 +86,6 @@ fn key_of(reading: &FetchContext, place: usize) -> (&TopicRef, i32) {
     (&asked.topic, asked.partition.index)
 }
 
-/// The parameters of a request.
 struct Fetch<'a> {
     reader: PartitionReader<'a>,
     remote: &'a Arc<Reader>,

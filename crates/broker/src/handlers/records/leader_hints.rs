@@ -15,7 +15,7 @@ pub(crate) struct LeaderHints<'a> {
     partitions: &'a Partitions,
     listener: &'a ClientListener,
     image: Option<Arc<Image>>,
-    /// One for each leader that [`Self::of`] has returned.
+    /// The endpoint of each leader that [`Self::of`] has returned.
     pub(crate) endpoints: Vec<NodeEndpoint>,
 }
 

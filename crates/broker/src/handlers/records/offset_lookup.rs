@@ -58,7 +58,7 @@ pub(crate) async fn list_offsets(
 ) -> ListOffsetsResponse {
     let registry = partitions.registry();
     let deadline = Instant::now() + SEARCH_TIMEOUT;
-    // As in Kafka, the client's timeout applies only to tiered topics. Versions before 10 have none.
+    // As in Kafka, the client's timeout (from version 10 on) applies only to tiered topics.
     let timeout_ms = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
     let client_deadline = timeout_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
     let isolation = Isolation::of(request.isolation_level == READ_COMMITTED);
@@ -184,8 +184,7 @@ async fn find(
     Ok(readable.unwrap_or(NOT_FOUND))
 }
 
-/// Whether `version` of ListOffsets supports this timestamp. Different versions added the negative
-/// ones.
+/// Whether `version` of ListOffsets supports this timestamp, which may be a special value.
 fn is_supported(version: i16, timestamp: i64) -> bool {
     match timestamp {
         MAX_TIMESTAMP => version >= 7,

@@ -160,8 +160,7 @@ pub(crate) fn produce(
     }))
 }
 
-/// The producer of a request's transactional batches, if there are any and the client is authorized
-/// for the transactional id.
+/// The producer of a request's transactional batches, if it has any and is authorized.
 fn producer_of(
     request: &ProduceRequest,
     rights: &Permissions,
@@ -300,7 +299,7 @@ fn find_partitions(
     request.topics.into_iter().map(one_topic).collect()
 }
 
-/// Compresses and queues all valid batches before it returns; the future completes with the response.
+/// Compresses and queues all valid batches before it returns. The future yields the response.
 fn append(
     partitions: Arc<Partitions>,
     listener: Arc<ClientListener>,
@@ -319,7 +318,7 @@ fn append(
         }
     }
     let queued = advance(topics, |checked| checked.queue(&partitions, acks));
-    // Before the connection starts its next request.
+    // Record refusals before the connection starts its next request.
     for TopicBatches { topic, partitions } in &queued {
         for asked in partitions {
             if let (Err(refused), Some(batch)) = (&asked.batch, asked.sequenced) {

@@ -66,7 +66,6 @@ async fn answer(
     }
 }
 
-/// Starts a Fetch request.
 pub(crate) fn fetch<F>(request: Request, handle: impl FnOnce(FetchRequest) -> F) -> Pending
 where
     F: Future<Output = FetchResponse> + Send + 'static,
@@ -160,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_response_begins_with_its_correlation_id_and_no_tagged_fields() {
+    async fn a_response_header_has_the_correlation_id_and_no_tagged_fields() {
         let reply = outcome(Ok(Some(response())))
             .await
             .unwrap()

@@ -309,8 +309,7 @@ pub(crate) async fn is_password(broker: &Broker, user: &str, password: Vec<u8>) 
     compute(broker, check).await
 }
 
-/// Hashes passwords with limited concurrency, off the threads that serve producers. Returns `None`
-/// if the broker is stopping.
+/// Hashes passwords on separate threads with limited concurrency; `None` if the broker is stopping.
 async fn compute<T: Send + 'static>(
     broker: &Broker,
     hash: impl FnOnce() -> T + Send + 'static,

@@ -74,8 +74,7 @@ pub(crate) fn read_entity(parts: &[EntityData]) -> Result<Entity, Refusal> {
     Ok(entity)
 }
 
-/// The config resource that stores an entity's settings. Rejects a new entity if the limit is
-/// reached.
+/// The config resource that stores an entity's quotas. Rejects a new entity beyond the limit.
 pub(crate) fn resource(image: &Image, entity: &Entity) -> Result<ConfigResource, Refusal> {
     if image.clients.has_room_for(entity) {
         return Ok(ConfigResource::Broker(clients::key(entity)));
@@ -262,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_matches_entities_by_type_and_name() {
+    fn a_quota_filter_matches_entities_by_type_and_name() {
         let alice = clients::user("alice");
         let mut with_client = alice.clone();
         with_client.insert(CLIENT_ID.to_owned(), None);

@@ -200,8 +200,7 @@ fn has_capacity(image: &Image, requester: &str) -> bool {
     image.tokens.len() < TOKENS_MAX && own < TOKENS_PER_USER_MAX
 }
 
-/// Sets a token's expiry time, which `end` computes from the current time. `None` expires it
-/// immediately.
+/// Sets a token's expiry time to the result of `end`. `None` expires the token immediately.
 async fn set_end(
     session: &Session,
     secret: &[u8],

@@ -139,8 +139,7 @@ async fn store(broker: &Broker, user: &str, change: Change) -> Result<(), Refusa
     done_or_refusal(broker.metadata.submit(command).await)
 }
 
-/// Returns mechanisms and iteration counts. A request without users describes all users with
-/// credentials.
+/// Returns mechanisms and iteration counts. A request without users describes all users.
 pub(crate) async fn describe_user_scram_credentials(
     broker: Arc<Broker>,
     _context: Context,

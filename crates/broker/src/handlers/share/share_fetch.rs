@@ -258,7 +258,7 @@ async fn confirmed(member: &Member, mut fetched: Fetched) -> Fetched {
     fetched
 }
 
-/// Builds the response: partitions with records, acknowledgements or errors, and those that are `named`.
+/// Builds the response from the `named` partitions and all partitions with a result.
 fn respond(
     partitions: &Partitions,
     context: &Context,

@@ -99,7 +99,7 @@ async fn describe_group(
     broker: &Broker,
     asked: DescribeShareGroupOffsetsRequestGroup,
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, ResponseError> {
-    // Only to find out whether this broker is the coordinator: a group that does not exist has no offsets.
+    // Only checks that this broker is the coordinator. A missing group has no offsets.
     let coordinator = broker.groups.coordinator(&asked.group_id)?;
     coordinator.describe_assigned(&asked.group_id, GroupType::Share)?;
     let known = broker.partitions.shared_offsets(&asked.group_id).await;
@@ -139,7 +139,7 @@ async fn describe_group(
     Ok(topics.collect())
 }
 
-/// As [`check_group`]. Creates a group that does not exist: it may get its offsets before its first member.
+/// As [`check_group`], but creates a missing group, which may get offsets before it has members.
 async fn ensure_group(broker: &Broker, group: &str) -> Result<(), ResponseError> {
     match broker.groups.has(GroupType::Share, true) {
         Some(true) => {}
@@ -322,8 +322,7 @@ fn id_of(image: &Image, name: &str) -> Option<uuid::Uuid> {
     image.topics.get(name).map(|topic| topic.id)
 }
 
-/// Deletes groups without members. A share group is deleted after all partitions have dropped its
-/// state.
+/// Deletes empty groups. A share group is deleted after all partitions have dropped its state.
 pub(crate) async fn delete_groups(
     broker: Arc<Broker>,
     context: Context,

@@ -84,7 +84,6 @@ impl Delivered {
         self.permit.take()
     }
 
-    /// Number of acquired records.
     pub(crate) fn count(&self) -> i64 {
         self.acquired.iter().map(|range| range.span.len()).sum()
     }
@@ -100,7 +99,6 @@ pub(crate) struct Seen {
     pub next_deadline: Option<Instant>,
 }
 
-/// Result of reading a partition for a member.
 pub(crate) enum Delivery {
     Records(Delivered),
     Nothing(Seen),
@@ -257,8 +255,7 @@ async fn is_added(
     Err(ResponseError::NotLeaderOrFollower)
 }
 
-/// Returns the batches with their byte ranges. Markers and records of the `aborted` transactions
-/// are not delivered.
+/// Returns the batches with their byte ranges. Markers and `aborted` records are not delivered.
 fn batches(
     records: &[u8],
     mut aborted: Vec<AbortedTransaction>,

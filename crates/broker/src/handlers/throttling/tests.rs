@@ -86,7 +86,7 @@ async fn throttle_time(client: &mut TcpStream) -> i32 {
 }
 
 #[tokio::test]
-async fn a_response_reports_the_time_for_which_its_connection_is_muted() {
+async fn the_throttle_time_in_a_response_matches_the_mute_duration() {
     let quotas = quotas(user("ANONYMOUS"), quota::PRODUCER, 1_000.0);
     let server = start(quotas.clone());
     let connect = || TcpStream::connect(server.address());

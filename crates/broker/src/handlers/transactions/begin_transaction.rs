@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::transactions::{TopicPartition, TransactionalProducer, Transactions};
 
-/// From this version on, clients know TRANSACTION_ABORTABLE.
+/// First version whose clients support TRANSACTION_ABORTABLE.
 const KNOWS_ABORTABLE: i16 = 11;
 /// The maximum verification attempts while the producer's previous transaction is still ending.
 const QUESTIONS_MAX: u32 = 3;
@@ -61,8 +61,7 @@ pub(crate) fn names(partitions: &[Arc<Partition>]) -> Vec<TopicPartition> {
     partitions.iter().map(name).collect()
 }
 
-/// Returns the producer of a request's transactional batches, if there are any. An error applies to
-/// the whole request.
+/// Returns the producer of a request's transactional batches, if any. An error fails the request.
 pub(crate) fn producer_of(
     request: &ProduceRequest,
 ) -> Result<Option<TransactionalProducer>, Fault> {

@@ -11,7 +11,7 @@ use super::producer_requests::fenced_code;
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 
-/// First version whose clients know PRODUCER_FENCED.
+/// First version whose clients support PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 4;
 
 pub(crate) async fn init_producer_id(
@@ -51,8 +51,7 @@ async fn init_transactional(
     broker.transactions.init_producer(id, init).await
 }
 
-/// A producer that sends its id and epoch keeps the id and gets the next epoch. It gets a new id when its epochs are
-/// used up.
+/// Bumps the epoch of an existing producer, or assigns a new id if its epochs are exhausted.
 async fn init_idempotent(
     broker: &Broker,
     request: &InitProducerIdRequest,
@@ -70,8 +69,7 @@ async fn init_idempotent(
     }
 }
 
-/// The id and epoch of a producer that recovers from an error (version 3 and later); `None` for a
-/// new producer.
+/// The id and epoch of a recovering producer (from version 3 on); `None` for a new producer.
 fn expected(request: &InitProducerIdRequest) -> Result<Option<Producer>, ResponseError> {
     match (request.producer_id.0, request.producer_epoch) {
         (-1, -1) => Ok(None),
@@ -85,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_epoch_is_bumped_until_it_is_exhausted() {
+    fn the_producer_epoch_is_bumped_until_it_is_exhausted() {
         let next = |id: i64, epoch| {
             let request = InitProducerIdRequest::default()
                 .with_producer_id(id.into())

@@ -23,10 +23,9 @@ use crate::handlers::context::Context;
 use crate::handlers::groups::group_members::code;
 use crate::transactions::{TransactionalProducer, Transactions};
 
-/// First version of these requests whose clients know PRODUCER_FENCED.
+/// First version of these requests whose clients support PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 2;
-/// First version of EndTxn whose clients take a new epoch from the response (transaction version
-/// 2).
+/// First version of EndTxn whose response has a new producer epoch (transaction version 2).
 const BUMPS_EPOCH: i16 = 5;
 
 /// Error code for a client that may know only the older error for a fenced producer.

@@ -1,5 +1,4 @@
-//! DescribeTransactions, ListTransactions and WriteTxnMarkers: the transaction APIs for admin
-//! tools.
+//! DescribeTransactions, ListTransactions and WriteTxnMarkers: transaction APIs for admin tools.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Serves the model over the Kafka protocol, as two brokers. Connections are in memory. While faults
-//! last, responses are delayed or lost, and the source has outages.
+//! Serves the model over the Kafka protocol, as two brokers with in-memory connections. During
+//! faults, responses are delayed or lost, and the source has outages.
 
 use std::io::ErrorKind;
 use std::sync::Arc;

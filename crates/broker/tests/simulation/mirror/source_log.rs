@@ -1,4 +1,4 @@
-//! A model of one Kafka partition. It also remembers everything that it has ever served.
+//! A model of one Kafka partition, with a history of all batches that it has served.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,15 +48,15 @@ pub(super) struct SourceLog {
     pub group_offset: i64,
     /// Responses omit the batches from this offset on, so that the mirror falls behind.
     pub withheld_from: Option<i64>,
-    /// By offset.
+    /// The accepted records by offset.
     pub written: BTreeMap<i64, Written>,
     /// Every form of every batch: its base offset, and its bytes after the leader epoch.
     pub served: BTreeSet<(i64, Vec<u8>)>,
-    /// By last offset.
+    /// The batches by last offset.
     batches: BTreeMap<i64, Stored>,
     /// The end offsets of past leader epochs.
     epoch_ends: Vec<i64>,
-    /// By producer id.
+    /// The sequence numbers by producer id.
     sequences: BTreeMap<i64, i32>,
     /// The offsets in each open transaction, by producer id.
     open: BTreeMap<i64, Vec<i64>>,

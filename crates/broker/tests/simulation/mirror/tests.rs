@@ -6,7 +6,7 @@ use crate::seeds::{assert_all_pass, assert_deterministic};
 const SEEDS: u64 = 8;
 
 #[test]
-fn migrations_keep_every_offset() {
+fn migrations_preserve_all_offsets() {
     assert_all_pass(SEED_BASE, SEEDS);
 }
 

@@ -230,7 +230,7 @@ pub(super) fn idle_write(lab: &mut Lab) -> Result<()> {
     Ok(())
 }
 
-/// Five small requests are in flight, as from an idempotent producer. None waits for an earlier one.
+/// Five small requests are in flight, as from an idempotent producer. None may wait for another.
 pub(super) fn long_link(lab: &mut Lab) -> Result<()> {
     const ROUND_TRIP_MS: u64 = 70;
     let topic = lab.create("distant", &[&NODES], &[])?;

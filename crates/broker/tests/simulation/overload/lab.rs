@@ -215,7 +215,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Creates a topic with the given nodes for each partition, and waits for its preferred leaders.
+    /// Creates a topic with these nodes for each partition, and waits for its preferred leaders.
     pub(super) fn create(
         &mut self,
         name: &'static str,

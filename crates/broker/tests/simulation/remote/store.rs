@@ -119,7 +119,7 @@ struct Write {
 
 #[derive(Default)]
 pub(super) struct State {
-    /// By URL.
+    /// The buckets by URL.
     pub(super) buckets: BTreeMap<String, Bucket>,
     /// The data objects of all buckets.
     pub(super) data: BTreeMap<ObjectId, Bytes>,

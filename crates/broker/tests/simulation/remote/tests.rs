@@ -21,7 +21,7 @@ const EVENTS: [&str; 11] = [
 ];
 
 #[test]
-fn tiers_and_backups_keep_every_record() {
+fn tiered_storage_and_backups_lose_no_records() {
     let outcomes = assert_all_pass(SEED_BASE, SEEDS);
     if number("SIM_SEEDS").or(number("SIM_FIRST")).is_none() {
         let faults = FAULTS.map(|it| format!("{it:?}"));

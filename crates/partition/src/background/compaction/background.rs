@@ -9,7 +9,6 @@ use tracing::debug;
 /// CPU.
 const NICENESS: i32 = 9;
 
-/// Runs `work` on a low-priority thread, and waits for the result.
 pub(super) fn run<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let give_way = || {
         // On Linux the nice value is per thread, and `None` selects the calling thread.

@@ -29,7 +29,6 @@ pub(crate) struct Cleaner<'a> {
     digest: Digest,
 }
 
-/// The result of compacting a batch.
 enum Left {
     /// All records are removed.
     Nothing,
@@ -89,7 +88,6 @@ impl<'a> Cleaner<'a> {
         Some(left)
     }
 
-    /// Digest of the retained batches.
     pub(crate) fn digest(&self) -> u64 {
         self.digest.value()
     }

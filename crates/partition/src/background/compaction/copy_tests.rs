@@ -1,4 +1,4 @@
-//! Trimming, verifying and adopting prefixes.
+//! Tests of trimming, verifying and adopting compacted prefixes.
 
 use drave_protocol::marker::Marker;
 use drave_raft::Command as _;
@@ -38,7 +38,7 @@ fn is_intact(copy: &Replica, prefix: &Prefix, start_offset: Option<i64>) -> bool
 }
 
 #[test]
-fn a_copy_has_the_same_digest_as_its_round() {
+fn a_copied_prefix_has_the_digest_of_its_round() {
     let mut source = Replica::new();
     for (sequence, committed) in [(0, true), (2, false)] {
         let first = First {
@@ -66,7 +66,7 @@ fn a_copy_has_the_same_digest_as_its_round() {
 }
 
 #[test]
-fn a_copy_may_lack_only_batches_before_the_log_start_offset() {
+fn a_copied_prefix_may_lack_only_batches_before_the_log_start_offset() {
     let (source, prefix) = cleaned();
     let check = |start_offset, keep: &dyn Fn(i64) -> bool| {
         is_intact(&copy(&source, &prefix, keep), &prefix, start_offset)
@@ -115,7 +115,7 @@ fn a_trim_keeps_the_log_start_offset_and_reduces_the_size() {
 }
 
 #[test]
-fn a_copy_resumes_only_with_the_same_prefix_and_deletes_what_it_replaces() {
+fn a_copy_resumes_only_for_the_same_prefix_and_deletes_replaced_data() {
     let (source, prefix) = cleaned();
     let copy = copy(&source, &prefix, |offset| offset < 10);
     let resumed = |prefix: &Prefix| copy.log.interrupted_copy(prefix).expect("readable");
@@ -157,7 +157,7 @@ fn a_prefix_that_is_trimmed_ahead_of_the_log_start_offset_is_not_misread() {
 }
 
 #[test]
-fn a_confirmed_round_whose_input_is_purged_does_not_hold_deleted_records() {
+fn a_confirmed_round_with_purged_input_does_not_retain_deleted_records() {
     let (mut replica, prefix) = cleaned();
     append(&mut replica, PLAIN, &[(Some(1), Some(1))]);
     let round = ordered(&mut replica);

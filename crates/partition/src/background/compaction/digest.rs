@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_digest_of_the_same_batches_never_changes() {
+    fn the_digest_algorithm_never_changes() {
         let mut digest = Digest::new();
         digest.record(7);
         digest.batch(5, 9, None);

@@ -2,7 +2,7 @@
 //!
 //! The confirmation of a round is a log entry, and a full follower can't store the entries before
 //! it. The follower would keep both the input and the result of the round, and a deletion would not
-//! trim that result. A leader serves only a confirmed prefix, so the follower asks its leader.
+//! trim that result. A leader serves only a confirmed prefix, so the follower queries its leader.
 
 use std::sync::Arc;
 

@@ -16,7 +16,6 @@ const LOAD_MAX: (usize, usize) = (3, 4);
 /// The two halves of a key's hash and the offset after its latest record; all zeros if free.
 type Slot = [u64; 3];
 
-/// The latest offset of each key.
 pub(crate) struct KeyMap {
     hasher: SipHasher24,
     slots: Slots,
@@ -145,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_map_has_the_latest_offset_of_each_key() {
+    fn a_full_key_map_returns_the_latest_offset_of_each_key() {
         let records = KeyMap::records_max(240_000);
         let mut map = KeyMap::new(records, &[3; 16]);
         assert!(size_of::<Slot>() * map.slots.slots.len() <= 240_000 + 10 * size_of::<Slot>());

@@ -73,7 +73,6 @@ impl PeerRequest for Request {
     }
 }
 
-/// Registers the service.
 pub(crate) fn serve(partitions: &Arc<Partitions>) {
     peer_calls::serve(
         &partitions.raft,
@@ -113,7 +112,7 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
             Response::StartOffset(start.max(replica.log.prefix_start()))
         }
         Query::ObsoleteEnd => {
-            // Read first: a round that is ordered after the next check starts at this offset or later.
+            // Read the offset first: a round ordered after the next check starts there or later.
             let start = replica.view.local_start_offset();
             match replica.view.read().rounds.unconfirmed() {
                 // A majority has yet to run the open round, which reads from an earlier log start

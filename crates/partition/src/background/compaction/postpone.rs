@@ -52,7 +52,7 @@ pub(super) enum Fit {
     Unknown,
 }
 
-/// The space that a follower has for a round. Its report is a second old, and includes a part of the
+/// The space that a follower has for a round. Its report is 1 s old, and includes a part of the
 /// reserve that a round may not use.
 fn free_space_on(disk: &Disk) -> u64 {
     let free = disk.total.saturating_sub(disk.used);

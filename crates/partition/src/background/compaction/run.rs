@@ -59,9 +59,9 @@ impl<R: RaftLog> Job<'_, R> {
         self.describe(&keys, &mut meter)
     }
 
-    /// Returns a partial round for a round that does not fit on the disk, of which `estimate` is the
-    /// dry run. It rewrites only the oldest part of the log, where few records remain, and
-    /// writes at most `room` bytes. Blocks.
+    /// Returns a partial round for a round that does not fit on the disk. `estimate` is the dry run
+    /// of the full round. The partial round rewrites only the oldest part of the log, where few
+    /// records remain, and writes at most `free_bytes`. Blocks.
     pub(super) fn partial_order(
         &self,
         estimate: &Prefix,
@@ -136,7 +136,7 @@ impl<R: RaftLog> Job<'_, R> {
         written.inspect_err(|_| self.log.delete_next_run(self.round.order.round))
     }
 
-    /// Also fails if the prefix lacks batches of the round, both before and after they are read.
+    /// Returns the dirty part. Fails if the prefix lacks input batches, before or after the read.
     fn dirty(&self) -> Result<Dirty<'_, R>, ReadError> {
         let offset = Offset(self.round.start_offset);
         self.log.check_untrimmed(self.prefix, offset)?;

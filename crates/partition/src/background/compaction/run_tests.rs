@@ -160,7 +160,7 @@ fn a_compacted_log_is_read_from_its_prefix_and_then_from_the_raft_log() {
 }
 
 #[test]
-fn a_round_finishes_on_a_log_whose_first_point_was_deleted() {
+fn compaction_succeeds_after_the_first_index_point_was_deleted() {
     let mut replica = Replica::new();
     append(&mut replica, PLAIN, &[(Some(1), Some(1))]);
     let checkpoints = [replica.checkpoint()];
@@ -300,7 +300,7 @@ fn a_tombstone_keeps_its_original_timestamp() {
 }
 
 #[test]
-fn the_greatest_timestamp_is_that_of_a_retained_record() {
+fn the_max_timestamp_lookup_ignores_compacted_records() {
     let mut replica = Replica::new();
     for (key, timestamp) in [(1, 900), (2, 300), (3, 800), (4, 200)] {
         let first = First { timestamp, ..PLAIN };
@@ -320,7 +320,7 @@ fn the_greatest_timestamp_is_that_of_a_retained_record() {
 }
 
 #[test]
-fn records_of_a_prefix_expire_one_by_one() {
+fn records_in_a_compacted_prefix_expire_individually() {
     let mut replica = Replica::new();
     for (key, timestamp) in [(1, 100), (2, -1), (3, 300), (4, 400), (5, -1)] {
         let first = First { timestamp, ..PLAIN };

@@ -20,7 +20,7 @@ use crate::state::log::tests::replica::Replica;
 use crate::state::machine::Reply;
 
 #[test]
-fn a_round_that_does_not_fit_writes_nothing_and_runs_when_there_is_space() {
+fn a_round_without_disk_space_is_postponed_before_its_first_write() {
     let mut replica = distinct_keys(600);
     let round = ordered(&mut replica);
     let (space, mut estimate) = (TestSpace::full(10_000), None);
@@ -165,7 +165,7 @@ fn producers_cannot_take_the_space_of_an_ordered_round() {
 }
 
 #[test]
-fn only_a_round_that_frees_space_may_use_the_space_that_producers_need() {
+fn only_a_round_that_frees_space_may_use_the_space_needed_by_producers() {
     let is_ordered = |space, left_bytes| check_space(&space, 1_000, left_bytes).is_ok();
     assert!(is_ordered(TestSpace::unlimited(), 1_000));
     assert!(!is_ordered(TestSpace::full(5_000), 1_000));
@@ -192,7 +192,7 @@ fn deleting_records_lets_a_postponed_round_finish_with_the_same_digest() {
 }
 
 #[test]
-fn a_late_round_keeps_the_records_that_the_following_round_reads() {
+fn a_lagging_round_does_not_trim_the_input_of_the_next_round() {
     let mut replica = distinct_keys(600);
     let first = ordered(&mut replica);
     let trim_offset = |replica: &Replica| trim_offset(&replica.view, &first);

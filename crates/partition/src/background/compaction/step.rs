@@ -7,7 +7,6 @@ use drave_raft::ReplicaId;
 
 use crate::state::compaction::rounds::Rounds;
 
-/// The next step of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// As the leader, order a round if one is due.

@@ -100,7 +100,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         let has_space_users = Arc::strong_count(&space_users) > 1;
         let mut due = Vec::new();
         for topic in partitions.registry().topics() {
-            // The configs of a stopped mirror are frozen, and its source may no longer be compacted.
+            // A stopped mirror's configs are frozen, and its source may no longer be compacted.
             let is_stopped = || {
                 partitions
                     .image()
@@ -251,7 +251,7 @@ fn pause(partitions: &Partitions, replica: &Partition, error: &ReadError) {
     replica.compaction.pause_until(Instant::now() + delay);
 }
 
-/// `has_turn`: the step counts against `log.cleaner.threads`, and may read the whole log.
+/// Runs a step. With `has_turn`, it counts against `log.cleaner.threads` and may read the log.
 async fn take(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,

@@ -112,7 +112,6 @@ pub(super) fn encoded(first: First, compression: Compression, pairs: &[Pair]) ->
     bytes.freeze()
 }
 
-/// A batch of the log.
 struct Logged {
     base_offset: i64,
     bytes: Bytes,

@@ -1,5 +1,4 @@
-//! [`DirtyStats`]: measures the dirty (uncompacted) part of a log, and decides whether a compaction round
-//! is due.
+//! [`DirtyStats`]: measures the uncompacted part of a log, and decides whether compaction is due.
 //!
 //! Kafka never compacts the active segment, so new records wait until the segment rolls by size or
 //! age. drave's partitions have no segments, but emulate that wait with `segment.bytes` and

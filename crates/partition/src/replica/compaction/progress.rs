@@ -25,7 +25,6 @@ pub(crate) struct Estimate {
     pub stale_at: Instant,
 }
 
-/// Prefixes of one replica.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// A complete prefix that a majority is not yet known to have.
@@ -43,7 +42,7 @@ pub(crate) struct Progress {
     retry_at: Mutex<Option<Instant>>,
     /// Size of the next prefix, if the disk could not spare as much as the round reads.
     estimate: Mutex<Option<Estimate>>,
-    /// The leader waits for its turn to make a dry run.
+    /// Whether the leader is waiting for a permit to make a dry run.
     pub(crate) wants_dry_run: AtomicBool,
     /// When a postponement was last logged.
     postponement_logged_at: Mutex<Option<Instant>>,

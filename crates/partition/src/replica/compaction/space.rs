@@ -196,7 +196,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_allowance_is_reserved_whole_or_not_at_all() {
+    fn an_allowance_reservation_is_all_or_nothing() {
         let space = TestSpace::full(5 * PART - 1);
         let refused = Allowance::reserve(&space, 4 * PART).map(drop);
         assert!(matches!(refused, Err(ReadError::NoSpace { bytes }) if bytes == 5 * PART));
@@ -209,7 +209,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn space_is_released_only_after_it_was_written() {
+    fn reserved_space_is_released_only_after_it_is_written() {
         let space = TestSpace::full(5 * PART);
         let mut allowance = Allowance::reserve(&space, 4 * PART).expect("enough space");
         for released in 0..4 {

@@ -1,5 +1,4 @@
-//! [`Pace`]: the I/O rate limit shared by all compaction rounds on this broker, and their
-//! statistics.
+//! [`Pace`]: the I/O rate limit and the statistics of all compaction rounds on this broker.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex};
@@ -86,8 +85,7 @@ impl Pace {
         self.copies.acquire().await.ok()
     }
 
-    /// Sets the combined limit for reads and writes. Waits that were computed from the old rate
-    /// end.
+    /// Sets the combined limit for reads and writes, and ends the waits based on the old rate.
     pub(crate) fn set_bytes_per_second(&self, bytes_per_second: f64) {
         let mut limit = self.limit.lock().unpoisoned();
         if limit.bytes_per_second != bytes_per_second {
@@ -111,7 +109,6 @@ impl Pace {
         self.earmark.raise(self.space(), on_disk(batch_bytes));
     }
 
-    /// Counts a round or a copy that was postponed for lack of disk space.
     pub(crate) fn count_postponement(&self) {
         self.postponements.fetch_add(1, Ordering::Relaxed);
     }
@@ -121,8 +118,7 @@ impl Pace {
         self.postponements.load(Ordering::Relaxed)
     }
 
-    /// Accounts for `bytes` of I/O and for the time `worked`, and waits until more is allowed.
-    /// Blocks.
+    /// Accounts for `bytes` of I/O and the time `worked`. Blocks until more work is allowed.
     fn spend(&self, bytes: u64, worked: Duration) -> Result<(), ReadError> {
         // Clients gain more from free space than from CPU time when the disk is nearly full.
         let worked = if self.space.is_low() {
@@ -154,7 +150,6 @@ impl Pace {
         Err(ReadError::Stopping)
     }
 
-    /// Counts a finished round.
     pub(crate) fn finished(&self, cleaned: CompactionTotals) {
         let added = [cleaned.read_bytes, cleaned.left_bytes, cleaned.rounds];
         for (total, added) in self.totals.iter().zip(added) {
@@ -206,8 +201,7 @@ impl Meter<'_> {
         }
     }
 
-    /// Counts bytes read or written. Blocks to enforce the rate limit, and fails if the broker
-    /// stops.
+    /// Counts bytes read or written. Blocks to enforce the rate limit; fails at shutdown.
     pub(crate) fn add(&mut self, bytes: usize) -> Result<(), ReadError> {
         self.unspent += bytes;
         if self.unspent < CLEANER_STEP_BYTES {

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lagging_follower_loses_its_lease_until_it_has_caught_up_after_the_backoff() {
+    fn a_lagging_follower_regains_its_lease_after_catching_up_and_a_backoff() {
         let mut now = Instant::now();
         let mut grant = Grant::new(1, 10, now);
         assert!(grant.is_pending(now) && !grant.is_accepted(now));

@@ -60,7 +60,6 @@ pub struct Acknowledgement {
     pub verdicts: Vec<Verdict>,
 }
 
-/// Why acknowledgements are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcknowledgeError {
     /// The record has not been delivered to any member yet.
@@ -112,7 +111,6 @@ impl AcquiredRange {
 }
 
 impl Acquisitions {
-    /// Creates a state without acquired records.
     pub(crate) fn new(revision: u64) -> Acquisitions {
         Acquisitions {
             revision,
@@ -333,8 +331,7 @@ impl Acquisitions {
         self.release(rules, |_, until| until <= now)
     }
 
-    /// Releases all records of a member that left without acknowledging them. Returns the changes
-    /// to commit.
+    /// Releases the unacknowledged records of a member that left. Returns the changes to commit.
     pub(crate) fn abandon(&mut self, member: &str, rules: DeliveryRules) -> Ranges<RecordState> {
         self.release(rules, |holder, _| holder == member)
     }
@@ -406,7 +403,7 @@ impl Acquisitions {
     }
 }
 
-/// If the available record at `start` must be isolated, the end of the records that may accompany it.
+/// If the record at `start` must be isolated, the end of the records that may accompany it.
 fn end_of_isolated(stored: &SharePartition, start: i64, deliveries_max: u16) -> Option<i64> {
     match stored.records.at_or_after(start)? {
         (run, RecordState::Available { deliveries }) if run.start <= start => {

@@ -103,8 +103,7 @@ pub struct Sharing {
     releases: AtomicU64,
     /// The limit on acquired records is reached, so fetches wait until some are settled.
     is_full: AtomicBool,
-    /// A commit failed, so it is unknown which records are settled. The next fetch rebuilds this
-    /// state.
+    /// Set if a commit failed, so the settled records are unknown. The next fetch rebuilds them.
     is_over: AtomicBool,
 }
 
@@ -221,8 +220,7 @@ impl Shares {
         })
     }
 
-    /// A group's start offset with `latest`. The offset does not advance while storing it is
-    /// retried.
+    /// A group's start offset with `latest`. It does not advance while its commit is retried.
     pub fn latest_start(&self, group: &str) -> i64 {
         let latest = self.view.high_watermark();
         let first_fetches = &mut self.led.lock().unpoisoned().first_fetches;
@@ -334,8 +332,7 @@ impl Shares {
         self.store(sharing, expired).wait().await
     }
 
-    /// The next offset to read for the group; `None` while its limit on acquired records is
-    /// reached.
+    /// The next offset to read for the group; `None` while it is at its limit of acquired records.
     pub fn next_offset(
         &self,
         sharing: &Sharing,
@@ -403,8 +400,7 @@ impl Shares {
             let abandoned = acquisitions.abandon(member, rules);
             (acquisitions.revision, abandoned)
         });
-        // The commit proceeds without a waiter. If it fails, a new leader makes all records
-        // available.
+        // The commit is not awaited. If it fails, a new leader makes all records available.
         if let Ok(abandoned) = abandoned {
             self.store(sharing, abandoned);
         }
@@ -429,8 +425,7 @@ impl Shares {
         having.map(|(group, _)| group.clone()).collect()
     }
 
-    /// The first `count_max` records that wait for the group's dead-letter queue, and their
-    /// revision.
+    /// Returns the first `count_max` pending dead letters of the group, and their revision.
     pub fn dead_letters(&self, group: &str, count_max: usize) -> (u64, Vec<DeadLetter>) {
         let shared = self.view.read();
         let Some(stored) = shared.shares.get(group) else {

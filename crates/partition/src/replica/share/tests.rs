@@ -423,7 +423,7 @@ proptest! {
     }
 
     #[test]
-    fn each_record_is_delivered_until_it_is_accepted_or_reaches_the_delivery_limit(
+    fn each_record_is_redelivered_until_accepted_or_at_the_delivery_limit(
         sizes in prop::collection::vec((1..7_i64, 0..9_u8), 1..9),
         steps in prop::collection::vec(steps(), 0..120),
         has_dead_letters: bool,

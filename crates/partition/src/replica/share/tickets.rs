@@ -1,10 +1,9 @@
 //! Tickets, which keep a late reset or deletion of a share group's offsets from taking effect.
 //!
-//! Offsets may change only while the group is empty. The coordinator keeps members out during a
-//! change, but its request can still arrive after a timeout or a failover. So the coordinator gets a
-//! ticket from each leader, then confirms that the group is empty, and then sends the change with
-//! the ticket. A ticket is valid once, in one leader epoch, and only until the group uses the
-//! partition again.
+//! Offsets may change only while the group is empty. The coordinator blocks joins during a change,
+//! but its request can still arrive after a timeout or a failover. So the coordinator gets a ticket
+//! from each leader, confirms that the group is empty, and then sends the change with the ticket. A
+//! ticket is valid once, in one leader epoch, and only until the group uses the partition again.
 
 use std::collections::BTreeMap;
 

@@ -15,7 +15,7 @@ use crate::replica::follower_fetch::{LAG_MAX, LEASE_DURATION};
 use crate::requests::Partitions;
 use crate::requests::registry::PartitionSlot;
 
-/// Covers a declined renewal, the recheck of a waiting fetch, and a consumer's next fetch.
+/// Time for a declined renewal, the recheck of a waiting fetch, and a consumer's next fetch.
 const REDIRECT_TIME: Duration = Duration::from_millis(1_250);
 
 /// Accepts leases from other brokers, if follower fetch is enabled.

@@ -46,8 +46,7 @@ enum Request {
         group: String,
         changes: Vec<(TopicPartition, ShareChange)>,
     },
-    /// Waits until the group has no pending dead letters in partitions that the receiving broker
-    /// leads.
+    /// Waits until the group has no dead letters pending in the receiving broker's led partitions.
     Clear {
         group: String,
         partitions: Vec<TopicPartition>,
@@ -109,7 +108,6 @@ impl PeerRequest for Request {
     }
 }
 
-/// Registers the service.
 pub(crate) fn serve(partitions: &Arc<Partitions>) {
     peer_calls::serve(
         &partitions.raft,
@@ -193,7 +191,7 @@ impl Partitions {
         known.collect()
     }
 
-    /// Groups, partitions and start offsets of the share groups in the partitions that this broker leads.
+    /// The group, partition and start offset of each share-partition that this broker leads.
     pub fn led_share_groups(&self) -> Vec<(String, TopicPartition, i64)> {
         let registry = self.registry();
         let mut led = Vec::new();

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_lists_its_partitions_once_and_then_only_the_changes() {
+    fn share_fetches_after_the_first_list_only_partition_changes() {
         let sessions = ShareSessions::new(SHARE_SESSIONS_MAX);
         let fetch = |epoch, change| {
             let partitions = sessions.fetch(&key("a"), epoch, 7, &change)?;
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_close_with_their_connection_and_are_bounded() {
+    fn share_sessions_are_bounded_and_close_with_their_connection() {
         let sessions = ShareSessions::new(SHARE_SESSIONS_MAX);
         for number in 0..SHARE_SESSIONS_MAX {
             let connection = number as u64 % 2;

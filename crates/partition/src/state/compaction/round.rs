@@ -24,8 +24,8 @@ pub(crate) struct Order {
     pub now_ms: i64,
     /// Delete horizon of tombstones and markers that have none yet.
     pub delete_horizon: i64,
-    /// In a partial round, records up to here supersede older ones although the round ends earlier.
-    /// Every transaction with records before it has ended. Persisted after the rest, from level 8 on.
+    /// In a partial round, records up to here supersede older ones, although the round ends
+    /// earlier. Every transaction with earlier records has ended. Persisted last, from level 8 on.
     #[serde(skip)]
     pub keys_end: Option<Position>,
 }

@@ -73,7 +73,7 @@ impl AbortedTransactions {
 }
 
 impl<R: RaftLog> PartitionLog<R> {
-    /// Returns, as Fetch responses list them, the transactions of [`PartitionLog::aborted_between`].
+    /// Returns the transactions of [`PartitionLog::aborted_between`] in the format of Fetch.
     pub(super) fn aborted_listed(
         &self,
         from: i64,
@@ -114,8 +114,7 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(aborted)
     }
 
-    /// Reads the stored transactions that begin before `to` and have a marker in `from..end`.
-    /// Blocks.
+    /// Reads the stored transactions that begin before `to` and end in `from..end`. Blocks.
     fn stored_aborted(&self, from: i64, end: i64, to: i64) -> Result<Vec<Aborted>, ReadError> {
         let (mut next, end) = (keys::aborted_key(from), keys::aborted_key(end));
         let mut found = Vec::new();

@@ -11,7 +11,7 @@ use drave_storage::Unpoisoned;
 
 use super::position::{Offset, Position};
 
-/// Further concurrent consumers of one partition use the index.
+/// The limit on cursors per partition. Additional concurrent consumers use the index.
 const CURSORS_MAX: usize = 8;
 
 /// The newest cursors of one log.

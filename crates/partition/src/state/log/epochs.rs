@@ -7,12 +7,11 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::position::Offset;
 use crate::state::list::List;
 
-/// Leader epoch of a Raft term. Kafka's epochs have 31 bits, enough for 68 years of one election per second.
+/// Leader epoch of a Raft term. Kafka's 31 bits last for 68 years at one election per second.
 pub(super) fn epoch_of(term: u64) -> i32 {
     i32::try_from(term).unwrap_or(i32::MAX)
 }
 
-/// Start of an epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct EpochStart {
     pub epoch: i32,

@@ -59,8 +59,7 @@ pub struct PartitionLog<R = Replica> {
     dead_start: AtomicU64,
     /// Position of the first retained entry, once it is known. Earlier entries may be purged.
     first: ArcSwapOption<Position>,
-    /// A reader keeps the prefix that it started with. A replaced prefix is deleted after its last
-    /// reader.
+    /// Readers keep the prefix they started with. A replaced one is deleted after its last reader.
     prefix: ArcSwap<Prefix>,
     /// The prefix may lack batches before this offset, which a committed deletion has passed.
     prefix_start: AtomicI64,

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn searches_begin_at_the_last_point_before_their_target() {
+    fn prefix_searches_start_at_the_last_index_point_before_the_target() {
         let prefix = prefix();
         let by_time = [0, 6, 7, 8, 9].map(|time| prefix.offset_by_time(time).0);
         assert_eq!(by_time, [5, 5, 20, 20, 31]);

@@ -35,8 +35,7 @@ fn pair(key: &'static [u8], prefix: Option<&Prefix>) -> (Bytes, Option<Bytes>) {
 }
 
 impl<R: RaftLog> PartitionLog<R> {
-    /// Loads the stored prefixes after a restart. Returns the next prefix, if it is complete.
-    /// Blocks.
+    /// Loads the stored prefixes after a restart. Returns the next prefix if complete. Blocks.
     pub(crate) fn open_prefix(&self) -> Result<Option<Prefix>, ReadError> {
         let prefix = self.stored_prefix(keys::PREFIX)?.unwrap_or_default();
         let mut next = self.stored_prefix(keys::NEXT_PREFIX)?;
@@ -127,8 +126,7 @@ impl<R: RaftLog> PartitionLog<R> {
     /// Returns the position at which an interrupted copy of `theirs` resumes. Deletes a partial
     /// copy of any other prefix, whose space the new copy may need to reserve. Blocks.
     pub(crate) fn interrupted_copy(&self, theirs: &Prefix) -> Result<Option<u64>, ReadError> {
-        // Equal digests are not enough: another version may have compressed the batches
-        // differently.
+        // Equal digests are not enough: another version may compress the batches differently.
         if self.stored_prefix(keys::COPIED_PREFIX)?.as_ref() != Some(theirs) {
             self.discard_copy()?;
             return Ok(None);
@@ -137,8 +135,7 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(Some(last.map_or(0, |last| last + 1)))
     }
 
-    /// Begins to copy the prefix of another replica. Deletes the next prefix and any other copy.
-    /// Blocks.
+    /// Begins to copy another replica's prefix. Deletes the next prefix and any other copy. Blocks.
     pub(crate) fn begin_copy(&self, theirs: &Prefix) -> Result<(), ReadError> {
         let store = self.raft.store();
         self.discard_copy()?;
@@ -245,7 +242,6 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(())
     }
 
-    /// Deletes a former prefix.
     pub(crate) fn delete_prefix(&self, former: &Prefix) {
         if former.round > 0 {
             delete_run(self.raft.store(), former.round);

@@ -127,8 +127,7 @@ impl<'a> PrefixWriter<'a> {
         Ok(())
     }
 
-    /// Writes the pushed batches and waits until they are durable, so that producers' writes get
-    /// priority.
+    /// Writes the pushed batches and waits until they are durable, which gives producers priority.
     fn write(&mut self, before: BeforeWrite<'_>) -> Result<(), ReadError> {
         before(std::mem::take(&mut self.bytes) as u64)?;
         let write = Write::Run {

@@ -58,8 +58,7 @@ impl<R: RaftLog> PartitionLog<R> {
     }
 
     fn collect(&self, range: ReadRange, reach: Reach) -> Result<Records, ReadError> {
-        // Held until the read ends, so that no data that a newer prefix replaces is deleted
-        // meanwhile.
+        // Held until the read ends, so that data replaced by a newer prefix is not deleted.
         let prefix = self.prefix();
         let mut collector = Collector::new(range, reach);
         let offset = Offset(range.offset);

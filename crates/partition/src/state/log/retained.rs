@@ -18,7 +18,7 @@ use super::{PartitionLog, ReadError};
 
 /// Bytes that an entry takes in the store besides its payload, approximately.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
-/// Fewer keys are deleted one by one, because each range deletion slows down reads of the store.
+/// Below this count, keys are deleted individually, because range deletions slow down reads.
 const INDEX_RANGE_DELETION_KEYS_MIN: usize = scaled!(64, 3);
 
 impl<R: RaftLog> PartitionLog<R> {
@@ -44,9 +44,9 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(self.raft.bytes_from(self.entry_at(Offset(offset))?.index)?)
     }
 
-    /// Returns the offset from which on the log has at least `bytes`; the log start offset if it has
-    /// fewer. The log then exceeds `bytes` by at most `excess_max` or by less than one entry, unless
-    /// the offset is in the compacted prefix. Blocks.
+    /// Returns the offset from which the log has at least `bytes`, or else the log start offset.
+    /// The log then exceeds `bytes` by at most `excess_max` or by less than one entry, unless the
+    /// offset is in the compacted prefix. Blocks.
     pub(crate) fn start_of_newest(&self, bytes: u64, excess_max: u64) -> Result<i64, ReadError> {
         let (prefix, start_offset) = (self.prefix(), Offset(self.view.local_start_offset()));
         if prefix.covers(start_offset) {
@@ -129,13 +129,12 @@ impl PartitionLog {
         self.prefix_bytes() + self.raft.log().size_on_disk()
     }
 
-    /// Lets this replica purge the entries before `first`, in the background. Returns whether there are any.
+    /// Starts a background purge of the entries before `first`. Returns whether there are any.
     pub(crate) async fn purge_before(&self, first: FirstEntry) -> bool {
         self.raft.purge_before(first.0.index.0).await
     }
 
-    /// Bytes of the entries before `first` that cannot be purged, because no checkpoint follows
-    /// them. Blocks.
+    /// Bytes before `first` that cannot be purged, because no checkpoint follows them. Blocks.
     pub(crate) fn slack_bytes(&self, first: FirstEntry) -> Result<u64, ReadError> {
         let from = self.raft.purge_boundary().map_or(0, |index| index + 1);
         let entries = first.0.index.0.saturating_sub(from);

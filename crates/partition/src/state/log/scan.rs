@@ -157,7 +157,7 @@ impl<R: RaftLog> PartitionLog<R> {
                     return Err(ReadError::Missing { index });
                 }
                 Err(missing @ ReadError::Missing { .. }) if !selection.is_reached.get() => {
-                    // A concurrent purge may have removed the entries between `from` and the offset.
+                    // A concurrent purge may have removed the entries from `from` to the offset.
                     let later = locate()?;
                     if later <= from {
                         return Err(missing);
@@ -247,7 +247,7 @@ impl<R: RaftLog> PartitionLog<R> {
         }
     }
 
-    /// Returns the offset after the records of all entries before the one at `index`, or the log's start if that is later. May block.
+    /// Returns the offset at Raft index `index`, or the log start offset if later. May block.
     pub(crate) fn offset_at(&self, index: u64) -> Result<Offset, ReadError> {
         let end = RaftIndex(index);
         let (mut first, mut last) = (self.view.local_start_offset(), self.view.log_end());

@@ -47,7 +47,7 @@ pub(crate) struct LogCheckpoint {
     latest: Latest,
     epochs: Epochs,
     index: IndexCheckpoint,
-    /// Offset after the marker of the last aborted transaction, 0 if there is none. Only newer checkpoints have it.
+    /// Offset after the last abort marker, or 0. Only newer checkpoints have it.
     #[serde(skip)]
     pub aborted_end: i64,
 }
@@ -181,7 +181,7 @@ impl LogState {
             .add_point(self.end(), self.latest.timestamp, keys);
     }
 
-    /// Moves the log start offset up to `offset`, at most to the high watermark. Returns the log start offset.
+    /// Advances the log start offset to `offset`, at most to the high watermark, and returns it.
     pub fn trim(&mut self, offset: i64) -> i64 {
         let offset = Offset(offset).min(self.next_offset);
         self.start_offset = self.start_offset.max(offset);
@@ -216,8 +216,7 @@ impl LogState {
     pub(crate) fn restore(index: u64, checkpoint: LogCheckpoint, keys: &mut Keys) -> LogState {
         let applied_end = RaftIndex(index).next();
         let mut offsets = OffsetIndex::restore(RaftIndex(index), checkpoint.index);
-        // Add a point at the checkpoint's end, because this replica may have no earlier Raft
-        // entries.
+        // Add a point at the checkpoint's end, because earlier Raft entries may be missing.
         let position = Position {
             index: applied_end,
             base_offset: checkpoint.next_offset,

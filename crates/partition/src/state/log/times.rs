@@ -115,8 +115,8 @@ impl<R: RaftLog> PartitionLog<R> {
         }
     }
 
-    /// Returns the first timestamp of the batch with `offset`, or of the next one, in ms; `None` if there is no such
-    /// batch. Reads from disk only if `blocks`.
+    /// Returns the first timestamp of the batch at or after `offset`, in ms; `None` if there is no
+    /// such batch. Reads from disk only if `blocks`.
     pub(crate) fn timestamp_at(&self, offset: i64, blocks: bool) -> Result<Option<i64>, ReadError> {
         let reach = if blocks { Reach::Disk } else { Reach::Memory };
         let mut time = None;

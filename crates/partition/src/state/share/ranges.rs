@@ -157,7 +157,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_offset_has_the_value_that_was_set_last(
+        fn a_range_map_returns_the_last_value_set_for_each_offset(
             steps in prop::collection::vec((0..40_i64, 0..12_i64, prop::option::of(0..3_u8)), 0..40),
             cut in (0..40_i64, 0..20_i64),
         ) {

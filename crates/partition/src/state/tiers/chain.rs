@@ -104,8 +104,8 @@ impl Chain {
     }
 
     /// Whether the compaction `round`, which ends at offset `end`, or an earlier one may remove a
-    /// tombstone or marker that the chain has not reached. That takes two rounds and `retention_ms`,
-    /// half of which is left as a margin.
+    /// tombstone or marker that the chain has not reached. A removal takes two rounds and
+    /// `retention_ms`, half of which is left as a margin.
     pub fn may_miss_tombstones(&self, round: Synced, end: i64, retention_ms: i64) -> bool {
         self.nodes.last().is_some_and(|it| it.offsets.end < end)
             && round.round >= self.synced.round + 2

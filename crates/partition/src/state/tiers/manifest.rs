@@ -20,7 +20,7 @@ pub struct Manifest {
     pub unstable: Chain,
     /// A new copy of a compacted log. It replaces the stable chain when it is as long.
     pub rebuilt: Chain,
-    /// The least `delete.retention.ms` of the compaction rounds that a chain has not caught up with.
+    /// The least `delete.retention.ms` of the compaction rounds that a chain still lags behind.
     pub tombstone_ms_min: Option<i64>,
     /// The objects that may be committed in this term.
     pub prepared: Vec<ObjectId>,
@@ -150,7 +150,7 @@ impl Manifest {
         })
     }
 
-    /// Returns `false`, without a change, if the edit would leave a gap or shorten the stable chain.
+    /// Applies an edit, unless it would leave a gap or shorten the stable chain: then `false`.
     #[must_use]
     pub fn edit(&mut self, edit: &Edit) -> bool {
         match edit {

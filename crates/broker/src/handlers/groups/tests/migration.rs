@@ -30,7 +30,7 @@ pub(super) fn instance() -> Option<StrBytes> {
     Some("pod-0".into())
 }
 
-/// The only partition, or none, in the embedded protocol.
+/// Encodes an assignment of the only partition, or an empty one, in the embedded protocol.
 fn partitions(has_partition: bool) -> &'static [u8] {
     if has_partition {
         b"\0\0\0\x01\0\x06orders\0\0\0\x01\0\0\0\0"
@@ -95,7 +95,7 @@ async fn a_group_keeps_its_revision_across_protocols() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_during_a_rebalance_leaves_a_partition_with_its_owner() {
+async fn a_protocol_upgrade_during_a_rebalance_keeps_the_partition_owner() {
     for (reports_it, is_revoking) in [(false, false), (true, false), (true, true)] {
         let (_cluster, groups) = start(GROUP_DETAILS).await;
         let id = start_static(&groups).await;
@@ -172,7 +172,7 @@ async fn a_downgrade_keeps_the_generation_and_the_assignment_of_each_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_requested_retention_is_stored_once_every_broker_can_read_it() {
+async fn offset_retention_time_is_stored_once_all_brokers_support_it() {
     for level in LEVELS {
         let (_cluster, groups) = start(level).await;
         let coordinator = groups.coordinator(GROUP).unwrap();
@@ -206,7 +206,7 @@ async fn a_replaced_consumer_does_not_fence_its_classic_successor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_member_does_not_convert_the_group() {
+async fn a_rejected_member_does_not_change_the_group_protocol() {
     let (_cluster, groups) = start(GROUP_DETAILS).await;
     let id = start_static(&groups).await;
     let invalid = member("one", 0).with_subscribed_topic_regex(Some("(".into()));
@@ -218,7 +218,7 @@ async fn a_refused_member_does_not_convert_the_group() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_keeps_the_owner_of_a_partition_that_the_coordinator_does_not_know_yet() {
+async fn a_protocol_upgrade_keeps_the_owner_of_a_partition_missing_from_the_metadata() {
     let (cluster, groups) = start(GROUP_DETAILS).await;
     start_static(&groups).await;
     for count in [0, 1] {

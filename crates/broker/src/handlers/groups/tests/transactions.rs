@@ -67,7 +67,7 @@ async fn stable(groups: &Arc<Groups>) -> (i64, i16) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_waits_for_the_end_of_the_transaction_that_changes_its_offset() {
+async fn a_stable_offset_fetch_fails_while_a_transactional_commit_is_pending() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let coordinator = groups.coordinator(GROUP).unwrap();
@@ -87,7 +87,7 @@ async fn a_consumer_waits_for_the_end_of_the_transaction_that_changes_its_offset
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offsets_that_arrive_after_the_end_of_their_transaction_are_refused() {
+async fn txn_offset_commit_is_rejected_after_its_transaction_has_ended() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let coordinator = groups.coordinator(GROUP).unwrap();
@@ -109,7 +109,7 @@ async fn offsets_that_arrive_after_the_end_of_their_transaction_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_the_consumer_protocol_commits_until_it_has_left() {
+async fn a_consumer_protocol_member_can_commit_in_a_transaction_until_it_leaves() {
     let cluster = Cluster::start(1).await;
     let mut image = Image::clone(&cluster.image.borrow());
     image.feature_level = CONSUMER_PROTOCOL;
@@ -146,7 +146,7 @@ async fn a_member_with_the_consumer_protocol_commits_until_it_has_left() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_static_member_that_is_replaced_during_the_verification_does_not_commit() {
+async fn a_static_member_replaced_during_verification_cannot_commit() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let old = start_static(&groups).await;

@@ -19,16 +19,15 @@ thread_local! {
 /// The position of a partition in its [`FetchContext`], and the result of its read.
 pub(super) type PartitionResult = (usize, Result<PartitionRead, NotServed>);
 
-/// The result of a pass.
 #[derive(Default)]
 pub(super) struct Pass {
     pub answers: Vec<PartitionResult>,
     pub bytes: usize,
     /// Bytes that reads have left to the next fetch. They count towards `min_bytes`.
     pub deferred_bytes: usize,
-    /// An error, a redirect or a diverging log, which is returned without waiting.
+    /// Whether there is an error, a redirect or a diverging log, which is returned without waiting.
     pub urgent: bool,
-    /// A remote storage error is delayed briefly, because some clients retry without a backoff.
+    /// Whether remote storage failed. The error is delayed, because some clients have no backoff.
     pub has_remote_error: bool,
     /// Whether any read has [`PartitionRead::awaits_lease`].
     pub awaits_lease: bool,

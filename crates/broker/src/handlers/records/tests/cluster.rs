@@ -40,7 +40,6 @@ use crate::handlers::records::{fetch, offset_lookup, produce};
 use crate::handlers::transactions::begin_transaction::TransactionCoordinator;
 use crate::transactions::{TopicPartition, TransactionalProducer};
 
-/// The request context of the test client.
 pub(super) fn client(version: i16) -> Context {
     Context {
         version,

@@ -28,7 +28,7 @@ fn sent(compression: Compression, sequence: i32, count: usize) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn batches_are_stored_in_the_compression_of_their_topic() {
+async fn batches_are_stored_with_the_topic_compression_type() {
     let cluster = Cluster::start().await;
     for (number, (topic, own)) in (0..).zip(TYPES) {
         let configs = [("compression.type", topic)];
@@ -71,7 +71,7 @@ async fn batches_are_stored_in_the_compression_of_their_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_size_of_a_batch_is_limited_as_sent_and_as_stored() {
+async fn max_message_bytes_applies_before_and_after_recompression() {
     let cluster = Cluster::start().await;
     let limit = ("max.message.bytes", "2000");
     let configs = [limit, ("compression.type", "uncompressed")];

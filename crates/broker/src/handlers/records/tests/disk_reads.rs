@@ -62,7 +62,7 @@ async fn fetched(cluster: &Cluster, context: &Context, request: &FetchRequest) -
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_limit_on_reads_from_disk_starves_no_partition_and_yields_to_min_bytes() {
+async fn the_disk_read_limit_starves_no_partition_and_respects_min_bytes() {
     let (_folder, cluster, mut request) = cold_partitions().await;
     let context = client(FETCH);
     let mut totals = fetched(&cluster, &context, &request).await;
@@ -145,7 +145,7 @@ async fn a_consumer_gets_each_batch_once_while_its_limits_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_skipped_partitions_are_prefetched_until_they_expire() {
+async fn skipped_partitions_are_prefetched_and_unused_prefetches_expire() {
     let (_folder, cluster, mut request) = cold_partitions().await;
     (request.topics.iter_mut()).for_each(|it| it.partitions[0].max_bytes = MIB);
     assert_eq!(
@@ -191,7 +191,7 @@ async fn the_skipped_partitions_are_prefetched_until_they_expire() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_prefetch_that_exceeds_the_rest_of_a_response_does_not_delay_it() {
+async fn an_oversized_prefetch_does_not_delay_the_response() {
     let (_folder, cluster, mut request) = cold_partitions().await;
     let end = replica(&cluster, 0).view.high_watermark();
     request.topics[0].partitions[0].fetch_offset = end - 1;

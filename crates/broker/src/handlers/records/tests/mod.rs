@@ -81,7 +81,7 @@ fn records_of(batch: &Bytes) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pipelined_batches_keep_their_order_and_duplicates_their_offset() {
+async fn pipelined_batches_stay_ordered_and_duplicates_get_their_original_offset() {
     let cluster = Cluster::start().await;
     cluster.create("orders", 1, &[]).await;
     let now = now_ms();
@@ -118,7 +118,7 @@ async fn pipelined_batches_keep_their_order_and_duplicates_their_offset() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_are_found_by_time_in_every_compression() {
+async fn list_offsets_by_timestamp_works_with_every_compression_type() {
     let cluster = Cluster::start().await;
     cluster.create("orders", 1, &[]).await;
     let base = now_ms() - 100_000;
@@ -169,7 +169,7 @@ async fn offsets_are_found_by_time_in_every_compression() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_log_append_time_records_carry_the_brokers_time() {
+async fn log_append_time_replaces_the_producer_timestamp() {
     let cluster = Cluster::start().await;
     cluster
         .create("orders", 1, &[("message.timestamp.type", "LogAppendTime")])
@@ -253,7 +253,7 @@ async fn an_incremental_fetch_returns_only_changed_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn invalid_requests_get_kafkas_errors_and_append_nothing() {
+async fn invalid_requests_get_kafka_error_codes_and_append_nothing() {
     let cluster = Cluster::start().await;
     cluster
         .create("orders", 1, &[("max.message.bytes", "1000")])

@@ -228,7 +228,7 @@ impl Model {
         })
     }
 
-    /// Applies a random change to the cluster. A change that fails is as good as any other.
+    /// Applies a random change to the cluster. The change is allowed to fail.
     async fn change_cluster(&mut self, key: Key) -> Option<()> {
         let (kind, flag) = (
             self.random.random_range(0..40),
@@ -383,7 +383,7 @@ async fn compare_with_full_reads(seed: u64) {
 }
 
 #[tokio::test]
-async fn a_session_gets_the_same_responses_as_reads_of_all_partitions() {
+async fn incremental_fetches_return_the_same_data_as_full_fetches() {
     for seed in 0..2 {
         compare_with_full_reads(seed).await;
     }
@@ -478,7 +478,7 @@ async fn a_fetch_reads_only_the_partitions_that_have_changed() {
 }
 
 #[tokio::test]
-async fn skipped_partitions_count_as_fetched_until_the_session_forgets_them() {
+async fn idle_partitions_count_as_fetched_until_removed_from_the_session() {
     let cluster = Cluster::start().await;
     cluster.create("plain", 2, &[]).await;
     let mut session = Session::of([("plain", 0), ("plain", 1)].into_iter());

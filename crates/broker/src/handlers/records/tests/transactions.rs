@@ -76,7 +76,6 @@ async fn queue(
     }
 }
 
-/// The error codes of the partitions.
 async fn codes(producing: Producing) -> Vec<i16> {
     let produced = producing.await.expect("the connection stays");
     let response = produced.expect("answered");
@@ -234,7 +233,7 @@ async fn batches_with_inconsistent_transaction_fields_are_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn consumers_get_records_when_their_transaction_has_ended() {
+async fn read_committed_consumers_get_records_only_after_the_transaction_ends() {
     let cluster = Arc::new(Cluster::start().await);
     cluster.create("orders", 1, &[]).await;
     cluster.produce("orders", batch(plain(now_ms(), 2))).await;
@@ -308,7 +307,7 @@ async fn a_fetch_session_reports_the_end_of_a_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn producers_are_described_with_their_open_transactions() {
+async fn describe_producers_reports_open_transactions() {
     let cluster = Cluster::start().await;
     cluster.create("orders", 1, &[]).await;
     cluster.produce("orders", batch(plain(now_ms(), 3))).await;

@@ -67,7 +67,7 @@ fn records_without_a_timestamp_expire_by_their_append_time() {
 }
 
 #[test]
-fn a_long_search_is_split_into_several_calls() {
+fn a_long_expiry_search_is_split_into_several_calls() {
     const BODY: usize = 1 << 20;
     let batches_per_part = (EXPIRY_SCAN_BYTES_MAX / BODY) as i64;
     let mut replica = Replica::new();

@@ -1,4 +1,4 @@
-//! Tests of the log: appended batches are read back by offset, and nothing else is.
+//! Tests that exactly the appended batches are read back by offset.
 
 mod expiry;
 mod imports;
@@ -68,7 +68,7 @@ fn dead_batches_between_live_ones_are_never_served() {
 }
 
 #[test]
-fn the_offset_after_any_entry_is_found() {
+fn every_raft_index_maps_to_its_offset() {
     let mut replica = Replica::new();
     let mut ends = Vec::new();
     for number in 0..300 {
@@ -129,7 +129,7 @@ fn an_oversized_first_batch_is_returned_only_with_at_least_one() {
 }
 
 #[test]
-fn small_batches_from_disk_form_one_chunk() {
+fn small_batches_from_disk_are_returned_as_one_chunk() {
     let mut replica = Replica::new();
     for _ in 0..100 {
         replica.append_one(PLAIN);

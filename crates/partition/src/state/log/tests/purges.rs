@@ -92,7 +92,7 @@ fn records_written_after_the_log_was_emptied_are_readable() {
 }
 
 #[test]
-fn records_stay_readable_when_their_positions_leave_memory() {
+fn records_stay_readable_after_their_positions_are_evicted_from_memory() {
     let mut replica = Replica::new();
     append_with_duplicates(&mut replica, 0..5);
     let checkpoints = [replica.checkpoint()];
@@ -104,7 +104,7 @@ fn records_stay_readable_when_their_positions_leave_memory() {
 }
 
 #[test]
-fn a_point_whose_dead_batches_were_deleted_does_not_shift_offsets() {
+fn an_index_point_whose_dead_batches_were_deleted_does_not_shift_offsets() {
     let mut replica = Replica::new();
     append_with_duplicates(&mut replica, 0..2);
     let checkpoints = [replica.checkpoint()];
@@ -119,7 +119,7 @@ fn a_point_whose_dead_batches_were_deleted_does_not_shift_offsets() {
 }
 
 #[test]
-fn a_purge_stores_the_first_entry_as_a_point() {
+fn a_purge_adds_an_index_point_for_the_first_retained_entry() {
     let mut replica = Replica::new();
     append_with_duplicates(&mut replica, 0..5);
     let checkpoints = [replica.checkpoint()];

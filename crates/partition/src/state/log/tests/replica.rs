@@ -96,7 +96,6 @@ pub(crate) struct Replica {
 /// An action of another thread during a read.
 pub(crate) type Interruption = Box<dyn FnOnce() + Send>;
 
-/// A Raft log in memory.
 #[derive(Clone)]
 pub(crate) struct MemoryLog {
     /// Holds the runs and the key-value pairs.
@@ -313,7 +312,6 @@ impl Replica {
         self.log.raft.first_index = end.index.0;
     }
 
-    /// Moves the log start offset.
     pub(crate) fn trim(&mut self, offset: i64) {
         self.push(Command::TrimPrefix { offset }.encode());
     }

@@ -96,7 +96,7 @@ proptest! {
 }
 
 #[test]
-fn a_state_that_would_accept_a_rejected_batch_is_not_used() {
+fn salvage_rejects_a_state_that_would_accept_a_duplicate_batch() {
     let mut replica = Replica::new();
     replica.append_one(idempotent(7, 0, 0, 1));
     let first = replica.end_position();

@@ -111,7 +111,7 @@ fn a_block_is_committed_only_if_the_chain_stays_consecutive() {
 }
 
 #[test]
-fn a_refused_commit_changes_nothing() {
+fn a_rejected_upload_commit_leaves_the_manifest_unchanged() {
     let mut replica = uploaded();
     assert!(apply(&mut replica, TierChange::Prepare(object(3))));
     let before = replica.view.read().current_manifest();
@@ -174,7 +174,7 @@ fn the_encoding_of_a_commit_never_changes() {
 }
 
 #[test]
-fn a_rewind_forgets_only_blocks_whose_records_are_local() {
+fn a_rewind_drops_only_blocks_whose_records_are_local() {
     for (offset, kept) in (0..=6).flat_map(|a| (0..=3).map(move |b| (a, b))) {
         let mut replica = uploaded();
         assert!(apply(&mut replica, TierChange::Evict { offset }));
