@@ -91,8 +91,11 @@ async fn write(broker: &Arc<Broker>, records: Vec<Queued>) {
         };
         let is_passing = refused.is_retriable() && refused != ResponseError::CorruptMessage;
         // A brief leader change is not worth a warning.
-        let is_news = !is_passing || pause >= RETRY_MAX;
-        if let Some(withheld) = is_news.then(|| log_message_rate::pass("audit")).flatten() {
+        let should_log = !is_passing || pause >= RETRY_MAX;
+        if let Some(withheld) = should_log
+            .then(|| log_message_rate::pass("audit"))
+            .flatten()
+        {
             let records = records.len();
             warn!(error = %refused, records, is_passing, withheld, "cannot write to the audit topic");
         }

@@ -63,11 +63,11 @@ impl PeerRequest for Envelope {
 /// Registers the inter-broker service for envelopes.
 pub fn serve(broker: &Arc<Broker>) {
     peer_calls::serve(&broker.raft, broker, |broker, _, envelope: Envelope| {
-        answer(broker, envelope)
+        handle_request(broker, envelope)
     });
 }
 
-async fn answer(broker: Arc<Broker>, envelope: Envelope) -> Option<Bytes> {
+async fn handle_request(broker: Arc<Broker>, envelope: Envelope) -> Option<Bytes> {
     let request = header::decode(&envelope.request).ok()?;
     let from = SocketAddr::new(envelope.address, 0);
     let mut connection = Connection::new(from).through(Arc::new(listener(&broker)), Rule::Nobody);
@@ -178,21 +178,21 @@ async fn carry(
             address: sender.address,
             request: request.into(),
         };
-        let answered = peer_calls::call(&broker.raft, to, &envelope, CALL_TIMEOUT).await;
-        let is_unknown = matches!(answered, Err(CallError::UnknownService(..)));
+        let responded = peer_calls::call(&broker.raft, to, &envelope, CALL_TIMEOUT).await;
+        let is_unknown = matches!(responded, Err(CallError::UnknownService(..)));
         if is_unknown && is_older(&broker.raft.peers(), to) {
             older.lock().unpoisoned().insert(to);
-        } else if is_unknown || answered.is_ok() {
+        } else if is_unknown || responded.is_ok() {
             older.lock().unpoisoned().remove(&to);
         }
-        let Ok(Some(answer)) = answered else {
+        let Ok(Some(response)) = responded else {
             return;
         };
         let length =
-            u32::try_from(answer.len()).expect("an inter-broker message is smaller than 4 GiB");
+            u32::try_from(response.len()).expect("an inter-broker message is smaller than 4 GiB");
         let written = async {
             stream.write_u32(length).await?;
-            stream.write_all(&answer).await
+            stream.write_all(&response).await
         };
         if written.await.is_err() {
             return;

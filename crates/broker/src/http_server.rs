@@ -113,8 +113,9 @@ pub(crate) async fn serve(
 fn routes(health: HealthSource, metrics: MetricsSource, console: Router, access: Access) -> Router {
     let for_health = access.clone();
     let health = move |Extension(client): Extension<Client>, uri: Uri, headers: HeaderMap| {
-        let mut asked = uri.query().unwrap_or_default().split('&');
-        let readiness = if asked.any(|it| matches!(it, "in-sync" | "in-sync=" | "in-sync=true")) {
+        let mut requested = uri.query().unwrap_or_default().split('&');
+        let readiness = if requested.any(|it| matches!(it, "in-sync" | "in-sync=" | "in-sync=true"))
+        {
             Readiness::InSync
         } else {
             Readiness::Serves
@@ -140,7 +141,7 @@ fn routes(health: HealthSource, metrics: MetricsSource, console: Router, access:
     let writing = Arc::new(Semaphore::new(1));
     let for_metrics = access.clone();
     let metrics = move |Extension(client): Extension<Client>, uri: Uri, headers: HeaderMap| {
-        let detail = Detail::asked(uri.query().unwrap_or_default());
+        let detail = Detail::from_query(uri.query().unwrap_or_default());
         let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
         let format = TextFormat::accepted(accept.unwrap_or_default());
         let (metrics, writing) = (metrics.clone(), writing.clone());
@@ -271,15 +272,15 @@ mod tests {
 
     use super::*;
 
-    async fn ask(address: std::net::SocketAddr, path: &str, accept: &str) -> String {
+    async fn http_get(address: std::net::SocketAddr, path: &str, accept: &str) -> String {
         let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
         let request = format!(
             "GET {path} HTTP/1.1\r\nHost: x\r\nAccept: {accept}\r\nConnection: close\r\n\r\n"
         );
         socket.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut reply = String::new();
+        socket.read_to_string(&mut reply).await.unwrap();
+        reply
     }
 
     #[tokio::test]
@@ -291,7 +292,7 @@ mod tests {
             let scrape = scrapes.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             ready(Some(format!("scrape {scrape}"))).boxed()
         };
-        let health: HealthSource = Arc::new(|_| panic!("nobody asks"));
+        let health: HealthSource = Arc::new(|_| panic!("unexpected request"));
         let server = tokio::spawn(serve(
             listener,
             8,
@@ -304,13 +305,13 @@ mod tests {
             .into_iter()
             .enumerate()
         {
-            let answer = ask(address, "/metrics", content_type).await;
-            assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+            let reply = http_get(address, "/metrics", content_type).await;
+            assert!(reply.starts_with("HTTP/1.1 200"), "{reply}");
             let header = format!("content-type: {content_type}; version=");
-            assert!(answer.contains(&header), "{answer}");
+            assert!(reply.contains(&header), "{reply}");
             assert!(
-                answer.ends_with(&format!("\r\n\r\nscrape {scrape}")),
-                "{answer}"
+                reply.ends_with(&format!("\r\n\r\nscrape {scrape}")),
+                "{reply}"
             );
         }
         server.abort();
@@ -333,7 +334,7 @@ mod tests {
                 refuses_records: Vec::new(),
                 reasons: vec![],
             };
-            let metrics: MetricsSource = Arc::new(|_, _| panic!("nobody asks"));
+            let metrics: MetricsSource = Arc::new(|_, _| panic!("unexpected request"));
             let server = tokio::spawn(serve(
                 listener,
                 8,
@@ -342,12 +343,9 @@ mod tests {
                 Router::new(),
                 Access::default(),
             ));
-            let answer = ask(address, "/health", "*/*").await;
-            assert!(
-                answer.starts_with(&format!("HTTP/1.1 {status}")),
-                "{answer}"
-            );
-            assert!(answer.contains("\"node_id\":7"), "{answer}");
+            let reply = http_get(address, "/health", "*/*").await;
+            assert!(reply.starts_with(&format!("HTTP/1.1 {status}")), "{reply}");
+            assert!(reply.contains("\"node_id\":7"), "{reply}");
             server.abort();
         }
     }

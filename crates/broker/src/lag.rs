@@ -88,25 +88,25 @@ pub async fn unread_at(broker: &Broker, positions: &[Position]) -> Vec<Option<Un
         }
         tokio::task::coop::consume_budget().await;
     }
-    let asked = by_leader.iter().map(async |(leader, led)| {
+    let request = by_leader.iter().map(async |(leader, led)| {
         let mut found = Vec::new();
         let mut leader = Some(*leader);
         for some in led.chunks(LAG_POSITIONS_MAX) {
-            let asked = AskUnread(some.iter().map(|at| positions[*at]).collect());
-            let answer = match leader {
+            let request = LagRequest(some.iter().map(|at| positions[*at]).collect());
+            let response = match leader {
                 Some(leader) => {
-                    (peer_calls::call(&broker.raft, leader, &asked, TIMEOUT).await).ok()
+                    (peer_calls::call(&broker.raft, leader, &request, TIMEOUT).await).ok()
                 }
                 None => None,
             };
-            let unread = match answer {
+            let unread = match response {
                 Some(unread) => unread,
                 None => {
                     leader = None;
-                    answer_here(
+                    local_lag(
                         broker.partitions.clone(),
                         Some(broker.remote.clone()),
-                        asked,
+                        request,
                     )
                     .await
                 }
@@ -116,7 +116,7 @@ pub async fn unread_at(broker: &Broker, positions: &[Position]) -> Vec<Option<Un
         found
     });
     let mut all = vec![None; positions.len()];
-    for (at, unread) in join_all(asked).await.into_iter().flatten() {
+    for (at, unread) in join_all(request).await.into_iter().flatten() {
         all[at] = unread;
     }
     all
@@ -129,9 +129,9 @@ fn leader_of(raft: &RaftNode, group: GroupId) -> u32 {
 }
 
 #[derive(Serialize, Deserialize)]
-struct AskUnread(Vec<Position>);
+struct LagRequest(Vec<Position>);
 
-impl PeerRequest for AskUnread {
+impl PeerRequest for LagRequest {
     /// In request order; `None` if the broker has no replica of the partition.
     type Response = Vec<Option<Unread>>;
     const SERVICE: Service = Service::Unread;
@@ -147,17 +147,17 @@ pub fn serve(broker: &Broker) {
     peer_calls::serve(
         &broker.raft,
         &broker.partitions,
-        move |partitions, _, asked| answer_here(partitions, remote.upgrade(), asked),
+        move |partitions, _, request| local_lag(partitions, remote.upgrade(), request),
     );
 }
 
-async fn answer_here(
+async fn local_lag(
     partitions: Arc<Partitions>,
     remote: Option<Arc<Remote>>,
-    asked: AskUnread,
+    request: LagRequest,
 ) -> Vec<Option<Unread>> {
     let registry = partitions.registry();
-    let committed = Vec::from_iter(asked.0.iter().map(|it| {
+    let committed = Vec::from_iter(request.0.iter().map(|it| {
         let slot = registry.by_id(&it.topic)?.partition(it.partition)?;
         Some((slot.replica()?, it.offset))
     }));

@@ -30,14 +30,14 @@ use crate::broker::Broker;
 const COMPRESSION_MASK: i16 = 0b111;
 
 /// Handles a request from an authorized client.
-pub(crate) async fn answer(broker: &Broker, request: Request) -> Response {
+pub(crate) async fn handle(broker: &Broker, request: Request) -> Response {
     let partitions = &broker.partitions;
     let Some(replica) = partitions.partition(&request.topic, request.partition) else {
         return without_replica(broker, &request).await;
     };
     let can_add_replicas = broker.metadata.image().feature_level >= ARRIVALS;
     let is_disk_full = partitions.disk.refusal().is_some();
-    let answered = partitions.run_blocking(move || {
+    let responded = partitions.run_blocking(move || {
         let before = state_of(&replica, can_add_replicas, is_disk_full);
         let scan = (request.scan.as_ref()).map(|request| scan(&replica, &before, request));
         let (scan, state) = (
@@ -50,7 +50,7 @@ pub(crate) async fn answer(broker: &Broker, request: Request) -> Response {
             Response::NotReady
         })
     });
-    answered.await.unwrap_or(Response::NotReady)
+    responded.await.unwrap_or(Response::NotReady)
 }
 
 async fn without_replica(broker: &Broker, request: &Request) -> Response {

@@ -144,7 +144,7 @@ impl SimulatedBroker {
 
     /// Handles a client request. Request and response have no length prefix. Returns `None` if the
     /// client expects no response; an error closes the connection.
-    pub async fn answer(
+    pub async fn handle_request(
         &self,
         client: SocketAddr,
         request: &Bytes,

@@ -89,7 +89,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         let Ok(mut tables) = spawn_blocking(move || store.unreadable_tables()).await else {
             return;
         };
-        let Some(damage) = tables.pop() else {
+        let Some(corruption) = tables.pop() else {
             failures = 0;
             if broker.unreadable_table.lock().unpoisoned().take().is_some() {
                 info!("all tables are readable again");
@@ -97,7 +97,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             continue;
         };
         failures += 1;
-        let reason = damage.unrecoverable_corruption();
+        let reason = corruption.unrecoverable_corruption();
         if failures == TRANSFER_AFTER {
             error!(reason, "a table is unreadable, transferring leadership");
         }
@@ -109,7 +109,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
                 let replace = move || {
                     if store_bytes(&broker.config.data).is_ok_and(|it| can_be_rebuilt(&broker, it))
                     {
-                        restart_process(&damage);
+                        restart_process(&corruption);
                     }
                 };
                 drop(spawn_blocking(replace).await);

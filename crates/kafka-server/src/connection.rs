@@ -68,7 +68,7 @@ pub struct Connection {
     /// The principal that the client claims before it is authenticated.
     claimed: OnceLock<String>,
     /// Requests that were read and have no response queued yet.
-    unanswered: AtomicUsize,
+    pending_requests: AtomicUsize,
 }
 
 impl Connection {
@@ -83,7 +83,7 @@ impl Connection {
             fetch_pace: Arc::default(),
             listener: Arc::default(),
             claimed: OnceLock::new(),
-            unanswered: AtomicUsize::new(0),
+            pending_requests: AtomicUsize::new(0),
         }
     }
 
@@ -129,11 +129,11 @@ struct InFlight {
 }
 
 /// Serves one client until it disconnects, sends a malformed request, or `stop` turns true.
-/// Requests that were already read still get their responses. `visitor` is held until the client
+/// Requests already read still get their responses. `login_permit` is held until the client
 /// has authenticated.
 pub(crate) async fn serve<R, W>(
     (reader, writer): (R, W),
-    (connection, visitor): (Arc<Connection>, Option<ConnectionPermit>),
+    (connection, login_permit): (Arc<Connection>, Option<ConnectionPermit>),
     dispatch: Arc<dyn Dispatch>,
     options: Options,
     budget: Budget,
@@ -152,7 +152,7 @@ pub(crate) async fn serve<R, W>(
         async move {
             tokio::select! {
                 end = read(frames, &connection, queue, options.idle) => log_read_end(&connection, &end),
-                () = login_overdue(&connection, visitor) => log_close(&connection, "login", &"the client did not authenticate in time"),
+                () = login_overdue(&connection, login_permit) => log_close(&connection, "login", &"the client did not authenticate in time"),
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }
@@ -192,11 +192,11 @@ pub(crate) async fn serve<R, W>(
     }
 }
 
-/// Completes if the client does not authenticate in time. Releases `visitor` once it has.
-async fn login_overdue(connection: &Connection, visitor: Option<ConnectionPermit>) {
+/// Completes if the client does not authenticate in time. Releases `login_permit` once it has.
+async fn login_overdue(connection: &Connection, login_permit: Option<ConnectionPermit>) {
     let proven = tokio::time::timeout(LOGIN_MAX, connection.login.proven());
     if proven.await.is_ok() {
-        drop(visitor);
+        drop(login_permit);
         std::future::pending().await
     }
 }
@@ -238,7 +238,9 @@ async fn read<R: AsyncRead + Unpin>(
         let frame = match frames.next(idle, || connection.login.is_missing()).await {
             Ok(frame) => frame,
             // A client that waits for a response is not idle.
-            Err(FrameError::Idle) if connection.unanswered.load(Ordering::Relaxed) > 0 => continue,
+            Err(FrameError::Idle) if connection.pending_requests.load(Ordering::Relaxed) > 0 => {
+                continue;
+            }
             Err(error) => return ReadEnd::Frame(error),
         };
         let decoded = if connection.login.uses_raw_tokens() {
@@ -250,7 +252,7 @@ async fn read<R: AsyncRead + Unpin>(
             Ok(request) => request,
             Err(error) => return ReadEnd::Header(error),
         };
-        connection.unanswered.fetch_add(1, Ordering::Relaxed);
+        connection.pending_requests.fetch_add(1, Ordering::Relaxed);
         if queue
             .send(Received {
                 request,
@@ -296,7 +298,7 @@ enum Event {
     Flushed(io::Result<()>),
     Received(Option<Received>),
     /// The unsent responses of all clients are below their limit again.
-    RoomForResponses,
+    ResponseCapacity,
 }
 
 impl<W: AsyncWrite + Unpin> Worker<W> {
@@ -314,7 +316,9 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
             match self.event().await {
                 Event::Prepared => {}
                 Event::Completed(outcome) => {
-                    self.connection.unanswered.fetch_sub(1, Ordering::Relaxed);
+                    self.connection
+                        .pending_requests
+                        .fetch_sub(1, Ordering::Relaxed);
                     let waiting = self.responses.bytes();
                     let close = match outcome {
                         Ok(Some(response)) => {
@@ -347,7 +351,7 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
                 }
                 Event::Received(Some(received)) => self.next = Some(received),
                 Event::Received(None) => self.input_ended = true,
-                Event::RoomForResponses => {}
+                Event::ResponseCapacity => {}
             }
         }
     }
@@ -363,7 +367,7 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
             event = poll_fn(|context| poll_in_flight(in_flight, context)), if !in_flight.is_empty() => event,
             sent = send(&mut self.writer, &self.responses), if !self.responses.is_empty() || self.unflushed => sent,
             received = self.received.recv(), if may_receive => Event::Received(received),
-            () = wait_for_room(self.responses.unsent()), if in_flight.is_empty() && self.next.is_some() => Event::RoomForResponses,
+            () = wait_for_capacity(self.responses.unsent()), if in_flight.is_empty() && self.next.is_some() => Event::ResponseCapacity,
         }
     }
 
@@ -428,7 +432,7 @@ fn poll_in_flight(in_flight: &mut VecDeque<InFlight>, context: &mut Context<'_>)
 }
 
 /// Waits until `unsent` is below its limit.
-async fn wait_for_room(unsent: &UnsentBytes) {
+async fn wait_for_capacity(unsent: &UnsentBytes) {
     while unsent.is_full() {
         tokio::time::sleep(Duration::from_millis(RESPONSE_MEMORY_POLL_MS)).await;
     }

@@ -151,8 +151,8 @@ mod tests {
     fn error_codes_are_counted_at_every_level_of_a_response() {
         let errors = ErrorCounts::default();
         let topic = |code| MetadataResponseTopic::default().with_error_code(code);
-        let answer = MetadataResponse::default().with_topics(vec![topic(3), topic(0), topic(3)]);
-        errors.count(3, &answer);
+        let reply = MetadataResponse::default().with_topics(vec![topic(3), topic(0), topic(3)]);
+        errors.count(3, &reply);
         errors.count(12, &HeartbeatResponse::default());
         errors.count(12, &HeartbeatResponse::default().with_error_code(27));
         let expected = BTreeMap::from([((3, 3), 2), ((12, 27), 1)]);

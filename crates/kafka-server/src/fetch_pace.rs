@@ -1,7 +1,7 @@
 //! Sizes the reads from disk of a connection's Fetch requests.
 //!
 //! A response is sent only when all of it has been read. With small responses, the disk, the broker
-//! and a fast consumer work at the same time, and the bytes stay in the CPU cache. A slow or distant
+//! and a fast consumer work concurrently, and the bytes stay in the CPU cache. A slow or distant
 //! consumer needs large responses instead. The limit therefore grows with the time between a
 //! response and the next request.
 

@@ -241,8 +241,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             if frame.len() == frame.capacity() {
                 frame.reserve(frame.len().min(bytes - frame.len()));
             }
-            let room = charged - frame.len();
-            let mut buffer = (&mut frame).limit(room);
+            let remaining = charged - frame.len();
+            let mut buffer = (&mut frame).limit(remaining);
             let read = timeout_at(progress.deadline(), self.reader.read_buf(&mut buffer)).await;
             if read.map_err(|_| FrameError::Slow)?? == 0 {
                 return Err(FrameError::Truncated);

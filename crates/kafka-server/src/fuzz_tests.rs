@@ -50,7 +50,7 @@ fn the_fuzz_seed_input_is_valid() {
 #[test]
 fn tls_and_http_clients_are_recognised() {
     let tls = [0x16, 3, 1, 0, 200, 1, 0, 0, 196, 3, 3];
-    for (bytes, said) in [
+    for (bytes, message) in [
         (
             &tls[..],
             "the client uses TLS, but this listener is not encrypted",
@@ -62,7 +62,7 @@ fn tls_and_http_clients_are_recognised() {
         ),
     ] {
         let (frames, end) = read_all(bytes, FRAME_BYTES_MAX);
-        assert!(frames == 0 && end.to_string().starts_with(said), "{end}");
+        assert!(frames == 0 && end.to_string().starts_with(message), "{end}");
     }
 }
 

@@ -155,7 +155,7 @@ async fn accept(
     connection_count: Arc<AtomicUsize>,
 ) {
     let quotas = ConnectionQuotas::new(usize::MAX, options.connections_per_address_max);
-    let visitors = ConnectionQuotas::new(
+    let login_quotas = ConnectionQuotas::new(
         UNAUTHENTICATED_CONNECTIONS_MAX,
         UNAUTHENTICATED_PER_ADDRESS_MAX,
     );
@@ -196,9 +196,9 @@ async fn accept(
         };
         let access = &listeners[last].1;
         // The client still has to complete a TLS handshake or authenticate.
-        let is_visitor = access.tls.is_some() || access.login != Rule::Nobody;
-        let visitor = is_visitor.then(|| visitors.try_acquire(peer.ip()));
-        if visitor.as_ref().is_some_and(Option::is_none) {
+        let needs_login = access.tls.is_some() || access.login != Rule::Nobody;
+        let login_permit = needs_login.then(|| login_quotas.try_acquire(peer.ip()));
+        if login_permit.as_ref().is_some_and(Option::is_none) {
             if let Some(withheld) = log_message_rate::pass("too many logins") {
                 warn!(%peer, withheld, "refusing a client: too many unauthenticated connections");
             }
@@ -220,7 +220,7 @@ async fn accept(
             }
             let Some(tls) = tls else {
                 let halves = stream.into_split();
-                return serve(halves, (Arc::new(connection), visitor.flatten()), dispatch, options, budget, stop).await;
+                return serve(halves, (Arc::new(connection), login_permit.flatten()), dispatch, options, budget, stop).await;
             };
             let accepted = tokio::select! {
                 accepted = tls.accept(stream) => accepted,
@@ -234,7 +234,7 @@ async fn accept(
                         dispatch.certified(&connection);
                     }
                     let halves = tokio::io::split(stream);
-                    serve(halves, (Arc::new(connection), visitor.flatten()), dispatch, options, budget, stop).await;
+                    serve(halves, (Arc::new(connection), login_permit.flatten()), dispatch, options, budget, stop).await;
                 }
                 Err(error) if is_about_certificate(&error) => {
                     dispatch.uncertified(peer.ip(), &error.to_string());

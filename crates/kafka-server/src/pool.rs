@@ -107,7 +107,7 @@ mod tests {
         let all = async { while tasks.join_next().await.is_some() {} };
         tokio::time::timeout(Duration::from_secs(10), all)
             .await
-            .expect("all of them complete");
+            .expect("all requests complete");
         assert_eq!(budget.bytes.available_permits(), 100);
         assert_eq!(budget.overdraft.available_permits(), 1);
     }
@@ -120,7 +120,7 @@ mod tests {
         budget.charge_more(&mut first, 5).await;
         let more = budget.charge_more(&mut second, 5);
         let waited = tokio::time::timeout(Duration::from_millis(100), more).await;
-        assert!(waited.is_err(), "the second one waits");
+        assert!(waited.is_err(), "the second request waits");
         drop(first);
         budget.charge_more(&mut second, 5).await;
         assert!(second.overdraft.is_none());

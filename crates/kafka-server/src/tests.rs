@@ -50,10 +50,10 @@ impl Dispatch for Arc<Echo> {
                 gate.acquire().await.unwrap().forget();
             }
             if &request.body[..] == b"close" {
-                return Err(CloseConnection::because("as asked"));
+                return Err(CloseConnection::because("as requested"));
             }
             if &request.body[..] == b"panic" {
-                panic!("as asked");
+                panic!("as requested");
             }
             if &request.body[..] == b"silent" {
                 return Ok(None);
@@ -144,7 +144,7 @@ async fn until(condition: impl Fn() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("the condition did not come true");
+    panic!("timed out waiting for the condition");
 }
 
 /// Waits until the server has stopped dispatching, and returns the number of dispatched requests.
@@ -259,8 +259,8 @@ async fn a_stalled_reader_is_disconnected_when_it_blocks_other_clients() {
     dispatched_when_stalled(&echo).await;
     let mut client = TcpStream::connect(server.address()).await.unwrap();
     client.write_all(&frame(METADATA, 2, b"me")).await.unwrap();
-    let answered = tokio::time::timeout(SOON, reply(&mut client));
-    assert_eq!(answered.await.expect("in time"), (2, b"me".to_vec()));
+    let responded = tokio::time::timeout(SOON, reply(&mut client));
+    assert_eq!(responded.await.expect("in time"), (2, b"me".to_vec()));
     deaf.await.unwrap();
 }
 
@@ -382,7 +382,7 @@ async fn sockets_are_not_read_while_the_request_budget_is_exhausted() {
     assert_eq!(
         echo.dispatched.load(Ordering::SeqCst),
         1,
-        "the second request finds no room"
+        "the second request exceeds the budget"
     );
     echo.gate.add_permits(2);
     assert_eq!(reply(&mut first).await.0, 1);
@@ -477,7 +477,7 @@ async fn incomplete_frames_are_charged_only_for_bytes_that_arrived() {
     let body = vec![1; 900_000];
     other.write_all(&frame(METADATA, 2, &body)).await.unwrap();
     let replied = tokio::time::timeout(SOON, reply(&mut other)).await;
-    assert_eq!(replied.expect("there is room for it").0, 2);
+    assert_eq!(replied.expect("the request fits the budget").0, 2);
 }
 
 #[tokio::test]

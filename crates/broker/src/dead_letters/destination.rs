@@ -41,7 +41,7 @@ pub(super) enum Fault {
     /// The group, topic or broker configs do not allow the destination.
     Refused(String),
     /// A transient failure; the caller retries.
-    Passing,
+    Transient,
 }
 
 impl Broker {
@@ -58,7 +58,7 @@ impl Broker {
         }
         // The topic or a config may be so new that the image has to catch up.
         let caught_up = self.metadata.catch_up(CATCH_UP_TIMEOUT).await;
-        caught_up.map_err(|_| Fault::Passing)?;
+        caught_up.map_err(|_| Fault::Transient)?;
         match self.find_queue(&self.metadata.image(), group, index) {
             Err(Fault::Missing(topic)) => Err(self.create_queue(topic).await),
             found => found,
@@ -91,7 +91,7 @@ impl Broker {
         }
         match refusal.filter(|refusal| !is_transient(refusal.code)) {
             Some(refusal) => Fault::Refused(refusal.message),
-            None => Fault::Passing,
+            None => Fault::Transient,
         }
     }
 
@@ -125,11 +125,11 @@ impl Broker {
         }
         // As in Kafka, all dead letters of a source partition go to the same partition.
         let at = usize::try_from(index).unwrap_or(0) % topic.partitions.len().max(1);
-        let placement = topic.partitions.get(at).ok_or(Fault::Passing)?;
+        let placement = topic.partitions.get(at).ok_or(Fault::Transient)?;
         Ok(Destination {
             target: Target {
                 topic: topic.id,
-                partition: i32::try_from(at).map_err(|_| Fault::Passing)?,
+                partition: i32::try_from(at).map_err(|_| Fault::Transient)?,
                 group: GroupId(placement.group),
             },
             batch_bytes_max: TopicSettings::of(topic, image, &self.config).max_message_bytes,

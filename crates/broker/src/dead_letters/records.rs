@@ -101,12 +101,12 @@ pub(super) fn write(
             value: original.and_then(|copy| copy.value.as_deref()),
             headers: &headers,
         };
-        let room = if is_first {
+        let size_limit = if is_first {
             bytes_max
         } else {
             bytes_max.min(DEAD_LETTERS_BYTES_MAX)
         };
-        if batch.push(&record, room) {
+        if batch.push(&record, size_limit) {
             continue;
         }
         if !is_first {

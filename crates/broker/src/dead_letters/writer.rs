@@ -65,7 +65,7 @@ async fn write_some(
             note_loss(broker, source, letters.len(), &reason);
             return Some(letters.len());
         }
-        Err(Fault::Missing(_) | Fault::Passing) => return None,
+        Err(Fault::Missing(_) | Fault::Transient) => return None,
     };
     let originals = if to.has_copies {
         Some(read(broker, replica, letters, &to).await?)

@@ -124,23 +124,23 @@ impl Call {
                 request,
                 metrics,
             } = self;
-            let answer = |response: Req::Response| {
+            let reply = |response: Req::Response| {
                 metrics.errors.count(request.header.api_key, &response);
                 encode::<Req>(&request.header, &response)
             };
             if Req::IS_BY_CONTROLLER
                 && let Some(refusal) = operator.catch_up(&context).await?
             {
-                return answer(refuse(&body, refusal));
+                return reply(refuse(&body, refusal));
             }
             let complete = match guard(&mut body, &context) {
                 Verdict::Allowed => None,
                 Verdict::Partly(complete) => Some(complete),
-                Verdict::Denied(response) => return answer(response),
+                Verdict::Denied(response) => return reply(response),
             };
             let changes = match operator.announce(&context, &request.header, &body).await {
                 Ok(changes) => changes,
-                Err(refusal) => return answer(refuse(&body, refusal)),
+                Err(refusal) => return reply(refuse(&body, refusal)),
             };
             let (mut response, _) = handler(part, context, body).await.into_handled()?;
             if !changes.is_empty() {
@@ -151,7 +151,7 @@ impl Call {
             if let Some(complete) = complete {
                 complete(&mut response);
             }
-            answer(response)
+            reply(response)
         })
     }
 
@@ -212,11 +212,11 @@ mod tests {
         let context = Context::of(&connection, &header, Permissions::everything());
         let call = Call::new(context, Request { header, body }, Arc::default());
         let budget = Arc::new(Semaphore::new(5));
-        let answered = call.on(&budget, |budget, _, _: ShareFetchRequest| async {
+        let responded = call.on(&budget, |budget, _, _: ShareFetchRequest| async {
             let permit = budget.acquire_many_owned(3).await.ok();
             (ShareFetchResponse::default(), permit)
         });
-        let response = answered.await.expect("no error").expect("a response");
+        let response = responded.await.expect("no error").expect("a response");
         assert_eq!(budget.available_permits(), 2);
         drop(response);
         assert_eq!(budget.available_permits(), 5);

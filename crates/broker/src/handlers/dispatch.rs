@@ -70,7 +70,8 @@ impl Dispatch for Handlers {
         match api(&request.header).key {
             ApiKey::Produce => {
                 let (metrics, api_key) = (broker.request_metrics.clone(), request.header.api_key);
-                let seen = move |answer: &ProduceResponse| metrics.errors.count(api_key, answer);
+                let seen =
+                    move |response: &ProduceResponse| metrics.errors.count(api_key, response);
                 record_calls::produce(request, seen, |body| {
                     produce::produce(&broker.partitions, &broker.transactions, &context, body)
                 })
@@ -158,10 +159,10 @@ fn dispatch(
         ApiKey::Fetch => {
             let (broker, api_key) = (broker.clone(), request.header.api_key);
             return record_calls::fetch(request, move |body| async move {
-                let answer =
+                let response =
                     fetch::fetch(&broker.partitions, &broker.remote.reader, &context, body).await;
-                broker.request_metrics.errors.count(api_key, &answer);
-                answer
+                broker.request_metrics.errors.count(api_key, &response);
+                response
             });
         }
         _ => {}

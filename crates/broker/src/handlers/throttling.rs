@@ -83,9 +83,9 @@ impl<D: Dispatch> Dispatch for Throttling<D> {
             busy: begun.elapsed(),
         };
         match dispatched {
-            Dispatched::Running(pending) => Dispatched::Running(Box::pin(running.answer(pending))),
+            Dispatched::Running(pending) => Dispatched::Running(Box::pin(running.respond(pending))),
             Dispatched::Preparing(preparing) => Dispatched::Preparing(Box::pin(async move {
-                Box::pin(running.answer(preparing.await)) as Pending
+                Box::pin(running.respond(preparing.await)) as Pending
             })),
         }
     }
@@ -141,7 +141,7 @@ struct Running {
 }
 
 impl Running {
-    async fn answer(mut self, mut pending: Pending) -> Outcome {
+    async fn respond(mut self, mut pending: Pending) -> Outcome {
         let polled = poll_fn(|context| {
             let begun = Instant::now();
             let polled = pending.as_mut().poll(context);

@@ -43,10 +43,10 @@ impl IntoResponse for Refused {
     fn into_response(self) -> Response {
         match self {
             Refused::Unknown => {
-                let ask = [(WWW_AUTHENTICATE, "Basic realm=\"drave\"")];
+                let challenge = [(WWW_AUTHENTICATE, "Basic realm=\"drave\"")];
                 (
                     StatusCode::UNAUTHORIZED,
-                    ask,
+                    challenge,
                     "authentication required: provide a valid username and password\n",
                 )
                     .into_response()
@@ -164,8 +164,8 @@ impl Access {
 
 /// User and password of HTTP Basic (RFC 7617).
 pub(super) fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
-    let said = headers.get(AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, encoded) = said.split_once(' ')?;
+    let header = headers.get(AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, encoded) = header.split_once(' ')?;
     let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
     let text = String::from_utf8(decoded).ok()?;
     let (user, password) = text.split_once(':')?;
@@ -208,13 +208,13 @@ async fn authenticate(
     password: &str,
     address: IpAddr,
 ) -> Result<(), Refused> {
-    let said = LoginAttempt {
+    let attempt = LoginAttempt {
         user,
         password,
         address,
     };
     let credentials = broker.metadata.image().clients.users.get(user).cloned();
-    if remembered.has(said, &credentials, Instant::now()) {
+    if remembered.has(attempt, &credentials, Instant::now()) {
         return Ok(());
     }
     let is_right = is_password(broker, user, password.into()).await == Some(true);
@@ -225,7 +225,7 @@ async fn authenticate(
         tokio::time::sleep(failures.pause(address, Instant::now())).await;
         return Err(Refused::Unknown);
     }
-    remembered.note(said, credentials, Instant::now());
+    remembered.note(attempt, credentials, Instant::now());
     Ok(())
 }
 
@@ -287,11 +287,11 @@ mod tests {
             access.check(&alice, at(there)).await,
             Err(Refused::Readable)
         );
-        let nobody = HeaderMap::new();
+        let anonymous = HeaderMap::new();
         assert_eq!(
-            access.check(&nobody, at(there)).await,
+            access.check(&anonymous, at(there)).await,
             Err(Refused::Unknown)
         );
-        assert_eq!(Access::default().check(&nobody, at(there)).await, Ok(()));
+        assert_eq!(Access::default().check(&anonymous, at(there)).await, Ok(()));
     }
 }

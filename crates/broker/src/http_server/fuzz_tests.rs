@@ -63,7 +63,7 @@ fn mutated_http_requests_never_panic_the_server() {
     });
     let runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = { runtime }.enable_all().build().unwrap();
-    let answered = |bytes: &[u8]| {
+    let responded = |bytes: &[u8]| {
         runtime.block_on(async {
             let (mut near, far) = duplex(PIPE_BYTES);
             near.write_all(bytes).await.unwrap();
@@ -72,17 +72,17 @@ fn mutated_http_requests_never_panic_the_server() {
             let mut http = protocol();
             http.half_close(true);
             let served = http.serve_connection(TokioIo::new(far), &service);
-            let mut answer = Vec::new();
-            let (_, read) = tokio::join!(served, near.read_to_end(&mut answer));
+            let mut response = Vec::new();
+            let (_, read) = tokio::join!(served, near.read_to_end(&mut response));
             read.unwrap();
-            answer
+            response
         })
     };
     for request in &good {
-        assert!(answered(request).starts_with(b"HTTP/1.1 200"));
+        assert!(responded(request).starts_with(b"HTTP/1.1 200"));
     }
     fuzz("HTTP", &good, CASES, |bytes| {
-        let answer = answered(bytes);
-        assert!(answer.is_empty() || answer.starts_with(b"HTTP/1."));
+        let response = responded(bytes);
+        assert!(response.is_empty() || response.starts_with(b"HTTP/1."));
     });
 }

@@ -43,12 +43,12 @@ impl Default for LoginCache {
 }
 
 impl LoginCache {
-    fn sign(&self, said: LoginAttempt<'_>) -> Vec<u8> {
+    fn sign(&self, attempt: LoginAttempt<'_>) -> Vec<u8> {
         let LoginAttempt {
             user,
             password,
             address,
-        } = said;
+        } = attempt;
         // The line breaks are unambiguous, because neither the address nor the length contains one.
         let text = format!("{address}\n{}\n{user}{password}", user.len());
         Mechanism::Sha256.sign(self.key.as_bytes(), text.as_bytes())
@@ -57,19 +57,19 @@ impl LoginCache {
     /// Whether this attempt succeeded recently, and the user's credentials are unchanged.
     pub(super) fn has(
         &self,
-        said: LoginAttempt<'_>,
+        attempt: LoginAttempt<'_>,
         credentials: &Credentials,
         now: Instant,
     ) -> bool {
-        let signed = self.sign(said);
+        let signed = self.sign(attempt);
         let logins = self.logins.lock().unpoisoned();
         let known = logins.get(&signed);
         known.is_some_and(|(then, since)| then == credentials && now < *since + FOR)
     }
 
     /// Caches a success, with the credentials that were read before the verification.
-    pub(super) fn note(&self, said: LoginAttempt<'_>, credentials: Credentials, now: Instant) {
-        let signed = self.sign(said);
+    pub(super) fn note(&self, attempt: LoginAttempt<'_>, credentials: Credentials, now: Instant) {
+        let signed = self.sign(attempt);
         let mut logins = self.logins.lock().unpoisoned();
         if logins.len() >= HTTP_LOGINS_REMEMBERED_MAX {
             logins.retain(|_, (_, since)| now < *since + FOR);
@@ -87,32 +87,32 @@ mod tests {
     #[test]
     fn a_login_is_cached_for_a_minute_or_until_its_password_changes() {
         let remembered = LoginCache::default();
-        let said = LoginAttempt {
+        let attempt = LoginAttempt {
             user: "alice",
             password: "secret",
             address: [10, 0, 0, 1].into(),
         };
         let credentials = |text: &str| Some(BTreeMap::from([("SCRAM".to_owned(), text.into())]));
         let (before, now) = (credentials("1"), Instant::now());
-        assert!(!remembered.has(said, &before, now));
-        remembered.note(said, before.clone(), now);
-        assert!(remembered.has(said, &before, now));
-        assert!(!remembered.has(said, &credentials("2"), now));
-        assert!(!remembered.has(said, &None, now), "the user is deleted");
-        assert!(!remembered.has(said, &before, now + FOR));
+        assert!(!remembered.has(attempt, &before, now));
+        remembered.note(attempt, before.clone(), now);
+        assert!(remembered.has(attempt, &before, now));
+        assert!(!remembered.has(attempt, &credentials("2"), now));
+        assert!(!remembered.has(attempt, &None, now), "the user is deleted");
+        assert!(!remembered.has(attempt, &before, now + FOR));
         let others = [
             LoginAttempt {
                 password: "secret ",
-                ..said
+                ..attempt
             },
             LoginAttempt {
                 address: [10, 0, 0, 2].into(),
-                ..said
+                ..attempt
             },
             LoginAttempt {
                 user: "alices",
                 password: "ecret",
-                ..said
+                ..attempt
             },
         ];
         for other in others {
@@ -126,13 +126,13 @@ mod tests {
         let now = Instant::now();
         let note = |number: usize, now| {
             let user = number.to_string();
-            let said = LoginAttempt {
+            let attempt = LoginAttempt {
                 user: &user,
                 password: "",
                 address: [10, 0, 0, 1].into(),
             };
-            remembered.note(said, None, now);
-            remembered.has(said, &None, now)
+            remembered.note(attempt, None, now);
+            remembered.has(attempt, &None, now)
         };
         assert!((0..HTTP_LOGINS_REMEMBERED_MAX).all(|number| note(number, now)));
         assert!(!note(HTTP_LOGINS_REMEMBERED_MAX, now));

@@ -23,9 +23,9 @@ pub enum Detail {
 
 impl Detail {
     /// Parses the query string; `None` if it is invalid.
-    pub(crate) fn asked(query: &str) -> Option<Detail> {
-        let mut asked = query.split('&').filter_map(|part| part.strip_prefix("by="));
-        match asked.next() {
+    pub(crate) fn from_query(query: &str) -> Option<Detail> {
+        let mut requested = query.split('&').filter_map(|part| part.strip_prefix("by="));
+        match requested.next() {
             None | Some("partition") => Some(Detail::Partition),
             Some("topic") => Some(Detail::Topic),
             Some("broker") => Some(Detail::Broker),
@@ -190,9 +190,9 @@ mod tests {
 
     #[test]
     fn the_query_string_selects_the_aggregation_level() {
-        assert_eq!(Detail::asked(""), Some(Detail::Partition));
-        assert_eq!(Detail::asked("x=1&by=topic"), Some(Detail::Topic));
-        assert_eq!(Detail::asked("by=broker"), Some(Detail::Broker));
-        assert_eq!(Detail::asked("by=moon"), None);
+        assert_eq!(Detail::from_query(""), Some(Detail::Partition));
+        assert_eq!(Detail::from_query("x=1&by=topic"), Some(Detail::Topic));
+        assert_eq!(Detail::from_query("by=broker"), Some(Detail::Broker));
+        assert_eq!(Detail::from_query("by=moon"), None);
     }
 }

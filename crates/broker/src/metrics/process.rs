@@ -62,7 +62,7 @@ mod tests {
         assert!(process.open_files_max >= process.open_files);
         #[expect(
             clippy::disallowed_methods,
-            reason = "the kernel too goes by the wall clock"
+            reason = "the kernel also uses the wall clock"
         )]
         let now = std::time::SystemTime::UNIX_EPOCH.elapsed();
         let age = now.unwrap().as_secs_f64() - process.started_at.unwrap();

@@ -187,7 +187,7 @@ impl Scrubber {
     /// peers can't rebuild it, which is worse than corruption that no client has read yet.
     async fn handle_table(
         &mut self,
-        damage: StorageError,
+        corruption: StorageError,
         stored_bytes: u64,
     ) -> Result<(), JoinError> {
         self.metrics.corruptions += 1;
@@ -195,15 +195,15 @@ impl Scrubber {
         // Saved first, so that a broker that is started again does not stop at the same table.
         let is_saved = self.save().await?;
         // An I/O error has to repeat first: see `crate::unreadable_tables`.
-        let is_proven = matches!(damage, StorageError::Damaged { .. });
+        let is_proven = matches!(corruption, StorageError::Damaged { .. });
         if is_saved
             && is_proven
             && are_peers_readable(&self.broker.raft).await
             && can_be_rebuilt(&self.broker, stored_bytes)
         {
-            return spawn_blocking(move || restart_process(&damage)).await;
+            return spawn_blocking(move || restart_process(&corruption)).await;
         }
-        error!(error = %damage, "the scrubber found a corrupt table and can't repair it");
+        error!(error = %corruption, "the scrubber found a corrupt table and can't repair it");
         Ok(())
     }
 

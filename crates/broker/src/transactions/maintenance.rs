@@ -29,22 +29,22 @@ pub(super) async fn run(transactions: Arc<Transactions>) {
     let mut expire_at = Instant::now() + EXPIRE_INTERVAL;
     loop {
         sleep(CHECK_INTERVAL).await;
-        let looks_at_all = Instant::now() >= expire_at;
-        if looks_at_all {
+        let is_full_scan = Instant::now() >= expire_at;
+        if is_full_scan {
             expire_at = Instant::now() + EXPIRE_INTERVAL;
         }
-        let due = transactions.due(looks_at_all);
-        let tended = stream::iter(&due)
+        let due = transactions.due(is_full_scan);
+        let maintained = stream::iter(&due)
             .for_each_concurrent(TRANSACTION_RECOVERIES_MAX, |(coordinator, id)| {
-                transactions.tend(coordinator, id)
+                transactions.maintain(coordinator, id)
             });
-        tended.await;
+        maintained.await;
     }
 }
 
 impl Transactions {
     /// The transactional ids that need maintenance, with their coordinators.
-    fn due(&self, looks_at_all: bool) -> Vec<(Arc<Coordinator>, String)> {
+    fn due(&self, is_full_scan: bool) -> Vec<(Arc<Coordinator>, String)> {
         let now = self.clock.now_ms();
         let is_expired = |record: &TransactionRecord| {
             transactions::expire(record, self.expiration_ms, now).is_some()
@@ -56,7 +56,7 @@ impl Transactions {
                 let unfinished = stored.unfinished();
                 let ended = unfinished.filter(|(_, it)| it.is_prepared() || is_expired(it));
                 let mut found: Vec<_> = ended.map(|(id, _)| id.clone()).collect();
-                if looks_at_all {
+                if is_full_scan {
                     let kept = TRANSACTIONAL_IDS_BYTES_KEPT.min(self.bytes_max / 16);
                     found.extend(stored.eviction_candidates(kept, is_expired));
                 }
@@ -69,7 +69,7 @@ impl Transactions {
     }
 
     /// Runs the due maintenance for a transactional id, unless a request holds its lock.
-    async fn tend(self: &Arc<Self>, coordinator: &Arc<Coordinator>, id: &str) {
+    async fn maintain(self: &Arc<Self>, coordinator: &Arc<Coordinator>, id: &str) {
         let Some(lock) = self.locks.try_lock(id) else {
             return;
         };

@@ -20,7 +20,7 @@ use super::{TransactionalProducer, Transactions, routing};
 const COORDINATOR_WAIT: Duration = Duration::from_secs(4);
 /// The timeout of one verification RPC. It exceeds the wait for the transactional id's lock.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-const ASK_PAUSE: Duration = Duration::from_millis(20);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// The timeout of one attempt to write markers.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -87,20 +87,20 @@ pub(super) fn serve(transactions: &Arc<Transactions>) {
     });
 }
 
-async fn answer(
+async fn handle_request(
     transactions: &Arc<Transactions>,
-    question: Verification,
+    verification: Verification,
     group_ids: &[Option<u64>],
 ) -> Response {
-    let (producer, participants) = (&question.producer, &question.participants);
+    let (producer, participants) = (&verification.producer, &verification.participants);
     let image = transactions.metadata.image();
     (transactions.routing).compare(&image, participants, group_ids);
-    let asked = if question.adds {
+    let verified = if verification.adds {
         transactions.add(producer, participants).await
     } else {
         transactions.check(producer, participants).await
     };
-    match asked {
+    match verified {
         Ok(revision) => {
             (transactions.name(revision)).map_or(Response::Asked(0), Response::Verified)
         }
@@ -121,8 +121,10 @@ async fn write(transactions: &Transactions, markers: Markers, revision: Option<u
 
 async fn handle(transactions: &Arc<Transactions>, request: Request) -> Response {
     match request {
-        Request::Ask(question) => answer(transactions, question, &[]).await,
-        Request::AskWithIds(question, ids) => answer(transactions, question, &ids).await,
+        Request::Ask(verification) => handle_request(transactions, verification, &[]).await,
+        Request::AskWithIds(verification, ids) => {
+            handle_request(transactions, verification, &ids).await
+        }
         Request::WriteMarkers(markers) => write(transactions, markers, None).await,
         Request::WriteNamedMarkers(markers, revision) => {
             write(transactions, markers, Some(revision)).await
@@ -138,36 +140,41 @@ impl Transactions {
         participants: Participants,
         adds: bool,
     ) -> Result<Option<u64>, ResponseError> {
-        let question = Verification {
+        let verification = Verification {
             producer: producer.clone(),
             participants,
             adds,
         };
         let deadline = Instant::now() + COORDINATOR_WAIT;
         loop {
-            let asked = match self.groups.leader(&producer.transactional_id) {
-                Ok(leader) => self.ask(leader, question.clone()).await,
+            let verified = match self.groups.leader(&producer.transactional_id) {
+                Ok(leader) => self.verify_at(leader, verification.clone()).await,
                 Err(error) => Err(error),
             };
-            match asked {
+            match verified {
                 Err(
                     ResponseError::NotCoordinator
                     | ResponseError::CoordinatorNotAvailable
                     | ResponseError::CoordinatorLoadInProgress,
-                ) if Instant::now() + ASK_PAUSE < deadline => sleep(ASK_PAUSE).await,
-                asked => return asked,
+                ) if Instant::now() + RETRY_PAUSE < deadline => sleep(RETRY_PAUSE).await,
+                verified => return verified,
             }
         }
     }
 
-    async fn ask(&self, broker: u32, question: Verification) -> Result<Option<u64>, ResponseError> {
+    async fn verify_at(
+        &self,
+        broker: u32,
+        verification: Verification,
+    ) -> Result<Option<u64>, ResponseError> {
         let takes_ids = (self.raft.watch_peers().borrow().iter())
             .any(|peer| peer.broker == broker && peer.levels.max >= VERIFIED_GROUP_IDS.0);
         let request = if takes_ids {
-            let ids = routing::group_ids(&self.metadata.image(), &question.participants).collect();
-            Request::AskWithIds(question, ids)
+            let ids =
+                routing::group_ids(&self.metadata.image(), &verification.participants).collect();
+            Request::AskWithIds(verification, ids)
         } else {
-            Request::Ask(question)
+            Request::Ask(verification)
         };
         match peer_calls::call(&self.raft, broker, &request, REQUEST_TIMEOUT).await {
             Ok(Response::Asked(0)) => Ok(None),

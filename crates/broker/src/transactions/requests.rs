@@ -171,7 +171,7 @@ impl LockedId {
         loop {
             let stored = self.stored()?;
             let now = self.transactions.clock.now_ms();
-            let answer = match decide(stored.as_ref(), new_producer_id, now) {
+            let response = match decide(stored.as_ref(), new_producer_id, now) {
                 Ok(Step::Store(record)) => {
                     self.store(&record).await?;
                     return Ok(record);
@@ -184,7 +184,7 @@ impl LockedId {
                 Err(error) => Err(error),
             };
             if is_confirmed {
-                return answer;
+                return response;
             }
             // The record is stale if another broker has become the coordinator. A write would
             // detect that, so a response without a write must confirm leadership.

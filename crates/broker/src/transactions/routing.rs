@@ -125,7 +125,7 @@ mod tests {
         };
         assert!(!ends_it(Some(0), &[Some(2_000)]));
         assert!(!ends_it(None, &[]), "only offsets of a group");
-        assert!(ends_it(Some(0), &[Some(2_001)]), "a topic created again");
+        assert!(ends_it(Some(0), &[Some(2_001)]), "a recreated topic");
         assert!(ends_it(Some(1), &[Some(2_001)]), "an added partition");
         assert!(ends_it(Some(0), &[]), "sent by an older broker");
     }

@@ -202,7 +202,7 @@ async fn every_partition_has_the_marker_when_end_txn_returns() {
             .unwrap();
         let next = broker.end(&producer).await.unwrap();
         assert_eq!(broker.ends(), [round, round]);
-        assert_eq!(broker.end(&producer).await, Ok(next), "a repetition");
+        assert_eq!(broker.end(&producer).await, Ok(next), "a retry");
         producer = producer_of(next);
     }
     broker.wait_for(TransactionState::CompleteCommit).await;

@@ -65,7 +65,7 @@ impl Client {
     }
 
     /// Retries a request until its response is final. `code` extracts a response's error code.
-    pub(crate) async fn ask<R: Request>(
+    pub(crate) async fn request<R: Request>(
         &mut self,
         to: To,
         version: i16,
@@ -151,7 +151,7 @@ impl Client {
         let mut connection = match self.connections.remove(&node) {
             Some(connection) => connection,
             None => {
-                let addresses = self.cluster.addresses.get().expect("all are named");
+                let addresses = self.cluster.addresses.get().expect("every node has a name");
                 TcpStream::connect((addresses[node], CLIENT_PORT)).await?
             }
         };
@@ -178,24 +178,24 @@ impl Client {
         Some(node)
     }
 
-    async fn leader(&mut self, asked: usize, (topic, partition): TopicPartition) -> Option<i32> {
+    async fn leader(&mut self, via: usize, (topic, partition): TopicPartition) -> Option<i32> {
         let named = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
         let request = MetadataRequest::default().with_topics(Some(vec![named]));
-        let response = self.call(asked, METADATA_VERSION, &request).await?;
+        let response = self.call(via, METADATA_VERSION, &request).await?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let found = partitions.find(|found| found.partition_index == partition)?;
         Some(found.leader_id.0)
     }
 
-    async fn coordinator(&mut self, asked: usize, kind: i8, id: &str) -> Option<i32> {
+    async fn coordinator(&mut self, via: usize, kind: i8, id: &str) -> Option<i32> {
         let request = FindCoordinatorRequest::default()
             .with_key_type(kind)
             .with_coordinator_keys(vec![StrBytes::from_string(id.to_owned())]);
-        let response = (self.call(asked, FIND_COORDINATOR_VERSION, &request)).await?;
+        let response = (self.call(via, FIND_COORDINATOR_VERSION, &request)).await?;
         let found = response.coordinators.first()?;
         let error = ResponseError::try_from_code(found.error_code);
         if let Some(error) = error.filter(|error| !is_worth_a_retry(*error)) {
-            let what = format!("a client was told that {id} has no coordinator: {error}");
+            let what = format!("FindCoordinator failed for {id}: {error}");
             self.cluster.oracle().violated(what);
         }
         Some(found.node_id.0)

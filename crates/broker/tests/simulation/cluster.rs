@@ -182,7 +182,7 @@ impl Cluster {
     }
 
     fn config(&self, node: usize) -> Config {
-        let addresses = self.addresses.get().expect("all are named");
+        let addresses = self.addresses.get().expect("every node has a name");
         let at = |node: usize, port| HostPort {
             host: addresses[node].to_string(),
             port,
@@ -278,7 +278,7 @@ async fn serve(
 ) -> anyhow::Result<()> {
     loop {
         let request = read_frame(&mut connection).await?;
-        if let Some(response) = broker.answer(from, &request).await? {
+        if let Some(response) = broker.handle_request(from, &request).await? {
             write_frame(&mut connection, &response).await?;
         }
     }

@@ -54,15 +54,15 @@ pub(crate) async fn fetch(
         .with_isolation_level(1)
         .with_session_epoch(-1)
         .with_topics(vec![topic]);
-    let answer = client.ask(To::Leader(place), FETCH_VERSION, &request, |it| {
+    let reply = client.request(To::Leader(place), FETCH_VERSION, &request, |it| {
         let partitions = it.responses.first().map(|topic| &topic.partitions[0]);
         partitions.map_or(it.error_code, |partition| partition.error_code)
     });
-    let answer = answer.await;
-    if let Some(error) = answer.error {
+    let reply = reply.await;
+    if let Some(error) = reply.error {
         return Err(error);
     }
-    let read = answer.response.responses[0].partitions[0].clone();
+    let read = reply.response.responses[0].partitions[0].clone();
     let mut batches = drave_client::batches(read.records.unwrap_or_default()).expect("batches");
     let next_offset = batches.last().map_or(offset, |last| last.last_offset + 1);
     remove_aborted(&mut batches, read.aborted_transactions.unwrap_or_default());
@@ -146,15 +146,15 @@ pub(crate) async fn committed_offset(client: &mut Client, group: &str, partition
         .with_topics(Some(vec![topic]))
         .with_require_stable(true);
     let to = To::GroupCoordinator(group.to_owned());
-    let answer = client.ask(to, OFFSET_FETCH_VERSION, &request, |it| {
+    let reply = client.request(to, OFFSET_FETCH_VERSION, &request, |it| {
         let partition = it.topics.first().map(|topic| &topic.partitions[0]);
         partition.map_or(it.error_code, |partition| partition.error_code)
     });
-    let answer = answer.await;
-    if let Some(error) = answer.error {
+    let reply = reply.await;
+    if let Some(error) = reply.error {
         let what = format!("the offset of {group} can't be read: {error}");
         client.cluster.oracle().violated(what);
         return -1;
     }
-    answer.response.topics[0].partitions[0].committed_offset
+    reply.response.topics[0].partitions[0].committed_offset
 }

@@ -63,7 +63,7 @@ async fn copy(
         }
         for (partition, offset) in copied.offsets {
             let known = offsets.iter_mut().find(|(known, _)| *known == partition);
-            known.expect("it was read from there").1 = offset;
+            known.expect("a record of the ledger").1 = offset;
         }
         cluster.oracle().progressed(driver, begun_ms);
     }
@@ -101,7 +101,7 @@ async fn transact(
         let sent = (transactor.producer).send(transactor.client, COPIES, &copied.records, within);
         sent.await?;
     }
-    member.hesitate().await;
+    member.maybe_pause().await;
     let generation = member.generation;
     let begin = |(partition, offset): &(i32, i64)| {
         member.record(|group| group.begin_commit(generation, *partition, *offset))
@@ -116,7 +116,7 @@ async fn transact(
     };
     let accepted = transactor.commit_offsets(offsets).await;
     if accepted.is_ok() {
-        member.hesitate().await;
+        member.maybe_pause().await;
     }
     let is_left_alone = cluster.fails(20);
     let is_committed = accepted.is_ok() && !cluster.fails(12);

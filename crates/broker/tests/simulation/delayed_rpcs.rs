@@ -140,7 +140,7 @@ async fn count_until_fenced(
     let mut transactor = Transactor::start(&mut client, id, OPEN_MS).await?;
     let mut member = Member::new(cluster, GROUP);
     member.instance_id = Some(StrBytes::from_static_str("static"));
-    let joined = member.ask_to_join().await?;
+    let joined = member.send_join().await?;
     member.sync(&joined).await?;
     let check = |holds: bool, what: String| {
         if !holds {

@@ -78,7 +78,9 @@ impl History {
     }
 
     pub(crate) fn transaction(&mut self, number: TransactionNumber) -> &mut Transaction {
-        self.transactions.get_mut(&number).expect("it has begun")
+        self.transactions
+            .get_mut(&number)
+            .expect("a known transaction")
     }
 }
 
@@ -87,7 +89,7 @@ pub(crate) fn records_of(batch: &Batch) -> Vec<ReadRecord> {
     if batch.is_control() {
         return Vec::new();
     }
-    let records = drave_client::records(batch).expect("sound records");
+    let records = drave_client::records(batch).expect("valid records");
     let read = records.into_iter().map(|record| {
         let id = record.headers.iter().find(|(name, _)| name == ID_HEADER);
         let id = id.and_then(|(_, id)| id.as_deref()).expect("an id");

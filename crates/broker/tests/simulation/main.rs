@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Seeds from 1,000,001 on run the [`mirror`] scenario, those from 2,000,001 on the [`remote`] one,
-//! those from 3,000,001 on the [`overload`] scenarios, and those from 4,000,001 on [`delayed_rpcs`].
+//! those from 3,000,001 on [`overload`], and those from 4,000,001 on [`delayed_rpcs`].
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 

@@ -49,9 +49,9 @@ pub(crate) fn requires_rejoin(error: ResponseError) -> bool {
     )
 }
 
-fn check<T>(answer: FinalResponse<T>) -> Result<T, ResponseError> {
-    match answer.error {
-        None => Ok(answer.response),
+fn check<T>(reply: FinalResponse<T>) -> Result<T, ResponseError> {
+    match reply.error {
+        None => Ok(reply.response),
         Some(error) => Err(error),
     }
 }
@@ -84,12 +84,12 @@ async fn read(member: &mut Member, driver: usize) -> Result<(), ResponseError> {
         let begun_ms = now_ms();
         member.heartbeat().await?;
         for (partition, offset) in &mut offsets {
-            member.hesitate().await;
+            member.maybe_pause().await;
             *offset += 1 + cluster.random(0..100) as i64;
             member.commit(*partition, *offset).await?;
         }
         let any = cluster.random(0..LEDGER_PARTITIONS);
-        member.look_at(any as i32).await;
+        member.check_offset(any as i32).await;
         cluster.oracle().progressed(driver, begun_ms);
     }
     Ok(())
@@ -156,7 +156,7 @@ impl Member {
     }
 
     /// Pauses occasionally, possibly until another generation has begun.
-    pub(crate) async fn hesitate(&mut self) {
+    pub(crate) async fn maybe_pause(&mut self) {
         let cluster = &self.client.cluster;
         if cluster.fails(SILENT) {
             sleep(cluster.random_ms(0, SILENT_MS)).await;
@@ -164,7 +164,7 @@ impl Member {
     }
 
     /// Reads the committed offset of a partition that may have another owner.
-    async fn look_at(&mut self, partition: i32) {
+    async fn check_offset(&mut self, partition: i32) {
         let before = self.record(|group| group.before(partition));
         let offset = committed_offset(&mut self.client, self.group, partition).await;
         self.hold(before.check_since(partition, offset));
@@ -173,7 +173,7 @@ impl Member {
     /// Joins the group. Returns the assigned partitions with their starting offsets.
     pub(crate) async fn join(&mut self) -> Result<Vec<(i32, i64)>, ResponseError> {
         let joined = loop {
-            match self.ask_to_join().await {
+            match self.send_join().await {
                 Err(ResponseError::MemberIdRequired) => {}
                 joined => break joined?,
             }
@@ -191,7 +191,7 @@ impl Member {
         Ok(offsets)
     }
 
-    pub(crate) async fn ask_to_join(&mut self) -> Result<JoinGroupResponse, ResponseError> {
+    pub(crate) async fn send_join(&mut self) -> Result<JoinGroupResponse, ResponseError> {
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(StrBytes::from_static_str(PROTOCOL))
             .with_metadata(Bytes::from_static(b"any"));
@@ -203,12 +203,12 @@ impl Member {
             .with_group_instance_id(self.instance_id.clone())
             .with_protocol_type(StrBytes::from_static_str("simulated"))
             .with_protocols(vec![protocol]);
-        let answer = (self.client).ask(self.coordinator(), 5, &request, |it| it.error_code);
-        let answer = answer.await;
-        if answer.error == Some(ResponseError::MemberIdRequired) {
-            self.id = answer.response.member_id.clone();
+        let reply = (self.client).request(self.coordinator(), 5, &request, |it| it.error_code);
+        let reply = reply.await;
+        if reply.error == Some(ResponseError::MemberIdRequired) {
+            self.id = reply.response.member_id.clone();
         }
-        let joined = check(answer)?;
+        let joined = check(reply)?;
         self.id = joined.member_id.clone();
         self.generation = joined.generation_id;
         Ok(joined)
@@ -233,8 +233,8 @@ impl Member {
             .with_member_id(self.id.clone())
             .with_group_instance_id(self.instance_id.clone())
             .with_assignments(assignments.collect());
-        let answer = (self.client).ask(self.coordinator(), 3, &request, |it| it.error_code);
-        let synced = check(answer.await)?;
+        let reply = (self.client).request(self.coordinator(), 3, &request, |it| it.error_code);
+        let synced = check(reply.await)?;
         Ok(synced.assignment.iter().map(|it| i32::from(*it)).collect())
     }
 
@@ -243,17 +243,17 @@ impl Member {
             .with_group_id(self.group_id())
             .with_generation_id(self.generation)
             .with_member_id(self.id.clone());
-        let answer = (self.client).ask(self.coordinator(), 3, &request, |it| it.error_code);
-        check(answer.await).map(drop)
+        let reply = (self.client).request(self.coordinator(), 3, &request, |it| it.error_code);
+        check(reply.await).map(drop)
     }
 
     async fn leave(&mut self) {
         let request = LeaveGroupRequest::default()
             .with_group_id(self.group_id())
             .with_member_id(std::mem::take(&mut self.id));
-        let answer = (self.client).ask(self.coordinator(), 2, &request, |it| it.error_code);
-        let answer = answer.await;
-        let error = answer.error.filter(|error| !requires_rejoin(*error));
+        let reply = (self.client).request(self.coordinator(), 2, &request, |it| it.error_code);
+        let reply = reply.await;
+        let error = reply.error.filter(|error| !requires_rejoin(*error));
         self.hold(error.map_or(Ok(()), |error| Err(format!("no member may leave: {error}"))));
     }
 
@@ -271,13 +271,13 @@ impl Member {
             .with_generation_id_or_member_epoch(generation)
             .with_member_id(self.id.clone())
             .with_topics(vec![topic]);
-        let answer = self.client.ask(self.coordinator(), 7, &request, |it| {
+        let reply = self.client.request(self.coordinator(), 7, &request, |it| {
             it.topics[0].partitions[0].error_code
         });
-        let answer = answer.await;
-        let (is_committed, is_certain) = (answer.error.is_none(), !answer.is_repeated);
-        info!(target: "simulation", group = self.group, ?commit, error = ?answer.error, is_certain, "committed");
+        let reply = reply.await;
+        let (is_committed, is_certain) = (reply.error.is_none(), !reply.is_repeated);
+        info!(target: "simulation", group = self.group, ?commit, error = ?reply.error, is_certain, "committed");
         self.hold(self.record(|group| group.end_commit(commit, is_committed, is_certain)));
-        check(answer).map(drop)
+        check(reply).map(drop)
     }
 }

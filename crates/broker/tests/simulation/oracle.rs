@@ -74,7 +74,7 @@ impl Oracle {
     pub(crate) fn acknowledged(&mut self, ids: &[RecordId], offset: Option<i64>) {
         info!(target: "simulation", ?ids, offset, "acknowledged");
         for (at, id) in ids.iter().enumerate() {
-            let written = self.history.writes.get_mut(id).expect("it was sent");
+            let written = self.history.writes.get_mut(id).expect("a sent record");
             written.is_acknowledged = true;
             written.offset = offset
                 .filter(|offset| *offset >= 0)

@@ -69,13 +69,13 @@ impl Producer {
                 .with_transaction_timeout_ms(open_max.as_millis() as i32);
             to = To::TransactionCoordinator(id.to_owned());
         }
-        let answer = client.ask(to, INIT_VERSION, &request, |it| it.error_code);
-        let answer = answer.await;
-        match answer.error {
+        let reply = client.request(to, INIT_VERSION, &request, |it| it.error_code);
+        let reply = reply.await;
+        match reply.error {
             Some(error) => Err(error),
             None => Ok(Producer {
-                id: answer.response.producer_id.0,
-                epoch: answer.response.producer_epoch,
+                id: reply.response.producer_id.0,
+                epoch: reply.response.producer_epoch,
                 sequences: BTreeMap::new(),
             }),
         }
@@ -160,13 +160,13 @@ impl Producer {
             .with_timeout_ms(3_000)
             .with_topic_data(vec![topic]);
         let version = within.map_or(PRODUCE_VERSION, |it| it.version);
-        let answer = client.ask(To::Leader(place), version, &request, |it| {
+        let reply = client.request(To::Leader(place), version, &request, |it| {
             it.responses[0].partition_responses[0].error_code
         });
-        let answer = answer.await;
-        match answer.error {
+        let reply = reply.await;
+        match reply.error {
             None => Ok(Some(
-                answer.response.responses[0].partition_responses[0].base_offset,
+                reply.response.responses[0].partition_responses[0].base_offset,
             )),
             Some(ResponseError::DuplicateSequenceNumber) => Ok(None),
             Some(error) => Err(error),

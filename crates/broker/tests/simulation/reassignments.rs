@@ -50,7 +50,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>) {
     for place in places {
         let back = request(place, Some(all.clone()));
         // A broker that is still fenced gets no replicas.
-        while let Some(refusal) = client.ask(To::Any, 0, &back, error_code).await.error {
+        while let Some(refusal) = client.request(To::Any, 0, &back, error_code).await.error {
             assert_eq!(
                 refusal,
                 ResponseError::InvalidReplicaAssignment,
@@ -64,7 +64,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>) {
         .with_topics(None);
     loop {
         sleep(cluster.random_ms(100, 300)).await;
-        let moving = client.ask(To::Any, 0, &list, |it| it.error_code).await;
+        let moving = client.request(To::Any, 0, &list, |it| it.error_code).await;
         if moving.error.is_none() && moving.response.topics.is_empty() {
             return;
         }

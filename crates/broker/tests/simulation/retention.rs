@@ -100,8 +100,8 @@ impl AgeingLog {
         let newest: BTreeMap<&Bytes, i64> = self.keys.iter().zip(0..compacted_end).collect();
         let is_lost = |offset: &i64| {
             let newest = newest.get(&self.keys[*offset as usize]);
-            let is_there = records.binary_search_by_key(offset, |read| read.offset);
-            is_there.is_err() && newest.is_none_or(|newest| newest <= offset)
+            let position = records.binary_search_by_key(offset, |read| read.offset);
+            position.is_err() && newest.is_none_or(|newest| newest <= offset)
         };
         match (from..to).find(is_lost) {
             Some(offset) => Err(format!("the record at offset {offset} is lost")),
@@ -316,13 +316,15 @@ impl Operator {
         let request = DeleteRecordsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(TIMEOUT_MS);
-        let answer = self.client.ask(To::Leader(self.place), 2, &request, |it| {
-            it.topics[0].partitions[0].error_code
-        });
-        let answer = answer.await;
-        let start = answer.response.topics[0].partitions[0].low_watermark;
+        let reply = self
+            .client
+            .request(To::Leader(self.place), 2, &request, |it| {
+                it.topics[0].partitions[0].error_code
+            });
+        let reply = reply.await;
+        let start = reply.response.topics[0].partitions[0].low_watermark;
         info!(target: "simulation", place = ?self.place, offset, start, "deleted records");
-        match answer.error {
+        match reply.error {
             None if start >= offset => self.with_log(|log| log.deleted_before = start),
             // The topic is only compacted.
             Some(ResponseError::PolicyViolation) => {}
@@ -355,8 +357,8 @@ impl Operator {
             .with_resource_name(StrBytes::from_static_str(self.place.0))
             .with_configs(configs.collect());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let answer = (self.client).ask(To::Any, 1, &request, |it| it.responses[0].error_code);
-        match answer.await.error {
+        let reply = (self.client).request(To::Any, 1, &request, |it| it.responses[0].error_code);
+        match reply.await.error {
             None => Ok(()),
             Some(error) => Err(format!("a change of configs was refused: {error}")),
         }
@@ -392,12 +394,12 @@ impl Operator {
                 .with_group_id(GroupId(StrBytes::from_string(group.clone())))
                 .with_generation_id_or_member_epoch(-1)
                 .with_topics(vec![topic]);
-            let answer = self
+            let reply = self
                 .client
-                .ask(To::GroupCoordinator(group), 7, &request, |it| {
+                .request(To::GroupCoordinator(group), 7, &request, |it| {
                     it.topics[0].partitions[0].error_code
                 });
-            if let Some(error) = answer.await.error {
+            if let Some(error) = reply.await.error {
                 return Err(format!("a commit was refused: {error}"));
             }
         }

@@ -204,8 +204,8 @@ pub(crate) async fn create_topics(cluster: &Arc<Cluster>) {
         let mut client = Client::new(cluster);
         // A broker rejects the request until it knows enough other brokers.
         loop {
-            let answer = client.ask(To::Any, 5, &request, |it| it.topics[0].error_code);
-            match answer.await.error {
+            let response = client.request(To::Any, 5, &request, |it| it.topics[0].error_code);
+            match response.await.error {
                 None | Some(ResponseError::TopicAlreadyExists) => break,
                 Some(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
@@ -267,7 +267,7 @@ impl Run<'_> {
             cluster.oracle().without_progress(DRIVERS, ended).is_empty()
         })?;
         cluster.writing.store(false, Ordering::Relaxed);
-        self.until(FINISH_MS_MAX, "a client gets no answer", || {
+        self.until(FINISH_MS_MAX, "a client gets no response", || {
             cluster.busy.load(Ordering::Relaxed) == AGEING.len()
         })?;
         self.outage(&mut faults)?;
@@ -384,9 +384,14 @@ impl Run<'_> {
     }
 
     /// Runs until a condition holds.
-    fn until(&mut self, ms: u64, otherwise: &str, is_so: impl Fn() -> bool) -> Result<(), String> {
+    fn until(
+        &mut self,
+        ms: u64,
+        otherwise: &str,
+        condition: impl Fn() -> bool,
+    ) -> Result<(), String> {
         let from = trace::now_ms();
-        while !is_so() {
+        while !condition() {
             if trace::now_ms() > from + ms {
                 let cluster = &self.cluster;
                 let late = cluster.oracle().without_progress(DRIVERS, from);

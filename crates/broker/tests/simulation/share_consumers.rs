@@ -117,7 +117,7 @@ pub(crate) async fn configure(cluster: &Arc<Cluster>) {
     let mut client = Client::new(cluster);
     // The request is rejected below the feature level of share groups.
     while (client
-        .ask(To::Any, 1, &request, |it| it.responses[0].error_code)
+        .request(To::Any, 1, &request, |it| it.responses[0].error_code)
         .await)
         .error
         .is_some()
@@ -171,8 +171,8 @@ impl ShareConsumer {
         let mut client = Client::new(cluster);
         let named = MetadataRequestTopic::default().with_name(Some(topic_name(SHARED.0)));
         let request = MetadataRequest::default().with_topics(Some(vec![named]));
-        let answer = client.ask(To::Any, 12, &request, |it| it.topics[0].error_code);
-        let topic = answer.await.response.topics[0].topic_id;
+        let reply = client.request(To::Any, 12, &request, |it| it.topics[0].error_code);
+        let topic = reply.await.response.topics[0].topic_id;
         ShareConsumer {
             client,
             member: text(member),

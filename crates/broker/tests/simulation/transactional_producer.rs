@@ -130,14 +130,14 @@ impl Transactor<'_> {
             .with_v3_and_below_producer_id(ProducerId(self.producer.id))
             .with_v3_and_below_producer_epoch(self.producer.epoch)
             .with_v3_and_below_topics(topics.collect());
-        let answer = self.client.ask(self.coordinator(), 3, &request, |it| {
+        let reply = self.client.request(self.coordinator(), 3, &request, |it| {
             let topics = it.results_by_topic_v3_and_below.iter();
             let mut codes = topics
                 .flat_map(|topic| &topic.results_by_partition)
                 .map(|partition| partition.partition_error_code);
             codes.find(|code| *code != 0).unwrap_or(0)
         });
-        check(answer.await.error)
+        check(reply.await.error)
     }
 
     pub(crate) async fn commit_offsets(&mut self, of: Offsets<'_>) -> Result<(), ResponseError> {
@@ -148,8 +148,8 @@ impl Transactor<'_> {
                 .with_producer_id(ProducerId(self.producer.id))
                 .with_producer_epoch(self.producer.epoch)
                 .with_group_id(group_id.clone());
-            let answer = (self.client).ask(self.coordinator(), 3, &request, |it| it.error_code);
-            check(answer.await.error)?;
+            let reply = (self.client).request(self.coordinator(), 3, &request, |it| it.error_code);
+            check(reply.await.error)?;
         }
         let partitions = of.offsets.into_iter().map(|(partition, offset)| {
             TxnOffsetCommitRequestPartition::default()
@@ -170,10 +170,10 @@ impl Transactor<'_> {
             .with_topics(vec![topic]);
         let to = To::GroupCoordinator(of.group.to_owned());
         let version = self.protocol.of(3, 5);
-        let answer = (self.client).ask(to, version, &request, |it| {
+        let reply = (self.client).request(to, version, &request, |it| {
             it.topics[0].partitions[0].error_code
         });
-        check(answer.await.error)
+        check(reply.await.error)
     }
 
     /// Commits or aborts the transaction.
@@ -184,18 +184,19 @@ impl Transactor<'_> {
             .with_producer_epoch(self.producer.epoch)
             .with_committed(committed);
         let version = self.protocol.of(3, 5);
-        let answer = (self.client).ask(self.coordinator(), version, &request, |it| it.error_code);
-        let answer = answer.await;
-        if self.protocol == Protocol::Two && answer.error.is_none() {
+        let reply =
+            (self.client).request(self.coordinator(), version, &request, |it| it.error_code);
+        let reply = reply.await;
+        if self.protocol == Protocol::Two && reply.error.is_none() {
             self.producer = Producer {
-                id: answer.response.producer_id.0,
-                epoch: answer.response.producer_epoch,
+                id: reply.response.producer_id.0,
+                epoch: reply.response.producer_epoch,
                 sequences: Default::default(),
             };
         }
         Ended {
-            error: answer.error,
-            is_repeated: answer.is_repeated,
+            error: reply.error,
+            is_repeated: reply.is_repeated,
         }
     }
 }

@@ -55,7 +55,7 @@ impl Secured {
     }
 
     /// Returns the principal that the server assigns to a client with this key and certificate.
-    async fn who(&self, server: &Server, pem: Option<&str>) -> std::io::Result<String> {
+    async fn principal_of(&self, server: &Server, pem: Option<&str>) -> std::io::Result<String> {
         let mut roots = rustls::RootCertStore::empty();
         let authority = self.authority.certificate().as_bytes();
         roots
@@ -82,9 +82,9 @@ impl Secured {
             .await?;
         client.write_all(&frame(METADATA, 1, b"who am I")).await?;
         client.flush().await?;
-        let mut answer = vec![0; client.read_i32().await? as usize];
-        client.read_exact(&mut answer).await?;
-        Ok(String::from_utf8(answer.split_off(4)).unwrap())
+        let mut response = vec![0; client.read_i32().await? as usize];
+        client.read_exact(&mut response).await?;
+        Ok(String::from_utf8(response.split_off(4)).unwrap())
     }
 }
 
@@ -99,15 +99,18 @@ async fn the_principal_comes_from_the_client_certificate() {
 
     for are_required in [true, false] {
         let server = secured.start(are_required, "DEFAULT").await;
-        let who = |pem| secured.who(&server, pem);
-        assert_eq!(who(Some(&alice)).await.unwrap(), "User:CN=alice");
-        assert_eq!(who(Some(&older)).await.unwrap(), r"User:CN=bob\, jr.");
+        let principal_of = |pem| secured.principal_of(&server, pem);
+        assert_eq!(principal_of(Some(&alice)).await.unwrap(), "User:CN=alice");
+        assert_eq!(
+            principal_of(Some(&older)).await.unwrap(),
+            r"User:CN=bob\, jr."
+        );
         for (refused, why) in [(&foreign, "UnknownCA"), (&expired, "CertificateExpired")] {
-            let error = who(Some(refused)).await.unwrap_err().to_string();
+            let error = principal_of(Some(refused)).await.unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
-        match who(None).await {
-            Ok(nobody) => assert!(!are_required && nobody == "User:ANONYMOUS"),
+        match principal_of(None).await {
+            Ok(anonymous) => assert!(!are_required && anonymous == "User:ANONYMOUS"),
             Err(error) => assert!(
                 are_required && error.to_string().contains("CertificateRequired"),
                 "{error}"
@@ -121,7 +124,13 @@ async fn a_certificate_that_matches_no_mapping_rule_is_refused() {
     let secured = Secured::new();
     let server = secured.start(true, "RULE:^CN=(a.*)$/$1/U").await;
     let issue = |name| secured.authority.issue_to_client(name, 1).unwrap();
-    let alice = secured.who(&server, Some(&issue("alice"))).await.unwrap();
+    let alice = secured
+        .principal_of(&server, Some(&issue("alice")))
+        .await
+        .unwrap();
     assert_eq!(alice, "User:ALICE");
-    secured.who(&server, Some(&issue("bob"))).await.unwrap_err();
+    secured
+        .principal_of(&server, Some(&issue("bob")))
+        .await
+        .unwrap_err();
 }

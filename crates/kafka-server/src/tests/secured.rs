@@ -43,12 +43,12 @@ async fn unauthenticated_connections_are_limited_per_address() {
     };
     let (server, _) = start_with(options, access).await;
     let connect = || async { TcpStream::connect(server.address()).await.unwrap() };
-    let mut visitors = Vec::new();
+    let mut unauthenticated = Vec::new();
     for _ in 0..UNAUTHENTICATED_PER_ADDRESS_MAX {
-        visitors.push(connect().await);
+        unauthenticated.push(connect().await);
     }
     assert!(is_closed(&mut connect().await).await);
-    let first = &mut visitors[0];
+    let first = &mut unauthenticated[0];
     first
         .write_all(&frame(METADATA, 1, b"log in alice"))
         .await
@@ -99,11 +99,11 @@ async fn responses_of_every_size_arrive_intact_over_tls() {
             .unwrap();
         client.flush().await.unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;
-        let mut answer = vec![0; 8 + size];
-        let read = tokio::time::timeout(SOON, client.read_exact(&mut answer));
-        read.await.expect("all of it comes").unwrap();
-        assert_eq!(answer[4..8], id.to_be_bytes());
-        assert!(answer[8..].iter().all(|byte| *byte == id as u8));
+        let mut response = vec![0; 8 + size];
+        let read = tokio::time::timeout(SOON, client.read_exact(&mut response));
+        read.await.expect("the whole response arrives").unwrap();
+        assert_eq!(response[4..8], id.to_be_bytes());
+        assert!(response[8..].iter().all(|byte| *byte == id as u8));
     }
 }
 
@@ -154,8 +154,8 @@ async fn one_principal_can_use_at_most_half_of_the_request_memory() {
     let mut bob = connect("bob").await;
     let large = vec![8; 900_000];
     bob.write_all(&frame(METADATA, 2, &large)).await.unwrap();
-    let answer = tokio::time::timeout(SOON, reply(&mut bob));
-    assert_eq!(answer.await.expect("bob is served").1, large);
+    let response = tokio::time::timeout(SOON, reply(&mut bob));
+    assert_eq!(response.await.expect("bob is served").1, large);
 
     echo.gate.add_permits(100);
     for client in flood {
@@ -201,6 +201,6 @@ async fn partly_read_requests_that_exhaust_the_memory_do_not_deadlock() {
     }
     let all = async { while clients.join_next().await.is_some_and(|done| done.is_ok()) {} };
     let all = tokio::time::timeout(6 * SOON, all);
-    all.await.expect("nobody waits for ever");
+    all.await.expect("no deadlock");
     assert!(clients.is_empty(), "none was refused");
 }

@@ -120,7 +120,7 @@ mod tests {
         assert_eq!(
             bounds.new_bound(250, 250),
             None,
-            "it stays while there is little room"
+            "the bound stays while capacity is low"
         );
         let bounds = Bounds::new(1_000, 600, vec![10, 100, 90, 100]);
         assert_eq!(bounds.new_bound(100, 250), Some(1_000));

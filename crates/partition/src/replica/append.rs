@@ -64,7 +64,7 @@ pub enum AppendError {
 pub(crate) type AppendResult = Result<AppendedBatch, AppendError>;
 
 /// When the producer of a batch gets its response.
-pub enum Answer {
+pub enum Responder {
     /// acks=0.
     Never,
     /// As soon as a majority has synced the batch.
@@ -75,22 +75,22 @@ pub enum Answer {
 
 struct QueuedBatch {
     batch: Bytes,
-    answer: Answer,
+    responder: Responder,
 }
 
 impl QueuedBatch {
     fn is_abandoned(&self) -> bool {
-        match &self.answer {
-            Answer::Never => false,
-            Answer::Committed(reply) | Answer::InSync(reply) => reply.is_closed(),
+        match &self.responder {
+            Responder::Never => false,
+            Responder::Committed(reply) | Responder::InSync(reply) => reply.is_closed(),
         }
     }
 
     fn fail(self, error: AppendError) {
-        match self.answer {
-            Answer::Never => {}
+        match self.responder {
+            Responder::Never => {}
             // The client may have disconnected.
-            Answer::Committed(reply) | Answer::InSync(reply) => drop(reply.send(Err(error))),
+            Responder::Committed(reply) | Responder::InSync(reply) => drop(reply.send(Err(error))),
         }
     }
 }
@@ -181,7 +181,11 @@ impl Appender {
     }
 
     /// Queues a validated batch; batches are appended in call order. Needs the async runtime.
-    pub(crate) fn push(self: &Arc<Self>, batch: Bytes, answer: Answer) -> Result<(), AppendError> {
+    pub(crate) fn push(
+        self: &Arc<Self>,
+        batch: Bytes,
+        responder: Responder,
+    ) -> Result<(), AppendError> {
         let mut queue = self.lock();
         let all = self.shared.queued_bytes.load(Ordering::Relaxed) + batch.len();
         if queue.bytes + batch.len() > PARTITION_QUEUED_BYTES_MAX
@@ -193,7 +197,7 @@ impl Appender {
         self.shared
             .queued_bytes
             .fetch_add(batch.len(), Ordering::Relaxed);
-        queue.batches.push_back(QueuedBatch { batch, answer });
+        queue.batches.push_back(QueuedBatch { batch, responder });
         if !queue.running {
             queue.running = true;
             drop(queue);
@@ -364,14 +368,14 @@ impl Appender {
                 duplicate_timestamp,
                 log_start_offset,
             });
-            match batch.answer {
-                Answer::Never => {}
-                Answer::InSync(reply) if result.is_ok() => {
+            match batch.responder {
+                Responder::Never => {}
+                Responder::InSync(reply) if result.is_ok() => {
                     let (index, term) = (proposed.index, proposed.term);
                     self.min_insync.send(index, term, reply, result);
                 }
                 // The client may have disconnected.
-                Answer::Committed(reply) | Answer::InSync(reply) => drop(reply.send(result)),
+                Responder::Committed(reply) | Responder::InSync(reply) => drop(reply.send(result)),
             }
         }
     }

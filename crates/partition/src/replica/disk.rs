@@ -159,7 +159,7 @@ mod tests {
         let disk = Disk::of(ledger, 3);
         assert_eq!(disk.accept(600), Ok(()));
         assert_eq!(disk.accept(600), Ok(()));
-        let refusal = disk.accept(1).expect_err("no room");
+        let refusal = disk.accept(1).expect_err("no free space");
         assert!(refusal.starts_with("the disk of broker 3 "), "{refusal}");
         assert_eq!(disk.refusal(), Some(refusal));
     }

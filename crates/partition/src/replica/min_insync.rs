@@ -44,13 +44,13 @@ struct Waiting<T> {
     index: u64,
     term: u64,
     reply: oneshot::Sender<T>,
-    answer: T,
+    response: T,
 }
 
 impl<T> Waiting<T> {
     fn send(self) {
         // The client may have disconnected or timed out.
-        self.reply.send(self.answer).ok();
+        self.reply.send(self.response).ok();
     }
 }
 
@@ -181,13 +181,13 @@ impl<T: Send + 'static> MinInsync<T> {
         true
     }
 
-    /// Sends `answer` as soon as enough replicas have synced the committed entry.
-    pub(crate) fn send(&self, index: u64, term: u64, reply: oneshot::Sender<T>, answer: T) {
+    /// Sends `response` as soon as enough replicas have synced the committed entry.
+    pub(crate) fn send(&self, index: u64, term: u64, reply: oneshot::Sender<T>, response: T) {
         let entry = Waiting {
             index,
             term,
             reply,
-            answer,
+            response,
         };
         if self.needed() == 0 {
             return entry.send();

@@ -29,7 +29,7 @@ use drave_protocol::marker::Marker;
 use drave_raft::{Clock, Group, GroupId, Replica, blocking};
 use tokio::sync::oneshot;
 
-use self::append::{Answer, AppendError, Appender};
+use self::append::{AppendError, Appender, Responder};
 use self::min_insync::MinInsync;
 use self::readers::Readers;
 use self::share::Shares;
@@ -147,9 +147,9 @@ impl Partition {
     }
 
     /// Queues a validated batch; see [`Appender::push`].
-    pub fn append(&self, batch: Bytes, answer: Answer) -> Result<(), AppendError> {
+    pub fn append(&self, batch: Bytes, responder: Responder) -> Result<(), AppendError> {
         self.traffic.received(&batch);
-        self.appender.push(batch, answer)
+        self.appender.push(batch, responder)
     }
 
     /// How many replicas acks=all waits for; 0 where a majority is enough.
@@ -188,12 +188,12 @@ impl Partition {
             tokio::spawn(async move {
                 // The delay is long enough for any leader change to lose some markers.
                 tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-                appender.push(batch, Answer::Never)
+                appender.push(batch, Responder::Never)
             });
             return Ok(());
         }
         let (reply, outcome) = oneshot::channel();
-        self.appender.push(batch, Answer::Committed(reply))?;
+        self.appender.push(batch, Responder::Committed(reply))?;
         let appended = outcome.await.unwrap_or(Err(AppendError::NotLeader));
         appended.map(|_| ())
     }

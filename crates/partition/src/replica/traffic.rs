@@ -31,12 +31,14 @@ impl Totals {
 }
 
 /// Returns the totals of closed replicas by topic. Deleted topics are summed under the empty name.
-pub fn of_closed(is_there: impl Fn(&str) -> bool) -> BTreeMap<String, Totals> {
+pub fn of_closed(exists: impl Fn(&str) -> bool) -> BTreeMap<String, Totals> {
     let mut closed = CLOSED.lock().unpoisoned();
-    let gone = closed.extract_if(.., |topic, _| !topic.is_empty() && !is_there(topic));
-    let gone: Vec<Totals> = gone.map(|(_, totals)| totals).collect();
+    let deleted = closed.extract_if(.., |topic, _| !topic.is_empty() && !exists(topic));
+    let deleted: Vec<Totals> = deleted.map(|(_, totals)| totals).collect();
     let of_deleted = closed.entry(String::new()).or_default();
-    gone.into_iter().for_each(|totals| of_deleted.add(totals));
+    deleted
+        .into_iter()
+        .for_each(|totals| of_deleted.add(totals));
     closed.clone()
 }
 

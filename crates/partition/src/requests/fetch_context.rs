@@ -12,7 +12,7 @@
 //! | Connection, re-authentication, isolation level, API version | [`Conditions`] |
 //! | Read leases and preferred read replicas, which depend on time | [`Consumer::scan_interval`] |
 //! | An error, a redirect, or records that were returned or left out | The partition is not idle |
-//! | A response that was cancelled, or suppressed by a quota | The next request reads all partitions |
+//! | A response that was cancelled or suppressed by a quota | The next request reads everything |
 //!
 //! Skipping only omits a partition from a response. Records and offsets are sent only after a read,
 //! with all its checks. All partitions are read at each scan interval, so a missed change could

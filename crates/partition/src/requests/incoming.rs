@@ -22,7 +22,7 @@ use super::Partitions;
 use super::batch_error::Refused;
 use super::registry::{PartitionSlot, TopicHandle};
 use crate::replica::Partition;
-use crate::replica::append::{Answer, AppendError, AppendResult};
+use crate::replica::append::{AppendError, AppendResult, Responder};
 use crate::replica::verifications::Standing;
 use crate::state::producers::BatchRefusal;
 use crate::state::transactions;
@@ -184,7 +184,7 @@ impl Incoming {
         let header =
             record_batch::validate(records, self.produce_version, settings.max_message_bytes)?;
         // Compaction and recompression both need to decompress the batch.
-        let unpacks = header.compression() != 0
+        let decompresses = header.compression() != 0
             && (settings.compaction.is_some() || settings.compression.is_some());
         let inspects = inspects || settings.compaction.is_some();
         let by_broker = settings.timestamp_type == TimestampType::LogAppendTime;
@@ -208,7 +208,7 @@ impl Incoming {
                     undecided: checked_bytes_max < bytes_max,
                     ..Refused::from(error)
                 },
-                BatchError::Unreadable if unpacks => {
+                BatchError::Unreadable if decompresses => {
                     Refused::because(ResponseError::CorruptMessage, error.to_string())
                 }
                 error => error.into(),
@@ -305,12 +305,12 @@ impl Checked {
         let accepted = partitions.disk.accept(batch.len());
         accepted.map_err(|reason| Refused::because(ResponseError::KafkaStorageError, reason))?;
         let (reply, outcome) = oneshot::channel();
-        let (answer, outcome) = match acks {
-            Acks::None => (Answer::Never, None),
-            Acks::One => (Answer::Committed(reply), Some(outcome)),
-            Acks::All => (Answer::InSync(reply), Some(outcome)),
+        let (responder, outcome) = match acks {
+            Acks::None => (Responder::Never, None),
+            Acks::One => (Responder::Committed(reply), Some(outcome)),
+            Acks::All => (Responder::InSync(reply), Some(outcome)),
         };
-        self.replica.append(batch, answer)?;
+        self.replica.append(batch, responder)?;
         Ok(Queued {
             log_append_time: self.log_append_time,
             awaits_replicas: acks == Acks::All && self.replica.min_insync() > 0,
@@ -340,7 +340,7 @@ impl Queued {
                 deadline
             };
             match timeout_at(until, &mut outcome).await {
-                Ok(answer) => break answer.unwrap_or(Err(AppendError::NotLeader))?,
+                Ok(responder) => break responder.unwrap_or(Err(AppendError::NotLeader))?,
                 Err(_) if until == deadline => return Err(AppendError::TimedOut.into()),
                 Err(_) if lacks_replicas() => {
                     return Err(Refused::because(

@@ -99,7 +99,7 @@ fn checkpoint_with_shares() -> Vec<u8> {
 }
 
 /// Restores a checkpoint; if it is accepted, writes and restores it again.
-fn judge(bytes: &[u8]) -> bool {
+fn round_trips(bytes: &[u8]) -> bool {
     let mut machine = machine();
     let restored = machine.restore(9, bytes).is_ok();
     if restored {
@@ -111,11 +111,11 @@ fn judge(bytes: &[u8]) -> bool {
 
 #[test]
 fn the_seed_checkpoints_are_valid() {
-    assert!(judge(&checkpoint()));
+    assert!(round_trips(&checkpoint()));
     let newer = checkpoint_with_transactions();
-    assert!(newer[0] == 3 && judge(&newer));
+    assert!(newer[0] == 3 && round_trips(&newer));
     let newest = checkpoint_with_shares();
-    assert!(newest[0] == 5 && judge(&newest));
+    assert!(newest[0] == 5 && round_trips(&newest));
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn a_forged_length_in_a_checkpoint_allocates_nothing() {
         for at in 0..good.len().saturating_sub(4) {
             let mut bytes = good.clone();
             bytes[at..at + 4].copy_from_slice(&[0xff; 4]);
-            judge(&bytes);
+            round_trips(&bytes);
         }
     }
 }
@@ -138,17 +138,17 @@ proptest! {
 
     #[test]
     fn random_checkpoints_are_decoded_or_rejected_without_panic(bytes in noise(200)) {
-        judge(&bytes);
-        judge(&[&[1], &bytes[..]].concat());
-        judge(&[&[3], &bytes[..]].concat());
-        judge(&[&[5], &bytes[..]].concat());
+        round_trips(&bytes);
+        round_trips(&[&[1], &bytes[..]].concat());
+        round_trips(&[&[3], &bytes[..]].concat());
+        round_trips(&[&[5], &bytes[..]].concat());
     }
 
     #[test]
     fn mutated_checkpoints_are_decoded_or_rejected_without_panic(edits in edits()) {
-        judge(&edited(&checkpoint(), &edits));
-        judge(&edited(&checkpoint_with_transactions(), &edits));
-        judge(&edited(&checkpoint_with_shares(), &edits));
+        round_trips(&edited(&checkpoint(), &edits));
+        round_trips(&edited(&checkpoint_with_transactions(), &edits));
+        round_trips(&edited(&checkpoint_with_shares(), &edits));
     }
 
     #[test]

@@ -181,10 +181,14 @@ mod tests {
         assert!(withheld.add(entry(5, TERM), ends(1)));
         assert!(!withheld.add(entry(6, TERM + 1), ends(2)));
         assert_eq!(withheld.is_released(5, TERM), None);
-        assert_eq!(released(&withheld, 6), None, "that would go back");
+        assert_eq!(
+            released(&withheld, 6),
+            None,
+            "the high watermark would decrease"
+        );
         assert!(withheld.begin(TERM + 2));
         assert!(withheld.add(entry(8, TERM + 2), ends(3)));
-        assert!(!withheld.end(TERM, |_| panic!("of another term")));
+        assert!(!withheld.end(TERM, |_| panic!("an entry of another term")));
         assert!(withheld.end(TERM + 2, |last| assert_eq!(last, ends(3))));
     }
 

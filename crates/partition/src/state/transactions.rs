@@ -13,10 +13,10 @@
 //! revision that is lower than the last one.
 //!
 //! Below feature level 11, markers have no name, and the first batch carries the leader's high
-//! watermark from before the verification. If the producer's last marker is at or after that offset,
+//! watermark from before the verification. If the producer's last marker is not before that offset,
 //! the marker may have ended the same transaction, and the batch is rejected.
 //!
-//! Both are stored in the base offset of the batch header, which is 0 in a client's batch and unused
+//! Both are stored in the base offset of the batch header, which is 0 from a client and unused
 //! until the batch is served: a high watermark as a positive number, a revision as a negative one.
 
 use std::collections::{BTreeMap, BTreeSet};

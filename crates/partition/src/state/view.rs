@@ -171,7 +171,7 @@ impl PartitionView {
             now.high_watermark >= before.high_watermark
                 && now.last_stable_offset >= before.last_stable_offset
                 && now.log_start_offset >= before.log_start_offset,
-            "offsets never go back"
+            "offsets never decrease"
         );
         let ends = Ends {
             high_watermark: now.high_watermark,

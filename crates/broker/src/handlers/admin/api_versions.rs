@@ -63,10 +63,10 @@ pub(crate) fn api_versions(
     broker: u32,
     image: &Image,
 ) -> Pending {
-    Box::pin(ready(answer(request, client, broker, image)))
+    Box::pin(ready(handle_request(request, client, broker, image)))
 }
 
-fn answer(mut request: Request, client: SocketAddr, broker: u32, image: &Image) -> Outcome {
+fn handle_request(mut request: Request, client: SocketAddr, broker: u32, image: &Image) -> Outcome {
     let api = find(ApiKey::ApiVersions as i16).expect("ApiVersions is served");
     if !api.serves(request.header.api_version) {
         request.header.api_version = 0;
@@ -199,18 +199,18 @@ mod tests {
 
     const CLIENT: &str = "127.0.0.1:9";
 
-    fn ask(version: i16, body: Bytes) -> Bytes {
-        ask_with(&Image::default(), version, body)
+    fn send(version: i16, body: Bytes) -> Bytes {
+        send_with(&Image::default(), version, body)
     }
 
-    fn ask_with(image: &Image, version: i16, body: Bytes) -> Bytes {
+    fn send_with(image: &Image, version: i16, body: Bytes) -> Bytes {
         let header = RequestHeader {
             api_key: 18,
             api_version: version,
             correlation_id: 7,
             client_id: None,
         };
-        let response = answer(Request { header, body }, CLIENT.parse().unwrap(), 1, image)
+        let response = handle_request(Request { header, body }, CLIENT.parse().unwrap(), 1, image)
             .unwrap()
             .unwrap();
         let mut reply = Bytes::from(response.chunks.concat());
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn every_api_versions_response_version_lists_all_apis() {
         for version in 0..=4 {
-            let mut reply = ask(version, body("kcat", version));
+            let mut reply = send(version, body("kcat", version));
             let response = ApiVersionsResponse::decode(&mut reply, version).unwrap();
             assert!(reply.is_empty());
             assert_eq!(
@@ -263,7 +263,7 @@ mod tests {
             (6, 4, 5, 5),
         ] {
             image.feature_level = FeatureLevel(level);
-            let mut reply = ask_with(&image, version, body("kcat", version));
+            let mut reply = send_with(&image, version, body("kcat", version));
             let response = ApiVersionsResponse::decode(&mut reply, version).unwrap();
             assert_eq!(response.supported_features.len(), supported);
             let features = response.finalized_features;
@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn an_unknown_version_gets_a_version_0_response() {
         for version in [6, 99, -1, i16::MAX] {
-            let reply = ask(version, Bytes::from_static(b"anything"));
+            let reply = send(version, Bytes::from_static(b"anything"));
             assert_eq!(reply[..], [0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]);
         }
     }
@@ -309,7 +309,7 @@ mod tests {
             body.extend(cluster_id.as_bytes());
             body.extend(node_id.to_be_bytes());
             body.push(0);
-            let mut reply = ask_with(&image, 5, body.into());
+            let mut reply = send_with(&image, 5, body.into());
             ApiVersionsResponse::decode(&mut reply, 4)
                 .unwrap()
                 .error_code
@@ -317,13 +317,13 @@ mod tests {
         assert_eq!(meant(&here, 1), 0);
         assert_eq!((meant(&here, 2), meant("another", 1)), (129, 129));
         let unknown = Bytes::from_static(b"\x02a\x021\0\xff\xff\xff\xff\0");
-        assert_eq!(ask_with(&image, 5, unknown)[..2], [0, 0]);
+        assert_eq!(send_with(&image, 5, unknown)[..2], [0, 0]);
     }
 
     #[test]
     fn an_invalid_client_software_name_is_rejected() {
         for name in ["", "-x", "x y"] {
-            let mut reply = ask(3, body(name, 3));
+            let mut reply = send(3, body(name, 3));
             assert_eq!(
                 ApiVersionsResponse::decode(&mut reply, 3)
                     .unwrap()

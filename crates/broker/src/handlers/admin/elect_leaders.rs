@@ -37,9 +37,9 @@ pub(crate) async fn elect_leaders(
         Some(topics) => distinct_by(topics, |topic| topic.topic.clone()),
         None => all_partitions(&image),
     };
-    let results = topics.into_iter().map(async |asked| {
-        let topic = image.topic(&asked.topic);
-        let partitions = distinct_by(asked.partitions, |partition| *partition);
+    let results = topics.into_iter().map(async |requested| {
+        let topic = image.topic(&requested.topic);
+        let partitions = distinct_by(requested.partitions, |partition| *partition);
         let results = partitions.into_iter().map(async |partition| {
             let placed = topic.zip(usize::try_from(partition).ok());
             let placed = placed.and_then(|(topic, index)| topic.partitions.get(index));
@@ -60,7 +60,7 @@ pub(crate) async fn elect_leaders(
         let not_needed = ResponseError::ElectionNotNeeded.code();
         results.retain(|result| are_named || result.error_code != not_needed);
         ReplicaElectionResult::default()
-            .with_topic(asked.topic)
+            .with_topic(requested.topic)
             .with_partition_result(results)
     });
     let mut results = join_all(results).await;
@@ -87,14 +87,14 @@ async fn elect(
     let group = GroupId(placed.group);
     let leader = broker.raft.leadership(group).map(|known| known.leader);
     let preferred = placed.replicas.first().copied();
-    let is_there = if is_unclean {
+    let is_elected = if is_unclean {
         leader.is_some()
     } else {
         leader
             .zip(preferred)
             .is_some_and(|(leader, preferred)| preferred.is_on(leader))
     };
-    if is_there {
+    if is_elected {
         return Err(Refusal::new(
             ResponseError::ElectionNotNeeded,
             "Leader election is not needed for the partition.",

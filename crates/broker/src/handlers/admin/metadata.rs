@@ -58,7 +58,7 @@ fn leader_fields(
     partition: &PartitionInfo,
 ) -> (i16, BrokerId, i32) {
     match partition.leader {
-        Some((broker, epoch)) if is_told(view, context, broker) => {
+        Some((broker, epoch)) if has_endpoint(view, context, broker) => {
             (0, BrokerId(broker as i32), epoch)
         }
         Some((_, epoch)) if context.version >= MISSING_LISTENERS => {
@@ -69,7 +69,7 @@ fn leader_fields(
 }
 
 /// Whether a broker has an endpoint for the client's listener.
-fn is_told(view: &ClusterView<'_>, context: &Context, broker: u32) -> bool {
+fn has_endpoint(view: &ClusterView<'_>, context: &Context, broker: u32) -> bool {
     let known = view.image.advertised_broker(broker);
     known.is_some_and(|known| known.endpoint(&context.listener).is_some())
 }
@@ -78,7 +78,7 @@ fn is_told(view: &ClusterView<'_>, context: &Context, broker: u32) -> bool {
 fn offline(view: &ClusterView<'_>, context: &Context, partition: &PartitionInfo) -> Vec<BrokerId> {
     let replicas = partition.replicas.iter().copied();
     let is_offline =
-        |id: &i32| partition.offline.contains(id) || !is_told(view, context, *id as u32);
+        |id: &i32| partition.offline.contains(id) || !has_endpoint(view, context, *id as u32);
     replicas.filter(is_offline).map(BrokerId).collect()
 }
 
@@ -86,7 +86,7 @@ fn offline(view: &ClusterView<'_>, context: &Context, partition: &PartitionInfo)
 /// accepts metadata changes.
 pub(crate) fn controller(view: &ClusterView<'_>, context: &Context, here: u32) -> BrokerId {
     BrokerId(match view.controller() {
-        known @ 0.. if !is_told(view, context, known as u32) => here as i32,
+        known @ 0.. if !has_endpoint(view, context, known as u32) => here as i32,
         known => known,
     })
 }
@@ -135,7 +135,7 @@ pub(crate) async fn metadata(
     let topics = distinct_by(request.topics.unwrap_or_default(), |topic| {
         (topic.name.clone(), topic.topic_id)
     });
-    let asked: Vec<RequestedTopic> = (topics.into_iter())
+    let requested: Vec<RequestedTopic> = (topics.into_iter())
         .map(|topic| match topic.name {
             Some(name) if topic.topic_id.is_nil() || !name.is_empty() => RequestedTopic::Name(name),
             _ => RequestedTopic::Id(topic.topic_id),
@@ -144,7 +144,7 @@ pub(crate) async fn metadata(
     if !broker.metadata.has_caught_up() {
         let tags = &request.unknown_tagged_fields;
         if tags.contains_key(&starting_broker::TAG) {
-            return Ok(not_caught_up(context.version, asked));
+            return Ok(not_caught_up(context.version, requested));
         }
         wait_caught_up(&broker).await?;
     }
@@ -152,8 +152,8 @@ pub(crate) async fn metadata(
     let mut refused = BTreeMap::new();
     if request.allow_auto_topic_creation && broker.config.auto_create_topics_enable {
         let image = broker.metadata.image();
-        let mut missing: BTreeSet<String> = (asked.iter())
-            .filter_map(|asked| match asked {
+        let mut missing: BTreeSet<String> = (requested.iter())
+            .filter_map(|requested| match requested {
                 RequestedTopic::Name(name) if image.topic(name).is_none() => Some(name.to_string()),
                 _ => None,
             })
@@ -190,8 +190,8 @@ pub(crate) async fn metadata(
             .map(|topic| describe(topic))
             .collect()
     } else {
-        (asked.into_iter())
-            .map(|asked| match asked {
+        (requested.into_iter())
+            .map(|requested| match requested {
                 RequestedTopic::Name(name) => match view.image.topic(&name) {
                     Some(topic) => describe(topic),
                     None => {
@@ -257,11 +257,11 @@ async fn create(
 
 /// The response for drave's own client until this broker has caught up after its start. It lists no
 /// brokers, so other clients would discard their metadata, and librdkafka would never recover.
-fn not_caught_up(version: i16, asked: Vec<RequestedTopic>) -> MetadataResponse {
-    let topics = asked.into_iter().map(|asked| {
+fn not_caught_up(version: i16, requested: Vec<RequestedTopic>) -> MetadataResponse {
+    let topics = requested.into_iter().map(|requested| {
         let topic = MetadataResponseTopic::default()
             .with_error_code(ResponseError::LeaderNotAvailable.code());
-        match asked {
+        match requested {
             RequestedTopic::Name(name) => topic.with_name(Some(name)),
             RequestedTopic::Id(id) => topic
                 .with_topic_id(id)

@@ -143,9 +143,9 @@ pub(crate) async fn describe_quorum(
         .with_observers(quorum.learners.iter().map(state).collect());
     let topics = distinct_by(request.topics, |topic| topic.topic_name.clone());
     let topics = topics.into_iter().map(|topic| {
-        let partitions = distinct_by(topic.partitions, |asked| asked.partition_index);
-        let partitions = partitions.iter().map(|asked| {
-            let index = asked.partition_index;
+        let partitions = distinct_by(topic.partitions, |requested| requested.partition_index);
+        let partitions = partitions.iter().map(|requested| {
+            let index = requested.partition_index;
             if topic.topic_name.as_str() == METADATA_TOPIC && index == 0 {
                 return known.clone();
             }

@@ -54,7 +54,7 @@ pub(crate) async fn alter(
     let image = broker.metadata.image();
     let mut moves = Vec::new();
     // In request order. The partitions without an error are in `moves`.
-    let mut asked: Vec<RequestedTopic> = Vec::new();
+    let mut named: Vec<RequestedTopic> = Vec::new();
     for topic in topics {
         let known = image.topic(&topic.name);
         let partitions = distinct_by(topic.partitions, |partition| partition.partition_index);
@@ -68,7 +68,7 @@ pub(crate) async fn alter(
                 None => (index, Some(missing_topic(&broker, not_hosted()))),
             }
         });
-        asked.push((topic.name, partitions.collect()));
+        named.push((topic.name, partitions.collect()));
     }
     let mut response = AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(request.allow_replication_factor_change)
@@ -97,7 +97,7 @@ pub(crate) async fn alter(
             .with_error_code(refusal.as_ref().map_or(0, |refusal| refusal.code))
             .with_error_message(refusal.map(|it| StrBytes::from_string(it.message)))
     };
-    let topics = asked.into_iter().map(|(name, partitions)| {
+    let topics = named.into_iter().map(|(name, partitions)| {
         ReassignableTopicResponse::default()
             .with_name(name)
             .with_partitions(partitions.into_iter().map(&mut outcome).collect())
@@ -204,9 +204,9 @@ pub(crate) async fn list(
         }
         Some(topics) => {
             let topics = distinct_by(topics, |topic| topic.name.clone()).into_iter();
-            let of = topics.filter_map(|asked| {
-                let topic = image.topic(&asked.name)?;
-                ongoing(topic, |index| asked.partition_indexes.contains(&index))
+            let of = topics.filter_map(|named| {
+                let topic = image.topic(&named.name)?;
+                ongoing(topic, |index| named.partition_indexes.contains(&index))
             });
             of.collect()
         }

@@ -294,7 +294,7 @@ pub(crate) async fn delete_topics(
     context: Context,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let asked: Vec<(Option<TopicName>, Uuid)> = match context.version {
+    let requested: Vec<(Option<TopicName>, Uuid)> = match context.version {
         0..=5 => request
             .topic_names
             .into_iter()
@@ -308,8 +308,8 @@ pub(crate) async fn delete_topics(
     };
     let timeout = timeout(request.timeout_ms);
     let mut seen = BTreeSet::new();
-    let mut responses = Vec::with_capacity(asked.len());
-    for (name, id) in asked {
+    let mut responses = Vec::with_capacity(requested.len());
+    for (name, id) in requested {
         let result = DeletableTopicResult::default()
             .with_name(name.clone())
             .with_topic_id(id);

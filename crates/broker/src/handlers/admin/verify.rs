@@ -26,7 +26,7 @@ pub(crate) async fn digests(
     if !(context.rights).may(Operation::Read, Resource::Topic(&request.topic)) {
         return response.with_error_code(ResponseError::TopicAuthorizationFailed.code());
     }
-    let field = verify_message::encode(&replica_digests::answer(broker, request).await);
+    let field = verify_message::encode(&replica_digests::handle(broker, request).await);
     response
         .unknown_tagged_fields
         .insert(verify_message::TAG, field);

@@ -52,8 +52,8 @@ impl Authorize for ListConfigResourcesRequest {
         let types = &self.resource_types;
         let roles = types.contains(&ROLE).then_some(ROLE);
         let others = types.is_empty() || types.iter().any(|it| *it != ROLE);
-        let mut asked = roles.into_iter().chain(others.then_some(BROKER));
-        let is_allowed = asked.all(|of| {
+        let mut requested = roles.into_iter().chain(others.then_some(BROKER));
+        let is_allowed = requested.all(|of| {
             let operation = operation(of, Operation::DescribeConfigs);
             context.rights.may(operation, Resource::Cluster)
         });

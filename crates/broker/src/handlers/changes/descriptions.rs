@@ -30,26 +30,26 @@ const ON_CLUSTER: (Operation, ResourceType) = (Operation::Alter, ResourceType::C
 /// Builds a JSON list, and truncates a long one.
 fn list<T: Into<Value>>(all: impl Iterator<Item = T>) -> Value {
     let mut all = all.map(Into::into);
-    let mut told: Vec<Value> = all.by_ref().take(LISTED_MAX).collect();
+    let mut listed: Vec<Value> = all.by_ref().take(LISTED_MAX).collect();
     let more = all.count();
     if more > 0 {
-        told.push(format!("and {more} more").into());
+        listed.push(format!("and {more} more").into());
     }
-    told.into()
+    listed.into()
 }
 
 /// Builds a JSON object from named values, and truncates a long one.
 fn named<T: Into<Value>>(all: impl Iterator<Item = (String, T)>) -> Value {
     let mut all = all.map(|(name, value)| (text(&name), value.into()));
-    let mut told: Map<String, Value> = all.by_ref().take(LISTED_MAX).collect();
+    let mut listed: Map<String, Value> = all.by_ref().take(LISTED_MAX).collect();
     let more = all.count();
     if more > 0 {
-        told.insert("more".to_owned(), more.into());
+        listed.insert("more".to_owned(), more.into());
     }
-    if told.is_empty() {
+    if listed.is_empty() {
         Value::Null
     } else {
-        told.into()
+        listed.into()
     }
 }
 
@@ -77,12 +77,12 @@ impl Described {
 /// Implements `Mutating` for each request, given whether the controller applies its changes and how
 /// to describe them.
 macro_rules! changing {
-    ($($request:ident $by_controller:literal => |$asked:ident, $image:pat_param| $changes:expr,)+) => {
+    ($($request:ident $by_controller:literal => |$req:ident, $image:pat_param| $changes:expr,)+) => {
         $(impl Mutating for $request {
             const IS_BY_CONTROLLER: bool = $by_controller;
 
             fn changes(&self, $image: &Image) -> Vec<Described> {
-                let $asked = self;
+                let $req = self;
                 $changes
             }
         })+
@@ -90,8 +90,8 @@ macro_rules! changing {
 }
 
 changing! {
-    CreateTopicsRequest true => |asked, _| {
-        let topics = asked.topics.iter().filter(|_| !asked.validate_only).map(|topic| {
+    CreateTopicsRequest true => |req, _| {
+        let topics = req.topics.iter().filter(|_| !req.validate_only).map(|topic| {
             let configs = topic.configs.iter();
             let configs = configs.map(|it| (it.name.to_string(), value(TOPIC, &it.name, it.value.as_deref())));
             let assigned = topic.assignments.len() as i32;
@@ -107,15 +107,15 @@ changing! {
         });
         topics.collect()
     },
-    DeleteTopicsRequest true => |asked, image| {
-        let names = asked.topic_names.iter().map(|name| (image.topic(name), name.to_string()));
-        let others = asked.topics.iter().map(|topic| {
+    DeleteTopicsRequest true => |req, image| {
+        let names = req.topic_names.iter().map(|name| (image.topic(name), name.to_string()));
+        let others = req.topics.iter().map(|topic| {
             let known = image.topic_by_id(&topic.topic_id);
             let known = known.or_else(|| image.topic(topic.name.as_deref()?));
             (known, topic.name.as_ref().map_or_else(|| topic.topic_id.to_string(), |name| name.to_string()))
         });
-        let topics = names.chain(others).map(|(known, asked)| {
-            let name = known.map_or(asked, |topic| topic.name.clone());
+        let topics = names.chain(others).map(|(known, req)| {
+            let name = known.map_or(req, |topic| topic.name.clone());
             let before = known.map_or(Value::Null, |topic| {
                 json!({ "id": topic.id.to_string(), "partitions": topic.partitions.len() })
             });
@@ -123,8 +123,8 @@ changing! {
         });
         topics.collect()
     },
-    CreatePartitionsRequest true => |asked, image| {
-        let topics = asked.topics.iter().filter(|_| !asked.validate_only).map(|topic| {
+    CreatePartitionsRequest true => |req, image| {
+        let topics = req.topics.iter().filter(|_| !req.validate_only).map(|topic| {
             let before = image.topic(&topic.name).map(|known| json!({ "partitions": known.partitions.len() }));
             change("TOPIC", &*topic.name, (Operation::Alter, ResourceType::Topic))
                 .from(before.unwrap_or_default())
@@ -132,31 +132,31 @@ changing! {
         });
         topics.collect()
     },
-    DeleteRecordsRequest false => |asked, _| {
-        let topics = asked.topics.iter().map(|topic| {
+    DeleteRecordsRequest false => |req, _| {
+        let topics = req.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|it| (it.partition_index.to_string(), it.offset));
             change("TOPIC", &*topic.name, (Operation::Delete, ResourceType::Topic))
                 .to(json!({ "start_offsets": named(partitions) }))
         });
         topics.collect()
     },
-    AlterConfigsRequest true => |asked, image| {
-        let resources = asked.resources.iter().filter(|_| !asked.validate_only);
+    AlterConfigsRequest true => |req, image| {
+        let resources = req.resources.iter().filter(|_| !req.validate_only);
         resources.map(|resource| replaced(resource, image)).collect()
     },
-    IncrementalAlterConfigsRequest true => |asked, image| {
-        let resources = asked.resources.iter().filter(|_| !asked.validate_only);
+    IncrementalAlterConfigsRequest true => |req, image| {
+        let resources = req.resources.iter().filter(|_| !req.validate_only);
         resources.map(|resource| altered(resource, image)).collect()
     },
-    CreateAclsRequest true => |asked, _| {
-        let acls = asked.creations.iter().map(|creation| {
+    CreateAclsRequest true => |req, _| {
+        let acls = req.creations.iter().map(|creation| {
             let acl = read_acl(creation).map(|acl| acl_text(&acl));
             change("ACL", &creation.principal, ON_CLUSTER).to(acl.unwrap_or_default().into())
         });
         acls.collect()
     },
-    DeleteAclsRequest true => |asked, image| {
-        let filters = asked.filters.iter().map(|filter| {
+    DeleteAclsRequest true => |req, image| {
+        let filters = req.filters.iter().map(|filter| {
             let found = read_filter(filter).map(|filter| matching(image, &filter));
             let found = found.unwrap_or_default().into_iter();
             change("ACL", filter.principal_filter.as_deref().unwrap_or("*"), ON_CLUSTER)
@@ -164,8 +164,8 @@ changing! {
         });
         filters.collect()
     },
-    AlterClientQuotasRequest true => |asked, image| {
-        let entries = asked.entries.iter().filter(|_| !asked.validate_only).map(|entry| {
+    AlterClientQuotasRequest true => |req, image| {
+        let entries = req.entries.iter().filter(|_| !req.validate_only).map(|entry| {
             let entity = read_entity(&entry.entity).unwrap_or_default();
             let name = entity.iter().map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or("*")));
             let before = image.clients.quotas.get(&entity).into_iter().flatten();
@@ -181,24 +181,24 @@ changing! {
         });
         entries.collect()
     },
-    AlterUserScramCredentialsRequest true => |asked, image| {
+    AlterUserScramCredentialsRequest true => |req, image| {
         let mechanism = |number| Mechanism::by_number(number).map_or("unknown", Mechanism::name);
         let before = |user: &str| {
             let known = image.clients.users.get(user).into_iter().flatten();
             list(known.map(|(mechanism, _)| mechanism.clone()))
         };
-        let deleted = asked.deletions.iter().map(|it| {
+        let deleted = req.deletions.iter().map(|it| {
             let after = json!({ "deleted": mechanism(it.mechanism) });
             change("USER", &it.name, ON_CLUSTER).from(before(&it.name)).to(after)
         });
-        let set = asked.upsertions.iter().map(|it| {
+        let set = req.upsertions.iter().map(|it| {
             let after = json!({ "set": mechanism(it.mechanism), "iterations": it.iterations });
             change("USER", &it.name, ON_CLUSTER).from(before(&it.name)).to(after)
         });
         deleted.chain(set).collect()
     },
-    AlterPartitionReassignmentsRequest true => |asked, image| {
-        let topics = asked.topics.iter().map(|topic| {
+    AlterPartitionReassignmentsRequest true => |req, image| {
+        let topics = req.topics.iter().map(|topic| {
             let known = image.topic(&topic.name);
             let before = topic.partitions.iter().filter_map(|it| {
                 let placement = known?.partitions.get(usize::try_from(it.partition_index).ok()?)?;
@@ -213,32 +213,32 @@ changing! {
         });
         topics.collect()
     },
-    ElectLeadersRequest false => |asked, _| {
-        let topics = asked.topic_partitions.iter().flatten().map(|topic| {
+    ElectLeadersRequest false => |req, _| {
+        let topics = req.topic_partitions.iter().flatten().map(|topic| {
             change("TOPIC", &*topic.topic, ON_CLUSTER)
                 .to(json!({ "partitions": list(topic.partitions.iter().copied()) }))
         });
-        let all = asked.topic_partitions.is_none().then(|| change("TOPIC", "*", ON_CLUSTER));
+        let all = req.topic_partitions.is_none().then(|| change("TOPIC", "*", ON_CLUSTER));
         topics.chain(all).collect()
     },
-    UpdateFeaturesRequest true => |asked, _| {
-        let features = asked.feature_updates.iter().filter(|_| !asked.validate_only);
+    UpdateFeaturesRequest true => |req, _| {
+        let features = req.feature_updates.iter().filter(|_| !req.validate_only);
         let features = features.map(|it| {
             change("FEATURE", &it.feature, ON_CLUSTER).to(it.max_version_level.into())
         });
         features.collect()
     },
-    UnregisterBrokerRequest true => |asked, _| {
-        vec![change("BROKER", *asked.broker_id, ON_CLUSTER)]
+    UnregisterBrokerRequest true => |req, _| {
+        vec![change("BROKER", *req.broker_id, ON_CLUSTER)]
     },
-    AddRaftVoterRequest true => |asked, _| {
-        vec![change("BROKER", asked.voter_id, ON_CLUSTER)]
+    AddRaftVoterRequest true => |req, _| {
+        vec![change("BROKER", req.voter_id, ON_CLUSTER)]
     },
-    RemoveRaftVoterRequest true => |asked, _| {
-        vec![change("BROKER", asked.voter_id, ON_CLUSTER)]
+    RemoveRaftVoterRequest true => |req, _| {
+        vec![change("BROKER", req.voter_id, ON_CLUSTER)]
     },
-    WriteTxnMarkersRequest false => |asked, _| {
-        let markers = asked.markers.iter().map(|marker| {
+    WriteTxnMarkersRequest false => |req, _| {
+        let markers = req.markers.iter().map(|marker| {
             let topics = marker.topics.iter().map(|topic| {
                 (topic.name.to_string(), list(topic.partition_indexes.iter().copied()))
             });
@@ -247,45 +247,45 @@ changing! {
         });
         markers.collect()
     },
-    DeleteGroupsRequest false => |asked, _| {
-        let groups = asked.groups_names.iter();
+    DeleteGroupsRequest false => |req, _| {
+        let groups = req.groups_names.iter();
         groups.map(|group| change("GROUP", &**group, (Operation::Delete, ResourceType::Group))).collect()
     },
-    OffsetDeleteRequest false => |asked, _| {
-        let topics = asked.topics.iter().map(|topic| {
+    OffsetDeleteRequest false => |req, _| {
+        let topics = req.topics.iter().map(|topic| {
             (topic.name.to_string(), list(topic.partitions.iter().map(|it| it.partition_index)))
         });
-        let group = change("GROUP", &*asked.group_id, (Operation::Delete, ResourceType::Group));
+        let group = change("GROUP", &*req.group_id, (Operation::Delete, ResourceType::Group));
         vec![group.to(json!({ "deleted": named(topics) }))]
     },
-    AlterShareGroupOffsetsRequest false => |asked, _| {
-        let topics = asked.topics.iter().map(|topic| {
+    AlterShareGroupOffsetsRequest false => |req, _| {
+        let topics = req.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter();
             let offsets = partitions.map(|it| (it.partition_index.to_string(), it.start_offset));
             (topic.topic_name.to_string(), named(offsets))
         });
-        let group = change("GROUP", &*asked.group_id, (Operation::Read, ResourceType::Group));
+        let group = change("GROUP", &*req.group_id, (Operation::Read, ResourceType::Group));
         vec![group.to(json!({ "start_offsets": named(topics) }))]
     },
-    DeleteShareGroupOffsetsRequest false => |asked, _| {
-        let topics = asked.topics.iter().map(|topic| topic.topic_name.to_string());
-        let group = change("GROUP", &*asked.group_id, (Operation::Delete, ResourceType::Group));
+    DeleteShareGroupOffsetsRequest false => |req, _| {
+        let topics = req.topics.iter().map(|topic| topic.topic_name.to_string());
+        let group = change("GROUP", &*req.group_id, (Operation::Delete, ResourceType::Group));
         vec![group.to(json!({ "deleted": list(topics) }))]
     },
-    CreateDelegationTokenRequest true => |asked, _| {
-        let renewers = asked.renewers.iter();
+    CreateDelegationTokenRequest true => |req, _| {
+        let renewers = req.renewers.iter();
         let renewers = renewers.map(|it| text(&format!("{}:{}", it.principal_type, it.principal_name)));
         let needs = (Operation::CreateTokens, ResourceType::User);
-        let owner = asked.owner_principal_name.as_deref().unwrap_or_default();
+        let owner = req.owner_principal_name.as_deref().unwrap_or_default();
         vec![change("TOKEN", owner, needs).to(json!({ "renewers": list(renewers) }))]
     },
-    RenewDelegationTokenRequest true => |asked, image| {
-        let after = json!({ "renew_period_ms": asked.renew_period_ms });
-        vec![change("TOKEN", token_id(image, &asked.hmac), (Operation::Describe, ResourceType::DelegationToken)).to(after)]
+    RenewDelegationTokenRequest true => |req, image| {
+        let after = json!({ "renew_period_ms": req.renew_period_ms });
+        vec![change("TOKEN", token_id(image, &req.hmac), (Operation::Describe, ResourceType::DelegationToken)).to(after)]
     },
-    ExpireDelegationTokenRequest true => |asked, image| {
-        let after = json!({ "expiry_time_period_ms": asked.expiry_time_period_ms });
-        vec![change("TOKEN", token_id(image, &asked.hmac), (Operation::Describe, ResourceType::DelegationToken)).to(after)]
+    ExpireDelegationTokenRequest true => |req, image| {
+        let after = json!({ "expiry_time_period_ms": req.expiry_time_period_ms });
+        vec![change("TOKEN", token_id(image, &req.hmac), (Operation::Describe, ResourceType::DelegationToken)).to(after)]
     },
 }
 
@@ -435,9 +435,9 @@ mod tests {
 
     #[test]
     fn audit_events_truncate_long_lists() {
-        let told = list(0..1_000);
-        assert_eq!(told.as_array().unwrap().len(), LISTED_MAX + 1);
-        assert_eq!(told[LISTED_MAX], "and 900 more");
+        let listed = list(0..1_000);
+        assert_eq!(listed.as_array().unwrap().len(), LISTED_MAX + 1);
+        assert_eq!(listed[LISTED_MAX], "and 900 more");
         assert_eq!(named([("a".to_owned(), 1)].into_iter()), json!({ "a": 1 }));
     }
 }

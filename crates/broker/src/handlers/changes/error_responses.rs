@@ -17,10 +17,10 @@ use super::super::authorization::Refusable;
 
 /// Implements [`Refusable`] with a function of the request, the error code and the message.
 macro_rules! refused {
-    ($($request:ident => |$asked:pat_param, $code:ident, $message:pat_param| $response:expr,)+) => {
+    ($($request:ident => |$req:pat_param, $code:ident, $message:pat_param| $response:expr,)+) => {
         $(impl Refusable for $request {
             fn refused(&self, $code: i16, $message: Option<StrBytes>) -> Self::Response {
-                let $asked = self;
+                let $req = self;
                 $response
             }
         })+
@@ -28,8 +28,8 @@ macro_rules! refused {
 }
 
 refused! {
-    CreateTopicsRequest => |asked, code, message| {
-        let topics = asked.topics.iter().map(|topic| {
+    CreateTopicsRequest => |req, code, message| {
+        let topics = req.topics.iter().map(|topic| {
             CreatableTopicResult::default()
                 .with_name(topic.name.clone())
                 .with_error_code(code)
@@ -37,20 +37,20 @@ refused! {
         });
         CreateTopicsResponse::default().with_topics(topics.collect())
     },
-    DeleteTopicsRequest => |asked, code, message| {
+    DeleteTopicsRequest => |req, code, message| {
         let result = || {
             DeletableTopicResult::default()
                 .with_error_code(code)
                 .with_error_message(message.clone())
         };
-        let by_name = asked.topic_names.iter().map(|name| result().with_name(Some(name.clone())));
-        let others = asked.topics.iter().map(|topic| {
+        let by_name = req.topic_names.iter().map(|name| result().with_name(Some(name.clone())));
+        let others = req.topics.iter().map(|topic| {
             result().with_name(topic.name.clone()).with_topic_id(topic.topic_id)
         });
         DeleteTopicsResponse::default().with_responses(by_name.chain(others).collect())
     },
-    CreatePartitionsRequest => |asked, code, message| {
-        let topics = asked.topics.iter().map(|topic| {
+    CreatePartitionsRequest => |req, code, message| {
+        let topics = req.topics.iter().map(|topic| {
             CreatePartitionsTopicResult::default()
                 .with_name(topic.name.clone())
                 .with_error_code(code)
@@ -58,8 +58,8 @@ refused! {
         });
         CreatePartitionsResponse::default().with_results(topics.collect())
     },
-    DeleteRecordsRequest => |asked, code, _| {
-        let topics = asked.topics.iter().map(|topic| {
+    DeleteRecordsRequest => |req, code, _| {
+        let topics = req.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|partition| {
                 DeleteRecordsPartitionResult::default()
                     .with_partition_index(partition.partition_index)
@@ -72,8 +72,8 @@ refused! {
         });
         DeleteRecordsResponse::default().with_topics(topics.collect())
     },
-    AlterConfigsRequest => |asked, code, message| {
-        let resources = asked.resources.iter().map(|it| {
+    AlterConfigsRequest => |req, code, message| {
+        let resources = req.resources.iter().map(|it| {
             AlterConfigsResourceResponse::default()
                 .with_error_code(code)
                 .with_error_message(message.clone())
@@ -82,8 +82,8 @@ refused! {
         });
         AlterConfigsResponse::default().with_responses(resources.collect())
     },
-    IncrementalAlterConfigsRequest => |asked, code, message| {
-        let resources = asked.resources.iter().map(|it| {
+    IncrementalAlterConfigsRequest => |req, code, message| {
+        let resources = req.resources.iter().map(|it| {
             incremental::AlterConfigsResourceResponse::default()
                 .with_error_code(code)
                 .with_error_message(message.clone())
@@ -92,8 +92,8 @@ refused! {
         });
         IncrementalAlterConfigsResponse::default().with_responses(resources.collect())
     },
-    DeleteGroupsRequest => |asked, code, _| {
-        let groups = asked.groups_names.iter().map(|group| {
+    DeleteGroupsRequest => |req, code, _| {
+        let groups = req.groups_names.iter().map(|group| {
             DeletableGroupResult::default()
                 .with_group_id(group.clone())
                 .with_error_code(code)

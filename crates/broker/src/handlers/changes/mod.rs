@@ -195,11 +195,11 @@ impl Operator {
         };
         // A principal with Create or Delete on the cluster needs no permission on the topic.
         let is_for_all = matches!(operation, Operation::Create | Operation::Delete);
-        let asked = [of_cluster, own].into_iter();
-        let mut answers = asked
+        let wanted = [of_cluster, own].into_iter();
+        let mut decisions = wanted
             .filter(|on| is_for_all || *on == own)
             .map(|on| image.acls.decide(subject, roles, operation, on));
-        let allowed = answers.find_map(|answer| match answer {
+        let allowed = decisions.find_map(|decision| match decision {
             Answer::Allowed(acl) => Some(acl.to_string()),
             _ => None,
         });

@@ -69,7 +69,7 @@ pub(crate) async fn alter_configs(
     _context: Context,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let asked = request.resources.iter().map(|resource| {
+    let requested = request.resources.iter().map(|resource| {
         let configs = resource.configs.iter().map(|config| Operation {
             name: &config.name,
             number: SET,
@@ -82,11 +82,11 @@ pub(crate) async fn alter_configs(
             tags: &resource.unknown_tagged_fields,
         }
     });
-    let outcomes = alter_each(&broker, asked.collect(), true, request.validate_only).await;
-    let responses = outcomes.into_iter().map(|(asked, code, message)| {
+    let outcomes = alter_each(&broker, requested.collect(), true, request.validate_only).await;
+    let responses = outcomes.into_iter().map(|(requested, code, message)| {
         AlterConfigsResourceResponse::default()
-            .with_resource_type(asked.kind)
-            .with_resource_name(asked.name.clone())
+            .with_resource_type(requested.kind)
+            .with_resource_name(requested.name.clone())
             .with_error_code(code)
             .with_error_message(message)
     });
@@ -99,7 +99,7 @@ pub(crate) async fn incremental_alter_configs(
     _context: Context,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let asked = request.resources.iter().map(|resource| {
+    let requested = request.resources.iter().map(|resource| {
         let configs = resource.configs.iter().map(|config| Operation {
             name: &config.name,
             number: config.config_operation,
@@ -112,11 +112,11 @@ pub(crate) async fn incremental_alter_configs(
             tags: &resource.unknown_tagged_fields,
         }
     });
-    let outcomes = alter_each(&broker, asked.collect(), false, request.validate_only).await;
-    let responses = outcomes.into_iter().map(|(asked, code, message)| {
+    let outcomes = alter_each(&broker, requested.collect(), false, request.validate_only).await;
+    let responses = outcomes.into_iter().map(|(requested, code, message)| {
         incremental::AlterConfigsResourceResponse::default()
-            .with_resource_type(asked.kind)
-            .with_resource_name(asked.name.clone())
+            .with_resource_type(requested.kind)
+            .with_resource_name(requested.name.clone())
             .with_error_code(code)
             .with_error_message(message)
     });
@@ -163,13 +163,13 @@ async fn alter_each<'a>(
 ) -> Vec<(RequestedResource<'a>, i16, Option<StrBytes>)> {
     let duplicates = duplicates(resources.iter().map(RequestedResource::key));
     let mut outcomes = Vec::with_capacity(resources.len());
-    for asked in resources {
-        let outcome = if duplicates.contains(&asked.key()) {
+    for requested in resources {
+        let outcome = if duplicates.contains(&requested.key()) {
             Err(invalid_request("Each resource must appear at most once."))
         } else {
             let deadline = Instant::now() + CATCH_UP_TIMEOUT;
             loop {
-                match alter(broker, &asked, replace_all, validate_only).await {
+                match alter(broker, &requested, replace_all, validate_only).await {
                     // This broker's image now includes the conflicting change.
                     Err(refusal) if refusal == Refusal::conflict() && Instant::now() < deadline => {
                     }
@@ -181,7 +181,7 @@ async fn alter_each<'a>(
             Ok(()) => (0, None),
             Err(refusal) => (refusal.code, nullable_text(refusal.message)),
         };
-        outcomes.push((asked, code, message));
+        outcomes.push((requested, code, message));
     }
     outcomes
 }
@@ -195,38 +195,38 @@ struct Operation<'a> {
 
 async fn alter(
     broker: &Broker,
-    asked: &RequestedResource<'_>,
+    requested: &RequestedResource<'_>,
     replace_all: bool,
     validate_only: bool,
 ) -> Result<(), Refusal> {
-    asked.check()?;
-    let name = asked.name.as_str();
-    if asked.kind == TOPIC {
-        let altered = asked.operations.iter().map(|it| (it.name, it.value));
+    requested.check()?;
+    let name = requested.name.as_str();
+    if requested.kind == TOPIC {
+        let altered = requested.operations.iter().map(|it| (it.name, it.value));
         audit_topic::check_configs(&broker.config, name, altered, replace_all)?;
     }
-    if asked.kind == MIRROR && !replace_all && !validate_only {
+    if requested.kind == MIRROR && !replace_all && !validate_only {
         return broker
             .mirrors
-            .act(name, mirrors::message(asked.tags)?)
+            .act(name, mirrors::message(requested.tags)?)
             .await;
     }
-    if asked.kind == REMOTE && !replace_all && !validate_only {
-        return super::remote::act(broker, asked.tags).await;
+    if requested.kind == REMOTE && !replace_all && !validate_only {
+        return super::remote::act(broker, requested.tags).await;
     }
-    if asked.kind == BROKER_LOGGER && !replace_all {
+    if requested.kind == BROKER_LOGGER && !replace_all {
         check_this_broker(broker, name)?;
-        return alter_levels(&asked.operations, validate_only);
+        return alter_levels(&requested.operations, validate_only);
     }
-    if asked.kind == TOPIC && broker.metadata.image().topic(name).is_none() {
+    if requested.kind == TOPIC && broker.metadata.image().topic(name).is_none() {
         // The topic may be very new, or this broker may have just started.
         let caught_up = broker.metadata.catch_up(CATCH_UP_TIMEOUT).await;
         caught_up.map_err(|error| error.refusal())?;
     }
-    if asked.kind == ROLE || asked.kind == GROUP {
+    if requested.kind == ROLE || requested.kind == GROUP {
         broker.metadata.wait_for_feature(ROLES).await?;
     }
-    let values = asked
+    let values = requested
         .operations
         .iter()
         .map(|it| (it.name, it.value.unwrap_or_default()));
@@ -236,8 +236,8 @@ async fn alter(
         .wait_for_level(values.into_iter(), Instant::now() + CATCH_UP_TIMEOUT)
         .await?;
     let image = broker.metadata.image();
-    let topic = image.topic(name).filter(|_| asked.kind == TOPIC);
-    let resource = match asked.kind {
+    let topic = image.topic(name).filter(|_| requested.kind == TOPIC);
+    let resource = match requested.kind {
         TOPIC => match topic {
             Some(topic) => topic.config_resource(),
             None => {
@@ -268,8 +268,8 @@ async fn alter(
         (None, ConfigResource::Topic(_)) => None,
     };
     let bounds = Bounds::of(&broker.config);
-    let mut changes = Vec::with_capacity(asked.operations.len());
-    for operation in &asked.operations {
+    let mut changes = Vec::with_capacity(requested.operations.len());
+    for operation in &requested.operations {
         if let ConfigResource::Role(_) = resource {
             changes.push((operation.name.to_owned(), plain_change(operation)?));
             continue;
@@ -299,7 +299,7 @@ async fn alter(
             None => configs.remove(name),
         };
     }
-    match asked.kind {
+    match requested.kind {
         TOPIC => topic_configs::check_together(&configs, &image, &broker.config)?,
         BROKER => tiering::check_defaults(&changes, &image)?,
         GROUP => bounds.check_together(&configs)?,
@@ -528,13 +528,13 @@ mod tests {
                 number,
                 value: None,
             };
-            let asked = RequestedResource {
+            let requested = RequestedResource {
                 kind: TOPIC,
                 name: &StrBytes::from_static_str(topic),
                 operations: numbers.iter().map(operation).collect(),
                 tags: &Tags::new(),
             };
-            asked.check().map_err(|refusal| refusal.code)
+            requested.check().map_err(|refusal| refusal.code)
         };
         let invalid = Err(ResponseError::InvalidRequest.code());
         assert_eq!(check("orders", &[DELETE]), Ok(()));

@@ -102,16 +102,18 @@ fn check(
     Err(Refused::new(ResponseError::InvalidRequest, fault))
 }
 
-fn check_assignor(asked: Option<&StrBytes>) -> Result<(), Refused> {
-    let Some(asked) = asked else { return Ok(()) };
+fn check_assignor(requested: Option<&StrBytes>) -> Result<(), Refused> {
+    let Some(requested) = requested else {
+        return Ok(());
+    };
     let mut names = ASSIGNORS.iter().map(|(name, _)| *name);
-    if names.clone().any(|name| name == asked.as_str()) {
+    if names.clone().any(|name| name == requested.as_str()) {
         return Ok(());
     }
     let known = names.by_ref().collect::<Vec<_>>().join(", ");
     let message = format!(
         "Assignor `{}` is not supported. Supported assignors: {known}.",
-        asked.as_str()
+        requested.as_str()
     );
     Err(Refused::new(ResponseError::UnsupportedAssignor, message))
 }

@@ -109,10 +109,10 @@ fn address(found: Option<CoordinatorAddress>) -> (BrokerId, StrBytes, i32) {
 }
 
 /// The error message for a group that does not exist, or does not have the requested type.
-pub(crate) fn not_described(groups: &Groups, id: &str, asked: GroupType) -> Option<StrBytes> {
+pub(crate) fn not_described(groups: &Groups, id: &str, requested: GroupType) -> Option<StrBytes> {
     let described = groups.coordinator(id).and_then(|it| it.describe(id));
     nullable_text(match described {
-        Ok(Some(_)) => format!("Group {id} is not a {} group.", asked.name()),
+        Ok(Some(_)) => format!("Group {id} is not a {} group.", requested.name()),
         _ => format!("Group {id} not found."),
     })
 }

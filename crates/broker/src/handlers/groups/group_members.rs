@@ -120,12 +120,12 @@ pub(crate) async fn sync_group(
     let sync = Sync {
         identity: identity(&request.member_id, request.group_instance_id.as_ref()),
         generation: request.generation_id,
-        protocol_type: request.protocol_type.map(|said| said.to_string()),
-        protocol: request.protocol_name.map(|said| said.to_string()),
+        protocol_type: request.protocol_type.map(|sent| sent.to_string()),
+        protocol: request.protocol_name.map(|sent| sent.to_string()),
         assignments: request
             .assignments
             .into_iter()
-            .map(|said| (said.member_id.to_string(), copy(&said.assignment)))
+            .map(|sent| (sent.member_id.to_string(), copy(&sent.assignment)))
             .collect(),
     };
     let synced = match coordinator_of(&groups, &request.group_id) {

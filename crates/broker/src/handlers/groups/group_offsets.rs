@@ -54,14 +54,14 @@ pub(crate) async fn offset_fetch(
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     if context.version >= 8 {
-        let mut answers = Vec::with_capacity(request.groups.len());
-        for asked in distinct_by(request.groups, |asked| asked.group_id.clone()) {
+        let mut responses = Vec::with_capacity(request.groups.len());
+        for requested in distinct_by(request.groups, |requested| requested.group_id.clone()) {
             let by_id = context.version >= TOPIC_IDS;
-            let topics = asked.topics.map(|topics| {
+            let topics = requested.topics.map(|topics| {
                 let topics = topics.into_iter();
                 let topics = topics.map(|topic| {
-                    let asked = topic_ref(by_id, topic.name);
-                    (asked, topic.partition_indexes)
+                    let requested = topic_ref(by_id, topic.name);
+                    (requested, topic.partition_indexes)
                 });
                 topics.collect()
             });
@@ -70,17 +70,19 @@ pub(crate) async fn offset_fetch(
                 by_id,
                 stable: request.require_stable,
             };
-            let member_id = asked.member_id.as_deref();
-            let allowed = groups.coordinator(&asked.group_id).and_then(|coordinator| {
-                coordinator.check_fetch(&asked.group_id, member_id, asked.member_epoch)
-            });
+            let member_id = requested.member_id.as_deref();
+            let allowed = groups
+                .coordinator(&requested.group_id)
+                .and_then(|coordinator| {
+                    coordinator.check_fetch(&requested.group_id, member_id, requested.member_epoch)
+                });
             let found = match allowed {
-                Ok(()) => fetch(&groups, &asked.group_id, wanted).await,
+                Ok(()) => fetch(&groups, &requested.group_id, wanted).await,
                 Err(error) => Err(error),
             };
-            answers.push(group_response(asked.group_id.0, found));
+            responses.push(group_response(requested.group_id.0, found));
         }
-        return OffsetFetchResponse::default().with_groups(answers);
+        return OffsetFetchResponse::default().with_groups(responses);
     }
     let topics: Option<Partitions> = request.topics.map(|topics| {
         let topics = topics.into_iter();

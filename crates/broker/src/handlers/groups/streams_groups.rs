@@ -61,7 +61,7 @@ pub(crate) async fn heartbeat(
     let group = request.group_id.to_string();
     match accept(&broker.groups, &context, request).await {
         Ok((accepted, interval_ms)) => {
-            answer(
+            respond(
                 &broker,
                 (&operator, &context),
                 &group,
@@ -192,7 +192,7 @@ fn read_tasks(tasks: Vec<TaskIds>) -> NamedTasks {
         .collect()
 }
 
-async fn answer(
+async fn respond(
     broker: &Arc<Broker>,
     by: (&Operator, &Context),
     group: &str,
@@ -204,19 +204,19 @@ async fn answer(
         member_epoch: accepted.epoch,
         ..StreamsGroupHeartbeatResponse::new(0, None)
     };
-    let Some(told) = accepted.streams else {
+    let Some(update) = accepted.streams else {
         // The member has left.
         return response;
     };
-    let mut statuses = told.statuses;
-    let failed = internal_topics::create(broker, by, told.missing, CREATE_TIMEOUT).await;
+    let mut statuses = update.statuses;
+    let failed = internal_topics::create(broker, by, update.missing, CREATE_TIMEOUT).await;
     let mut lacking = statuses.iter_mut();
     let lacking = lacking.find(|status| status.code == StatusCode::MissingInternalTopics);
     if let (Some(status), Some(why)) = (lacking, failed) {
         status.detail = format!("{} The topics cannot be created: {why}", status.detail);
     }
     let assignment = accepted.assignment.as_ref();
-    let tasks = |role| assignment.map(|tasks| task_ids(&told.topology, tasks, role));
+    let tasks = |role| assignment.map(|tasks| task_ids(&update.topology, tasks, role));
     StreamsGroupHeartbeatResponse {
         heartbeat_interval_ms: interval_ms,
         task_offset_interval_ms: broker.groups.task_offset_interval_ms(group),
@@ -225,8 +225,8 @@ async fn answer(
         active_tasks: tasks(Role::Active),
         standby_tasks: tasks(Role::Standby),
         warmup_tasks: tasks(Role::Warmup),
-        endpoint_information_epoch: told.endpoints_epoch,
-        partitions_by_user_endpoint: (told.endpoints)
+        endpoint_information_epoch: update.endpoints_epoch,
+        partitions_by_user_endpoint: (update.endpoints)
             .map(|endpoints| endpoints.into_iter().map(name_partitions).collect()),
         ..response
     }

@@ -147,10 +147,10 @@ async fn committed(groups: &Arc<Groups>, version: i16) -> (i64, String) {
     let topic = OffsetFetchRequestTopics::default()
         .with_name(orders())
         .with_partition_indexes(vec![0]);
-    let asked = OffsetFetchRequestGroup::default()
+    let requested = OffsetFetchRequestGroup::default()
         .with_group_id(group())
         .with_topics(Some(vec![topic]));
-    let request = OffsetFetchRequest::default().with_groups(vec![asked]);
+    let request = OffsetFetchRequest::default().with_groups(vec![requested]);
     let response = call(groups, version, request).await;
     assert_eq!(response.groups[0].error_code, 0);
     let partition = &response.groups[0].topics[0].partitions[0];
@@ -231,8 +231,8 @@ async fn a_consumer_resumes_at_its_committed_offset_after_a_failover() {
     let refused = call(&elsewhere.groups, 4, heartbeat(&member, generation)).await;
     assert_eq!(refused.error_code, ResponseError::NotCoordinator.code());
 
-    let gone = cluster.nodes.remove(&first).unwrap();
-    gone.raft.shutdown().await;
+    let stopped = cluster.nodes.remove(&first).unwrap();
+    stopped.raft.shutdown().await;
     let second = cluster.coordinator().await;
     assert_ne!(first, second);
     let groups = cluster.nodes[&second].groups.clone();
@@ -311,22 +311,22 @@ async fn group_errors_can_be_encoded_in_every_api_version() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let unknown = ResponseError::UnknownMemberId.code();
-    let nobody = StrBytes::from_static_str("nobody");
+    let no_member = StrBytes::from_static_str("nobody");
     for version in 0..=9 {
-        let joined = call(&groups, version, join(&nobody)).await;
+        let joined = call(&groups, version, join(&no_member)).await;
         assert_eq!((joined.error_code, joined.generation_id), (unknown, -1));
         let no_group = JoinGroupRequest::default();
         let refused = call(&groups, version, no_group).await;
         assert_eq!(refused.error_code, ResponseError::InvalidGroupId.code());
-        let hasty = join(&nobody).with_session_timeout_ms(5);
-        let refused = call(&groups, version, hasty).await;
+        let short_session = join(&no_member).with_session_timeout_ms(5);
+        let refused = call(&groups, version, short_session).await;
         assert_eq!(
             refused.error_code,
             ResponseError::InvalidSessionTimeout.code()
         );
         let sync = SyncGroupRequest::default()
             .with_group_id(group())
-            .with_member_id(nobody.clone());
+            .with_member_id(no_member.clone());
         assert_eq!(
             call(&groups, version.min(5), sync).await.error_code,
             unknown
@@ -399,13 +399,13 @@ async fn existing_groups_stay_available_when_a_coordinator_is_full() {
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let (member, generation) = join_alone(&groups, 9).await;
     call(&groups, 9, commit(&member, generation, 1)).await;
-    let nobody = StrBytes::default();
+    let no_member = StrBytes::default();
     let crowd = |number: usize| GroupId(StrBytes::from_string(format!("crowd-{number}")));
     let (mut joined, mut committed) = (Vec::new(), Vec::new());
     for number in 0..200 {
-        let join = join(&nobody).with_group_id(crowd(number));
+        let join = join(&no_member).with_group_id(crowd(number));
         joined.push(call(&groups, 9, join).await.error_code);
-        let commit = commit(&nobody, -1, 1).with_group_id(crowd(1_000 + number));
+        let commit = commit(&no_member, -1, 1).with_group_id(crowd(1_000 + number));
         let response = call(&groups, 9, commit).await;
         committed.push(response.topics[0].partitions[0].error_code);
     }
@@ -450,8 +450,8 @@ async fn sessions_expire_on_time_while_maintenance_waits_for_the_disk() {
     let (member, generation) = join_alone(&groups, 3).await;
     call(&groups, 9, commit(&member, generation, 1)).await;
     // From now on, the session expires after 2 s without a heartbeat.
-    let hasty = join(&member).with_session_timeout_ms(2_000);
-    let joined = call(&groups, 3, hasty).await;
+    let short_session = join(&member).with_session_timeout_ms(2_000);
+    let joined = call(&groups, 3, short_session).await;
     let sync = SyncGroupRequest::default()
         .with_group_id(group())
         .with_generation_id(joined.generation_id)
@@ -465,13 +465,15 @@ async fn sessions_expire_on_time_while_maintenance_waits_for_the_disk() {
     let since = Instant::now();
     let coordinator = groups.coordinator(GROUP).unwrap();
     let is_stable = || {
-        let described = coordinator.describe(GROUP).expect("it still leads");
+        let described = coordinator
+            .describe(GROUP)
+            .expect("the broker is still the leader");
         described.is_some_and(|described| described.state == "Stable")
     };
     while is_stable() {
         // Less than the 5 s for which maintenance waits for the disk.
         let limit = Duration::from_millis(4_500);
-        assert!(since.elapsed() < limit, "the member stays");
+        assert!(since.elapsed() < limit, "the member was not removed");
         sleep(Duration::from_millis(20)).await;
     }
     syncing.abort();
@@ -483,7 +485,7 @@ async fn groups_are_stored_separately_from_feature_level_2_on() {
     let disk = Arc::new(MemoryDisk::new(Sync::Always));
     let cluster = Cluster::start_with(1, GroupsConfig::default(), || disk.clone()).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
-    let nobody = StrBytes::default();
+    let no_member = StrBytes::default();
     let parts = || {
         let coordinators = disk.groups().unwrap().into_iter();
         let parts = coordinators.map(|id| {
@@ -506,7 +508,7 @@ async fn groups_are_stored_separately_from_feature_level_2_on() {
         let deadline = Instant::now() + LONG;
         while checkpoints() == before || parts() < usize::from(level - 1) {
             assert!(Instant::now() < deadline, "nothing is stored");
-            call(&groups, 9, commit(&nobody, -1, 1)).await;
+            call(&groups, 9, commit(&no_member, -1, 1)).await;
         }
         assert_eq!(parts(), usize::from(level - 1));
     }
@@ -516,11 +518,11 @@ async fn groups_are_stored_separately_from_feature_level_2_on() {
 async fn offset_fetch_waits_for_metadata_as_new_as_the_commit() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
-    let nobody = StrBytes::default();
+    let no_member = StrBytes::default();
     let before = cluster.image.borrow().clone();
     let recreated = Arc::new(with_topic(&before, topic(2)));
     cluster.image.send(recreated.clone()).unwrap();
-    call(&groups, 9, commit(&nobody, -1, 7)).await;
+    call(&groups, 9, commit(&no_member, -1, 7)).await;
     // As if the coordinator were now a broker whose image lacks the new topic.
     cluster.image.send(before).unwrap();
     let later = async {
@@ -571,13 +573,13 @@ async fn a_static_member_is_removed_by_its_instance_id_alone() {
 async fn deleting_a_topic_drops_its_offsets_but_not_those_of_a_recreated_topic() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
-    let nobody = StrBytes::default();
-    call(&groups, 9, commit(&nobody, -1, 42)).await;
+    let no_member = StrBytes::default();
+    call(&groups, 9, commit(&no_member, -1, 42)).await;
     assert_eq!(committed(&groups, 9).await.0, 42);
     let recreated = with_topic(&cluster.image.borrow(), topic(2));
     cluster.image.send(Arc::new(recreated)).unwrap();
     assert_eq!(committed(&groups, 9).await.0, -1);
-    call(&groups, 9, commit(&nobody, -1, 7)).await;
+    call(&groups, 9, commit(&no_member, -1, 7)).await;
     let coordinator = groups.coordinator(GROUP).unwrap();
     let deadline = Instant::now() + LONG;
     loop {
@@ -590,7 +592,7 @@ async fn deleting_a_topic_drops_its_offsets_but_not_those_of_a_recreated_topic()
         if topics.as_deref() == Some(&[Uuid::from_u128(2)]) {
             break;
         }
-        assert!(Instant::now() < deadline, "still there: {topics:?}");
+        assert!(Instant::now() < deadline, "offsets remain: {topics:?}");
         sleep(Duration::from_millis(10)).await;
     }
     assert_eq!(committed(&groups, 9).await.0, 7);

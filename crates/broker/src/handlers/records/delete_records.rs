@@ -35,11 +35,11 @@ pub(crate) async fn delete_records(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut results = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
-            let result =
-                DeleteRecordsPartitionResult::default().with_partition_index(asked.partition_index);
+        for requested in &topic.partitions {
+            let result = DeleteRecordsPartitionResult::default()
+                .with_partition_index(requested.partition_index);
             results.push(
-                match delete(&partitions, &registry, &topic.name, asked, timeout).await {
+                match delete(&partitions, &registry, &topic.name, requested, timeout).await {
                     Ok(start) => result.with_low_watermark(start),
                     Err(error) => result.with_low_watermark(-1).with_error_code(error.code()),
                 },
@@ -58,17 +58,17 @@ async fn delete(
     partitions: &Partitions,
     registry: &Registry,
     topic: &str,
-    asked: &DeleteRecordsPartition,
+    requested: &DeleteRecordsPartition,
     timeout: Duration,
 ) -> Result<i64, ResponseError> {
-    let slot = lookup::partition(registry, topic, asked.partition_index)?;
+    let slot = lookup::partition(registry, topic, requested.partition_index)?;
     let (replica, _) = slot.leader()?;
     // A compact-only log must keep the latest value of every key.
     if (registry.by_name(topic)).is_some_and(|topic| !topic.settings.deletes) {
         return Err(ResponseError::PolicyViolation);
     }
     let high_watermark = replica.view.high_watermark();
-    let offset = match asked.offset {
+    let offset = match requested.offset {
         HIGH_WATERMARK => high_watermark,
         offset if (0..=high_watermark).contains(&offset) => offset,
         _ => return Err(ResponseError::OffsetOutOfRange),

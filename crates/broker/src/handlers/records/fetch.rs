@@ -82,8 +82,8 @@ pub(crate) async fn fetch(
 }
 
 fn key_of(reading: &FetchContext, place: usize) -> (&TopicRef, i32) {
-    let asked = reading.partition(place);
-    (&asked.topic, asked.partition.index)
+    let requested = reading.partition(place);
+    (&requested.topic, requested.partition.index)
 }
 
 struct Fetch<'a> {
@@ -202,8 +202,8 @@ impl<'a> Fetch<'a> {
             }
             now = Instant::now();
         };
-        pass.answers.append(&mut idle);
-        pass.answers.sort_by_key(|(place, _)| *place);
+        pass.results.append(&mut idle);
+        pass.results.sort_by_key(|(place, _)| *place);
         pass
     }
 }

@@ -64,30 +64,30 @@ pub(crate) async fn list_offsets(
     let isolation = Isolation::of(request.isolation_level == READ_COMMITTED);
     let duplicates = duplicates(request.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
-        partitions.map(|asked| (topic.name.clone(), asked.partition_index))
+        partitions.map(|requested| (topic.name.clone(), requested.partition_index))
     }));
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut outcomes = Vec::with_capacity(topic.partitions.len());
-        let mut answers = Vec::with_capacity(topic.partitions.len());
+        let mut responses = Vec::with_capacity(topic.partitions.len());
         let is_tiered = registry
             .by_name(&topic.name)
             .is_some_and(|it| it.settings.remote.is_enabled());
-        for asked in topic
+        for requested in topic
             .partitions
             .chunks(if is_tiered { SEARCHES_MAX } else { 1 })
         {
-            let mut searches = Vec::with_capacity(asked.len());
-            for asked in asked {
+            let mut searches = Vec::with_capacity(requested.len());
+            for requested in requested {
                 let is_duplicate =
-                    duplicates.contains(&(topic.name.clone(), asked.partition_index));
+                    duplicates.contains(&(topic.name.clone(), requested.partition_index));
                 let search = find(
                     (&partitions, &remote, deadline),
                     &registry,
                     &topic.name,
                     context.version,
                     isolation,
-                    asked,
+                    requested,
                 );
                 searches.push(async move {
                     let found = if is_duplicate {
@@ -98,15 +98,15 @@ pub(crate) async fn list_offsets(
                     } else {
                         search.await
                     };
-                    (asked.partition_index, found)
+                    (requested.partition_index, found)
                 });
             }
             outcomes.extend(join_all(searches).await);
         }
         for (index, found) in outcomes {
-            let answer = ListOffsetsPartitionResponse::default().with_partition_index(index);
-            answers.push(match found {
-                Ok(found) => answer
+            let result = ListOffsetsPartitionResponse::default().with_partition_index(index);
+            responses.push(match found {
+                Ok(found) => result
                     .with_offset(found.offset)
                     .with_timestamp(found.timestamp)
                     .with_leader_epoch(if context.version >= 4 {
@@ -114,7 +114,7 @@ pub(crate) async fn list_offsets(
                     } else {
                         -1
                     }),
-                Err(error) => answer
+                Err(error) => result
                     .with_error_code(error.code())
                     .with_offset(-1)
                     .with_timestamp(-1)
@@ -124,7 +124,7 @@ pub(crate) async fn list_offsets(
         topics.push(
             ListOffsetsTopicResponse::default()
                 .with_name(topic.name)
-                .with_partitions(answers),
+                .with_partitions(responses),
         );
     }
     ListOffsetsResponse::default().with_topics(topics)
@@ -136,30 +136,30 @@ async fn find(
     topic: &str,
     version: i16,
     isolation: Isolation,
-    asked: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
 ) -> Result<TimestampAndOffset, ResponseError> {
-    if !is_supported(version, asked.timestamp) {
+    if !is_supported(version, requested.timestamp) {
         return Err(ResponseError::UnsupportedVersion);
     }
-    let slot = lookup::readable_partition(registry, topic, asked.partition_index)?;
+    let slot = lookup::readable_partition(registry, topic, requested.partition_index)?;
     let Readable {
         view,
         replica,
         epoch,
-    } = lookup::readable(partitions, slot, asked.current_leader_epoch)?;
+    } = lookup::readable(partitions, slot, requested.current_leader_epoch)?;
     let at = |offset, leader_epoch| TimestampAndOffset {
         offset,
         timestamp: -1,
         leader_epoch,
     };
-    let timestamp = match asked.timestamp {
+    let timestamp = match requested.timestamp {
         LATEST => return Ok(at(view.end_offset(isolation), epoch)),
         EARLIEST | EARLIEST_LOCAL | LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
             let is_tiered = registry
                 .by_name(topic)
                 .is_some_and(|it| it.settings.remote.is_enabled());
             let shared = view.read();
-            let offset = boundary(&shared, asked.timestamp, is_tiered);
+            let offset = boundary(&shared, requested.timestamp, is_tiered);
             let attached_end = shared.manifest.as_ref().map_or(0, |it| it.attached_end);
             let epoch_at = |offset| {
                 if offset < attached_end {
@@ -218,11 +218,11 @@ pub(crate) async fn offset_for_leader_epoch(
     let partitions = &partitions;
     let one_topic =
         |topic: kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderTopic| {
-            let ends = topic.partitions.iter().map(|asked| {
-                let answer = EpochEndOffset::default().with_partition(asked.partition);
-                match end_of(partitions, &registry, &topic.topic, asked) {
-                    Ok((epoch, offset)) => answer.with_leader_epoch(epoch).with_end_offset(offset),
-                    Err(error) => answer
+            let ends = topic.partitions.iter().map(|requested| {
+                let result = EpochEndOffset::default().with_partition(requested.partition);
+                match end_of(partitions, &registry, &topic.topic, requested) {
+                    Ok((epoch, offset)) => result.with_leader_epoch(epoch).with_end_offset(offset),
+                    Err(error) => result
                         .with_error_code(error.code())
                         .with_leader_epoch(-1)
                         .with_end_offset(-1),
@@ -241,10 +241,10 @@ fn end_of(
     partitions: &Partitions,
     registry: &Registry,
     topic: &str,
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ResponseError> {
-    let slot = lookup::readable_partition(registry, topic, asked.partition)?;
-    let found = lookup::readable(partitions, slot, asked.current_leader_epoch)?;
+    let slot = lookup::readable_partition(registry, topic, requested.partition)?;
+    let found = lookup::readable(partitions, slot, requested.current_leader_epoch)?;
     let log = &found.view.read().log;
-    Ok(log.end_of_epoch(asked.leader_epoch))
+    Ok(log.end_of_epoch(requested.leader_epoch))
 }

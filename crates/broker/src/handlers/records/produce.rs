@@ -31,7 +31,7 @@ use drave_protocol::wire::TopicRef;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout_at};
 
-use self::response::{answer, check_unanswered};
+use self::response::{await_response, check_without_acks};
 use super::record_calls::{Appending, Producing};
 use crate::handlers::context::Context;
 use crate::handlers::lookup;
@@ -56,11 +56,11 @@ fn advance<T, U>(
     topics: Vec<TopicBatches<T>>,
     mut step: impl FnMut(T) -> Result<U, Refused>,
 ) -> Vec<TopicBatches<U>> {
-    let mut one_partition = |asked: PartitionBatch<T>| PartitionBatch {
-        index: asked.index,
-        slot: asked.slot,
-        sequenced: asked.sequenced,
-        batch: asked.batch.and_then(&mut step),
+    let mut one_partition = |requested: PartitionBatch<T>| PartitionBatch {
+        index: requested.index,
+        slot: requested.slot,
+        sequenced: requested.sequenced,
+        batch: requested.batch.and_then(&mut step),
     };
     let one_topic = |topic: TopicBatches<T>| TopicBatches {
         topic: topic.topic,
@@ -189,7 +189,7 @@ fn stopping() -> Producing {
 /// The batches that are not refused.
 fn valid<T>(topics: &[TopicBatches<T>]) -> impl Iterator<Item = &T> {
     let batches = topics.iter().flat_map(|topic| &topic.partitions);
-    batches.filter_map(|asked| asked.batch.as_ref().ok())
+    batches.filter_map(|requested| requested.batch.as_ref().ok())
 }
 
 /// Adds partitions to the transaction although this broker rejected their batches. As in Kafka, the
@@ -202,8 +202,8 @@ async fn add_refused(
     topics: &mut [TopicBatches<Checked>],
 ) {
     let batches = topics.iter().flat_map(|topic| &topic.partitions);
-    let refused = batches.filter(|asked| asked.batch.is_err());
-    let led = refused.filter_map(|asked| asked.slot.as_ref()?.leader().ok());
+    let refused = batches.filter(|requested| requested.batch.is_err());
+    let led = refused.filter_map(|requested| requested.slot.as_ref()?.leader().ok());
     let refused: Vec<_> = led.map(|(replica, _)| replica).collect();
     if !refused.is_empty() {
         // If it fails, the producer can still abort.
@@ -214,13 +214,13 @@ async fn add_refused(
         {
             // A fenced producer must get the fencing error, not a sequence error.
             let out_of_order = ResponseError::OutOfOrderSequenceNumber.code();
-            for asked in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-                if asked
+            for requested in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                if requested
                     .batch
                     .as_ref()
                     .is_err_and(|it| it.code == out_of_order)
                 {
-                    asked.batch = Err(begin_transaction::fault_of(error, version).into());
+                    requested.batch = Err(begin_transaction::fault_of(error, version).into());
                 }
             }
         }
@@ -265,12 +265,14 @@ fn find_partitions(
     let one_topic = |topic: drave_protocol::produce::ProduceTopic| {
         let handle = lookup::topic(&registry, &topic.topic);
         let handle = lookup::granted(&context.rights, Operation::Write, &topic.topic, handle);
-        let one_partition = |asked: ProducePartition| {
-            let slot = handle.ok().and_then(|handle| handle.partition(asked.index));
-            let sequenced = asked
+        let one_partition = |requested: ProducePartition| {
+            let slot = handle
+                .ok()
+                .and_then(|handle| handle.partition(requested.index));
+            let sequenced = requested
                 .records
                 .as_ref()
-                .and_then(|it| Sequenced::of(asked.index, it));
+                .and_then(|it| Sequenced::of(requested.index, it));
             let batch = match (&fault, handle, slot) {
                 (Some(fault), _, _) => Err((*fault).into()),
                 (None, Err(error), _) => Err(error.into()),
@@ -279,21 +281,21 @@ fn find_partitions(
                     Err(registry.missing(unknown).into())
                 }
                 (None, Ok(topic), Some(slot)) => {
-                    let records = asked.records.unwrap_or_default();
+                    let records = requested.records.unwrap_or_default();
                     Incoming::new(partitions, (topic, slot), acks, context.version, records)
                 }
             };
             PartitionBatch {
-                index: asked.index,
+                index: requested.index,
                 slot: slot.cloned(),
                 sequenced,
                 batch,
             }
         };
-        let answers = topic.partitions.into_iter().map(one_partition).collect();
+        let responses = topic.partitions.into_iter().map(one_partition).collect();
         TopicBatches {
             topic: topic.topic,
-            partitions: answers,
+            partitions: responses,
         }
     };
     request.topics.into_iter().map(one_topic).collect()
@@ -309,28 +311,30 @@ fn append(
 ) -> Producing {
     let refusals = &partitions.refused_batches;
     for TopicBatches { topic, partitions } in &mut topics {
-        for asked in partitions {
-            if let (Ok(checked), Some(batch)) = (&asked.batch, asked.sequenced)
+        for requested in partitions {
+            if let (Ok(checked), Some(batch)) = (&requested.batch, requested.sequenced)
                 && let Err(overtakes) = refusals.check(topic, &checked.replica, batch)
             {
-                asked.batch = Err(overtakes);
+                requested.batch = Err(overtakes);
             }
         }
     }
     let queued = advance(topics, |checked| checked.queue(&partitions, acks));
     // Record refusals before the connection starts its next request.
     for TopicBatches { topic, partitions } in &queued {
-        for asked in partitions {
-            if let (Err(refused), Some(batch)) = (&asked.batch, asked.sequenced) {
-                refusals.add(topic, asked.slot.as_deref(), batch, refused.code);
+        for requested in partitions {
+            if let (Err(refused), Some(batch)) = (&requested.batch, requested.sequenced) {
+                refusals.add(topic, requested.slot.as_deref(), batch, refused.code);
             }
         }
     }
     let deadline = Instant::now() + timeout;
     Box::pin(async move {
         if acks == Acks::None {
-            return check_unanswered(&queued);
+            return check_without_acks(&queued);
         }
-        Ok(Some(answer(&partitions, &listener, queued, deadline).await))
+        Ok(Some(
+            await_response(&partitions, &listener, queued, deadline).await,
+        ))
     })
 }

@@ -41,16 +41,16 @@ pub(crate) fn produce(
     };
     match begin(body) {
         Appending::Queued(producing) => {
-            Dispatched::Running(Box::pin(answer(header, producing, seen)))
+            Dispatched::Running(Box::pin(produce_outcome(header, producing, seen)))
         }
         Appending::Checking(checking) => Dispatched::Preparing(Box::pin(async move {
             let producing = checking.await;
-            Box::pin(answer(header, producing, seen)) as Pending
+            Box::pin(produce_outcome(header, producing, seen)) as Pending
         })),
     }
 }
 
-async fn answer(
+async fn produce_outcome(
     header: RequestHeader,
     producing: Producing,
     seen: impl FnOnce(&ProduceResponse),
@@ -180,7 +180,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_truncated_body_closes_the_connection_before_the_handler_runs() {
-        let never = |_| -> std::future::Ready<FetchResponse> { panic!("the handler was asked") };
+        let never = |_| -> std::future::Ready<FetchResponse> { panic!("the handler must not run") };
         let ended = fetch(
             request(ApiKey::Fetch, 4, Bytes::from_static(&[0; 9])),
             never,

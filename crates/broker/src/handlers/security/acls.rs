@@ -251,7 +251,7 @@ pub(crate) fn read_acl(creation: &AclCreation) -> Result<Acl, Refusal> {
     })
 }
 
-pub(crate) fn read_filter(asked: &DeleteAclsFilter) -> Result<Filter, Refusal> {
+pub(crate) fn read_filter(requested: &DeleteAclsFilter) -> Result<Filter, Refusal> {
     fn word<T>(
         what: &str,
         number: i8,
@@ -266,21 +266,21 @@ pub(crate) fn read_filter(asked: &DeleteAclsFilter) -> Result<Filter, Refusal> {
     Ok(Filter {
         resource_type: word(
             "resource type",
-            asked.resource_type_filter,
+            requested.resource_type_filter,
             ResourceType::by_number,
         )?,
-        pattern: match asked.pattern_type_filter {
+        pattern: match requested.pattern_type_filter {
             MATCH => PatternFilter::Match,
             number => word("pattern type", number, PatternType::by_number)?
                 .map_or(PatternFilter::Any, PatternFilter::Of),
         },
-        name: text(&asked.resource_name_filter),
-        principal: text(&asked.principal_filter),
-        host: text(&asked.host_filter),
-        operation: word("operation", asked.operation, Operation::by_number)?,
+        name: text(&requested.resource_name_filter),
+        principal: text(&requested.principal_filter),
+        host: text(&requested.host_filter),
+        operation: word("operation", requested.operation, Operation::by_number)?,
         permission: word(
             "permission type",
-            asked.permission_type,
+            requested.permission_type,
             Permission::by_number,
         )?,
     })

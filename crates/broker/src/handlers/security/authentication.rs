@@ -87,12 +87,12 @@ pub(crate) async fn bare_message(
     message: Bytes,
 ) -> Outcome {
     let request = SaslAuthenticateRequest::default().with_auth_bytes(message);
-    let answer = sasl_authenticate(session, context, request).await?;
-    if answer.error_code != 0 {
+    let reply = sasl_authenticate(session, context, request).await?;
+    if reply.error_code != 0 {
         return Err(CloseConnection::because("authentication failed"));
     }
     Ok(Some(Response {
-        chunks: vec![answer.auth_bytes],
+        chunks: vec![reply.auth_bytes],
     }))
 }
 
@@ -136,7 +136,7 @@ pub(crate) async fn sasl_authenticate(
         Step::Named(exchange) => {
             let by_token = exchange.by_token;
             let proven = exchange.finish(&request.auth_bytes);
-            let proven = proven.and_then(|(user, answer)| {
+            let proven = proven.and_then(|(user, reply)| {
                 let proof = if by_token {
                     let (proof, left) = owner(&session.broker, &user).ok_or(Refused::Wrong)?;
                     lifetime = Some(lifetime.map_or(left, |lifetime| lifetime.min(left)));
@@ -144,7 +144,7 @@ pub(crate) async fn sasl_authenticate(
                 } else {
                     Proof::of(user)
                 };
-                Ok((Step::Proven(proof), answer))
+                Ok((Step::Proven(proof), reply))
             });
             ("SCRAM", proven)
         }
@@ -174,15 +174,15 @@ pub(crate) async fn sasl_authenticate(
             return refusal(ResponseError::IllegalSaslState, message);
         }
     };
-    let accepted = outcome.and_then(|(step, answer)| {
+    let accepted = outcome.and_then(|(step, reply)| {
         let is_proven = matches!(step, Step::Proven(_));
         let is_same_user = login.put(step, lifetime);
         is_same_user
-            .then_some((is_proven, answer))
+            .then_some((is_proven, reply))
             .ok_or(Refused::Wrong)
     });
     match accepted {
-        Ok((is_proven, answer)) => {
+        Ok((is_proven, reply)) => {
             let mut response = SaslAuthenticateResponse::default().with_error_message(None);
             if is_proven {
                 let user = login.user().unwrap_or_default();
@@ -191,7 +191,7 @@ pub(crate) async fn sasl_authenticate(
                 audit.login(Some(&login.principal()), client, mechanism, None);
                 response.session_lifetime_ms = lifetime.map_or(0, |it| it.as_millis() as i64);
             }
-            Ok(response.with_auth_bytes(answer.into_bytes().into()))
+            Ok(response.with_auth_bytes(reply.into_bytes().into()))
         }
         Err(refused) => {
             delay_refusal(&session, &context, mechanism, refused.to_string()).await;
@@ -250,8 +250,8 @@ async fn name(
         return Ok(Err(Refused::Malformed));
     }
     let nonce = BASE64_STANDARD_NO_PAD.encode(nonce);
-    let (exchange, answer) = first.answer(mechanism, credential, &nonce);
-    Ok(Ok((Step::Named(Box::new(exchange)), answer)))
+    let (exchange, reply) = first.answer(mechanism, credential, &nonce);
+    Ok(Ok((Step::Named(Box::new(exchange)), reply)))
 }
 
 /// The owner of a delegation token and its remaining lifetime; `None` if it has expired.

@@ -80,10 +80,10 @@ pub(crate) async fn create_token(
     context: Context,
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {
-    let asks = session.connection.login.principal();
+    let caller = session.connection.login.principal();
     let name = request.owner_principal_name.as_deref().unwrap_or_default();
     let owner = match request.owner_principal_type.as_deref() {
-        _ if name.is_empty() => asks.to_string(),
+        _ if name.is_empty() => caller.to_string(),
         Some(of) if !of.is_empty() => format!("{of}:{name}"),
         _ => format!("{USER}:{name}"),
     };
@@ -92,7 +92,7 @@ pub(crate) async fn create_token(
         .with_principal_type(owner_type)
         .with_principal_name(owner_name);
     if context.version >= KNOWS_REQUESTER {
-        let (requester_type, requester_name) = parts(&asks);
+        let (requester_type, requester_name) = parts(&caller);
         response = response
             .with_token_requester_principal_type(requester_type)
             .with_token_requester_principal_name(requester_name);
@@ -149,7 +149,7 @@ async fn create(
     rand::fill(&mut secret).map_err(|_| ResponseError::UnknownServerError)?;
     let life_ms_max = ms(broker.config.delegation_token_max_lifetime_ms);
     let life_ms = match request.max_lifetime_ms {
-        asked if asked > 0 => asked.min(life_ms_max),
+        requested if requested > 0 => requested.min(life_ms_max),
         _ => life_ms_max,
     };
     let now_ms = broker.raft.clock().now_ms();
@@ -231,7 +231,7 @@ pub(crate) async fn renew_token(
     let longest = |now_ms| renewed(&session.broker, now_ms);
     let end = |now_ms: i64| {
         Some(match request.renew_period_ms {
-            asked if asked > 0 => now_ms.saturating_add(asked).min(longest(now_ms)),
+            requested if requested > 0 => now_ms.saturating_add(requested).min(longest(now_ms)),
             _ => longest(now_ms),
         })
     };

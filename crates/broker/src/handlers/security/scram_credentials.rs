@@ -156,13 +156,13 @@ pub(crate) async fn describe_user_scram_credentials(
             (user.clone(), infos.collect())
         })
         .collect();
-    let asked = request.users.unwrap_or_default();
-    let asked: Vec<String> = asked.iter().map(|user| user.name.to_string()).collect();
-    let twice = duplicates(asked.iter().cloned());
-    let users: BTreeSet<String> = if asked.is_empty() {
+    let requested = request.users.unwrap_or_default();
+    let requested: Vec<String> = requested.iter().map(|user| user.name.to_string()).collect();
+    let twice = duplicates(requested.iter().cloned());
+    let users: BTreeSet<String> = if requested.is_empty() {
         known.keys().cloned().collect()
     } else {
-        asked.into_iter().collect()
+        requested.into_iter().collect()
     };
     let results = users.into_iter().map(|user| {
         let result = DescribeUserScramCredentialsResult::default().with_error_message(None);

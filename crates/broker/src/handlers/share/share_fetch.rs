@@ -42,7 +42,7 @@ pub(crate) async fn share_fetch(
     context: Context,
     request: ShareFetchRequest,
 ) -> (ShareFetchResponse, Option<BudgetPermit>) {
-    match answer(&broker, &context, request).await {
+    match handle_request(&broker, &context, request).await {
         Ok(response) => response,
         Err(error) => {
             let response = ShareFetchResponse::default()
@@ -53,7 +53,7 @@ pub(crate) async fn share_fetch(
     }
 }
 
-async fn answer(
+async fn handle_request(
     broker: &Broker,
     context: &Context,
     request: ShareFetchRequest,
@@ -62,13 +62,13 @@ async fn answer(
     let epoch = request.share_session_epoch;
     let (key, settings) = begin(partitions, &request.group_id, &request.member_id)?;
     let renews = fetch_renews(&request);
-    let asks = [
+    let fetch_limits = [
         request.max_wait_ms,
         request.min_bytes,
         request.max_bytes,
         request.max_records,
     ];
-    if renews && asks != [0; 4] {
+    if renews && fetch_limits != [0; 4] {
         return Err(ResponseError::InvalidRequest);
     }
     let acknowledgements = acknowledgements(&request.topics, renews);

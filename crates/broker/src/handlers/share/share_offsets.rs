@@ -97,12 +97,12 @@ pub(crate) async fn describe(
 
 async fn describe_group(
     broker: &Broker,
-    asked: DescribeShareGroupOffsetsRequestGroup,
+    requested: DescribeShareGroupOffsetsRequestGroup,
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, ResponseError> {
     // Only checks that this broker is the coordinator. A missing group has no offsets.
-    let coordinator = broker.groups.coordinator(&asked.group_id)?;
-    coordinator.describe_assigned(&asked.group_id, GroupType::Share)?;
-    let known = broker.partitions.shared_offsets(&asked.group_id).await;
+    let coordinator = broker.groups.coordinator(&requested.group_id)?;
+    coordinator.describe_assigned(&requested.group_id, GroupType::Share)?;
+    let known = broker.partitions.shared_offsets(&requested.group_id).await;
     let image = broker.metadata.image();
     let describe = |index: i32, at: TopicPartition| {
         let offset = known.by_partition.get(&at);
@@ -113,7 +113,7 @@ async fn describe_group(
             .with_error_message(None);
         with_lag(described, offset.map_or(-1, |offset| offset.lag))
     };
-    let Some(topics) = asked.topics else {
+    let Some(topics) = requested.topics else {
         let ids: BTreeSet<_> = known.by_partition.keys().map(|(topic, _)| *topic).collect();
         let named = ids
             .iter()

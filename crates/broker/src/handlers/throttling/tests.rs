@@ -93,11 +93,14 @@ async fn the_throttle_time_in_a_response_matches_the_mute_duration() {
     let (mut client, mut other) = (connect().await.unwrap(), connect().await.unwrap());
     let begun = Instant::now();
     client.write_all(&produce(14_000)).await.unwrap();
-    let answered = timeout(Duration::from_millis(3_500), throttle_time(&mut client));
-    let ms = answered.await.expect("the answer does not wait");
+    let responded = timeout(Duration::from_millis(3_500), throttle_time(&mut client));
+    let ms = responded.await.expect("the response is not delayed");
     assert_eq!(ms, 4_000);
     other.write_all(&produce(10)).await.unwrap();
-    assert!(throttle_time(&mut other).await > 0, "they share the quota");
+    assert!(
+        throttle_time(&mut other).await > 0,
+        "connections share the quota"
+    );
     client.write_all(&produce(10)).await.unwrap();
     throttle_time(&mut client).await;
     // The previous request may have been read before the connection was muted, so send another.

@@ -20,7 +20,7 @@ use crate::transactions::{TopicPartition, TransactionalProducer, Transactions};
 /// First version whose clients support TRANSACTION_ABORTABLE.
 const KNOWS_ABORTABLE: i16 = 11;
 /// The maximum verification attempts while the producer's previous transaction is still ending.
-const QUESTIONS_MAX: u32 = 3;
+const ATTEMPTS_MAX: u32 = 3;
 
 /// An error, and its message for the client.
 pub(crate) type Fault = (ResponseError, &'static str);
@@ -100,11 +100,11 @@ pub(crate) async fn confirm(
 ) -> Fault {
     let adds = adds_partitions(produce_version);
     let (id, epoch) = (producer.producer_id, producer.producer_epoch);
-    for _ in 0..QUESTIONS_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let names = names(&partitions);
         let log_ends: Vec<i64> = partitions.iter().map(|it| it.view.log_end()).collect();
-        let answer = timeout_at(deadline, coordinator.verify(producer, names, adds)).await;
-        let revision = match answer.unwrap_or(Err(ResponseError::RequestTimedOut)) {
+        let response = timeout_at(deadline, coordinator.verify(producer, names, adds)).await;
+        let revision = match response.unwrap_or(Err(ResponseError::RequestTimedOut)) {
             Ok(revision) => revision,
             Err(error) => return fault_of(error, produce_version),
         };

@@ -26,12 +26,12 @@ pub(crate) async fn describe_producers(
     let topics = topics.into_iter().map(|topic| {
         let indexes = distinct_by(topic.partition_indexes, |index| *index);
         let described = indexes.into_iter().map(|index| {
-            let answer = PartitionResponse::default()
+            let response = PartitionResponse::default()
                 .with_partition_index(index)
                 .with_error_message(None);
             match producers(&registry, &topic.name, index) {
-                Ok(producers) => answer.with_active_producers(producers),
-                Err(error) => answer.with_error_code(error.code()),
+                Ok(producers) => response.with_active_producers(producers),
+                Err(error) => response.with_error_code(error.code()),
             }
         });
         TopicResponse::default()

@@ -64,11 +64,11 @@ pub(crate) async fn add_partitions(
         let results = add_topics(&broker, &context, &producer, topics, false).await;
         return response.with_results_by_topic_v3_and_below(results);
     }
-    let results = request.transactions.into_iter().map(async |asked| {
-        let id = asked.transactional_id;
-        let producer = producer(&id, asked.producer_id, asked.producer_epoch);
-        let only_checks = asked.verify_only;
-        let topics = add_topics(&broker, &context, &producer, asked.topics, only_checks);
+    let results = request.transactions.into_iter().map(async |requested| {
+        let id = requested.transactional_id;
+        let producer = producer(&id, requested.producer_id, requested.producer_epoch);
+        let only_checks = requested.verify_only;
+        let topics = add_topics(&broker, &context, &producer, requested.topics, only_checks);
         AddPartitionsToTxnResult::default()
             .with_topic_results(topics.await)
             .with_transactional_id(id)

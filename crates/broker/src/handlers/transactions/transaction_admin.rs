@@ -146,15 +146,15 @@ pub(crate) async fn write_markers(
 ) -> WriteTxnMarkersResponse {
     let registry = broker.partitions.registry();
     let mut markers = Vec::with_capacity(request.markers.len());
-    for asked in request.markers {
+    for requested in request.markers {
         let marker = Marker {
-            producer_id: asked.producer_id.0,
-            producer_epoch: asked.producer_epoch,
-            coordinator_epoch: asked.coordinator_epoch,
-            committed: asked.transaction_result,
+            producer_id: requested.producer_id.0,
+            producer_epoch: requested.producer_epoch,
+            coordinator_epoch: requested.coordinator_epoch,
+            committed: requested.transaction_result,
         };
-        let mut topics = Vec::with_capacity(asked.topics.len());
-        for topic in asked.topics {
+        let mut topics = Vec::with_capacity(requested.topics.len());
+        for topic in requested.topics {
             let results = topic.partition_indexes.iter().map(async |index| {
                 let written = if topic.name.as_str() == OFFSETS_TOPIC {
                     end_offsets(&broker.groups, *index, marker).await
@@ -174,7 +174,7 @@ pub(crate) async fn write_markers(
         }
         markers.push(
             WritableTxnMarkerResult::default()
-                .with_producer_id(asked.producer_id)
+                .with_producer_id(requested.producer_id)
                 .with_topics(topics),
         );
     }

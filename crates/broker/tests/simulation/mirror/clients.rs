@@ -221,13 +221,13 @@ async fn act(client: &mut Client, action: &Action) -> Result<()> {
         .with_resource_name(str_bytes(NAME))
         .with_unknown_tagged_field(RESOURCE_MESSAGE, serde_json::to_vec(action)?.into());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let answer = client
-        .ask(To::Any, 1, &request, |it| it.responses[0].error_code)
+    let reply = client
+        .request(To::Any, 1, &request, |it| it.responses[0].error_code)
         .await;
-    match answer.error {
+    match reply.error {
         None => Ok(()),
-        Some(ResponseError::DuplicateResource) if answer.is_repeated => Ok(()),
-        Some(_) => bail!("{action:?} was refused: {:?}", answer.response.responses[0]),
+        Some(ResponseError::DuplicateResource) if reply.is_repeated => Ok(()),
+        Some(_) => bail!("{action:?} was refused: {:?}", reply.response.responses[0]),
     }
 }
 
@@ -241,11 +241,11 @@ async fn wait_for<T>(client: &mut Client, select: impl Fn(Description) -> Option
         );
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     loop {
-        let answer = client
-            .ask(To::Any, 4, &request, |it| it.results[0].error_code)
+        let reply = client
+            .request(To::Any, 4, &request, |it| it.results[0].error_code)
             .await;
-        answer.error.map_or(Ok(()), Err)?;
-        let json = &answer.response.results[0].unknown_tagged_fields[&RESOURCE_MESSAGE];
+        reply.error.map_or(Ok(()), Err)?;
+        let json = &reply.response.results[0].unknown_tagged_fields[&RESOURCE_MESSAGE];
         if let Some(mirror) = serde_json::from_slice::<Vec<Description>>(json)?.pop() {
             debug!(target: "simulation::mirror", ?mirror, "described");
             if let Some(selected) = select(mirror) {
@@ -348,7 +348,7 @@ async fn committed_offset(client: &mut Client, place: TopicPartition) -> Result<
         .with_group_id(GroupId(str_bytes(GROUP)))
         .with_topics(Some(vec![topic]));
     let coordinator = To::GroupCoordinator(GROUP.to_owned());
-    let offsets = client.ask(coordinator, 7, &request, |it| {
+    let offsets = client.request(coordinator, 7, &request, |it| {
         it.topics
             .first()
             .map_or(it.error_code, |topic| topic.partitions[0].error_code)
@@ -359,7 +359,7 @@ async fn committed_offset(client: &mut Client, place: TopicPartition) -> Result<
         .with_topics(Some(vec![topic]))
         .with_allow_auto_topic_creation(false);
     let metadata = client
-        .ask(To::Any, 9, &request, |it| it.topics[0].error_code)
+        .request(To::Any, 9, &request, |it| it.topics[0].error_code)
         .await;
     offsets.error.or(metadata.error).map_or(Ok(()), Err)?;
     let committed = &offsets.response.topics[0].partitions[0];

@@ -28,7 +28,7 @@ fn the_checker_finds_each_planted_bug() {
     ];
 
     for (bug, violation) in PLANTED_BUGS {
-        let test = "migrations_keep_every_offset";
+        let test = "migrations_preserve_all_offsets";
         let is_found = crate::seeds::finds_bug(test, bug, violation, &[("SIM_SEEDS", "1")]);
         assert!(is_found, "{bug} was not found");
     }

@@ -199,7 +199,7 @@ impl Lab {
         let (done, mut result) = oneshot::channel();
         let task = async move {
             loop {
-                let error = client.ask(To::Any, version, &request, code).await.error;
+                let error = client.request(To::Any, version, &request, code).await.error;
                 match error {
                     None | Some(ResponseError::TopicAlreadyExists) => {
                         return done.send(()).unwrap();

@@ -48,12 +48,12 @@ scenarios! {
     10 equally_slow_disks_keep_their_leaders: failover::equally_slow_disks();
     11 nothing_is_read_for_a_dead_peer: recovery::dead_peer();
     12 catching_up_stays_within_the_budget: recovery::catch_up();
-    13 a_reassignment_fills_a_disk_at_2_ms: recovery::reassignment(2, Bottleneck::Disk);
-    14 a_reassignment_fills_a_link_at_30_ms: recovery::reassignment(30, Bottleneck::Link);
-    15 a_reassignment_fills_a_disk_at_70_ms: recovery::reassignment(70, Bottleneck::Disk);
+    13 a_reassignment_saturates_the_disk_at_2_ms_rtt: recovery::reassignment(2, Bottleneck::Disk);
+    14 a_reassignment_saturates_the_link_at_30_ms_rtt: recovery::reassignment(30, Bottleneck::Link);
+    15 a_reassignment_saturates_the_disk_at_70_ms_rtt: recovery::reassignment(70, Bottleneck::Disk);
     16 a_changed_throttle_applies_within_1_s: recovery::changed_throttle();
-    17 retention_continues_beside_a_slow_voter: recovery::slow_voter();
-    18 retention_continues_beside_a_throttled_learner: recovery::throttled_learner();
+    17 retention_continues_despite_a_slow_voter: recovery::slow_voter();
+    18 retention_continues_despite_a_throttled_learner: recovery::throttled_learner();
     19 five_requests_share_one_round_trip_on_a_long_link: failover::long_link();
 }
 
@@ -94,7 +94,7 @@ fn the_scenarios_find_each_planted_bug() {
         ),
         (
             "postpone-purges",
-            "beside_a_slow_voter",
+            "despite_a_slow_voter",
             "despite retention",
         ),
     ] {

@@ -249,10 +249,10 @@ async fn commit_offsets(scenario: Arc<Scenario>) -> Result<()> {
             .with_group_id(GroupId(str_bytes(GROUP)))
             .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
-        let answer = client.ask(To::GroupCoordinator(GROUP.to_owned()), 7, &request, |it| {
+        let reply = client.request(To::GroupCoordinator(GROUP.to_owned()), 7, &request, |it| {
             it.topics[0].partitions[0].error_code
         });
-        answer
+        reply
             .await
             .error
             .map_or(Ok(()), Err)
@@ -278,13 +278,13 @@ pub(super) async fn list_offset(
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_topics(vec![topic]);
-    let answer = client
-        .ask(To::Leader(place), 7, &request, |it| {
+    let reply = client
+        .request(To::Leader(place), 7, &request, |it| {
             it.topics[0].partitions[0].error_code
         })
         .await;
-    answer.error.map_or(Ok(()), Err).context("ListOffsets")?;
-    Ok(answer.response.topics[0].partitions[0].offset)
+    reply.error.map_or(Ok(()), Err).context("ListOffsets")?;
+    Ok(reply.response.topics[0].partitions[0].offset)
 }
 
 /// Returns the log start offset and the committed records. Waits for open transactions.

@@ -88,13 +88,13 @@ pub(super) async fn create_topics(scenario: Arc<Scenario>) -> Result<()> {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(TIMEOUT_MS);
-        let answer = client
-            .ask(To::Any, 5, &request, |it| it.topics[0].error_code)
+        let reply = client
+            .request(To::Any, 5, &request, |it| it.topics[0].error_code)
             .await;
         ensure!(
-            matches!(answer.error, None | Some(ResponseError::TopicAlreadyExists)),
+            matches!(reply.error, None | Some(ResponseError::TopicAlreadyExists)),
             "{:?}",
-            answer.response
+            reply.response
         );
     }
     scenario.model().logs.insert(TEMPORARY, Log::default());
@@ -123,13 +123,13 @@ pub(super) async fn delete_topic(client: &mut Client, id: Uuid) -> Result<()> {
     let request = DeleteTopicsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(TIMEOUT_MS);
-    let answer = client.ask(To::Any, 6, &request, |it| {
+    let reply = client.request(To::Any, 6, &request, |it| {
         match it.responses[0].error_code {
             code if code == ResponseError::UnknownTopicId.code() => 0,
             code => code,
         }
     });
-    answer
+    reply
         .await
         .error
         .map_or(Ok(()), Err)
@@ -148,8 +148,8 @@ async fn alter(client: &mut Client, (kind, name): Resource, configs: &str) -> Re
         .with_resource_name(str_bytes(name))
         .with_configs(changes.collect());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let answer = client
-        .ask(To::Any, 1, &request, |it| {
+    let reply = client
+        .request(To::Any, 1, &request, |it| {
             match it.responses[0].error_message.as_deref() {
                 // The store has failed.
                 Some(text) if text.contains("Cannot enable remote storage") => {
@@ -160,9 +160,9 @@ async fn alter(client: &mut Client, (kind, name): Resource, configs: &str) -> Re
         })
         .await;
     ensure!(
-        answer.error.is_none(),
+        reply.error.is_none(),
         "{configs} was refused: {:?}",
-        answer.response
+        reply.response
     );
     Ok(())
 }
@@ -183,10 +183,10 @@ async fn delete_records(scenario: &Scenario, client: &mut Client) -> Result<()> 
     let request = DeleteRecordsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(TIMEOUT_MS);
-    let answer = client.ask(To::Leader(PURGED), 2, &request, |it| {
+    let reply = client.request(To::Leader(PURGED), 2, &request, |it| {
         it.topics[0].partitions[0].error_code
     });
-    answer
+    reply
         .await
         .error
         .map_or(Ok(()), Err)
@@ -245,7 +245,7 @@ pub(super) async fn reset(scenario: Arc<Scenario>) -> Result<()> {
         );
         // A broker that is still fenced gets no replicas.
         while client
-            .ask(To::Any, 0, &request, reassignments::error_code)
+            .request(To::Any, 0, &request, reassignments::error_code)
             .await
             .error
             .is_some()

@@ -129,22 +129,22 @@ async fn restore(client: &mut Client, request: Request) -> Result<Progress> {
         );
     let query = DescribeConfigsRequest::default().with_resources(vec![query]);
     loop {
-        let answer = client
-            .ask(To::Any, 4, &query, |it| it.results[0].error_code)
+        let reply = client
+            .request(To::Any, 4, &query, |it| it.results[0].error_code)
             .await;
-        ensure!(answer.error.is_none(), "{:?}", answer.response);
+        ensure!(reply.error.is_none(), "{:?}", reply.response);
         let progress: Option<Progress> = serde_json::from_slice(
-            &answer.response.results[0].unknown_tagged_fields[&RESOURCE_MESSAGE],
+            &reply.response.results[0].unknown_tagged_fields[&RESOURCE_MESSAGE],
         )?;
         debug!(target: "simulation::remote", ?progress, "described");
         match progress.filter(|it| it.request.topic == request.topic) {
             Some(progress) if progress.step == restore_api::Step::Done => return Ok(progress),
             Some(progress) if progress.step.is_active() => {}
             _ => {
-                let answer = client
-                    .ask(To::Any, 1, &action, |it| it.responses[0].error_code)
+                let reply = client
+                    .request(To::Any, 1, &action, |it| it.responses[0].error_code)
                     .await;
-                info!(target: "simulation", error = ?answer.response.responses[0].error_message, "restore requested");
+                info!(target: "simulation", error = ?reply.response.responses[0].error_message, "restore requested");
             }
         }
         sleep(POLL * 2).await;

@@ -55,7 +55,10 @@ fn the_checker_finds_each_planted_bug() {
     for (bug, first, violation) in PLANTED_BUGS {
         // Any change to the broker changes the runs, so other seeds with that stage are tried too.
         let is_found = (first..).step_by(4).take(3).any(|seed| {
-            let (test, seed) = ("tiers_and_backups_keep_every_record", seed.to_string());
+            let (test, seed) = (
+                "tiered_storage_and_backups_lose_no_records",
+                seed.to_string(),
+            );
             let variables = [("SIM_FIRST", seed.as_str()), ("SIM_SEEDS", "1")];
             crate::seeds::finds_bug(test, bug, violation, &variables)
         });

@@ -29,7 +29,7 @@ struct Request {
     index: i32,
     /// The Raft group id, which differs if the topic was recreated.
     group: u64,
-    question: Query,
+    query: Query,
 }
 
 /// Sent between brokers: never reorder the variants.
@@ -77,17 +77,17 @@ pub(crate) fn serve(partitions: &Arc<Partitions>) {
     peer_calls::serve(
         &partitions.raft,
         partitions,
-        |partitions, _, request| async move { answer(&partitions, request).await },
+        |partitions, _, request| async move { handle_request(&partitions, request).await },
     );
 }
 
-async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
+async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Response {
     let replica = partitions.partition(&request.topic, request.index);
     let Some(replica) = replica.filter(|replica| replica.group().0 == request.group) else {
         return Response::Nothing;
     };
     let prefix = replica.log.prefix();
-    match request.question {
+    match request.query {
         Query::Digest { round } => {
             let next = replica.compaction.next();
             let known = [Some(prefix), next].into_iter().flatten();
@@ -162,17 +162,17 @@ pub(super) async fn has_to_adopt(
 }
 
 /// Sends a request about a partition to a broker. `None` if there is no valid response.
-async fn ask(
+async fn send_query(
     partitions: &Partitions,
     replica: &Partition,
     broker: u32,
-    question: Query,
+    query: Query,
 ) -> Option<Response> {
     let request = Request {
         topic: replica.topic.clone(),
         index: replica.index,
         group: replica.group().0,
-        question,
+        query,
     };
     let called = peer_calls::call(&partitions.raft, broker, &request, TIMEOUT).await;
     response_of(called, level_max(partitions, broker))
@@ -204,8 +204,8 @@ pub(super) async fn digest(
     other: ReplicaId,
     round: u64,
 ) -> Option<(ReplicaId, u64)> {
-    let question = Query::Digest { round };
-    match ask(partitions, replica, other.broker, question).await? {
+    let query = Query::Digest { round };
+    match send_query(partitions, replica, other.broker, query).await? {
         Response::Digest { directory, digest } if directory == other.directory => {
             Some((other, digest))
         }
@@ -219,7 +219,7 @@ pub(super) async fn prefix(
     replica: &Partition,
     broker: u32,
 ) -> Option<Prefix> {
-    match ask(partitions, replica, broker, Query::Prefix).await? {
+    match send_query(partitions, replica, broker, Query::Prefix).await? {
         Response::Prefix(bytes) => Prefix::decode(&bytes)
             .inspect_err(
                 |error| warn!(broker, %error, "can't decode a compacted log's description"),
@@ -236,7 +236,7 @@ pub(super) async fn start_offset(
     replica: &Partition,
     broker: u32,
 ) -> Option<Option<i64>> {
-    let response = ask(partitions, replica, broker, Query::StartOffset).await?;
+    let response = send_query(partitions, replica, broker, Query::StartOffset).await?;
     start_offset_of(&response, level_max(partitions, broker))
 }
 
@@ -255,7 +255,7 @@ pub(crate) async fn obsolete_end(
     replica: &Partition,
     broker: u32,
 ) -> Option<i64> {
-    match ask(partitions, replica, broker, Query::ObsoleteEnd).await? {
+    match send_query(partitions, replica, broker, Query::ObsoleteEnd).await? {
         Response::StartOffset(offset) => Some(offset),
         _ => None,
     }
@@ -269,8 +269,8 @@ pub(super) async fn batches(
     round: u64,
     position: u64,
 ) -> Option<Vec<RunRecord>> {
-    let question = Query::Batches { round, position };
-    match ask(partitions, replica, broker, question).await? {
+    let query = Query::Batches { round, position };
+    match send_query(partitions, replica, broker, query).await? {
         Response::Batches(batches) => {
             let batches = batches.into_iter();
             let records = batches.map(|(position, bytes)| RunRecord { position, bytes });

@@ -68,15 +68,15 @@ fn followers_free_space(partitions: &Partitions, replica: &Partition) -> u64 {
     let followers = voters
         .iter()
         .filter(|voter| voter.broker != partitions.broker());
-    let mut rooms: Vec<u64> = followers
+    let mut free_spaces: Vec<u64> = followers
         .map(|voter| match partitions.count_alive(&[*voter]) {
             0 => 0,
             // An earlier version sends no report.
             _ => disks.get(&voter.broker).map_or(u64::MAX, free_space_on),
         })
         .collect();
-    rooms.sort_unstable();
-    let needed = rooms.into_iter().rev().take(voters.len() / 2);
+    free_spaces.sort_unstable();
+    let needed = free_spaces.into_iter().rev().take(voters.len() / 2);
     needed.min().unwrap_or(u64::MAX)
 }
 
@@ -88,7 +88,7 @@ pub(super) async fn check_fit(
     order: Order,
     may_dry_run: bool,
 ) -> Result<Fit, ReadError> {
-    let room = followers_free_space(partitions, replica);
+    let available = followers_free_space(partitions, replica);
     let (replica, pace) = (Arc::clone(replica), Arc::clone(&partitions.cleaning));
     let may_be_partial = partitions.image().feature_level >= PARTIAL_ROUNDS;
     let checked = partitions.run_blocking(move || {
@@ -106,20 +106,21 @@ pub(super) async fn check_fit(
             pace: &pace,
         };
         let (space, input_bytes) = (pace.space(), job.input_bytes()?);
-        if space.can_spare(on_disk(input_bytes)) && on_disk(input_bytes) <= room {
+        if space.can_spare(on_disk(input_bytes)) && on_disk(input_bytes) <= available {
             pace.keep_space(input_bytes);
             return Ok(Fit::Fits(order));
         }
         let check = |estimate: &Estimate| {
             let left_bytes = estimate.prefix.retained_bytes(start_offset);
             let fit = match on_disk(left_bytes) {
-                bytes if bytes > room => Err(ReadError::NoSpace { bytes }),
+                bytes if bytes > available => Err(ReadError::NoSpace { bytes }),
                 _ => check_space(space, input_bytes, left_bytes),
             };
             match fit {
-                Err(error) if may_be_partial && estimate.prefix.end <= order.end => {
-                    (job.partial_order(&estimate.prefix, room)?.map(Fit::Fits)).ok_or(error)
-                }
+                Err(error) if may_be_partial && estimate.prefix.end <= order.end => (job
+                    .partial_order(&estimate.prefix, available)?
+                    .map(Fit::Fits))
+                .ok_or(error),
                 fit => fit.map(|()| {
                     pace.keep_space(left_bytes);
                     Fit::Fits(order)
@@ -162,8 +163,8 @@ mod tests {
             load_max: 0.9,
             is_full: false,
         };
-        let room = |used| free_space_on(&disk(used));
-        assert!(room(500) >= on_disk(250));
-        assert_eq!([500, 980, 1_000, 1_001].map(room), [480, 10, 0, 0]);
+        let available = |used| free_space_on(&disk(used));
+        assert!(available(500) >= on_disk(250));
+        assert_eq!([500, 980, 1_000, 1_001].map(available), [480, 10, 0, 0]);
     }
 }

@@ -65,7 +65,7 @@ impl<R: RaftLog> Job<'_, R> {
     pub(super) fn partial_order(
         &self,
         estimate: &Prefix,
-        room: u64,
+        free_bytes: u64,
     ) -> Result<Option<Order>, ReadError> {
         let (start, start_offset) = (self.dirty()?.start, self.round.start_offset);
         let compacted = self.prefix.retained_bytes(start_offset);
@@ -83,7 +83,7 @@ impl<R: RaftLog> Job<'_, R> {
             let left = point.bytes_before.saturating_sub(trimmed);
             if end.base_offset > start.base_offset
                 && 2 * left <= compacted + self.log.bytes_between(start, end)?
-                && on_disk(left) <= room
+                && on_disk(left) <= free_bytes
                 && Allowance::reserve(self.pace.space(), left).is_ok()
             {
                 self.pace.keep_space(left);

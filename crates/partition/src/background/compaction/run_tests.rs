@@ -184,11 +184,7 @@ fn rounds_are_sequential_and_persisted_in_checkpoints() {
     assert_eq!(order(&mut replica, 1), Some(Reply::Cleaning(true)));
     append(&mut replica, PLAIN, &[(Some(1), Some(1))]);
     let refused = Some(Reply::Cleaning(false));
-    assert_eq!(
-        order(&mut replica, 2),
-        refused,
-        "the first one is not confirmed"
-    );
+    assert_eq!(order(&mut replica, 2), refused, "round 1 is not confirmed");
     let confirm = |round| Command::ConfirmRound { round, digest: 7 }.encode();
     assert_eq!(replica.push(confirm(2)), refused);
     assert_eq!(replica.push(confirm(1)), Some(Reply::Cleaning(true)));
@@ -244,7 +240,10 @@ fn a_read_from_a_prefix_lists_no_aborted_transactions() {
     let found: Vec<_> = Batches::of(&bytes)
         .flat_map(|it| records(it.bytes))
         .collect();
-    assert!(!found.contains(&(0, (Some(1), Some(1)))), "it was aborted");
+    assert!(
+        !found.contains(&(0, (Some(1), Some(1)))),
+        "the transaction was aborted"
+    );
     let aborted: Vec<i64> = aborted.iter().map(|it| it.first_offset).collect();
     assert_eq!(aborted, [prefix.end.base_offset.0]);
 }

@@ -98,7 +98,7 @@ fn a_partial_round_frees_space_and_the_next_round_matches_a_full_one() {
         });
         bytes_before += record.bytes.len() as u64;
     }
-    let partial_order = |free_bytes, room| {
+    let partial_order = |free_bytes, available| {
         let job = Job {
             log: &replica.log,
             prefix: &replica.log.prefix(),
@@ -106,7 +106,7 @@ fn a_partial_round_frees_space_and_the_next_round_matches_a_full_one() {
             secret: [7; 16],
             pace: &Pace::new(f64::MAX, TestSpace::full(free_bytes)),
         };
-        job.partial_order(&estimate, room).expect("readable")
+        job.partial_order(&estimate, available).expect("readable")
     };
     let free_bytes = estimate.bytes / 4;
     let order = partial_order(free_bytes, u64::MAX).expect("the oldest part fits");

@@ -122,8 +122,8 @@ mod tests {
 
     #[test]
     fn the_leader_confirms_a_round_only_when_a_majority_of_voters_agrees() {
-        let asks = next_step(&rounds(1, true), 0, Some((1, 7)), true);
-        assert_eq!(asks, Some(Step::Confirm(1)));
+        let decided = next_step(&rounds(1, true), 0, Some((1, 7)), true);
+        assert_eq!(decided, Some(Step::Confirm(1)));
         let replica = |broker| ReplicaId {
             broker,
             directory: 1,

@@ -74,7 +74,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     let mut rate = JoinSet::new();
     rate.spawn(follow_rate(Arc::clone(&partitions)));
     let cleaners = Cleaners::default();
-    let mut looked_at = Instant::now();
+    let mut checked_at = Instant::now();
     let mut all_at = Instant::now();
     // Each step that orders or runs a round holds a clone.
     let space_users = Arc::new(());
@@ -85,9 +85,9 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         sleep(backoff.clamp(INTERVAL_MIN, INTERVAL)).await;
         while steps.try_join_next().is_some() {}
         // Whether leaders check for due rounds in this iteration.
-        let is_time = looked_at.elapsed() >= backoff || partitions.cleaning.space().is_low();
+        let is_time = checked_at.elapsed() >= backoff || partitions.cleaning.space().is_low();
         if is_time {
-            looked_at = Instant::now();
+            checked_at = Instant::now();
         }
         let may_order = is_time && partitions.image().feature_level >= COMPACTION;
         // An idle replica of a topic without compaction may have work left from an earlier policy.
@@ -406,8 +406,9 @@ async fn confirm(partitions: &Arc<Partitions>, replica: &Arc<Partition>, round: 
     let own = Some(known).filter(|known| known.round == round);
     let (status, local) = (replica.group.status(), replica.group.replica());
     let others = status.voters.iter().filter(|voter| **voter != local);
-    let asked = others.map(|voter| peers::digest(partitions, replica, *voter, round));
-    let mut digests: Vec<(ReplicaId, u64)> = join_all(asked).await.into_iter().flatten().collect();
+    let requested = others.map(|voter| peers::digest(partitions, replica, *voter, round));
+    let mut digests: Vec<(ReplicaId, u64)> =
+        join_all(requested).await.into_iter().flatten().collect();
     digests.extend(own.as_ref().map(|own| (local, own.digest)));
     let Some(digest) = digest_of_majority(&digests, &status.voters) else {
         if let Some(next) = own.filter(|_| digests.len() == status.voters.len()) {
@@ -469,7 +470,7 @@ mod tests {
         let second = cleaners.begin(2);
         assert!(second.is_some() && cleaners.begin(2).is_none());
         drop(first);
-        assert!(cleaners.begin(1).is_none(), "the other one still runs");
+        assert!(cleaners.begin(1).is_none(), "one round is still running");
         let more: Vec<_> = (0..100).map_while(|_| cleaners.begin(100)).collect();
         assert_eq!(more.len(), CLEANERS_MAX - 1);
     }

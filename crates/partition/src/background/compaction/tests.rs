@@ -343,7 +343,7 @@ impl Log {
         for last in kept {
             assert!(
                 ends.contains(&(last + 1)),
-                "the last batch of a producer is gone"
+                "the last batch of a producer is missing"
             );
         }
     }
@@ -414,10 +414,10 @@ fn an_unreadable_batch_is_retained_and_supersedes_no_record() {
         Compression::Zstd,
         &[(Some(1), Some(6)), (Some(1), Some(7))],
     );
-    let mut damaged = log.batches[1].bytes.to_vec();
-    let last = damaged.len() - 8;
-    damaged[last..].fill(0xff);
-    log.batches[1].bytes = damaged.clone().into();
+    let mut corrupt = log.batches[1].bytes.to_vec();
+    let last = corrupt.len() - 8;
+    corrupt[last..].fill(0xff);
+    log.batches[1].bytes = corrupt.clone().into();
     let order = Order {
         end: end(3),
         ..Order::default()
@@ -429,5 +429,5 @@ fn an_unreadable_batch_is_retained_and_supersedes_no_record() {
     let (left, _) = log.run(&round, &[1; 16]);
     assert_eq!(left.len(), 2);
     assert_eq!(records(&left[0]), [(0, (Some(1), Some(5)))]);
-    assert_eq!(left[1][16..], damaged[16..]);
+    assert_eq!(left[1][16..], corrupt[16..]);
 }

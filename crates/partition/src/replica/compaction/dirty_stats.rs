@@ -69,10 +69,7 @@ mod tests {
             dirt.is_due(&configs)
         };
         assert!(is_due(10, 16, 0, CONFIGS));
-        assert!(
-            !is_due(16, 16, 0, CONFIGS),
-            "half of it is not more than half"
-        );
+        assert!(!is_due(16, 16, 0, CONFIGS), "the ratio must exceed 50%");
         assert!(!is_due(1, 15, DIRTY_AGE_MS_MAX - 1, CONFIGS));
         assert!(is_due(1, 15, DIRTY_AGE_MS_MAX, CONFIGS));
         let impatient = Compaction {
@@ -116,6 +113,6 @@ mod tests {
             ..CONFIGS
         };
         assert!(!is_due(49, 0, small) && is_due(50, 0, small));
-        assert!(!is_due(1, 100, short), "half of it is not more than half");
+        assert!(!is_due(1, 100, short), "the ratio must exceed 50%");
     }
 }

@@ -139,7 +139,7 @@ impl Progress {
     /// Takes the former prefixes that have no readers left.
     pub(crate) fn take_unread(&self, now: Instant) -> Vec<Arc<Prefix>> {
         let mut lent = self.lent.lock().unpoisoned();
-        lent.retain(|(_, asked)| now.duration_since(*asked) <= COPY_PIN_TIMEOUT);
+        lent.retain(|(_, requested_at)| now.duration_since(*requested_at) <= COPY_PIN_TIMEOUT);
         drop(lent);
         let mut former = self.former.lock().unpoisoned();
         let is_unread = |prefix: &mut Arc<Prefix>| Arc::strong_count(prefix) == 1;
@@ -156,8 +156,8 @@ impl Progress {
     /// Returns the lent prefix if it is that of `round`.
     pub(crate) fn lent(&self, round: u64, now: Instant) -> Option<Arc<Prefix>> {
         let mut lent = self.lent.lock().unpoisoned();
-        let (prefix, asked) = lent.iter_mut().find(|(prefix, _)| prefix.round == round)?;
-        *asked = now;
+        let (prefix, requested_at) = lent.iter_mut().find(|(prefix, _)| prefix.round == round)?;
+        *requested_at = now;
         Some(Arc::clone(prefix))
     }
 
@@ -193,10 +193,16 @@ mod tests {
         // Another replica begins with a later round.
         progress.lend(prefix(4), start);
         progress.add_former(copied);
-        let asked = start + COPY_PIN_TIMEOUT / 2;
-        assert!(progress.lent(3, asked).is_none() && progress.lent(2, asked).is_some());
-        assert!(progress.take_unread(asked + COPY_PIN_TIMEOUT).is_empty());
-        let late = asked + COPY_PIN_TIMEOUT + Duration::from_secs(1);
+        let requested_at = start + COPY_PIN_TIMEOUT / 2;
+        assert!(
+            progress.lent(3, requested_at).is_none() && progress.lent(2, requested_at).is_some()
+        );
+        assert!(
+            progress
+                .take_unread(requested_at + COPY_PIN_TIMEOUT)
+                .is_empty()
+        );
+        let late = requested_at + COPY_PIN_TIMEOUT + Duration::from_secs(1);
         assert_eq!(progress.take_unread(late), [prefix(2)]);
     }
 }

@@ -189,14 +189,14 @@ impl Acquisitions {
         until: Millis,
         wanted: Wanted,
     ) -> (Vec<AcquiredRange>, Ranges<RecordState>) {
-        let mut room = wanted.acquired_max - self.unfinished_count(stored);
+        let mut capacity = wanted.acquired_max - self.unfinished_count(stored);
         let (mut acquired, mut count) = (Vec::<AcquiredRange>::new(), 0);
         let mut unreadable = Ranges::default();
         let mut next = from;
         // Set once the response consists of isolated records.
         let mut isolated_end: Option<i64> = None;
         'batches: for batch in batches {
-            if count >= wanted.records_max || room <= 0 {
+            if count >= wanted.records_max || capacity <= 0 {
                 break;
             }
             // A compacted log has offset gaps.
@@ -229,11 +229,11 @@ impl Acquisitions {
                 } else {
                     i64::MAX
                 };
-                span.end = span.start + span.len().min(room).min(wanted_here);
+                span.end = span.start + span.len().min(capacity).min(wanted_here);
                 if span.len() <= 0 {
                     break 'batches;
                 }
-                room -= span.len();
+                capacity -= span.len();
                 count += span.len();
                 let deliveries = deliveries.saturating_add(1);
                 let hold = Hold::Acquired {
@@ -291,20 +291,20 @@ impl Acquisitions {
                     return Err(AcknowledgeError::NotAcquired);
                 }
                 next = span.end;
-                let mut judge = |span, verdict: &Verdict| match verdict {
+                let mut apply_verdict = |span, verdict: &Verdict| match verdict {
                     Verdict::Settle => changes.set(span, RecordState::Settled),
                     Verdict::Reject => changes.set(span, rules.rejected(*deliveries)),
                     Verdict::Release => changes.set(span, rules.released(*deliveries)),
                     Verdict::Renew => renewed.push((span, *deliveries)),
                 };
                 match acknowledgement.verdicts.as_slice() {
-                    [verdict] => judge(span, verdict),
+                    [verdict] => apply_verdict(span, verdict),
                     verdicts => {
                         let first = usize::try_from(span.start - start).unwrap_or(usize::MAX);
                         let verdicts = verdicts.iter().skip(first);
                         for (start, verdict) in (span.start..span.end).zip(verdicts) {
                             let end = start + 1;
-                            judge(Span { start, end }, verdict);
+                            apply_verdict(Span { start, end }, verdict);
                         }
                     }
                 }

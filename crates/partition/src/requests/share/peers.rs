@@ -112,11 +112,11 @@ pub(crate) fn serve(partitions: &Arc<Partitions>) {
     peer_calls::serve(
         &partitions.raft,
         partitions,
-        |partitions, _, request| async move { answer(&partitions, request).await },
+        |partitions, _, request| async move { handle_request(&partitions, request).await },
     );
 }
 
-async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
+async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Response {
     match request {
         Request::Describe { group } => Response::Described(partitions.describe_shared(&group)),
         Request::Change { group, changes } => {
@@ -277,13 +277,13 @@ impl Partitions {
         let request = Request::Describe {
             group: group.to_owned(),
         };
-        let asked = image.brokers.keys().map(|broker| async {
+        let requested = image.brokers.keys().map(|broker| async {
             let called = peer_calls::call(&self.raft, *broker, &request, TIMEOUT);
             (*broker, called.await)
         });
         let (mut by_partition, mut silent) = (BTreeMap::new(), BTreeSet::new());
-        for (broker, answer) in join_all(asked).await {
-            let Ok(Response::Described(known)) = answer else {
+        for (broker, response) in join_all(requested).await {
+            let Ok(Response::Described(known)) = response else {
                 silent.insert(broker);
                 continue;
             };
@@ -332,7 +332,7 @@ impl Partitions {
                 Request::Clear { group, partitions }
             }
         };
-        self.ask_leaders(partitions.into_iter().map(|at| (at, ())), request)
+        self.call_leaders(partitions.into_iter().map(|at| (at, ())), request)
             .await
     }
 
@@ -355,11 +355,11 @@ impl Partitions {
                 changes: changes.collect(),
             }
         };
-        let outcomes = self.ask_leaders(changes, request).await.into_iter();
+        let outcomes = self.call_leaders(changes, request).await.into_iter();
         outcomes.map(|(at, it)| (at, it.map(drop))).collect()
     }
 
-    async fn ask_leaders<T>(
+    async fn call_leaders<T>(
         &self,
         wanted: impl IntoIterator<Item = (TopicPartition, T)>,
         request: impl Fn(Vec<(TopicPartition, T)>) -> Request,
@@ -380,7 +380,7 @@ impl Partitions {
                 }
             }
         }
-        let asked = by_leader.into_iter().map(|(broker, wanted)| {
+        let requested = by_leader.into_iter().map(|(broker, wanted)| {
             let partitions: Vec<TopicPartition> = wanted.iter().map(|(at, _)| *at).collect();
             let request = request(wanted);
             async move {
@@ -390,8 +390,8 @@ impl Partitions {
                 )
             }
         });
-        for (partitions, answer) in join_all(asked).await {
-            let results = match answer {
+        for (partitions, response) in join_all(requested).await {
+            let results = match response {
                 Ok(Response::Changed(codes)) => {
                     let result = |code| if code == 0 { Ok(None) } else { Err(code) };
                     codes.into_iter().map(result).collect()

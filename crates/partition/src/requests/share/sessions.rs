@@ -102,8 +102,8 @@ impl ShareSessions {
             return Err(ResponseError::ShareSessionLimitReached);
         }
         session.partitions.extend(&change.added);
-        for gone in &change.forgotten {
-            session.partitions.remove(gone);
+        for removed in &change.forgotten {
+            session.partitions.remove(removed);
         }
         let mut partitions: Vec<_> = session.partitions.iter().copied().collect();
         partitions.rotate_left(session.fetches % session.partitions.len().max(1));
@@ -182,7 +182,11 @@ mod tests {
         let outdated = Err(ResponseError::InvalidShareSessionEpoch);
         assert_eq!(fetch(2, change(&[], &[])), outdated);
         assert_eq!(fetch(3, change(&[1, 2], &[0])), Ok(vec![1, 2]));
-        assert_eq!(fetch(0, change(&[5], &[])), Ok(vec![5]), "it begins anew");
+        assert_eq!(
+            fetch(0, change(&[5], &[])),
+            Ok(vec![5]),
+            "a new session begins"
+        );
         assert_eq!(sessions.end(&key("a")).map(|ended| ended.len()), Ok(1));
         assert_eq!(
             sessions.acknowledge(&key("a"), 1),

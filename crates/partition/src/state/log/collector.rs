@@ -1,6 +1,6 @@
 //! Collects batches as the chunks of a response, up to the limit of a read.
 //!
-//! A batch in shared memory is served without a copy, as two chunks. The first is the first 16 bytes
+//! A batch in shared memory is served zero-copy, as two chunks. The first is the first 16 bytes
 //! of the header, which contain the offset and the leader epoch. The second is a slice of the batch
 //! as it was received. Small batches are copied into one buffer instead, because a chunk costs more
 //! than the copy.

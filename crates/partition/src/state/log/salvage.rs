@@ -4,7 +4,7 @@
 //! deleted entries. Without one of them, it is inferred from a later state, the *reference*: the
 //! next stored checkpoint, or else the live state.
 //!
-//! The inferred state is not trusted. It is used only if applying the retained entries to it accepts
+//! The inferred state is not trusted. It is used only if replaying the retained entries accepts
 //! exactly the same batches and ends in the reference. A replica that starts from it therefore has
 //! the same offsets as all others, and the same state by the time that it can lead.
 

@@ -139,12 +139,15 @@ impl Cluster {
 
     /// Finds the group's coordinator as clients do.
     pub(super) async fn coordinator(&self) -> u32 {
-        let asked = self.nodes.values().next().unwrap();
+        let requested = self.nodes.values().next().unwrap();
         let deadline = Instant::now() + LONG;
         loop {
             let request =
                 FindCoordinatorRequest::default().with_coordinator_keys(vec![GROUP.into()]);
-            let found = call(&asked.groups, 4, request).await.coordinators.remove(0);
+            let found = call(&requested.groups, 4, request)
+                .await
+                .coordinators
+                .remove(0);
             if found.error_code == 0 {
                 let id = u32::try_from(found.node_id.0).unwrap();
                 assert_eq!(&found.host[..], format!("broker-{id}"));

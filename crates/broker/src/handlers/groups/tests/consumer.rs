@@ -31,20 +31,20 @@ async fn a_starting_broker_does_not_permanently_reject_a_member() {
     let cluster = Cluster::start(1).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let caught_up = Image::clone(&cluster.image.borrow());
-    let answer = async |image: &Image, epoch| {
+    let response = async |image: &Image, epoch| {
         cluster.image.send_replace(Arc::new(image.clone()));
         call(&groups, 1, member("one", epoch)).await.error_code
     };
     let unsupported = ResponseError::UnsupportedVersion.code();
     let retriable = ResponseError::CoordinatorLoadInProgress.code();
-    assert_eq!(answer(&caught_up, 1).await, unsupported);
+    assert_eq!(response(&caught_up, 1).await, unsupported);
     let mut behind = caught_up.clone();
     behind.brokers.clear();
-    assert_eq!(answer(&behind, 1).await, retriable);
+    assert_eq!(response(&behind, 1).await, retriable);
     behind.feature_level = CONSUMER_PROTOCOL;
-    assert_eq!(answer(&behind, 0).await, retriable);
+    assert_eq!(response(&behind, 0).await, retriable);
     let unknown = ResponseError::GroupIdNotFound.code();
-    assert_eq!(answer(&behind, 1).await, unknown);
+    assert_eq!(response(&behind, 1).await, unknown);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -48,8 +48,8 @@ fn in_transaction(member_id: &str, generation: i32, offset: i64) -> TxnOffsetCom
 
 /// Commits in a transaction that the group takes part in; returns the partition's error code.
 async fn commit_pending(groups: &Groups, request: TxnOffsetCommitRequest) -> i16 {
-    let answer = commit_in_transaction(groups, request, false, async { Ok(None) }).await;
-    answer.topics[0].partitions[0].error_code
+    let response = commit_in_transaction(groups, request, false, async { Ok(None) }).await;
+    response.topics[0].partitions[0].error_code
 }
 
 /// The offset and error code for a consumer that requires stable offsets.
@@ -61,8 +61,8 @@ async fn stable(groups: &Arc<Groups>) -> (i64, i16) {
         .with_group_id(group())
         .with_topics(Some(vec![topic]))
         .with_require_stable(true);
-    let answer = call(groups, 7, request).await;
-    let partition = &answer.topics[0].partitions[0];
+    let response = call(groups, 7, request).await;
+    let partition = &response.topics[0].partitions[0];
     (partition.committed_offset, partition.error_code)
 }
 

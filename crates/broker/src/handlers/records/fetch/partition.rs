@@ -82,8 +82,8 @@ impl PartitionRead {
 
     /// Whether the partition need not be read again until it changes. A coordinator is never idle,
     /// because it reports no changes.
-    pub(super) fn is_idle(&self, asked: &FetchPartition) -> bool {
-        asked.fetch_offset >= self.end_offset
+    pub(super) fn is_idle(&self, requested: &FetchPartition) -> bool {
+        requested.fetch_offset >= self.end_offset
             && self.records.bytes == 0
             && self.diverging.is_none()
             && !self.awaits_lease
@@ -117,14 +117,14 @@ impl PartitionReader<'_> {
         &self,
         registry: &Registry,
         topic: &TopicHandle,
-        asked: &FetchPartition,
+        requested: &FetchPartition,
         limit: &mut Limit<'_>,
     ) -> Result<PartitionRead, NotServed> {
         let (partitions, context) = (self.partitions, self.context);
-        let slot = lookup::slot(registry, topic, asked.index)?;
-        let from = lookup::readable(partitions, slot, asked.current_leader_epoch);
+        let slot = lookup::slot(registry, topic, requested.index)?;
+        let from = lookup::readable(partitions, slot, requested.current_leader_epoch);
         if let (Err(ResponseError::NotLeaderOrFollower), Some(rack)) = (&from, self.rack) {
-            return self.read_follower(slot, rack, asked, limit).await;
+            return self.read_follower(slot, rack, requested, limit).await;
         }
         let mut read = PartitionRead::empty(from?, self.isolation);
         if context.version < KNOWS_ZSTD
@@ -134,8 +134,8 @@ impl PartitionReader<'_> {
         }
         if let Some(rack) = self.rack
             && partitions.has_follower_fetch()
-            && asked.fetch_offset >= read.from.view.local_start_offset()
-            && is_valid_position(&read.from.view, asked)
+            && requested.fetch_offset >= read.from.view.local_start_offset()
+            && is_valid_position(&read.from.view, requested)
         {
             match partitions.select_replica(registry, slot, rack, &context.listener) {
                 ReadReplica::Leader => {}
@@ -149,7 +149,7 @@ impl PartitionReader<'_> {
                 }
             }
         }
-        let result = self.read_replica(&mut read, asked, limit).await;
+        let result = self.read_replica(&mut read, requested, limit).await;
         let (Err(ResponseError::OffsetOutOfRange), Some(replica)) = (result, &read.from.replica)
         else {
             return Ok(result.map(|()| read)?);
@@ -158,7 +158,7 @@ impl PartitionReader<'_> {
         let confirmed = replica.confirm_leadership(CONFIRMATION_WAIT).await;
         confirmed.map_err(|_| ResponseError::NotLeaderOrFollower)?;
         let mut read = PartitionRead::empty(read.from, self.isolation);
-        self.read_replica(&mut read, asked, limit).await?;
+        self.read_replica(&mut read, requested, limit).await?;
         Ok(read)
     }
 
@@ -167,10 +167,10 @@ impl PartitionReader<'_> {
         &self,
         slot: &PartitionSlot,
         rack: &str,
-        asked: &FetchPartition,
+        requested: &FetchPartition,
         limit: &mut Limit<'_>,
     ) -> Result<PartitionRead, NotServed> {
-        let client_epoch = asked.current_leader_epoch;
+        let client_epoch = requested.current_leader_epoch;
         let send_back = || back_to_leader(self.partitions, slot, client_epoch);
         let follower = self.partitions.serving_follower(slot, rack);
         let (replica, epoch) = follower.ok_or_else(send_back)?;
@@ -180,12 +180,16 @@ impl PartitionReader<'_> {
             epoch,
         };
         let mut read = PartitionRead::empty(lookup::in_epoch(from, client_epoch)?, self.isolation);
-        let is_served = if asked.fetch_offset > replica.view.high_watermark() {
-            replica.expects_offset(asked.fetch_offset)
+        let is_served = if requested.fetch_offset > replica.view.high_watermark() {
+            replica.expects_offset(requested.fetch_offset)
         } else {
             let restores = replica.view.read().restores;
-            let has_failed = self.read_replica(&mut read, asked, limit).await.is_err();
-            if has_failed && !limit.remote.has_failed && is_valid_position(&replica.view, asked) {
+            let has_failed = self
+                .read_replica(&mut read, requested, limit)
+                .await
+                .is_err();
+            if has_failed && !limit.remote.has_failed && is_valid_position(&replica.view, requested)
+            {
                 replica.give_up_lease();
             }
             !has_failed && read.diverging.is_none() && replica.view.read().restores == restores
@@ -197,11 +201,11 @@ impl PartitionReader<'_> {
     async fn read_replica(
         &self,
         read: &mut PartitionRead,
-        asked: &FetchPartition,
+        requested: &FetchPartition,
         limit: &mut Limit<'_>,
     ) -> Result<(), ResponseError> {
-        let (view, offset) = (&read.from.view, asked.fetch_offset);
-        read.diverging = diverging(view, asked.last_fetched_epoch, offset)?;
+        let (view, offset) = (&read.from.view, requested.fetch_offset);
+        read.diverging = diverging(view, requested.last_fetched_epoch, offset)?;
         let is_at_end = offset == read.end_offset && offset >= view.local_start_offset();
         if is_at_end || read.diverging.is_some() {
             return Ok(());
@@ -209,7 +213,7 @@ impl PartitionReader<'_> {
         let replica = (read.from.replica.as_ref()).ok_or(ResponseError::OffsetOutOfRange)?;
         let wanted = ReadRange {
             offset,
-            bytes_max: usize::try_from(asked.max_bytes)
+            bytes_max: usize::try_from(requested.max_bytes)
                 .unwrap_or(0)
                 .min(limit.bytes_max),
             at_least_one: limit.at_least_one,
@@ -226,8 +230,8 @@ impl PartitionReader<'_> {
 
 /// Whether the fetch offset is in range, and the client's log does not diverge. Only the leader
 /// responds to other positions, because its response makes the consumer reset its offset.
-fn is_valid_position(view: &PartitionView, asked: &FetchPartition) -> bool {
-    let (epoch, offset) = (asked.last_fetched_epoch, asked.fetch_offset);
+fn is_valid_position(view: &PartitionView, requested: &FetchPartition) -> bool {
+    let (epoch, offset) = (requested.last_fetched_epoch, requested.fetch_offset);
     (view.log_start_offset()..=view.high_watermark()).contains(&offset)
         && matches!(diverging(view, epoch, offset), Ok(None))
 }

@@ -21,7 +21,7 @@ pub(super) type PartitionResult = (usize, Result<PartitionRead, NotServed>);
 
 #[derive(Default)]
 pub(super) struct Pass {
-    pub answers: Vec<PartitionResult>,
+    pub results: Vec<PartitionResult>,
     pub bytes: usize,
     /// Bytes that reads have left to the next fetch. They count towards `min_bytes`.
     pub deferred_bytes: usize,
@@ -47,8 +47,8 @@ fn rotated<T>(sorted: &[T], first: usize, place: fn(&T) -> usize) -> impl Iterat
 impl Pass {
     /// Prepares a wait: watches the partitions, and moves the results of the idle ones to `idle`.
     pub(super) fn watch(&mut self, reading: &mut FetchContext, idle: &mut Vec<PartitionResult>) {
-        idle.extend(self.answers.extract_if(.., |(place, answer)| {
-            let read = answer.as_ref().ok();
+        idle.extend(self.results.extract_if(.., |(place, result)| {
+            let read = result.as_ref().ok();
             if let Some(read) = read
                 && let Some(replica) = &read.from.replica
             {
@@ -70,11 +70,11 @@ impl Pass {
         isolation: Isolation,
     ) -> impl Iterator<Item = (&Arc<Partition>, ReadRange)> {
         let first = self.skipped.unwrap_or(self.last + 1);
-        rotated(&self.answers, first, |it| it.0).filter_map(move |(place, answer)| {
-            let (read, asked) = (answer.as_ref().ok()?, &reading.partition(*place).partition);
+        rotated(&self.results, first, |it| it.0).filter_map(move |(place, result)| {
+            let (read, requested) = (result.as_ref().ok()?, &reading.partition(*place).partition);
             let range = ReadRange {
-                offset: read.records.next_offset.unwrap_or(asked.fetch_offset),
-                bytes_max: usize::try_from(asked.max_bytes).ok()?,
+                offset: read.records.next_offset.unwrap_or(requested.fetch_offset),
+                bytes_max: usize::try_from(requested.max_bytes).ok()?,
                 at_least_one: true,
                 isolation,
             };
@@ -96,32 +96,32 @@ pub(super) async fn read_all(
     PARTITIONS_READ.set(PARTITIONS_READ.get() + due.len());
     let registry = reader.partitions.registry();
     let mut pass = Pass::default();
-    pass.answers.reserve_exact(due.len());
+    pass.results.reserve_exact(due.len());
     // The first partition whose records did not fit, in memory or on disk.
     let mut left_out = None;
     // Consecutive partitions of a topic share its lookup and authorization.
     let mut previous = None;
     for &place in rotated(due, reading.first, |place| *place) {
-        let asked = reading.partition(place);
+        let requested = reading.partition(place);
         let topic = match previous {
-            Some((name, topic)) if name == &asked.topic => topic,
-            _ => reader.topic(&registry, &asked.topic),
+            Some((name, topic)) if name == &requested.topic => topic,
+            _ => reader.topic(&registry, &requested.topic),
         };
-        previous = Some((&asked.topic, topic));
-        let answer = match topic {
-            Ok(topic) => (reader.read(&registry, topic, &asked.partition, &mut limit)).await,
+        previous = Some((&requested.topic, topic));
+        let result = match topic {
+            Ok(topic) => (reader.read(&registry, topic, &requested.partition, &mut limit)).await,
             Err(error) => Err(error.into()),
         };
         let is_behind = |read: &PartitionRead| {
-            read.records.bytes == 0 && asked.partition.fetch_offset < read.end_offset
+            read.records.bytes == 0 && requested.partition.fetch_offset < read.end_offset
         };
-        if !limit.at_least_one && answer.as_ref().is_ok_and(is_behind) {
+        if !limit.at_least_one && result.as_ref().is_ok_and(is_behind) {
             left_out.get_or_insert(place);
         }
         if limit.disk.has_skipped {
             pass.skipped.get_or_insert(left_out.unwrap_or(place));
         }
-        match &answer {
+        match &result {
             Ok(read) => {
                 pass.urgent |= read.diverging.is_some();
                 pass.awaits_lease |= read.awaits_lease;
@@ -136,7 +136,7 @@ pub(super) async fn read_all(
             Err(_) if std::mem::take(&mut limit.remote.has_failed) => pass.has_remote_error = true,
             Err(_) => pass.urgent = true,
         }
-        pass.answers.push((place, answer));
+        pass.results.push((place, result));
     }
     pass.has_disk_reads = limit.disk.is_used();
     (pass, limit.remote.loading)

@@ -15,11 +15,11 @@ use crate::handlers::records::leader_hints::LeaderHints;
 /// Brokers do not replicate with Fetch, so a request with a replica id is refused.
 pub(super) fn refused_to_follower(request: FetchRequest) -> FetchResponse {
     let refused = ResponseError::TopicAuthorizationFailed.code();
-    let topics = request.topics.into_iter().map(|asked| {
-        let partitions = asked.partitions.iter();
+    let topics = request.topics.into_iter().map(|requested| {
+        let partitions = requested.partitions.iter();
         let partitions = partitions.map(|it| FetchPartitionResponse::refused(it.index, refused));
         FetchTopicResponse {
-            topic: asked.topic,
+            topic: requested.topic,
             partitions: partitions.collect(),
         }
     });
@@ -48,8 +48,8 @@ pub(super) fn respond(
         session_id: session_id.unwrap_or(0),
         ..FetchResponse::default()
     };
-    for (place, answer) in pass.answers {
-        let replica = (answer.as_ref().ok()).and_then(|it| Some((it, it.from.replica.as_ref()?)));
+    for (place, result) in pass.results {
+        let replica = (result.as_ref().ok()).and_then(|it| Some((it, it.from.replica.as_ref()?)));
         let is_idle = |read: &PartitionRead| read.is_idle(&reading.partition(place).partition);
         match replica {
             Some((read, replica)) if session_id.is_some() && is_idle(read) => {
@@ -62,16 +62,16 @@ pub(super) fn respond(
             }
             None => reading.keep_due(place),
         }
-        let asked = reading.partition_mut(place);
-        let partition = match answer {
-            Ok(read) => served(asked, read, reader.isolation),
-            Err(reason) => Some(not_served(reader, &mut hints, asked, reason)),
+        let requested = reading.partition_mut(place);
+        let partition = match result {
+            Ok(read) => served(requested, read, reader.isolation),
+            Err(reason) => Some(not_served(reader, &mut hints, requested, reason)),
         };
         let Some(partition) = partition else { continue };
-        match (response.topics.last_mut()).filter(|last| last.topic == asked.topic) {
+        match (response.topics.last_mut()).filter(|last| last.topic == requested.topic) {
             Some(last) => last.partitions.push(partition),
             None => response.topics.push(FetchTopicResponse {
-                topic: asked.topic.clone(),
+                topic: requested.topic.clone(),
                 partitions: vec![partition],
             }),
         }
@@ -86,12 +86,12 @@ pub(super) fn respond(
 
 /// Returns `None` if the session's last response for the partition still applies.
 fn served(
-    asked: &mut SessionPartition,
+    requested: &mut SessionPartition,
     read: PartitionRead,
     isolation: Isolation,
 ) -> Option<FetchPartitionResponse> {
     let now = read.from.view.offsets();
-    let has_same_offsets = asked.last_sent.replace(now) == Some(now);
+    let has_same_offsets = requested.last_sent.replace(now) == Some(now);
     if has_same_offsets && read.records.bytes == 0 && read.diverging.is_none() {
         return None;
     }
@@ -111,18 +111,18 @@ fn served(
         aborted_transactions: (isolation == Isolation::ReadCommitted)
             .then_some(read.records.aborted),
         records: read.records.chunks,
-        ..FetchPartitionResponse::refused(asked.partition.index, 0)
+        ..FetchPartitionResponse::refused(requested.partition.index, 0)
     })
 }
 
 fn not_served(
     reader: PartitionReader<'_>,
     hints: &mut LeaderHints<'_>,
-    asked: &mut SessionPartition,
+    requested: &mut SessionPartition,
     reason: NotServed,
 ) -> FetchPartitionResponse {
-    let index = asked.partition.index;
-    asked.last_sent = None;
+    let index = requested.partition.index;
+    requested.last_sent = None;
     match reason {
         NotServed::Redirect { broker, offsets } => FetchPartitionResponse {
             preferred_read_replica: broker as i32,
@@ -133,7 +133,7 @@ fn not_served(
         },
         NotServed::Error(error) => {
             let registry = reader.partitions.registry();
-            let topic = lookup::readable_topic(&registry, &asked.topic).ok();
+            let topic = lookup::readable_topic(&registry, &requested.topic).ok();
             let slot = topic.and_then(|topic| topic.partition(index));
             FetchPartitionResponse {
                 current_leader: slot.and_then(|slot| hints.of(slot, error.code())),

@@ -16,9 +16,9 @@ use crate::handlers::records::record_calls::Produced;
 
 /// With acks=0 no response can carry an error: as in Kafka, the connection
 /// is closed, so that the client looks for the leader.
-pub(super) fn check_unanswered(topics: &[TopicBatches<Queued>]) -> Produced {
+pub(super) fn check_without_acks(topics: &[TopicBatches<Queued>]) -> Produced {
     let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    match partitions.find_map(|asked| asked.batch.as_ref().err()) {
+    match partitions.find_map(|requested| requested.batch.as_ref().err()) {
         Some(Refused { code, message, .. }) => Err(CloseConnection::because(format_args!(
             "a batch sent with acks=0 was refused with error {code}: {}",
             message
@@ -31,7 +31,7 @@ pub(super) fn check_unanswered(topics: &[TopicBatches<Queued>]) -> Produced {
 
 /// Waits for the last batch first. Batches usually commit in the order in which they were queued,
 /// so the whole request costs one wake-up and one timer.
-pub(super) async fn answer(
+pub(super) async fn await_response(
     partitions: &Partitions,
     listener: &ClientListener,
     topics: Vec<TopicBatches<Queued>>,
@@ -40,7 +40,7 @@ pub(super) async fn answer(
     let mut hints = LeaderHints::new(partitions, listener);
     let mut response = ProduceResponse::default();
     for topic in topics.into_iter().rev() {
-        let mut answers = Vec::with_capacity(topic.partitions.len());
+        let mut responses = Vec::with_capacity(topic.partitions.len());
         for PartitionBatch {
             index,
             slot,
@@ -65,7 +65,7 @@ pub(super) async fn answer(
                 }
                 Err(refused) => Err(refused),
             };
-            answers.push(match appended {
+            responses.push(match appended {
                 Ok(Appended {
                     base_offset,
                     log_append_time: time,
@@ -86,10 +86,10 @@ pub(super) async fn answer(
                 }
             });
         }
-        answers.reverse();
+        responses.reverse();
         response.topics.push(ProduceTopicResponse {
             topic: topic.topic,
-            partitions: answers,
+            partitions: responses,
         });
     }
     response.topics.reverse();

@@ -69,7 +69,7 @@ pub(super) struct Coordinator {
     /// The marker of the producer's previous transaction, which the stub writes before it responds.
     pub(super) last_marker: Mutex<Option<(Arc<Partition>, Marker)>>,
     /// The requests received: the producer, its partitions, and whether to add them.
-    pub(super) questions: Mutex<Vec<(TransactionalProducer, Vec<i32>, bool)>>,
+    pub(super) verifications: Mutex<Vec<(TransactionalProducer, Vec<i32>, bool)>>,
 }
 
 impl TransactionCoordinator for Coordinator {
@@ -80,8 +80,8 @@ impl TransactionCoordinator for Coordinator {
         adds: bool,
     ) -> Result<Option<u64>, ResponseError> {
         let indexes = partitions.iter().map(|named| named.partition).collect();
-        let question = (producer.clone(), indexes, adds);
-        self.questions.lock().unpoisoned().push(question);
+        let verification = (producer.clone(), indexes, adds);
+        self.verifications.lock().unpoisoned().push(verification);
         let last_marker = self.last_marker.lock().unpoisoned().take();
         if let Some((partition, marker)) = last_marker {
             partition
@@ -275,7 +275,7 @@ impl Cluster {
                 Appending::Queued(producing) => producing.await,
                 Appending::Checking(checking) => checking.await.await,
             };
-            let response = produced.expect("the connection stays")?;
+            let response = produced.expect("the connection stays open")?;
             Some(response.topics[0].partitions[0].clone())
         }
     }
@@ -290,7 +290,7 @@ impl Cluster {
             fetch::fetch(&self.partitions, &no_remote(), &client(FETCH), request),
         )
         .await
-        .expect("answered in time")
+        .expect("a response before the timeout")
     }
 
     pub(super) async fn fetch_one(&self, topic: &str, offset: i64) -> FetchPartitionResponse {
@@ -315,12 +315,12 @@ impl Cluster {
         timestamp: i64,
         isolation_level: i8,
     ) -> (i16, i64, i64) {
-        let asked = ListOffsetsPartition::default()
+        let requested = ListOffsetsPartition::default()
             .with_timestamp(timestamp)
             .with_current_leader_epoch(-1);
         let topic = ListOffsetsTopic::default()
             .with_name(TopicName(StrBytes::from_string(topic.to_owned())))
-            .with_partitions(vec![asked]);
+            .with_partitions(vec![requested]);
         let request = ListOffsetsRequest::default()
             .with_isolation_level(isolation_level)
             .with_topics(vec![topic]);

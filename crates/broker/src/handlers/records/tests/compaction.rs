@@ -54,9 +54,9 @@ fn keyed(keys: &[&'static str], value: &[u8]) -> Bytes {
     encoded.freeze()
 }
 
-async fn eventually(what: &str, is_so: impl Fn() -> bool) {
+async fn eventually(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
+    while !condition() {
         assert!(Instant::now() < deadline, "{what}");
         sleep(Duration::from_millis(50)).await;
     }
@@ -178,10 +178,13 @@ async fn a_replica_that_lost_its_disk_recovers_the_compacted_log() {
     eventually("a new replica", || replica(&back).is_some()).await;
     let copy = replica(&back).expect("a replica");
     eventually("the whole log", || copy.view.high_watermark() == 41).await;
-    assert!(first_index(&copy) > 0, "it starts from a checkpoint");
+    assert!(
+        first_index(&copy) > 0,
+        "the replica starts from a checkpoint"
+    );
     assert!(
         copy.log.prefix().round > 0,
-        "and has the compacted log before it"
+        "the replica has the compacted prefix"
     );
     eventually("the same records", || records(&copy) == records(&led)).await;
     for broker in brokers.iter().chain([&leader, &back]) {

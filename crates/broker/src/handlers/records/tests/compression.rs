@@ -38,9 +38,9 @@ async fn batches_are_stored_with_the_topic_compression_type() {
             // The larger batches are compressed on a separate thread.
             for count in [2, 1_000] {
                 let sent = sent(compression, next, count);
-                let answer = cluster.produce(topic, sent.clone()).await;
+                let response = cluster.produce(topic, sent.clone()).await;
                 assert_eq!(
-                    (answer.error_code, answer.base_offset),
+                    (response.error_code, response.base_offset),
                     (0, i64::from(next))
                 );
                 let again = cluster.produce(topic, sent.clone()).await;
@@ -50,7 +50,7 @@ async fn batches_are_stored_with_the_topic_compression_type() {
                 let mut read = Bytes::from(read.records.concat());
                 assert_eq!(ATTRIBUTES.of(&read) & 7, number);
                 if compression == own {
-                    assert_eq!(read[16..], sent[16..], "as it was sent");
+                    assert_eq!(read[16..], sent[16..], "the batch is unchanged");
                 }
                 let records = RecordBatchDecoder::decode(&mut read)
                     .expect("a batch")
@@ -98,8 +98,8 @@ async fn the_record_size_limit_applies_to_the_decompressed_size() {
     cluster.create("small", 1, &limit("5")).await;
     cluster.create("large", 1, &limit("1000")).await;
     for compression in [Compression::Gzip, Compression::Zstd] {
-        let answer = cluster.produce("small", sent(compression, 0, 2)).await;
-        assert_eq!(answer.error_code, InvalidRecord.code());
+        let response = cluster.produce("small", sent(compression, 0, 2)).await;
+        assert_eq!(response.error_code, InvalidRecord.code());
     }
     let packed = sent(Compression::Gzip, 0, 100);
     assert_eq!(cluster.produce("large", packed).await.error_code, 0);
@@ -133,8 +133,8 @@ async fn bad_compressed_data_is_corrupt_if_the_topic_recompresses_or_compacts() 
             ("lz4", CorruptMessage),
             ("compacted", CorruptMessage),
         ] {
-            let answer = cluster.produce(topic, batch.clone()).await;
-            assert_eq!(answer.error_code, error.code(), "{name} to {topic}");
+            let response = cluster.produce(topic, batch.clone()).await;
+            assert_eq!(response.error_code, error.code(), "{name} to {topic}");
         }
     }
     assert_eq!(cluster.offset("lz4", 10, -1).await.1, 0);
@@ -148,14 +148,14 @@ async fn consumers_without_zstd_support_get_unsupported_compression_type() {
         .create("orders", 1, &[("compression.type", "zstd")])
         .await;
     for (version, error) in [(9, UnsupportedCompressionType.code()), (10, 0)] {
-        let answer = fetch::fetch(
+        let response = fetch::fetch(
             &cluster.partitions,
             &no_remote(),
             &client(version),
             from("orders", 0, 0),
         )
         .await;
-        assert_eq!(answer.topics[0].partitions[0].error_code, error);
+        assert_eq!(response.topics[0].partitions[0].error_code, error);
     }
     cluster.raft.shutdown().await;
 }

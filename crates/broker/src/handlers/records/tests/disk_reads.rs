@@ -44,9 +44,9 @@ async fn partitions_with_cache(tail_cache_bytes: usize) -> (TempDir, Cluster, Fe
         for _ in 0..FETCH_DISK_BYTES_MIN * 3 / 2 / records.len() {
             assert_eq!(cluster.produce(&topic, records.clone()).await.error_code, 0);
         }
-        let mut asked = from(&topic, 0, 0).topics.remove(0);
-        asked.partitions[0].max_bytes = i32::MAX;
-        request.topics.push(asked);
+        let mut requested = from(&topic, 0, 0).topics.remove(0);
+        requested.partitions[0].max_bytes = i32::MAX;
+        request.topics.push(requested);
     }
     engine.flush().expect("flushed");
     (folder, cluster, request)
@@ -131,11 +131,11 @@ async fn a_consumer_gets_each_batch_once_while_its_limits_change() {
             let response =
                 fetch::fetch(&cluster.partitions, &no_remote(), &context, request.clone()).await;
             let (mut batches, mut fits) = (0, response.record_bytes() <= bytes as usize);
-            for (asked, topic) in request.topics.iter_mut().zip(&response.topics) {
+            for (requested, topic) in request.topics.iter_mut().zip(&response.topics) {
                 fits &= topic.partitions[0].records.concat().len() <= partition_bytes as usize;
                 for offset in base_offsets(&topic.partitions[0]) {
-                    assert_eq!(offset, asked.partitions[0].fetch_offset);
-                    asked.partitions[0].fetch_offset += RECORDS_PER_BATCH;
+                    assert_eq!(offset, requested.partitions[0].fetch_offset);
+                    requested.partitions[0].fetch_offset += RECORDS_PER_BATCH;
                     batches += 1;
                 }
             }

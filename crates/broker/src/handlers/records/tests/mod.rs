@@ -240,8 +240,8 @@ async fn an_incremental_fetch_returns_only_changed_partitions() {
         .begin("orders", 1, -1, batch(plain(now_ms(), 5)))
         .await;
     request.session_epoch = 2;
-    let news = cluster.fetch(request.clone()).await;
-    let partitions = &news.topics[0].partitions;
+    let incremental = cluster.fetch(request.clone()).await;
+    let partitions = &incremental.topics[0].partitions;
     assert_eq!((partitions.len(), partitions[0].index), (1, 1));
     assert_eq!(base_offsets(&partitions[0]), [0]);
     let repeated = cluster.fetch(request).await;
@@ -260,9 +260,9 @@ async fn invalid_requests_get_kafka_error_codes_and_append_nothing() {
         .await;
     let good = batch(plain(now_ms(), 2));
     let code = |response: ProducePartitionResponse| response.error_code;
-    let mut damaged = good.to_vec();
-    damaged[70] ^= 1;
-    let refused = cluster.produce("orders", damaged.into()).await;
+    let mut corrupt = good.to_vec();
+    corrupt[70] ^= 1;
+    let refused = cluster.produce("orders", corrupt.into()).await;
     assert_eq!(code(refused), ResponseError::CorruptMessage.code());
     let refused = cluster.produce("orders", batch(plain(now_ms(), 100))).await;
     assert_eq!(code(refused), ResponseError::MessageTooLarge.code());
@@ -296,9 +296,9 @@ async fn invalid_requests_get_kafka_error_codes_and_append_nothing() {
     ] {
         let mut request = from("orders", 0, 0);
         request.topics[0].partitions[0].current_leader_epoch = believed;
-        let answer = cluster.fetch(request).await;
+        let reply = cluster.fetch(request).await;
         assert_eq!(
-            answer.topics[0].partitions[0].error_code, error,
+            reply.topics[0].partitions[0].error_code, error,
             "epoch {believed}"
         );
     }
@@ -342,12 +342,12 @@ async fn records_producers_and_epochs_survive_a_restart() {
         (0..21).map(|at| at * 2).collect::<Vec<i64>>()
     );
 
-    let asked = OffsetForLeaderPartition::default()
+    let requested = OffsetForLeaderPartition::default()
         .with_current_leader_epoch(-1)
         .with_leader_epoch(first_epoch);
     let topic = OffsetForLeaderTopic::default()
         .with_topic(TopicName(StrBytes::from_static_str("orders")))
-        .with_partitions(vec![asked]);
+        .with_partitions(vec![requested]);
     let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
     let response =
         offset_lookup::offset_for_leader_epoch(cluster.partitions.clone(), context(4), request)

@@ -137,8 +137,8 @@ impl Session {
         };
         let mut all = by_key(fetch(&broker.partitions, &no_remote(), &self.context, request).await);
         all.retain(|key, it| {
-            let has_news = it.error_code != 0 || it.diverging_epoch.is_some();
-            has_news || !it.records.is_empty() || self.known.get(key) != Some(&offsets(it))
+            let has_error = it.error_code != 0 || it.diverging_epoch.is_some();
+            has_error || !it.records.is_empty() || self.known.get(key) != Some(&offsets(it))
         });
         all
     }

@@ -77,7 +77,7 @@ async fn queue(
 }
 
 async fn codes(producing: Producing) -> Vec<i16> {
-    let produced = producing.await.expect("the connection stays");
+    let produced = producing.await.expect("the connection stays open");
     let response = produced.expect("answered");
     let partitions = response.topics[0].partitions.iter();
     partitions.map(|partition| partition.error_code).collect()
@@ -112,9 +112,9 @@ async fn verification_runs_once_per_transaction_and_partition() {
         assert_eq!(codes(producing).await, [0, 0]);
     }
     assert_eq!(send(&cluster, NEW, vec![within(9, 6)]).await, [0]);
-    let asked = std::mem::take(&mut *cluster.coordinator.questions.lock().unpoisoned());
-    assert_eq!(asked.len(), 1);
-    let (producer, partitions, adds) = &asked[0];
+    let requested = std::mem::take(&mut *cluster.coordinator.verifications.lock().unpoisoned());
+    assert_eq!(requested.len(), 1);
+    let (producer, partitions, adds) = &requested[0];
     assert_eq!((&partitions[..], *adds), (&[0, 1][..], true));
     assert_eq!(producer.transactional_id, "pays");
     assert_eq!((producer.producer_id, producer.producer_epoch), (9, 0));
@@ -124,8 +124,8 @@ async fn verification_runs_once_per_transaction_and_partition() {
         .await;
     assert_eq!(ended, Ok(()));
     assert_eq!(send(&cluster, OLD, vec![within(9, 8)]).await, [0]);
-    let asked = std::mem::take(&mut *cluster.coordinator.questions.lock().unpoisoned());
-    assert_eq!((asked.len(), asked[0].2), (1, false));
+    let requested = std::mem::take(&mut *cluster.coordinator.verifications.lock().unpoisoned());
+    assert_eq!((requested.len(), requested[0].2), (1, false));
     cluster.raft.shutdown().await;
 }
 
@@ -133,7 +133,7 @@ async fn verification_runs_once_per_transaction_and_partition() {
 async fn an_unverified_batch_is_not_appended() {
     let cluster = Cluster::start().await;
     cluster.create("orders", 1, &[]).await;
-    for (version, refusal, told) in [
+    for (version, refusal, expected_error) in [
         (NEW, InvalidTxnState, InvalidTxnState),
         (NEW, TransactionAbortable, TransactionAbortable),
         (10, TransactionAbortable, InvalidTxnState),
@@ -145,7 +145,7 @@ async fn an_unverified_batch_is_not_appended() {
         *cluster.coordinator.refusal.lock().unpoisoned() = Some(refusal);
         assert_eq!(
             send(&cluster, version, vec![within(9, 0)]).await,
-            [told.code()],
+            [expected_error.code()],
             "{refusal:?} with version {version}"
         );
     }
@@ -169,14 +169,14 @@ async fn a_transaction_whose_only_batch_is_refused_can_be_committed() {
             ..plain(now_ms() + 864_000_000, 2)
         })
     };
-    for (version, questions) in [(OLD, 0), (NEW, 1)] {
+    for (version, verifications) in [(OLD, 0), (NEW, 1)] {
         let refused = send(&cluster, version, vec![from_the_future()]).await;
         assert_eq!(refused, [InvalidTimestamp.code()]);
-        let asked = cluster.coordinator.questions.lock().unpoisoned();
-        assert_eq!(asked.len(), questions, "version {version}");
+        let requested = cluster.coordinator.verifications.lock().unpoisoned();
+        assert_eq!(requested.len(), verifications, "version {version}");
     }
-    let asked = std::mem::take(&mut *cluster.coordinator.questions.lock().unpoisoned());
-    assert_eq!((&asked[0].1[..], asked[0].2), (&[0][..], true));
+    let requested = std::mem::take(&mut *cluster.coordinator.verifications.lock().unpoisoned());
+    assert_eq!((&requested[0].1[..], requested[0].2), (&[0][..], true));
     // The next batch must not take the place of the rejected one.
     let overtaking = send(&cluster, NEW, vec![within(9, 2)]).await;
     assert_eq!(overtaking, [OutOfOrderSequenceNumber.code()]);
@@ -204,7 +204,10 @@ async fn a_transaction_waits_until_the_previous_one_has_ended() {
         ..plain(now_ms(), 2)
     });
     assert_eq!(send(&cluster, NEW, vec![next]).await, [0]);
-    assert_eq!(cluster.coordinator.questions.lock().unpoisoned().len(), 3);
+    assert_eq!(
+        cluster.coordinator.verifications.lock().unpoisoned().len(),
+        3
+    );
     assert_eq!(partition(&cluster).view.last_stable_offset(), 3);
     cluster.raft.shutdown().await;
 }
@@ -301,8 +304,8 @@ async fn a_fetch_session_reports_the_end_of_a_transaction() {
         .await;
     assert_eq!(ended, Ok(()));
     request.session_epoch = 2;
-    let news = cluster.fetch(request).await;
-    assert_eq!(base_offsets(&news.topics[0].partitions[0]), [0, 2]);
+    let incremental = cluster.fetch(request).await;
+    assert_eq!(base_offsets(&incremental.topics[0].partitions[0]), [0, 2]);
     cluster.raft.shutdown().await;
 }
 
@@ -322,10 +325,10 @@ async fn describe_producers_reports_open_transactions() {
         .with_name(TopicName(StrBytes::from_static_str("orders")))
         .with_partition_indexes(vec![0, 1, 0]);
     let request = DescribeProducersRequest::default().with_topics(vec![topic]);
-    let answering =
+    let describing =
         describe_producers::describe_producers(cluster.partitions.clone(), context(0), request);
-    let answer = answering.await;
-    let partitions = &answer.topics[0].partitions;
+    let reply = describing.await;
+    let partitions = &reply.topics[0].partitions;
     let unknown = UnknownTopicOrPartition.code();
     let codes: Vec<i16> = partitions.iter().map(|it| it.error_code).collect();
     assert_eq!(codes, [0, unknown]);

@@ -46,7 +46,7 @@ fn imported_offsets_survive_a_trim_at_every_boundary() {
         for base in bases {
             let (next, spec) = (replica.view.log_end(), idempotent(7, 0, 40, 2));
             assert!(import(&mut replica, next, base, spec));
-            assert!(!import(&mut replica, next, base, spec), "a repetition");
+            assert!(!import(&mut replica, next, base, spec), "a duplicate");
             checkpoints.push(replica.checkpoint());
         }
         replica.trim(start);

@@ -192,11 +192,11 @@ fn a_malformed_payload_is_rejected_and_never_served() {
     payload.put_slice(b"rubbish");
     let reply = replica.push(Command::Append(payload.freeze()).encode());
     let outcomes = vec![appended(0), BatchOutcome::Refused(BatchRefusal::Malformed)];
-    let answered = Appended {
+    let responded = Appended {
         outcomes,
         log_start_offset: 0,
     };
-    assert_eq!(reply, Some(Reply::Appended(answered)));
+    assert_eq!(reply, Some(Reply::Appended(responded)));
     replica.append_one(PLAIN);
     assert_eq!(replica.batches(0, 1 << 20), [(0, 1, -1), (1, 1, -1)]);
 }

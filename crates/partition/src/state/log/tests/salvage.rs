@@ -122,7 +122,7 @@ fn the_first_retained_entry_is_found_without_reading_a_deleted_one() {
     }
     (replica.log.raft.corrupt, replica.log.raft.tail_from) = (Some(9), u64::MAX);
     replica.trim(9);
-    assert!(replica.log.first_entry(9).is_err(), "it is still retained");
+    assert!(replica.log.first_entry(9).is_err(), "the entry is retained");
     replica.trim(10);
     for replica in [replica.reopened(&replica.checkpoint()), replica] {
         let first = replica.log.first_entry(10).expect("readable");
