@@ -46,12 +46,12 @@ struct Envelope {
     /// Includes the principal type, as in ACLs.
     principal: String,
     address: IpAddr,
-    /// Header and body.
+    /// The encoded request header and body.
     request: Bytes,
 }
 
 impl PeerRequest for Envelope {
-    /// Header and body; `None` where a client's connection would be closed.
+    /// The response header and body; `None` if the broker would close a client's connection.
     type Response = Option<Bytes>;
     const SERVICE: Service = Service::Envelope;
 
@@ -60,14 +60,14 @@ impl PeerRequest for Envelope {
     }
 }
 
-/// Registers the service.
+/// Registers the inter-broker service for envelopes.
 pub fn serve(broker: &Arc<Broker>) {
     peer_calls::serve(&broker.raft, broker, |broker, _, envelope: Envelope| {
-        answer(broker, envelope)
+        handle_request(broker, envelope)
     });
 }
 
-async fn answer(broker: Arc<Broker>, envelope: Envelope) -> Option<Bytes> {
+async fn handle_request(broker: Arc<Broker>, envelope: Envelope) -> Option<Bytes> {
     let request = header::decode(&envelope.request).ok()?;
     let from = SocketAddr::new(envelope.address, 0);
     let mut connection = Connection::new(from).through(Arc::new(listener(&broker)), Rule::Nobody);
@@ -139,7 +139,6 @@ pub fn cluster_for(broker: &Arc<Broker>, sender: Sender, older: &Older) -> Clust
     Cluster::secured(&bootstrap, client_id, RETRY_TIMEOUT, security)
 }
 
-/// A broker's advertised address.
 fn address_of(broker: &Broker, id: u32) -> Option<String> {
     let image = broker.metadata.image();
     let (host, port) = image.brokers.get(&id)?.endpoint(&listener(broker))?;
@@ -159,8 +158,7 @@ fn is_older(peers: &[PeerStatus], broker: u32) -> bool {
         .any(|peer| peer.broker == broker && peer.levels.max <= OLDER_LEVEL_MAX)
 }
 
-/// Forwards a connection's requests in order, until the client closes it or the broker would close
-/// it.
+/// Forwards a connection's requests in order, until the client or the broker closes it.
 async fn carry(
     (broker, older): (Arc<Broker>, Older),
     sender: Sender,
@@ -180,21 +178,21 @@ async fn carry(
             address: sender.address,
             request: request.into(),
         };
-        let answered = peer_calls::call(&broker.raft, to, &envelope, CALL_TIMEOUT).await;
-        let is_unknown = matches!(answered, Err(CallError::UnknownService(..)));
+        let responded = peer_calls::call(&broker.raft, to, &envelope, CALL_TIMEOUT).await;
+        let is_unknown = matches!(responded, Err(CallError::UnknownService(..)));
         if is_unknown && is_older(&broker.raft.peers(), to) {
             older.lock().unpoisoned().insert(to);
-        } else if is_unknown || answered.is_ok() {
+        } else if is_unknown || responded.is_ok() {
             older.lock().unpoisoned().remove(&to);
         }
-        let Ok(Some(answer)) = answered else {
+        let Ok(Some(response)) = responded else {
             return;
         };
         let length =
-            u32::try_from(answer.len()).expect("an inter-broker message is smaller than 4 GiB");
+            u32::try_from(response.len()).expect("an inter-broker message is smaller than 4 GiB");
         let written = async {
             stream.write_u32(length).await?;
-            stream.write_all(&answer).await
+            stream.write_all(&response).await
         };
         if written.await.is_err() {
             return;

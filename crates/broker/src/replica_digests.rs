@@ -1,4 +1,4 @@
-//! The broker's side of `drave cluster verify`: digests of what its replica would serve.
+//! The broker's side of `drave cluster verify`: digests of the batches that a replica would serve.
 //!
 //! A scan uses the read path of Fetch, on leaders and followers alike, so it also finds offsets
 //! whose records are stored but can't be located.
@@ -30,14 +30,14 @@ use crate::broker::Broker;
 const COMPRESSION_MASK: i16 = 0b111;
 
 /// Handles a request from an authorized client.
-pub(crate) async fn answer(broker: &Broker, request: Request) -> Response {
+pub(crate) async fn handle(broker: &Broker, request: Request) -> Response {
     let partitions = &broker.partitions;
     let Some(replica) = partitions.partition(&request.topic, request.partition) else {
         return without_replica(broker, &request).await;
     };
     let can_add_replicas = broker.metadata.image().feature_level >= ARRIVALS;
     let is_disk_full = partitions.disk.refusal().is_some();
-    let answered = partitions.run_blocking(move || {
+    let responded = partitions.run_blocking(move || {
         let before = state_of(&replica, can_add_replicas, is_disk_full);
         let scan = (request.scan.as_ref()).map(|request| scan(&replica, &before, request));
         let (scan, state) = (
@@ -50,7 +50,7 @@ pub(crate) async fn answer(broker: &Broker, request: Request) -> Response {
             Response::NotReady
         })
     });
-    answered.await.unwrap_or(Response::NotReady)
+    responded.await.unwrap_or(Response::NotReady)
 }
 
 async fn without_replica(broker: &Broker, request: &Request) -> Response {
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_of_a_compacted_batch_depends_on_its_records_and_not_on_their_compression() {
+    fn a_compacted_batch_digest_covers_records_but_not_compression() {
         let digest = |records: &[u8], level| {
             let mut header = vec![0; HEADER_BYTES];
             ATTRIBUTES.put(&mut header, 1);

@@ -17,7 +17,6 @@ use tracing::debug;
 const REJECTED: &str = "Offset rejected by client.";
 const EXHAUSTED: &str = "Offset delivery count exceeded the threshold.";
 
-/// The source of dead letters.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub group: String,
@@ -25,7 +24,6 @@ pub(super) struct Source {
     pub partition: i32,
 }
 
-/// Original records.
 #[derive(Debug, Default)]
 pub(super) struct Originals {
     by_offset: BTreeMap<i64, Copy>,
@@ -103,12 +101,12 @@ pub(super) fn write(
             value: original.and_then(|copy| copy.value.as_deref()),
             headers: &headers,
         };
-        let room = if is_first {
+        let size_limit = if is_first {
             bytes_max
         } else {
             bytes_max.min(DEAD_LETTERS_BYTES_MAX)
         };
-        if batch.push(&record, room) {
+        if batch.push(&record, size_limit) {
             continue;
         }
         if !is_first {

@@ -70,7 +70,8 @@ impl Dispatch for Handlers {
         match api(&request.header).key {
             ApiKey::Produce => {
                 let (metrics, api_key) = (broker.request_metrics.clone(), request.header.api_key);
-                let seen = move |answer: &ProduceResponse| metrics.errors.count(api_key, answer);
+                let seen =
+                    move |response: &ProduceResponse| metrics.errors.count(api_key, response);
                 record_calls::produce(request, seen, |body| {
                     produce::produce(&broker.partitions, &broker.transactions, &context, body)
                 })
@@ -101,7 +102,6 @@ impl Dispatch for Handlers {
 }
 
 impl Broker {
-    /// Builds the context of a request.
     fn context(&self, connection: &Connection, request: &Request) -> Context {
         let rights = if (self.authorizer).allows_everything(|| self.metadata.has_caught_up()) {
             Permissions::everything()
@@ -113,8 +113,7 @@ impl Broker {
     }
 }
 
-/// Delays the request of a client with limited permissions until a starting broker has loaded the
-/// ACLs.
+/// Delays a restricted client's request until a starting broker has loaded the ACLs.
 #[expect(
     clippy::async_yields_async,
     reason = "the connection awaits both futures, and can start other requests in between"
@@ -160,10 +159,10 @@ fn dispatch(
         ApiKey::Fetch => {
             let (broker, api_key) = (broker.clone(), request.header.api_key);
             return record_calls::fetch(request, move |body| async move {
-                let answer =
+                let response =
                     fetch::fetch(&broker.partitions, &broker.remote.reader, &context, body).await;
-                broker.request_metrics.errors.count(api_key, &answer);
-                answer
+                broker.request_metrics.errors.count(api_key, &response);
+                response
             });
         }
         _ => {}

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_partition_that_the_image_may_lack_ends_a_confirmation() {
+    fn only_a_possibly_unknown_partition_invalidates_a_confirmation() {
         let topic = Topic {
             id: Uuid::from_u128(1),
             name: "t".to_owned(),
@@ -125,7 +125,7 @@ mod tests {
         };
         assert!(!ends_it(Some(0), &[Some(2_000)]));
         assert!(!ends_it(None, &[]), "only offsets of a group");
-        assert!(ends_it(Some(0), &[Some(2_001)]), "a topic created again");
+        assert!(ends_it(Some(0), &[Some(2_001)]), "a recreated topic");
         assert!(ends_it(Some(1), &[Some(2_001)]), "an added partition");
         assert!(ends_it(Some(0), &[]), "sent by an older broker");
     }

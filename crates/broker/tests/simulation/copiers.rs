@@ -27,7 +27,7 @@ struct Copied {
     offsets: Vec<(i32, i64)>,
 }
 
-/// Copies records while clients write. `driver` is the number of this client, and `id` its transactional id.
+/// Copies records while clients write. `driver` is the client number, `id` its transactional id.
 pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize, id: &'static str) {
     let mut member = Member::new(&cluster, COPIERS);
     let mut client = Client::new(&cluster);
@@ -42,7 +42,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize, id: &'static str) 
     }
 }
 
-/// Takes part in a generation.
+/// Copies records for one generation of the group.
 async fn copy(
     member: &mut Member,
     client: &mut Client,
@@ -63,7 +63,7 @@ async fn copy(
         }
         for (partition, offset) in copied.offsets {
             let known = offsets.iter_mut().find(|(known, _)| *known == partition);
-            known.expect("it was read from there").1 = offset;
+            known.expect("a record of the ledger").1 = offset;
         }
         cluster.oracle().progressed(driver, begun_ms);
     }
@@ -101,7 +101,7 @@ async fn transact(
         let sent = (transactor.producer).send(transactor.client, COPIES, &copied.records, within);
         sent.await?;
     }
-    member.hesitate().await;
+    member.maybe_pause().await;
     let generation = member.generation;
     let begin = |(partition, offset): &(i32, i64)| {
         member.record(|group| group.begin_commit(generation, *partition, *offset))
@@ -116,7 +116,7 @@ async fn transact(
     };
     let accepted = transactor.commit_offsets(offsets).await;
     if accepted.is_ok() {
-        member.hesitate().await;
+        member.maybe_pause().await;
     }
     let is_left_alone = cluster.fails(20);
     let is_committed = accepted.is_ok() && !cluster.fails(12);

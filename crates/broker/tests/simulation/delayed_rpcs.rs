@@ -1,7 +1,7 @@
-//! A scenario in which every second inter-broker RPC is delayed or duplicated, while leaders change.
+//! A scenario that delays or duplicates every second inter-broker RPC while leaders change.
 //!
 //! Two instances of one static member fence each other. Each transaction increments a committed
-//! offset, and writes the new value as a record. An operator changes a topic config and reads it back.
+//! offset, and writes the new value as a record. An operator alters and describes a topic config.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -140,7 +140,7 @@ async fn count_until_fenced(
     let mut transactor = Transactor::start(&mut client, id, OPEN_MS).await?;
     let mut member = Member::new(cluster, GROUP);
     member.instance_id = Some(StrBytes::from_static_str("static"));
-    let joined = member.ask_to_join().await?;
+    let joined = member.send_join().await?;
     member.sync(&joined).await?;
     let check = |holds: bool, what: String| {
         if !holds {

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Seeds from 1,000,001 on run the [`mirror`] scenario, those from 2,000,001 on the [`remote`] one,
-//! those from 3,000,001 on the [`overload`] scenarios, and those from 4,000,001 on [`delayed_rpcs`].
+//! those from 3,000,001 on [`overload`], and those from 4,000,001 on [`delayed_rpcs`].
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
@@ -52,7 +52,7 @@ fn seeds_uphold_all_client_guarantees() {
 }
 
 #[test]
-fn the_same_seed_twice_gives_the_same_trace() {
+fn a_seed_produces_the_same_trace_on_every_run() {
     assert_deterministic(1..=1);
 }
 

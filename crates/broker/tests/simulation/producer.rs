@@ -31,7 +31,6 @@ const GIVEN_UP: u64 = 60;
 /// The longest time before a client abandons a batch.
 const GIVE_UP_MS: u64 = 100;
 
-/// The transaction parameters of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TransactionContext {
     pub(crate) transactional_id: &'static str,
@@ -39,7 +38,6 @@ pub(crate) struct TransactionContext {
     pub(crate) version: i16,
 }
 
-/// A record to be sent.
 pub(crate) struct Outgoing {
     pub(crate) id: RecordId,
     pub(crate) key: Bytes,
@@ -71,13 +69,13 @@ impl Producer {
                 .with_transaction_timeout_ms(open_max.as_millis() as i32);
             to = To::TransactionCoordinator(id.to_owned());
         }
-        let answer = client.ask(to, INIT_VERSION, &request, |it| it.error_code);
-        let answer = answer.await;
-        match answer.error {
+        let reply = client.request(to, INIT_VERSION, &request, |it| it.error_code);
+        let reply = reply.await;
+        match reply.error {
             Some(error) => Err(error),
             None => Ok(Producer {
-                id: answer.response.producer_id.0,
-                epoch: answer.response.producer_epoch,
+                id: reply.response.producer_id.0,
+                epoch: reply.response.producer_epoch,
                 sequences: BTreeMap::new(),
             }),
         }
@@ -162,13 +160,13 @@ impl Producer {
             .with_timeout_ms(3_000)
             .with_topic_data(vec![topic]);
         let version = within.map_or(PRODUCE_VERSION, |it| it.version);
-        let answer = client.ask(To::Leader(place), version, &request, |it| {
+        let reply = client.request(To::Leader(place), version, &request, |it| {
             it.responses[0].partition_responses[0].error_code
         });
-        let answer = answer.await;
-        match answer.error {
+        let reply = reply.await;
+        match reply.error {
             None => Ok(Some(
-                answer.response.responses[0].partition_responses[0].base_offset,
+                reply.response.responses[0].partition_responses[0].base_offset,
             )),
             Some(ResponseError::DuplicateSequenceNumber) => Ok(None),
             Some(error) => Err(error),

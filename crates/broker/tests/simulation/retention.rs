@@ -58,7 +58,6 @@ const NO_TIMESTAMP: i64 = -1;
 /// Less than `message.timestamp.after.max.ms`.
 const FUTURE_MS: i64 = 30 * 60 * 1_000;
 
-/// Name and value.
 type Config = (&'static str, &'static str);
 
 /// The records written to a topic, and the deletions that its client has requested.
@@ -101,8 +100,8 @@ impl AgeingLog {
         let newest: BTreeMap<&Bytes, i64> = self.keys.iter().zip(0..compacted_end).collect();
         let is_lost = |offset: &i64| {
             let newest = newest.get(&self.keys[*offset as usize]);
-            let is_there = records.binary_search_by_key(offset, |read| read.offset);
-            is_there.is_err() && newest.is_none_or(|newest| newest <= offset)
+            let position = records.binary_search_by_key(offset, |read| read.offset);
+            position.is_err() && newest.is_none_or(|newest| newest <= offset)
         };
         match (from..to).find(is_lost) {
             Some(offset) => Err(format!("the record at offset {offset} is lost")),
@@ -206,8 +205,8 @@ impl Operator {
         self.write(producer).await
     }
 
-    /// On a slow topic, each record is kept for `retention.ms` and no longer. That also holds after a
-    /// record from the future was deleted, and for a record without a timestamp.
+    /// Checks that a low-volume topic keeps each record for `retention.ms` and no longer, even
+    /// after a record with a future timestamp was deleted, and for a record without a timestamp.
     async fn check_retention_by_time(&mut self, producer: &mut Producer) -> Result<(), String> {
         let configs = vec![
             ("cleanup.policy", "delete"),
@@ -317,13 +316,15 @@ impl Operator {
         let request = DeleteRecordsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(TIMEOUT_MS);
-        let answer = self.client.ask(To::Leader(self.place), 2, &request, |it| {
-            it.topics[0].partitions[0].error_code
-        });
-        let answer = answer.await;
-        let start = answer.response.topics[0].partitions[0].low_watermark;
+        let reply = self
+            .client
+            .request(To::Leader(self.place), 2, &request, |it| {
+                it.topics[0].partitions[0].error_code
+            });
+        let reply = reply.await;
+        let start = reply.response.topics[0].partitions[0].low_watermark;
         info!(target: "simulation", place = ?self.place, offset, start, "deleted records");
-        match answer.error {
+        match reply.error {
             None if start >= offset => self.with_log(|log| log.deleted_before = start),
             // The topic is only compacted.
             Some(ResponseError::PolicyViolation) => {}
@@ -356,8 +357,8 @@ impl Operator {
             .with_resource_name(StrBytes::from_static_str(self.place.0))
             .with_configs(configs.collect());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let answer = (self.client).ask(To::Any, 1, &request, |it| it.responses[0].error_code);
-        match answer.await.error {
+        let reply = (self.client).request(To::Any, 1, &request, |it| it.responses[0].error_code);
+        match reply.await.error {
             None => Ok(()),
             Some(error) => Err(format!("a change of configs was refused: {error}")),
         }
@@ -393,12 +394,12 @@ impl Operator {
                 .with_group_id(GroupId(StrBytes::from_string(group.clone())))
                 .with_generation_id_or_member_epoch(-1)
                 .with_topics(vec![topic]);
-            let answer = self
+            let reply = self
                 .client
-                .ask(To::GroupCoordinator(group), 7, &request, |it| {
+                .request(To::GroupCoordinator(group), 7, &request, |it| {
                     it.topics[0].partitions[0].error_code
                 });
-            if let Some(error) = answer.await.error {
+            if let Some(error) = reply.await.error {
                 return Err(format!("a commit was refused: {error}"));
             }
         }

@@ -56,7 +56,6 @@ const COPIERS: [&str; 2] = ["copier one", "copier two"];
 /// The number of clients whose progress is checked.
 const DRIVERS: usize =
     PRODUCERS + TRANSACTIONAL_IDS.len() + MEMBERS + COPIERS.len() + SHARERS + AGEING.len();
-/// Names and values.
 type Configs = &'static [(&'static str, &'static str)];
 const AGEING_CONFIGS: Configs = &[
     ("cleanup.policy", "compact,delete"),
@@ -79,7 +78,6 @@ const TOPICS: [(&str, i32, Configs); 5] = [
     ),
 ];
 
-/// Outcome of a run.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     seed: u64,
@@ -206,8 +204,8 @@ pub(crate) async fn create_topics(cluster: &Arc<Cluster>) {
         let mut client = Client::new(cluster);
         // A broker rejects the request until it knows enough other brokers.
         loop {
-            let answer = client.ask(To::Any, 5, &request, |it| it.topics[0].error_code);
-            match answer.await.error {
+            let response = client.request(To::Any, 5, &request, |it| it.topics[0].error_code);
+            match response.await.error {
                 None | Some(ResponseError::TopicAlreadyExists) => break,
                 Some(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
@@ -269,7 +267,7 @@ impl Run<'_> {
             cluster.oracle().without_progress(DRIVERS, ended).is_empty()
         })?;
         cluster.writing.store(false, Ordering::Relaxed);
-        self.until(FINISH_MS_MAX, "a client gets no answer", || {
+        self.until(FINISH_MS_MAX, "a client gets no response", || {
             cluster.busy.load(Ordering::Relaxed) == AGEING.len()
         })?;
         self.outage(&mut faults)?;
@@ -289,8 +287,8 @@ impl Run<'_> {
         self.settle(&settled).map(drop)
     }
 
-    /// Keeps one broker down while the others write, delete and purge. In half of the runs the others
-    /// restart when it returns, so that no broker remembers its lag.
+    /// Keeps one broker down while its peers write, delete and purge. In half of the runs the peers
+    /// restart when it returns, so that no broker has a record of its lag.
     fn outage(&mut self, faults: &mut Faults) -> Result<(), String> {
         let cluster = self.cluster.clone();
         let node = cluster.random(0..cluster.shape.nodes as u64) as usize;
@@ -386,9 +384,14 @@ impl Run<'_> {
     }
 
     /// Runs until a condition holds.
-    fn until(&mut self, ms: u64, otherwise: &str, is_so: impl Fn() -> bool) -> Result<(), String> {
+    fn until(
+        &mut self,
+        ms: u64,
+        otherwise: &str,
+        condition: impl Fn() -> bool,
+    ) -> Result<(), String> {
         let from = trace::now_ms();
-        while !is_so() {
+        while !condition() {
             if trace::now_ms() > from + ms {
                 let cluster = &self.cluster;
                 let late = cluster.oracle().without_progress(DRIVERS, from);

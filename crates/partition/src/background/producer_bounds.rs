@@ -63,7 +63,6 @@ async fn propose(replica: Arc<Partition>, producers_max: u32) {
     }
 }
 
-/// Bounds on the producers of a partition.
 #[derive(Debug, PartialEq, Eq)]
 struct Bounds {
     /// The configured bound.
@@ -110,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_with_the_most_producers_get_a_lower_bound_until_all_fit() {
+    fn the_partitions_with_the_most_producers_are_limited_until_the_total_fits() {
         let counts = vec![10, 500, 90, 700];
         let bounds = Bounds::new(1_000, 600, counts.clone());
         assert_eq!(bounds.fair, 250);
@@ -121,7 +120,7 @@ mod tests {
         assert_eq!(
             bounds.new_bound(250, 250),
             None,
-            "it stays while there is little room"
+            "the bound stays while capacity is low"
         );
         let bounds = Bounds::new(1_000, 600, vec![10, 100, 90, 100]);
         assert_eq!(bounds.new_bound(100, 250), Some(1_000));

@@ -64,7 +64,7 @@ pub enum AppendError {
 pub(crate) type AppendResult = Result<AppendedBatch, AppendError>;
 
 /// When the producer of a batch gets its response.
-pub enum Answer {
+pub enum Responder {
     /// acks=0.
     Never,
     /// As soon as a majority has synced the batch.
@@ -75,22 +75,22 @@ pub enum Answer {
 
 struct QueuedBatch {
     batch: Bytes,
-    answer: Answer,
+    responder: Responder,
 }
 
 impl QueuedBatch {
     fn is_abandoned(&self) -> bool {
-        match &self.answer {
-            Answer::Never => false,
-            Answer::Committed(reply) | Answer::InSync(reply) => reply.is_closed(),
+        match &self.responder {
+            Responder::Never => false,
+            Responder::Committed(reply) | Responder::InSync(reply) => reply.is_closed(),
         }
     }
 
     fn fail(self, error: AppendError) {
-        match self.answer {
-            Answer::Never => {}
+        match self.responder {
+            Responder::Never => {}
             // The client may have disconnected.
-            Answer::Committed(reply) | Answer::InSync(reply) => drop(reply.send(Err(error))),
+            Responder::Committed(reply) | Responder::InSync(reply) => drop(reply.send(Err(error))),
         }
     }
 }
@@ -180,9 +180,12 @@ impl Appender {
         self.queue.lock().unpoisoned()
     }
 
-    /// Queues a validated batch. Batches are appended in the order of these calls. Must be called
-    /// within the runtime.
-    pub(crate) fn push(self: &Arc<Self>, batch: Bytes, answer: Answer) -> Result<(), AppendError> {
+    /// Queues a validated batch; batches are appended in call order. Needs the async runtime.
+    pub(crate) fn push(
+        self: &Arc<Self>,
+        batch: Bytes,
+        responder: Responder,
+    ) -> Result<(), AppendError> {
         let mut queue = self.lock();
         let all = self.shared.queued_bytes.load(Ordering::Relaxed) + batch.len();
         if queue.bytes + batch.len() > PARTITION_QUEUED_BYTES_MAX
@@ -194,7 +197,7 @@ impl Appender {
         self.shared
             .queued_bytes
             .fetch_add(batch.len(), Ordering::Relaxed);
-        queue.batches.push_back(QueuedBatch { batch, answer });
+        queue.batches.push_back(QueuedBatch { batch, responder });
         if !queue.running {
             queue.running = true;
             drop(queue);
@@ -207,7 +210,6 @@ impl Appender {
         Ok(())
     }
 
-    /// Fails all queued batches.
     pub(crate) fn fail_queued(&self, error: AppendError) {
         let mut queue = self.lock();
         let bytes = std::mem::take(&mut queue.bytes);
@@ -366,14 +368,14 @@ impl Appender {
                 duplicate_timestamp,
                 log_start_offset,
             });
-            match batch.answer {
-                Answer::Never => {}
-                Answer::InSync(reply) if result.is_ok() => {
+            match batch.responder {
+                Responder::Never => {}
+                Responder::InSync(reply) if result.is_ok() => {
                     let (index, term) = (proposed.index, proposed.term);
                     self.min_insync.send(index, term, reply, result);
                 }
                 // The client may have disconnected.
-                Answer::Committed(reply) | Answer::InSync(reply) => drop(reply.send(result)),
+                Responder::Committed(reply) | Responder::InSync(reply) => drop(reply.send(result)),
             }
         }
     }
@@ -382,7 +384,7 @@ impl Appender {
     fn fail(&self, batches: Vec<QueuedBatch>, error: &ProposeError) {
         let error = match error {
             ProposeError::NotLeader { .. } | ProposeError::Closed => AppendError::NotLeader,
-            // The leader has lost its quorum. The next leader knows whether the entry was committed.
+            // The leader has lost its quorum. The next leader decides whether the entry commits.
             ProposeError::Unknown if self.group.ready_term().is_none() => AppendError::NotLeader,
             ProposeError::Unknown => AppendError::TimedOut,
             ProposeError::TooLarge => AppendError::Overloaded,

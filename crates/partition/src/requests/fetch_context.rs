@@ -12,7 +12,7 @@
 //! | Connection, re-authentication, isolation level, API version | [`Conditions`] |
 //! | Read leases and preferred read replicas, which depend on time | [`Consumer::scan_interval`] |
 //! | An error, a redirect, or records that were returned or left out | The partition is not idle |
-//! | A response that was cancelled, or suppressed by a quota | The next request reads all partitions |
+//! | A response that was cancelled or suppressed by a quota | The next request reads everything |
 //!
 //! Skipping only omits a partition from a response. Records and offsets are sent only after a read,
 //! with all its checks. All partitions are read at each scan interval, so a missed change could
@@ -267,7 +267,7 @@ impl FetchContext {
         self.waiter.woken().await;
     }
 
-    /// Makes an idle partition of a session count the requests that skip it as the client's fetches.
+    /// Counts the session's requests that skip an idle partition as fetches by the client.
     pub fn note_idle_reader(&mut self, replica: &Partition, client: (&str, IpAddr), now_ms: i64) {
         let last_fetch = self.last_fetch.get_or_insert_default();
         (replica.readers).follow(client.0, client.1, now_ms, last_fetch);

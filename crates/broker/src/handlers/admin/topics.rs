@@ -63,7 +63,7 @@ pub(crate) async fn create_topics(
     let deadline = Instant::now() + timeout;
     let configs = request.topics.iter().flat_map(|topic| &topic.configs);
     let configs = configs.map(|it| (&*it.name, it.value.as_deref().unwrap_or_default()));
-    // Only the topics that need the level get the error, when their configs are checked.
+    // A timeout is ignored here: config validation rejects the topics that need the level.
     drop(broker.metadata.wait_for_level(configs, deadline).await);
     let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.clone()));
     let mut wanted = Vec::new();
@@ -294,7 +294,7 @@ pub(crate) async fn delete_topics(
     context: Context,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let asked: Vec<(Option<TopicName>, Uuid)> = match context.version {
+    let requested: Vec<(Option<TopicName>, Uuid)> = match context.version {
         0..=5 => request
             .topic_names
             .into_iter()
@@ -308,8 +308,8 @@ pub(crate) async fn delete_topics(
     };
     let timeout = timeout(request.timeout_ms);
     let mut seen = BTreeSet::new();
-    let mut responses = Vec::with_capacity(asked.len());
-    for (name, id) in asked {
+    let mut responses = Vec::with_capacity(requested.len());
+    for (name, id) in requested {
         let result = DeletableTopicResult::default()
             .with_name(name.clone())
             .with_topic_id(id);

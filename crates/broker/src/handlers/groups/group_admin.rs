@@ -34,9 +34,9 @@ const TRANSACTION_KEY: i8 = 1;
 const SHARE_KEY: i8 = 2;
 /// First version with the share key type.
 const SHARE_KEYS: i16 = 6;
-/// Sent with CLUSTER_AUTHORIZATION_FAILED below the feature level that has transactions. It is the one
-/// error of FindCoordinator that is fatal for the transactional producers of both Java and librdkafka,
-/// which report it with its message. They retry after most other errors, for a minute.
+/// Sent with CLUSTER_AUTHORIZATION_FAILED below the feature level of transactions. That is the only
+/// FindCoordinator error that both Java and librdkafka producers treat as fatal and report with its
+/// message. They retry most other errors for a minute.
 const NO_TRANSACTIONS: &str =
     "transactions need feature level 3 of the cluster: run `drave cluster upgrade finalize`";
 /// First version of DeleteGroups with error messages.
@@ -109,10 +109,10 @@ fn address(found: Option<CoordinatorAddress>) -> (BrokerId, StrBytes, i32) {
 }
 
 /// The error message for a group that does not exist, or does not have the requested type.
-pub(crate) fn not_described(groups: &Groups, id: &str, asked: GroupType) -> Option<StrBytes> {
+pub(crate) fn not_described(groups: &Groups, id: &str, requested: GroupType) -> Option<StrBytes> {
     let described = groups.coordinator(id).and_then(|it| it.describe(id));
     nullable_text(match described {
-        Ok(Some(_)) => format!("Group {id} is not a {} group.", asked.name()),
+        Ok(Some(_)) => format!("Group {id} is not a {} group.", requested.name()),
         _ => format!("Group {id} not found."),
     })
 }

@@ -82,11 +82,10 @@ pub(crate) async fn fetch(
 }
 
 fn key_of(reading: &FetchContext, place: usize) -> (&TopicRef, i32) {
-    let asked = reading.partition(place);
-    (&asked.topic, asked.partition.index)
+    let requested = reading.partition(place);
+    (&requested.topic, requested.partition.index)
 }
 
-/// The parameters of a request.
 struct Fetch<'a> {
     reader: PartitionReader<'a>,
     remote: &'a Arc<Reader>,
@@ -203,8 +202,8 @@ impl<'a> Fetch<'a> {
             }
             now = Instant::now();
         };
-        pass.answers.append(&mut idle);
-        pass.answers.sort_by_key(|(place, _)| *place);
+        pass.results.append(&mut idle);
+        pass.results.sort_by_key(|(place, _)| *place);
         pass
     }
 }

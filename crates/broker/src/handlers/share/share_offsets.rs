@@ -97,12 +97,12 @@ pub(crate) async fn describe(
 
 async fn describe_group(
     broker: &Broker,
-    asked: DescribeShareGroupOffsetsRequestGroup,
+    requested: DescribeShareGroupOffsetsRequestGroup,
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, ResponseError> {
-    // Only to find out whether this broker is the coordinator: a group that does not exist has no offsets.
-    let coordinator = broker.groups.coordinator(&asked.group_id)?;
-    coordinator.describe_assigned(&asked.group_id, GroupType::Share)?;
-    let known = broker.partitions.shared_offsets(&asked.group_id).await;
+    // Only checks that this broker is the coordinator. A missing group has no offsets.
+    let coordinator = broker.groups.coordinator(&requested.group_id)?;
+    coordinator.describe_assigned(&requested.group_id, GroupType::Share)?;
+    let known = broker.partitions.shared_offsets(&requested.group_id).await;
     let image = broker.metadata.image();
     let describe = |index: i32, at: TopicPartition| {
         let offset = known.by_partition.get(&at);
@@ -113,7 +113,7 @@ async fn describe_group(
             .with_error_message(None);
         with_lag(described, offset.map_or(-1, |offset| offset.lag))
     };
-    let Some(topics) = asked.topics else {
+    let Some(topics) = requested.topics else {
         let ids: BTreeSet<_> = known.by_partition.keys().map(|(topic, _)| *topic).collect();
         let named = ids
             .iter()
@@ -139,7 +139,7 @@ async fn describe_group(
     Ok(topics.collect())
 }
 
-/// As [`check_group`]. Creates a group that does not exist: it may get its offsets before its first member.
+/// As [`check_group`], but creates a missing group, which may get offsets before it has members.
 async fn ensure_group(broker: &Broker, group: &str) -> Result<(), ResponseError> {
     match broker.groups.has(GroupType::Share, true) {
         Some(true) => {}
@@ -322,8 +322,7 @@ fn id_of(image: &Image, name: &str) -> Option<uuid::Uuid> {
     image.topics.get(name).map(|topic| topic.id)
 }
 
-/// Deletes groups without members. A share group is deleted after all partitions have dropped its
-/// state.
+/// Deletes empty groups. A share group is deleted after all partitions have dropped its state.
 pub(crate) async fn delete_groups(
     broker: Arc<Broker>,
     context: Context,

@@ -86,18 +86,21 @@ async fn throttle_time(client: &mut TcpStream) -> i32 {
 }
 
 #[tokio::test]
-async fn a_response_reports_the_time_for_which_its_connection_is_muted() {
+async fn the_throttle_time_in_a_response_matches_the_mute_duration() {
     let quotas = quotas(user("ANONYMOUS"), quota::PRODUCER, 1_000.0);
     let server = start(quotas.clone());
     let connect = || TcpStream::connect(server.address());
     let (mut client, mut other) = (connect().await.unwrap(), connect().await.unwrap());
     let begun = Instant::now();
     client.write_all(&produce(14_000)).await.unwrap();
-    let answered = timeout(Duration::from_millis(3_500), throttle_time(&mut client));
-    let ms = answered.await.expect("the answer does not wait");
+    let responded = timeout(Duration::from_millis(3_500), throttle_time(&mut client));
+    let ms = responded.await.expect("the response is not delayed");
     assert_eq!(ms, 4_000);
     other.write_all(&produce(10)).await.unwrap();
-    assert!(throttle_time(&mut other).await > 0, "they share the quota");
+    assert!(
+        throttle_time(&mut other).await > 0,
+        "connections share the quota"
+    );
     client.write_all(&produce(10)).await.unwrap();
     throttle_time(&mut client).await;
     // The previous request may have been read before the connection was muted, so send another.

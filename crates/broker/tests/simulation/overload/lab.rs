@@ -199,7 +199,7 @@ impl Lab {
         let (done, mut result) = oneshot::channel();
         let task = async move {
             loop {
-                let error = client.ask(To::Any, version, &request, code).await.error;
+                let error = client.request(To::Any, version, &request, code).await.error;
                 match error {
                     None | Some(ResponseError::TopicAlreadyExists) => {
                         return done.send(()).unwrap();
@@ -215,7 +215,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Creates a topic with the given nodes for each partition, and waits for its preferred leaders.
+    /// Creates a topic with these nodes for each partition, and waits for its preferred leaders.
     pub(super) fn create(
         &mut self,
         name: &'static str,

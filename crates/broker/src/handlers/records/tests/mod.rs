@@ -81,7 +81,7 @@ fn records_of(batch: &Bytes) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pipelined_batches_keep_their_order_and_duplicates_their_offset() {
+async fn pipelined_batches_stay_ordered_and_duplicates_get_their_original_offset() {
     let cluster = Cluster::start().await;
     cluster.create("orders", 1, &[]).await;
     let now = now_ms();
@@ -118,7 +118,7 @@ async fn pipelined_batches_keep_their_order_and_duplicates_their_offset() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_are_found_by_time_in_every_compression() {
+async fn list_offsets_by_timestamp_works_with_every_compression_type() {
     let cluster = Cluster::start().await;
     cluster.create("orders", 1, &[]).await;
     let base = now_ms() - 100_000;
@@ -169,7 +169,7 @@ async fn offsets_are_found_by_time_in_every_compression() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_log_append_time_records_carry_the_brokers_time() {
+async fn log_append_time_replaces_the_producer_timestamp() {
     let cluster = Cluster::start().await;
     cluster
         .create("orders", 1, &[("message.timestamp.type", "LogAppendTime")])
@@ -240,8 +240,8 @@ async fn an_incremental_fetch_returns_only_changed_partitions() {
         .begin("orders", 1, -1, batch(plain(now_ms(), 5)))
         .await;
     request.session_epoch = 2;
-    let news = cluster.fetch(request.clone()).await;
-    let partitions = &news.topics[0].partitions;
+    let incremental = cluster.fetch(request.clone()).await;
+    let partitions = &incremental.topics[0].partitions;
     assert_eq!((partitions.len(), partitions[0].index), (1, 1));
     assert_eq!(base_offsets(&partitions[0]), [0]);
     let repeated = cluster.fetch(request).await;
@@ -253,16 +253,16 @@ async fn an_incremental_fetch_returns_only_changed_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn invalid_requests_get_kafkas_errors_and_append_nothing() {
+async fn invalid_requests_get_kafka_error_codes_and_append_nothing() {
     let cluster = Cluster::start().await;
     cluster
         .create("orders", 1, &[("max.message.bytes", "1000")])
         .await;
     let good = batch(plain(now_ms(), 2));
     let code = |response: ProducePartitionResponse| response.error_code;
-    let mut damaged = good.to_vec();
-    damaged[70] ^= 1;
-    let refused = cluster.produce("orders", damaged.into()).await;
+    let mut corrupt = good.to_vec();
+    corrupt[70] ^= 1;
+    let refused = cluster.produce("orders", corrupt.into()).await;
     assert_eq!(code(refused), ResponseError::CorruptMessage.code());
     let refused = cluster.produce("orders", batch(plain(now_ms(), 100))).await;
     assert_eq!(code(refused), ResponseError::MessageTooLarge.code());
@@ -296,9 +296,9 @@ async fn invalid_requests_get_kafkas_errors_and_append_nothing() {
     ] {
         let mut request = from("orders", 0, 0);
         request.topics[0].partitions[0].current_leader_epoch = believed;
-        let answer = cluster.fetch(request).await;
+        let reply = cluster.fetch(request).await;
         assert_eq!(
-            answer.topics[0].partitions[0].error_code, error,
+            reply.topics[0].partitions[0].error_code, error,
             "epoch {believed}"
         );
     }
@@ -342,12 +342,12 @@ async fn records_producers_and_epochs_survive_a_restart() {
         (0..21).map(|at| at * 2).collect::<Vec<i64>>()
     );
 
-    let asked = OffsetForLeaderPartition::default()
+    let requested = OffsetForLeaderPartition::default()
         .with_current_leader_epoch(-1)
         .with_leader_epoch(first_epoch);
     let topic = OffsetForLeaderTopic::default()
         .with_topic(TopicName(StrBytes::from_static_str("orders")))
-        .with_partitions(vec![asked]);
+        .with_partitions(vec![requested]);
     let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
     let response =
         offset_lookup::offset_for_leader_epoch(cluster.partitions.clone(), context(4), request)

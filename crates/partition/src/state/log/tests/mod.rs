@@ -1,4 +1,4 @@
-//! Tests of the log: appended batches are read back by offset, and nothing else is.
+//! Tests that exactly the appended batches are read back by offset.
 
 mod expiry;
 mod imports;
@@ -68,7 +68,7 @@ fn dead_batches_between_live_ones_are_never_served() {
 }
 
 #[test]
-fn the_offset_after_any_entry_is_found() {
+fn every_raft_index_maps_to_its_offset() {
     let mut replica = Replica::new();
     let mut ends = Vec::new();
     for number in 0..300 {
@@ -129,7 +129,7 @@ fn an_oversized_first_batch_is_returned_only_with_at_least_one() {
 }
 
 #[test]
-fn small_batches_from_disk_form_one_chunk() {
+fn small_batches_from_disk_are_returned_as_one_chunk() {
     let mut replica = Replica::new();
     for _ in 0..100 {
         replica.append_one(PLAIN);
@@ -192,11 +192,11 @@ fn a_malformed_payload_is_rejected_and_never_served() {
     payload.put_slice(b"rubbish");
     let reply = replica.push(Command::Append(payload.freeze()).encode());
     let outcomes = vec![appended(0), BatchOutcome::Refused(BatchRefusal::Malformed)];
-    let answered = Appended {
+    let responded = Appended {
         outcomes,
         log_start_offset: 0,
     };
-    assert_eq!(reply, Some(Reply::Appended(answered)));
+    assert_eq!(reply, Some(Reply::Appended(responded)));
     replica.append_one(PLAIN);
     assert_eq!(replica.batches(0, 1 << 20), [(0, 1, -1), (1, 1, -1)]);
 }
