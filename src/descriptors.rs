@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_part_gets_descriptors_and_the_sum_fits_the_limit() {
+    fn every_component_gets_file_descriptors_and_the_sum_fits_the_limit() {
         for limit in [192, 256, 1_024, 4_096, 20_000, 65_536, 524_288, 1 << 30] {
             let shares = DescriptorBudget::of(limit, 10_000, 3, false).unwrap();
             let strangers = shares.peers.min(drave_raft::PEER_HANDSHAKES_MAX);

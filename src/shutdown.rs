@@ -1,4 +1,4 @@
-//! The deadlines of a shutdown. A broker that misses one aborts, which loses no acknowledged record.
+//! Shutdown deadlines. A broker that misses one aborts, which loses no acknowledged record.
 
 use std::time::Duration;
 

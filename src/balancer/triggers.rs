@@ -9,7 +9,7 @@ use drave_metadata::controller::capacity::Disks;
 use drave_metadata::state::image::Image;
 use tokio::time::Instant;
 
-/// How long a disk is above its limit, or a reassignment runs, before the balancer looks at it.
+/// How long a disk must be above its limit, or a reassignment run, before its trigger fires.
 const SETTLE: Duration = Duration::from_secs(20);
 /// Cooldown before the same trigger fires again.
 const COOLDOWN: Duration = Duration::from_secs(60);
@@ -234,7 +234,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_shortage_ends_with_its_trigger() {
+    fn a_capacity_shortage_is_cleared_when_its_trigger_no_longer_holds() {
         let image = image(&[(1, false), (2, false)], &[1]);
         let disks = |free| {
             [1, 2]

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_names_an_existing_option() {
+    fn every_alias_refers_to_an_existing_option() {
         let root = crate::cli::command_line();
         for (path, long, short, _) in OPTIONS {
             let mut command = &root;

@@ -226,12 +226,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn the_command_line_passes_claps_consistency_checks() {
         command_line().debug_assert();
     }
 
     #[test]
-    fn former_names_are_aliases() {
+    fn former_command_and_flag_names_are_accepted_as_aliases() {
         let parse = |line: String| {
             let words = std::iter::once("drave").chain(line.split(' '));
             Cli::command().try_get_matches_from(words).unwrap()

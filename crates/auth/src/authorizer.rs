@@ -172,7 +172,7 @@ impl Authorizer {
         }))
     }
 
-    /// Authorizes an operation. A denial is logged and audited only if `is_asked` is set.
+    /// Authorizes an operation. A denial is logged and audited only if `is_requested` is set.
     fn allows(
         &self,
         subject: &Subject,

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_advice_for_a_kubernetes_secret_is_default_mode() {
+    fn the_remedy_for_a_world_readable_kubernetes_secret_names_default_mode() {
         let volume = tempfile::tempdir().unwrap();
         let path = |name| volume.path().join(name);
         fs::create_dir(path("..2026")).unwrap();

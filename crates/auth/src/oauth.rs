@@ -26,7 +26,7 @@ use super::scram::unescape;
 
 /// A session lasts at least this long, so that the client has time to re-authenticate.
 const LIFETIME_MIN: Duration = Duration::from_secs(2);
-/// Clients count in nanoseconds, and some of them overflow.
+/// Maximum session lifetime. Clients convert it to nanoseconds, and some of them overflow.
 const LIFETIME_MAX: Duration = Duration::from_secs(365 * 86_400);
 /// The response to a refused token, the same as Kafka's.
 pub const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;

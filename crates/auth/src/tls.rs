@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_for_another_name_can_be_renewed() {
+    fn a_certificate_with_a_mismatched_host_name_can_be_renewed() {
         let (files, tls) = Files::start("kafka.example");
         let first = served(&tls);
         files.write("broker.pem", &files.issue("kafka.example", 2));

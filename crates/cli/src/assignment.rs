@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_are_in_different_racks() {
+    fn the_replicas_of_a_partition_are_placed_in_different_racks() {
         let racks = [(1, "a"), (2, "a"), (3, "b"), (4, "b")];
         let racks = racks.map(|(id, rack)| (id, rack.to_owned())).into();
         for replicas in spread(&vec![vec![1, 2]; 6], None, &[1, 2, 3, 4], &racks) {

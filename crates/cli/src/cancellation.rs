@@ -63,7 +63,7 @@ impl Signals {
     }
 }
 
-/// Tells a command to begin its last step, and ends the process if that step takes too long.
+/// Notifies a command of a signal, and exits the process if the command's last step times out.
 pub(crate) struct Cancellation(watch::Receiver<bool>);
 
 impl Cancellation {

@@ -1,5 +1,5 @@
-//! `--command-config` and `--mirror-config`: a properties file for Kafka's tools, or a configuration
-//! file for librdkafka. [`client_properties`] interprets the settings.
+//! `--command-config` and `--mirror-config`: a properties file for Kafka's tools or librdkafka.
+//! [`client_properties`] interprets the settings.
 
 use std::collections::BTreeMap;
 
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn the_protocol_selects_tls_and_sasl() {
+    fn security_protocol_selects_tls_and_sasl() {
         let librdkafka = "bootstrap.servers=x:1\nsecurity.protocol: sasl_plaintext\n\
                           sasl.mechanisms=PLAIN\nsasl.username=alice\nsasl.password=secret\n";
         assert_eq!(

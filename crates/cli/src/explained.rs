@@ -26,7 +26,7 @@ mod tests {
     use crate::output::causes;
 
     #[test]
-    fn the_missing_topic_survives_a_context_and_an_explanation() {
+    fn the_missing_topic_is_found_in_a_wrapped_error() {
         let refused = drave_client::check_topic(3, "a.b", None).unwrap_err();
         let explained = anyhow::Error::new(Explained {
             message: "gave up after 1 s".to_owned(),

@@ -61,7 +61,6 @@ pub struct DownArgs {
     data: PathBuf,
 }
 
-/// A supervised broker process.
 struct Node {
     process: Process,
     child: Child,

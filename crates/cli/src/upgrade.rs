@@ -114,7 +114,7 @@ impl Status {
         Ok(Status::new(answers.await.into_iter().collect()))
     }
 
-    /// `answers` has each broker's supported levels, and its view of the cluster's level.
+    /// `responses` has each broker's supported levels, and its view of the cluster's level.
     fn new(answers: BTreeMap<i32, Option<(Supported, i16)>>) -> Status {
         let supported = |answer: &Option<(Supported, i16)>| answer.map(|(levels, _)| levels);
         let highest = answers.values().map(|answer| Some(supported(answer)?.max));

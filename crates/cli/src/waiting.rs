@@ -24,7 +24,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Minimum time between two messages.
 const MESSAGE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A message that was printed.
 struct Message {
     reason: String,
     explained: String,

@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn an_independent_decoder_reads_the_encoded_batches() {
+    fn the_kafka_protocol_crate_decodes_the_encoded_batches() {
         for compression in ALL {
             let set = RecordBatchDecoder::decode(&mut built(compression)).unwrap();
             assert_eq!(set.records.len(), 301);
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn an_independent_decoder_sees_the_transactional_flag() {
+    fn the_kafka_protocol_crate_decodes_the_transactional_flag() {
         for transactional in [false, true] {
             let mut builder = BatchBuilder::with_capacity(0);
             builder.push(0, None, Some(b"record"));
@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_read_by_this_decoder_and_an_independent_one() {
+    fn record_headers_round_trip_through_both_decoders() {
         let header = |name: &str, value: Option<&'static [u8]>| {
             (name.to_owned(), value.map(Bytes::from_static))
         };
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_detected() {
+    fn a_flipped_bit_fails_the_batch_checksum() {
         let mut bytes = BytesMut::from(&built(Compression::None)[..]);
         bytes[100] ^= 1;
         assert!(batches(bytes.freeze()).is_err());

@@ -140,8 +140,8 @@ impl Cluster {
         addresses
     }
 
-    /// Returns a client of the same cluster with separate connections. Responses come in order, so a request that
-    /// blocks for long, such as JoinGroup, would delay all others on a shared connection.
+    /// Returns a client with separate connections, for slow requests such as JoinGroup. Responses
+    /// arrive in order, so such a request would delay all others on a shared connection.
     pub fn with_own_connections(&self) -> Cluster {
         self.with_client_id(&self.0.client_id)
     }

@@ -143,8 +143,7 @@ impl ConsumerMember {
         }
     }
 
-    /// Sends a heartbeat and applies the response. With `tells`, the request lists the owned
-    /// partitions.
+    /// Sends a heartbeat and applies the response. `reports_owned` adds the owned partitions.
     async fn beat(&mut self, tells: bool) -> Result<(), ClientError> {
         let mut request = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(GroupId(str_bytes(&self.group)))

@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscription_is_read_from_any_version() {
+    fn a_subscription_of_any_version_is_decoded() {
         let topics = vec![str_bytes("orders")];
         let sent = ConsumerProtocolSubscription::default().with_topics(topics.clone());
         let mut bytes = BytesMut::new();

@@ -18,7 +18,7 @@ pub(super) struct GroupCoordinator {
 }
 
 impl GroupCoordinator {
-    /// Uses its own connections, because JoinGroup waits for other members, and fetches wait for records.
+    /// Uses separate connections, because JoinGroup and Fetch requests can block for a long time.
     pub(super) fn new(cluster: &Cluster, group: &str) -> GroupCoordinator {
         GroupCoordinator {
             cluster: cluster.with_own_connections(),

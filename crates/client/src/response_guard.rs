@@ -1,7 +1,7 @@
 //! Decodes responses without trusting their array lengths.
 //!
 //! kafka-protocol allocates an array before it reads the elements, and a failed allocation aborts
-//! the process. The decoder therefore reads from a buffer that bounds lengths by the remaining bytes.
+//! the process. The decoder's buffer therefore bounds lengths by the remaining bytes.
 //!
 //! In a flexible version, every varint is a length or a tag. In older versions, a length looks like
 //! any other INT32, so a trial run caps all of them: a capped length still fails to decode, and
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_huge_length_at_any_position_is_not_allocated() {
+    fn an_oversized_length_at_any_position_causes_no_allocation() {
         let partition = PartitionData::default().with_partition_index(i32::MAX);
         let topic = FetchableTopicResponse::default().with_partitions(vec![partition]);
         let response = FetchResponse::default().with_responses(vec![topic]);

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_client_reproduces_the_example_of_the_rfc() {
+    fn the_client_reproduces_the_scram_rfc_example() {
         let nonce = "rOprNGfwEbeRWgbNEkqO".to_owned();
         let (exchange, first) =
             Exchange::with_nonce(ScramHash::Sha256, ("user", "pencil"), nonce, "");

@@ -85,8 +85,8 @@ impl ShareMember {
         }
     }
 
-    /// Begins a session with a leader of assigned partitions. A fetch that waits for records delays other requests on
-    /// the same connection.
+    /// Begins a session with a partition leader. A fetch that waits for records delays other
+    /// requests on the same connection.
     pub fn session(&self, leader: Connection) -> ShareSession {
         ShareSession::new(leader, &self.group, self.id.clone(), self.topic_id)
     }

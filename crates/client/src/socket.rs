@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_timeout_closes_the_socket_of_a_connection_that_is_still_held() {
+    async fn a_timeout_closes_the_socket_even_if_the_connection_is_still_referenced() {
         let (own, mut peer) = tokio::io::duplex(1);
         let (outgoing, queue) = mpsc::channel(1);
         let waiting = Arc::new(InFlight::new(None));

@@ -8,7 +8,6 @@ use super::sources::{Entry, Source};
 use super::{RACK_AWARE_SELECTOR, SETTINGS, Setting, TopicDefaults, canonical, find};
 use crate::dynamic::{Support, TOPIC_CONFIGS};
 
-/// The classification of an entry.
 pub(crate) enum Classification {
     Setting(&'static Setting),
     TopicDefault,

@@ -9,7 +9,6 @@ use super::report::Report;
 use super::sources::{Entry, Source};
 use super::{Config, TopicDefaults, canonical, find};
 
-/// A configuration that is being assembled.
 pub(crate) struct Draft {
     pub config: Config,
     pub report: Report,

@@ -41,7 +41,7 @@ fn every_setting_of_kafka_4_4_is_classified() {
 }
 
 #[test]
-fn only_the_rack_aware_selector_enables_follower_fetch_and_no_selector_is_refused() {
+fn replica_selectors_other_than_the_rack_aware_one_are_ignored() {
     let rack_aware = crate::RACK_AWARE_SELECTOR;
     for (prefix, class, is_enabled) in [
         ("", rack_aware, true),
@@ -60,7 +60,7 @@ fn only_the_rack_aware_selector_enables_follower_fetch_and_no_selector_is_refuse
 }
 
 #[test]
-fn each_class_has_its_own_outcome() {
+fn kafka_settings_are_reported_as_irrelevant_ignored_or_unsupported() {
     let report = Setup::properties(
         "num.io.threads=8\nlog.flush.interval.ms=1\nlog.cleaner.enable=TRUE\nreplica.selector.class=a.B\n\
          unclean.leader.election.enable=true\nvendor.feature=1\ncreate.topic.policy.class.name=a.B\n\
@@ -158,7 +158,7 @@ fn jaas_is_refused_only_if_it_defines_users_or_options() {
 }
 
 #[test]
-fn a_secured_controller_listener_never_gives_a_plaintext_peer_port() {
+fn a_secured_controller_listener_requires_inter_broker_tls() {
     for protocol in ["SSL", "SASL_SSL", "SASL_PLAINTEXT"] {
         let map = format!("CONTROLLER:{protocol}");
         let listeners = "PLAINTEXT://:9092,CONTROLLER://:9093";
@@ -185,7 +185,7 @@ fn a_secured_controller_listener_never_gives_a_plaintext_peer_port() {
 }
 
 #[test]
-fn secured_replication_needs_peer_tls_unless_the_broker_is_alone() {
+fn secured_replication_requires_peer_tls_except_on_a_single_broker() {
     for key in [
         "inter.broker.listener.name",
         "security.inter.broker.protocol",
@@ -282,7 +282,7 @@ fn acls_are_off_as_in_kafka_unless_a_setting_relies_on_them() {
 }
 
 #[test]
-fn bitnamis_default_for_client_certificates_is_not_dropped() {
+fn a_bitnami_ssl_listener_requires_an_explicit_client_auth_setting() {
     let setup = container(&[
         ("KAFKA_CFG_LISTENERS", "SSL://:9092"),
         ("KAFKA_CFG_SSL_KEYSTORE_LOCATION", "key.pem"),
@@ -352,7 +352,7 @@ fn an_upgrade_never_abandons_a_data_directory() {
 }
 
 #[test]
-fn variables_override_the_mounted_file() {
+fn environment_variables_override_the_mounted_properties_file() {
     let file = "num.partitions=2\nnum.partitions=3\nbroker.rack=a\nnode.id=4\nlog.retention.ms=5\n\
                 max.connections=6";
     let config = container(&[
@@ -378,7 +378,7 @@ fn variables_override_the_mounted_file() {
 }
 
 #[test]
-fn a_container_needs_at_most_its_advertised_listeners() {
+fn a_container_derives_its_listeners_from_defaults_or_advertised_listeners() {
     let (config, report) = container(&[("KAFKA_PORT", "tcp://10.0.0.1:9092")])
         .load()
         .unwrap();
@@ -391,7 +391,7 @@ fn a_container_needs_at_most_its_advertised_listeners() {
 }
 
 #[test]
-fn a_conversion_lists_omitted_settings_and_cannot_start_a_broker_if_it_has_errors() {
+fn a_converted_file_lists_omitted_settings_and_is_unusable_if_it_has_errors() {
     let file = "log=debug\nlog.retention.hours=1\nbroker.rack=a\"b\\\\\nnum.io.threads=8\n";
     let setup = Setup::properties(file);
     let (toml, _) = setup.convert();

@@ -49,9 +49,9 @@ pub(crate) fn check_quorum(draft: &mut Draft, is_single_replica: bool) {
     }
 }
 
-/// A broker's configuration does not list the other brokers of a ZooKeeper cluster, so each would
-/// form a cluster of its own. A single Kafka broker needs a replication factor of 1 for its offsets,
-/// and is usually numbered 0 or 1. A broker with data has already formed its cluster.
+/// Brokers of a ZooKeeper cluster do not list each other, so each would form its own cluster. A
+/// single Kafka broker needs a replication factor of 1 for its offsets, and is usually numbered 0
+/// or 1. A broker with data has already formed its cluster.
 fn check_zookeeper(draft: &mut Draft, entry: &Entry, is_single_replica: bool) {
     let config = &draft.config;
     let is_single =

@@ -1,7 +1,7 @@
 //! The memory budget: divides `memory.max.bytes` among caches, queues and unsent responses.
 //!
-//! The memory for each parked replica, connection and idempotent producer is not part of the budget. It
-//! grows with their number, not with the load.
+//! Parked replicas, connections and idempotent producers are outside the budget. Their memory grows
+//! with their number, not with the load.
 
 use std::fs;
 use std::path::Path;
@@ -55,7 +55,7 @@ pub struct Memory {
     pub store_cache: usize,
     /// The number of fetch sessions.
     pub fetch_sessions: usize,
-    /// The number of partitions in all fetch sessions. Each takes about 250 bytes beyond the budget.
+    /// The number of partitions in all fetch sessions. Each uses about 250 unbudgeted bytes.
     pub fetch_session_partitions: usize,
 }
 
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_follows_the_machine_and_a_local_cluster_takes_at_most_half() {
+    fn the_default_budget_scales_with_ram_and_a_local_cluster_uses_at_most_half() {
         assert_eq!(share_of(256 << 30, 1), 64 << 30);
         assert_eq!(share_of(2 << 30, 1), 512 << 20);
         assert_eq!(share_of(100 << 20, 1), BYTES_MIN);

@@ -173,7 +173,7 @@ mod tests {
     use crate::tests::{Setup, assert_messages};
 
     #[test]
-    fn a_trailing_slash_names_the_same_store() {
+    fn a_trailing_slash_in_the_store_url_is_ignored() {
         for url in ["s3://b", "gs://b/p", "az://b/p/q r", "file:///mnt/b"] {
             assert_eq!(
                 Location::parse(&format!("{url}/")),
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_remote_settings_are_refused_without_their_secrets() {
+    fn invalid_remote_settings_are_refused_without_revealing_secrets() {
         for (settings, message) in [
             ("url=/mnt/b", "must start with s3://"),
             ("url=file://mnt/b", "absolute path"),

@@ -242,7 +242,7 @@ fn a_broker_without_peers_is_a_single_node_cluster() {
 }
 
 #[test]
-fn one_start_reports_all_problems() {
+fn all_configuration_errors_are_reported_together() {
     let file = "num.partition = 3\nnum.partitions = 0\nmax.connections = \"many\"\n\
                 listener.security.protocol = \"SASL_SSL\"\npeers = \"2@b:9093\"\n\
                 log.retention.hours = \"x\"\nreplica.selector.class = \"x\"";
@@ -287,7 +287,7 @@ fn a_hint_is_given_only_for_a_similar_name() {
 }
 
 #[test]
-fn a_misspelled_variable_is_reported_and_those_of_kubernetes_are_not() {
+fn misspelled_variables_are_reported_and_kubernetes_variables_are_ignored() {
     let setup = Setup::new().env(&[
         ("PATH", "/bin"),
         ("DRAVE_NUM_PARTITION", "3"),
@@ -310,7 +310,7 @@ fn a_misspelled_variable_is_reported_and_those_of_kubernetes_are_not() {
 }
 
 #[test]
-fn a_value_that_a_running_broker_would_skip_is_refused() {
+fn a_value_outside_its_dynamic_config_range_is_refused_at_startup() {
     let config = load(None, &["--message-max-bytes", "57671680"]).unwrap();
     assert_eq!(config.message_max_bytes, 57_671_680);
     for (flag, value, limit) in [
@@ -325,7 +325,7 @@ fn a_value_that_a_running_broker_would_skip_is_refused() {
 }
 
 #[test]
-fn a_list_of_data_directories_is_refused_unless_it_is_one_that_exists() {
+fn a_comma_in_the_data_directory_is_refused_unless_that_directory_exists() {
     let setup = Setup::toml("data = \"/a,/b\"").container(&[]);
     assert_messages(&setup.report().errors, &["one data directory"]);
     let config = setup.write("/a,/b/identity.json", "").config();
@@ -333,7 +333,7 @@ fn a_list_of_data_directories_is_refused_unless_it_is_one_that_exists() {
 }
 
 #[test]
-fn a_properties_file_with_another_name_gets_a_hint() {
+fn a_properties_file_without_the_properties_extension_gets_a_hint() {
     let errors = Setup::new()
         .config_file("kafka.conf", "log.dirs=/data")
         .report()

@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_cannot_be_honoured_are_refused() {
+    fn unsupported_or_incomplete_tls_settings_are_refused() {
         for (setting, cause) in [
             (
                 "ssl.enabled.protocols = \"TLSv1.1\"",

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_overrides_the_file() {
+    fn an_environment_variable_overrides_a_topic_default_in_the_file() {
         let variables = [("DRAVE_LOG_RETENTION_HOURS", "1")];
         let config = Setup::toml("log.retention.ms = 5").env(&variables).config();
         assert_eq!(

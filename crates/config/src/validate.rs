@@ -7,8 +7,8 @@ use crate::dynamic::by_broker_name;
 use crate::memory::BYTES_MIN;
 
 impl Config {
-    /// Checks all settings; each problem names the setting to change. Skips the checks that depend on
-    /// a setting in `invalid`, whose value was already refused.
+    /// Checks all settings; each problem names the setting to change. Skips the checks that depend
+    /// on a setting in `invalid`, which was already refused.
     pub(crate) fn problems(&self, invalid: &BTreeSet<&str>) -> Vec<String> {
         let are_valid = |prefixes: &[&str]| {
             let mut invalid = invalid.iter();
@@ -183,8 +183,8 @@ impl Config {
         }
     }
 
-    /// Whether this broker advertises a loopback address to clients while other brokers run on other
-    /// machines: then clients there can't reach it.
+    /// Whether this broker advertises a loopback address although the cluster spans several
+    /// machines, so that clients on the other machines can't reach it.
     pub fn is_unreachable_for_remote_clients(&self, advertised: &HostPort) -> bool {
         let is_elsewhere = |address: &HostPort| address.ip().is_none_or(|ip| !ip.is_loopback());
         !is_elsewhere(advertised) && self.peers.0.iter().any(|(_, peer)| is_elsewhere(peer))
@@ -221,7 +221,7 @@ mod tests {
     use super::super::tests::load;
 
     #[test]
-    fn a_percentage_for_a_ratio_and_a_password_in_an_address_are_refused() {
+    fn a_ratio_above_1_and_a_password_in_a_url_are_refused() {
         let refused = |flag, value| load(None, &[flag, value]).unwrap_err().to_string();
         assert!(refused("--balancer-disk-max-load", "80").contains("at most 1"));
         let said = refused("--console-schema-registry-url", "http://a:secret@registry");

@@ -11,7 +11,6 @@ use kafka_protocol::ResponseError;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-/// An error response.
 #[derive(Clone, Debug)]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,

@@ -141,7 +141,7 @@ impl PeerRequest for Samples {
     }
 }
 
-/// Registers the service.
+/// Registers the peer service that returns this broker's samples.
 pub(crate) fn serve(raft: &RaftNode, history: &Arc<History>) {
     peer_calls::serve(raft, history, |history, _, Samples| async move {
         history

@@ -128,7 +128,7 @@ impl PeerRequest for SamplesRequest {
     }
 }
 
-/// Registers the service.
+/// Registers the peer service that returns this broker's lag samples.
 pub(crate) fn serve(raft: &RaftNode, history: &Arc<LagHistory>) {
     peer_calls::serve(raft, history, |history, _, asked| async move {
         history.0.lock().unpoisoned().find(&asked)

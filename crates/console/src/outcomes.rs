@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_that_compaction_emptied_proves_no_outcome() {
+    fn a_batch_emptied_by_compaction_yields_no_transaction_outcome() {
         let mut builder = BatchBuilder::with_capacity(0);
         builder.set_transactional();
         builder.push(0, None, Some(b"record"));

@@ -91,7 +91,7 @@ impl Console {
         (self.broker.authorizer).permissions_of(caller.principal.clone(), caller.address)
     }
 
-    /// Returns a recent cached response, or runs `ask` and caches its result.
+    /// Returns a recent cached response, or runs `load` and caches its result.
     pub(crate) async fn shared(
         &self,
         caller: &Caller,

@@ -62,7 +62,7 @@ fn authority(url: &str) -> String {
     }
 }
 
-/// Blocks. No error quotes the file.
+/// Reads a named secret, which blocks. No error quotes the file's content.
 fn read_secret(directory: Option<&str>, name: &str) -> Result<Properties, Problem> {
     if topic_name_fault(name).is_some() {
         return Err(problems::secret("the name is not a plain file name"));

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_with_the_longest_retention_decides() {
+    fn the_longest_retention_among_the_source_leaders_is_copied() {
         let of = |name, values: [&str; 2]| ByLeader {
             topic: "ledger",
             responses: values.map(|it| response(&[(name, it)])).into(),

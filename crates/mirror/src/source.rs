@@ -102,7 +102,7 @@ impl Remote {
 }
 
 impl Layout {
-    /// Requests some topics, or all.
+    /// Requests the metadata of some topics, or of all.
     pub(crate) async fn read(source: &Cluster, topics: Option<&[&str]>) -> Result<Layout, Problem> {
         let response = source.metadata(topics, false).await.map_err(problems::of)?;
         let topics = response.topics.into_iter().filter_map(|mut topic| {

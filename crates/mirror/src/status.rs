@@ -46,7 +46,7 @@ pub struct Led {
     pub status: PartitionStatus,
 }
 
-/// Holds the name of a mirror.
+/// Requests a broker's status of the named mirror.
 #[derive(Serialize, Deserialize)]
 struct Request(String);
 
@@ -59,7 +59,7 @@ impl PeerRequest for Request {
     }
 }
 
-/// Holds the name of a mirror. Sent to the controller.
+/// Requests the readiness of the named mirror from the controller.
 #[derive(Serialize, Deserialize)]
 struct ReadinessRequest(String);
 

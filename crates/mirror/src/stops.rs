@@ -21,7 +21,7 @@ use crate::{Mirroring, TICK};
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs for paused mirrors too.
+/// Submits the stops and catch-ups of a mirror, even while it is paused.
 pub(crate) async fn run(broker: Arc<Mirroring>, name: String, mirror: Arc<Mirror>) {
     let progress = broker.progress_of(&mirror);
     loop {

@@ -163,7 +163,7 @@ impl Mirroring {
         })
     }
 
-    /// Identifies a source topic that has no id: its oldest records in `offsets` must be in the copy.
+    /// Identifies a source topic without an id: the copy must have its oldest records in `offsets`.
     pub(crate) async fn has_common_records(
         &self,
         (leader, remote): (&Connection, &Remote),

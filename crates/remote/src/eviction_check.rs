@@ -1,8 +1,8 @@
 //! Keeps local records while their remote copies are known to be unusable.
 //!
-//! A manifest can be wrong through no fault of the protocol: the bucket was emptied or adopted, a
-//! copy of the cluster uses it, or `drave recover` has brought back an old manifest. While the store
-//! does not respond, records are evicted only from a nearly full disk.
+//! A manifest can be wrong for external reasons: the bucket was emptied or adopted, a copy of the
+//! cluster uses it, or `drave recover` has restored an old manifest. While the store does not
+//! respond, records are evicted only from a nearly full disk.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

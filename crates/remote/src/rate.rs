@@ -16,14 +16,14 @@ impl RateLimit {
     /// Waits until the previous transfer is within the rate, and counts the next one.
     pub(crate) async fn take(&self, bytes: usize, bytes_per_second: impl Fn() -> u64) {
         let mut last = self.0.lock().await;
-        // A raised limit cancels the debt.
+        // A raised limit ends the wait.
         while let Some((started, previous, limit)) = *last
             && bytes_per_second() <= limit
         {
             let left =
                 previous as f64 / bytes_per_second() as f64 - started.elapsed().as_secs_f64();
             if left < 0.001 {
-                // Timers are too coarse for the remainder, so the next transfer pays for it.
+                // Timers are too coarse for the remainder, so it is added to the next transfer.
                 let unpaid = left.max(0.0) * bytes_per_second() as f64;
                 *last = Some((Instant::now(), bytes + unpaid as usize, bytes_per_second()));
                 return;

@@ -338,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_explicit_limit_above_a_purge_step_has_headroom() {
+    fn eviction_leaves_headroom_only_for_an_explicit_limit_above_a_purge_step() {
         for (limit, kept) in [
             (0, 0),
             (16, 16),

@@ -40,8 +40,8 @@ pub(crate) fn is_sparse(bytes: u64, used_bytes: u64) -> bool {
 pub(crate) struct Usage {
     pub block_bytes: u32,
     pub page_bytes: u32,
-    /// When an erasure may repack the object, in seconds since 1970. `None` unless an existing topic
-    /// uses it: nothing moves the blocks of deleted topics and of older catalogs.
+    /// When an erasure may repack the object, in seconds since 1970. `None` unless an existing
+    /// topic uses it: blocks of deleted topics and older catalogs are never moved.
     pub erasure_at: Option<u32>,
     /// Whether an upload is in flight, or an unreadable page may refer to the object.
     pub is_incomplete: bool,
@@ -98,12 +98,12 @@ mod tests {
     }
 
     #[test]
-    fn any_waste_is_erased_at_the_deadline() {
+    fn an_object_with_unused_bytes_is_repacked_at_its_erasure_deadline() {
         assert_eq!(
             [49, 50].map(|it| USED.verdict(100_021, it)),
             [Review(50), Erase]
         );
-        // Shared with a restored topic, without a footer, and with one.
+        // The object is shared with a restored topic, has no footer, or has a footer.
         assert_eq!(
             [60_000, 100_008, 100_020].map(|it| USED.verdict(it, 50)),
             [Keep; 3]
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn the_compaction_lag_shortens_an_erasure() {
+    fn the_compaction_lag_shortens_the_erasure_deadline() {
         let config = Config {
             remote_log_erasure_lag_ms: 10_000,
             ..Config::default()
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_footer_is_not_trusted() {
+    fn a_corrupt_footer_is_rejected() {
         assert_eq!(encode_footer(0), b"\0\0\0\0\x48\x67\x4b\xc7DRVF");
         assert_eq!(decode_footer(&encode_footer(77)), Some(77));
         for position in 0..FOOTER_BYTES as usize {

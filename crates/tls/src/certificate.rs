@@ -215,8 +215,7 @@ impl Certificate {
         self.x509.issuer() == ca.x509.subject()
     }
 
-    /// A signature that cannot be verified here, such as one with MD5, is given the benefit of the
-    /// doubt. Not for decisions to trust.
+    /// Accepts signatures that cannot be verified here, such as MD5. Never use it to decide trust.
     pub(crate) fn seems_issued_by(&self, ca: &Certificate) -> bool {
         let is_verifiable = self.has_strong_signature && ca.key.is_supported();
         self.has_issuer_name_of(ca) && (!is_verifiable || self.x509.is_signed_by(&ca.x509))

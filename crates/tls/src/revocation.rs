@@ -188,8 +188,8 @@ impl Crls {
         self.0.is_empty()
     }
 
-    /// The CRLs of the CAs in `path`, including corrupt ones. Without key identifiers, the validator
-    /// would take a CRL from another key of the same CA for corrupt.
+    /// The CRLs of the CAs in `path`, including corrupt ones. Without key identifiers, the
+    /// validator would treat a CRL from another key of the same CA as corrupt.
     pub(crate) fn for_validator(&self, path: &[&Certificate]) -> Vec<&drave_x509::Crl> {
         let applies = |crl: &&Crl| {
             path[1..].iter().filter(|ca| crl.has_name_of(ca)).any(|ca| {

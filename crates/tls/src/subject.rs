@@ -126,7 +126,7 @@ mod tests {
 
     /// The expected values are those of `X500Principal.getName()` in Java 17.
     #[test]
-    fn subjects_are_written_as_java_writes_them() {
+    fn subjects_are_formatted_as_in_java() {
         for (encoded, expected) in [
             (
                 "3041310b3009060355040613024e4c3110300e060355040a13074578616d706c653110300e060355040b130742696c6c696e67310e300c0603\

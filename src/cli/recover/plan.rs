@@ -282,8 +282,8 @@ mod tests {
 
     const PARTITION: u64 = PARTITION_GROUP_MIN;
 
-    /// A copy of a log with these terms, each with its first index, of which the entries before `committed_end` are
-    /// known to be committed. Each entry has ten records.
+    /// Builds a log copy from pairs of term and first index. Entries before `committed_end` are
+    /// known to be committed. Each entry has 10 records.
     fn copy(group: u64, terms: &[(u64, u64)], end: u64, committed_end: u64) -> ReplicaReport {
         let term_history = json!({ "first": 0, "end": end, "terms": terms });
         let starts = terms.iter().map(|(_, index)| *index).chain([end]);
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_copy_of_one_history_is_kept_over_a_former_leaders_longer_log() {
+    fn the_copy_with_the_latest_term_is_kept_over_a_former_leaders_longer_log() {
         let copies = [
             copy(PARTITION, &[(1, 0)], 40, 30),
             copy(PARTITION, &[(1, 0), (2, 32)], 36, 34),
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_the_kept_metadata_does_not_place_is_not_kept() {
+    fn a_copy_on_a_broker_that_the_kept_metadata_does_not_assign_is_discarded() {
         // The partition was reassigned from broker 3 to broker 4 before the last backup.
         let mut reports: Vec<_> = (1..)
             .zip([30, 40, 35, 50])

@@ -107,7 +107,6 @@ impl<'de> Visitor<'de> for HeadersVisitor {
     }
 }
 
-/// An item in a list of headers.
 enum Item {
     Header(Header),
     /// A header name. The next item is its value.
@@ -217,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_pairs_in_a_list_or_an_object() {
+    fn headers_are_parsed_from_a_list_or_an_object() {
         let expected = [("a".to_owned(), bytes("1")), ("b".to_owned(), None)];
         for headers in [
             r#"[{"name":"a","value":"1"},{"value":null,"name":"b"}]"#,

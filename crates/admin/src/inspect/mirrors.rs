@@ -138,7 +138,7 @@ impl fmt::Display for State {
     }
 }
 
-/// The last known lag of some partitions; `None` if there are none, or if the lag of one is unknown.
+/// The last known lag of some partitions; `None` without partitions, or if any lag is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Lag {
     /// The sum over the partitions.

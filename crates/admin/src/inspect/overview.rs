@@ -231,7 +231,6 @@ impl Overview {
     }
 }
 
-/// Responses of one broker.
 struct BrokerResponses {
     /// The address that the requests were sent to.
     address: String,

@@ -30,7 +30,7 @@ pub enum InputFormat {
 pub struct InputOptions {
     /// `None` for standard input.
     pub file: Option<PathBuf>,
-    /// The format.
+    /// The format of the input.
     pub format: InputFormat,
     /// Splits each line into key and value.
     pub key_separator: Option<String>,

@@ -19,7 +19,6 @@ enum Place {
     AfterComma,
 }
 
-/// A partially read record.
 #[derive(Clone, Copy, Debug)]
 struct PartialRecord {
     at: usize,
@@ -229,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_line_and_what_was_expected() {
+    fn a_parse_error_names_the_line_and_the_expected_input() {
         let a = "{\"value\":\"a\"}";
         let cases: [(&[u8], &str); 12] = [
             (

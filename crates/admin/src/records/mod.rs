@@ -1,4 +1,4 @@
-//! The work per record of `drave consume` and `drave produce`.
+//! Formats and parses the records of `drave consume` and `drave produce`.
 //!
 //! The CLI crate is not optimized, so the entry points here are neither generic nor `async fn`:
 //! rustc would compile those in the calling crate.
@@ -29,7 +29,7 @@ fn push_number(output: &mut Vec<u8>, number: i64) {
     serde_json::to_writer(output, &number).expect("a vector accepts all bytes");
 }
 
-/// A batch with a record for each key, value and headers, from offset 0 and timestamp 1,000 on.
+/// Builds a batch of these records, starting at offset 0 and timestamp 1,000.
 #[cfg(test)]
 fn batch_of(records: &[drave_client::NewRecord<'_>]) -> drave_client::Batch {
     let mut builder = drave_client::BatchBuilder::with_capacity(0);

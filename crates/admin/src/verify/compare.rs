@@ -141,7 +141,7 @@ pub(super) fn repair_sources(
 mod tests {
     use super::*;
 
-    /// Compares replicas that have one character per offset: a batch, a gap (`.`) or an error (`!`).
+    /// Compares logs with one character per offset: a batch, a gap (`.`) or an error (`!`).
     fn differences(window: Range<i64>, logs: &[&str], replica_count: usize) -> Vec<Difference> {
         let spans = |log: &&str| {
             let offsets = (0..).zip(log.bytes()).filter(|(_, it)| *it != b'.');
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_did_not_respond_counts_against_the_majority() {
+    fn an_unresponsive_replica_counts_against_the_majority() {
         let both = [1, 2].map(|broker| (broker, Kind::NoMajority, 0, 0));
         assert_eq!(found(0..1, &["a", "b"]), both);
         let of_five = differences(0..1, &["a", "a", "b"], 5);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_list_still_covers_the_last_difference() {
+    fn a_full_difference_list_extends_its_last_range() {
         let pairs = 2 * VERIFY_DIFFERENCES_MAX;
         let (good, bad) = ("aa".repeat(pairs), "aX".repeat(pairs));
         let found = found(0..good.len() as i64, &[&good, &good, &bad]);

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_event_is_recorded_immediately_and_repeats_as_a_count() {
+    fn the_first_event_is_recorded_immediately_and_repeats_are_aggregated() {
         let mut repeats = Repeats::default();
         assert!(repeats.note(refused([1; 4]), 0).is_some());
         for _ in 0..1_000 {

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn every_event_is_a_flat_object() {
+    fn every_audit_event_is_a_flat_json_object() {
         let denied = Repeated::Denied {
             principal: "User:eve".to_owned(),
             client: [10, 0, 0, 7].into(),

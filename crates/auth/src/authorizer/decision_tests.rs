@@ -1,7 +1,7 @@
 //! Compares authorization decisions on random ACLs with those of Kafka's StandardAuthorizer
 //! (`tests/compat/java/Decisions.java`).
 //!
-//! `DRAVE_ACL_SETS` sets the number of ACL sets, each of which gets [`QUESTIONS`] queries.
+//! `DRAVE_ACL_SETS` sets the number of ACL sets, each of which gets [`QUERIES`] queries.
 //! `DRAVE_ACL_SEED` sets the seed. Names that contain `*` are excluded, because Kafka deviates from
 //! its own rule for them.
 
@@ -164,7 +164,7 @@ struct Kafka {
 }
 
 impl Kafka {
-    /// Returns `None` if Java is not installed yet, unless `is_asked_for` is set.
+    /// Returns `None` if Java is not installed yet, unless `is_required` is set.
     fn start(is_asked_for: bool) -> Option<Kafka> {
         let compat = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compat");
         let cache = || {

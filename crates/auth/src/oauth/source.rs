@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_is_a_file_or_uses_tls() {
+    fn a_jwks_url_must_be_file_or_https() {
         for url in ["file:///keys", "file:/keys"] {
             assert!(matches!(Source::of(url, None), Ok(Source::File(file)) if *file == *"/keys"));
         }

@@ -153,7 +153,7 @@ async fn a_signed_token_authenticates_its_user_until_it_expires() {
 }
 
 #[tokio::test]
-async fn a_token_lists_the_roles_of_its_user() {
+async fn the_roles_of_a_user_are_read_from_the_token() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let signer = Signer::ec("ec");
     publish(file.path(), &[&signer]);
@@ -198,7 +198,7 @@ fn the_registered_claims_are_checked() {
         sasl_oauthbearer_expected_issuer: Some("id".to_owned()),
         sasl_oauthbearer_expected_audience: Some("kafka, backup,".to_owned()),
         sasl_oauthbearer_clock_skew_seconds: 5,
-        // An expected value takes precedence.
+        // The expected audience overrides this opt-out.
         sasl_oauthbearer_allow_unverified_audience: true,
         ..Config::default()
     });
@@ -237,7 +237,7 @@ fn the_registered_claims_are_checked() {
 }
 
 #[test]
-fn each_opt_out_skips_only_its_own_claim() {
+fn a_token_without_issuer_and_audience_needs_both_opt_outs() {
     for (any_issuer, any_audience) in [(false, false), (false, true), (true, false), (true, true)] {
         let expected = Expected::of(&Config {
             sasl_oauthbearer_allow_unverified_issuer: any_issuer,
@@ -255,7 +255,7 @@ fn each_opt_out_skips_only_its_own_claim() {
 }
 
 #[tokio::test]
-async fn a_token_needs_a_user_name() {
+async fn a_token_without_a_user_name_is_rejected() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let signer = Signer::ec("ec");
     publish(file.path(), &[&signer]);
@@ -322,7 +322,7 @@ async fn only_the_providers_keys_verify_a_token() {
 }
 
 #[tokio::test]
-async fn the_header_selects_among_the_keys() {
+async fn the_token_header_selects_the_verification_key() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let (first, second, rsa) = (Signer::ec("same"), Signer::ec("same"), Signer::rsa("same"));
     let named = changed(first.public(), &json!({ "x5t": "AA==" }));
@@ -379,7 +379,7 @@ fn keys_are_read_in_every_encoding_that_providers_use() {
 }
 
 #[test]
-fn es512_is_verified() {
+fn es512_signatures_are_verified() {
     let pair = EcdsaKeyPair::generate(&ECDSA_P521_SHA512_FIXED_SIGNING).unwrap();
     let (x, y) = pair.public_key().as_ref()[1..].split_at(66);
     let minimal = |bytes: &[u8]| BASE64_STANDARD.encode(bytes.strip_prefix(&[0]).unwrap_or(bytes));
@@ -394,7 +394,7 @@ fn es512_is_verified() {
 }
 
 #[tokio::test]
-async fn a_rotated_key_is_fetched_after_the_pause() {
+async fn a_rotated_key_is_fetched_after_the_minimum_fetch_interval() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let (old, new, same_id) = (Signer::ec("old"), Signer::ec("new"), Signer::ec("new"));
     publish(file.path(), &[&old]);

@@ -260,7 +260,7 @@ fn a_changed_keystore_is_reloaded_unless_it_is_invalid() {
 }
 
 #[test]
-fn reload_applies_a_crl_despite_a_bad_keystore_and_rejects_dropping_the_own_ca() {
+fn reload_applies_a_crl_despite_a_bad_keystore_and_keeps_the_brokers_ca() {
     let keys = Keys::new();
     let crl =
         |revoked: &[&str]| keys.write("crl.pem", &keys.authority.revoke(None, revoked, 1).unwrap());
@@ -285,7 +285,7 @@ fn reload_applies_a_crl_despite_a_bad_keystore_and_rejects_dropping_the_own_ca()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_certificate_in_the_truststore_cannot_vouch_for_another_broker() {
+async fn a_broker_certificate_in_the_truststore_cannot_act_as_a_ca() {
     let keys = Keys::new();
     let (first, second) = (keys.issue(uri(1, None)), keys.issue(uri(2, None)));
     let third = keys.issue(uri(3, None));
@@ -332,7 +332,7 @@ fn stores_that_peers_would_reject_fail_at_startup() {
 }
 
 #[test]
-fn a_uri_names_a_broker_and_optionally_its_cluster() {
+fn a_certificate_uri_identifies_a_broker_and_optionally_its_cluster() {
     let cluster = BASE64_URL_SAFE_NO_PAD.encode(7u128.to_be_bytes());
     for cluster_id in [None, Some(7)] {
         let written = uri(12, cluster_id.map(|_| cluster.as_str()));

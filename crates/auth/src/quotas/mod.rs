@@ -229,7 +229,8 @@ impl<U: Usage> Usages<U> {
         })
     }
 
-    /// Forgets the usage of every quota that is raised or removed, so that no debt is inherited.
+    /// Resets the usage of every raised or removed quota, so that earlier usage causes no
+    /// throttling.
     fn reset_relaxed(
         &self,
         name: &str,

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn undone_and_expired_usage_does_not_count() {
+    fn reverted_and_expired_usage_is_not_counted() {
         let start = Instant::now();
         let mut rate = Rate::default();
         assert_eq!(rate.add(2_000.0, 100.0, start), ms(10_000));

@@ -176,7 +176,7 @@ fn tracked_entities_are_bounded_and_expire() {
 }
 
 #[test]
-fn a_raised_or_removed_quota_leaves_no_debt() {
+fn raising_or_removing_a_quota_resets_its_usage() {
     let (quotas, now) = (ClientQuotas::default(), Instant::now());
     let produce = |user, bytes| {
         client(&quotas, user, "app")

@@ -69,7 +69,6 @@ pub(super) async fn run(args: &DurabilityArgs) -> anyhow::Result<usize> {
     Ok(all.filter(|scenario| !is_ok(scenario)).count())
 }
 
-/// A run in progress.
 struct Benchmark<'a> {
     args: &'a DurabilityArgs,
     /// Parent folder of the brokers' data.

@@ -211,7 +211,6 @@ pub(super) async fn latency(args: LatencyBenchArgs) -> anyhow::Result<()> {
     args.common.run(&load.topic, true, &bar, measure).await
 }
 
-/// The progress bar of a measurement.
 struct Bar {
     bar: ProgressBar,
     /// Whether the length is in milliseconds instead of records.

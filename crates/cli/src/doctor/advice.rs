@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_advice_is_to_renew_the_expired_certificate() {
+    fn the_advice_distinguishes_expired_client_and_broker_certificates() {
         let advice = |fault| {
             let error = ClientError::Lost {
                 address: "kafka:9092".to_owned(),

@@ -317,7 +317,7 @@ b{group="say \"boo\""} 2"#;
     }
 
     #[test]
-    fn a_known_name_is_replaced_in_any_wording_and_in_json() {
+    fn a_known_name_is_replaced_in_free_text_and_in_json() {
         let user = r#"corp\"emil""#;
         let text = serde_json::json!({ "found": format!("welcome, {user}") }).to_string();
         let mut files = Files::from([("doctor.json".to_owned(), text)]);

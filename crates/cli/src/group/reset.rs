@@ -106,7 +106,7 @@ impl To {
     }
 }
 
-/// Reads lines TOPIC,PARTITION,OFFSET, as `kafka-consumer-groups --export` writes them for one group.
+/// Reads TOPIC,PARTITION,OFFSET lines, as `kafka-consumer-groups --export` writes for one group.
 fn read_offsets(file: &Path) -> anyhow::Result<Offsets> {
     let name = file.display();
     let text = text::read_file(file).with_context(|| format!("can't read {name}"))?;

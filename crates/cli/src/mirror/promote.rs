@@ -21,7 +21,7 @@ use crate::confirm::confirm;
 use crate::output::{Output, count, print_done, print_json, print_line, print_message, table};
 use crate::unsafe_change::UnsafeChange;
 
-/// Covers two passes of the controller, and the end of the imports.
+/// Extra time for 2 passes of the controller and for ending the imports.
 const ARMED_MARGIN_SECONDS: u32 = 15;
 const CONTINUES: &str = "the promotion continues in the cluster: repeat the command to follow it";
 

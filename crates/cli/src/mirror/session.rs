@@ -41,7 +41,6 @@ impl MirrorArgs {
     }
 }
 
-/// The client of one mirror.
 pub(super) struct Session {
     pub name: String,
     pub cluster: Cluster,

@@ -32,7 +32,6 @@ impl RemoteArgs {
     }
 }
 
-/// The client of a cluster's remote storage.
 pub(super) struct Session {
     pub cluster: Cluster,
     /// Limits each request, not the whole command.

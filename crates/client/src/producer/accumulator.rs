@@ -73,8 +73,7 @@ impl Accumulator {
         }
     }
 
-    /// Applies the leader hint (KIP-951) from the former leader `asked`. Returns whether the hint
-    /// was accepted.
+    /// Applies a former leader's hint of the new leader (KIP-951). Returns whether it was accepted.
     pub(super) fn follow(&mut self, asked: i32, (leader, epoch): (i32, i32)) -> bool {
         let is_news = leader >= 0 && leader != asked && epoch >= self.hinted_epoch;
         if is_news {

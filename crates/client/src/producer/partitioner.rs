@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_hash_as_in_kafkas_clients() {
+    fn key_hashes_match_those_of_kafkas_clients() {
         for (key, hash) in [
             ("21", -973932308),
             ("foobar", -790332482),

@@ -320,8 +320,8 @@ impl Sender {
         }
     }
 
-    /// Handles the result of a batch. `asked` is the responding broker, and `named` is its hint of
-    /// the current leader and epoch.
+    /// Handles the result of a batch. `responder` is the broker, and `named` is its hint of the
+    /// current leader and epoch.
     fn settle_batch(
         &mut self,
         batch: Batch,

@@ -69,7 +69,7 @@ fn controller_listeners_do_not_serve_clients() {
 }
 
 #[test]
-fn a_refusal_names_its_cause() {
+fn an_invalid_listener_configuration_is_refused_with_its_cause() {
     let two = "listeners = \"A://127.0.0.1:1,SSL://0.0.0.0:2\"\n";
     let with = |more: &str| refused(&format!("{two}{more}"));
     for (error, cause) in [

@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_shown_in_the_order_of_its_schema() {
+    fn record_fields_are_shown_in_schema_order() {
         let avro = Avro::parse(ORDER, &[]).unwrap();
         let bytes = bytes_of(order(5, None, &["tea".to_owned()]));
         assert_eq!(
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn top_level_bytes_have_no_length() {
+    fn top_level_bytes_are_decoded_without_a_length_prefix() {
         for schema in [r#""bytes""#, r#"{"type":"bytes"}"#] {
             let avro = Avro::parse(schema, &[]).unwrap();
             assert_eq!(avro.read(b"tea").unwrap(), r#""tea""#);

@@ -26,7 +26,6 @@ use self::registry::Registry;
 
 const PROBLEM_CHARS_MAX: usize = 300;
 
-/// A parsed schema.
 enum Schema {
     Avro(Avro),
     Protobuf(Protobuf),

@@ -36,9 +36,9 @@ impl Protobuf {
 
     /// Returns `None` if the bytes do not match the schema or exceed a limit.
     ///
-    /// Clients disagree about the indexes of nested messages. Java counts the messages that the
-    /// schema's text declares. The others count those of the compiled descriptor, which has an entry
-    /// message for each `map<>` field. Java's reading is used unless only the other one fits the data.
+    /// Clients disagree about the indexes of nested messages. Java counts the messages in the
+    /// schema's text. Other clients count those of the compiled descriptor, which has an entry for
+    /// each `map<>` field. Java's numbering is used unless only the other one fits the data.
     pub(super) fn read(&self, mut bytes: &[u8]) -> Option<String> {
         let indexes = indexes(&mut bytes)?;
         let declared = self.message(&indexes, |it| {

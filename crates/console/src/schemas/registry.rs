@@ -29,7 +29,7 @@ const FAILURE_TTL: Duration = Duration::from_secs(30);
 /// Any bytes can look like a schema id, so lookups per [`FAILURE_TTL`] are limited.
 const LOOKUPS_MAX: usize = 100;
 const REFERENCES_MAX: usize = 100;
-/// For a schema and all its references.
+/// Time limit for loading a schema and all its references.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The parsers recurse, within limits that `avro` and `protobuf` check first.
 const PARSER_STACK_BYTES: usize = 64 << 20;
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_of_a_parser_is_an_error() {
+    async fn a_parser_panic_is_returned_as_an_error() {
         let error = isolated::<()>(|| panic!("on purpose")).await.unwrap_err();
         assert_eq!(
             format!("{error:#}"),
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subject_stays_one_segment_of_the_path() {
+    fn a_subject_is_percent_encoded_as_one_path_segment() {
         assert_eq!(escaped("a/b c-ü.1"), "a%2Fb%20c-%C3%BC.1");
     }
 }

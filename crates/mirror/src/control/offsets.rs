@@ -275,7 +275,7 @@ impl Control<'_> {
             .call(&request, REQUEST_TIMEOUT)
             .await
             .map_err(problems::of)?;
-        // A share group.
+        // The group is a share group.
         if response.error_code == ResponseError::GroupIdNotFound.code() {
             return Ok(Vec::new());
         }
@@ -364,7 +364,7 @@ impl Control<'_> {
 }
 
 impl Targets<'_> {
-    /// `None` unless the copy follows its source: a truncated source's offsets refer to other records.
+    /// `None` unless the copy follows its source: after a truncation, offsets name other records.
     fn copied_end(&self, (id, index): &Key) -> Option<i64> {
         let copy = self
             .by_id

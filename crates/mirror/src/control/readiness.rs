@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_hangs_if_it_is_old_and_does_not_end() {
+    fn an_old_transaction_that_stays_open_is_reported_as_hanging() {
         let transactions = vec![OpenTransaction {
             producer_id: 7,
             first_offset: 40,
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_blocks_only_itself_and_an_unreadable_group_blocks_all() {
+    fn a_topic_problem_blocks_its_topic_and_a_group_error_blocks_all_topics() {
         let mut findings = vec![
             of_problem(Some("taken"), &problems::conflict("", "")),
             of_hidden_groups(true),

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_has_moved_is_neither_deleted_nor_rewound() {
+    fn the_offsets_of_a_migrated_group_are_neither_deleted_nor_rewound() {
         let stored = [(0, 80, false), (1, 30, true)];
         assert_eq!(run(&[], &stored), (vec![], vec![80, 30]));
         assert_eq!(run(&[(0, 79)], &stored).1, [80, 30]);

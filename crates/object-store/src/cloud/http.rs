@@ -51,7 +51,6 @@ struct Connection {
     used_at: Instant,
 }
 
-/// A complete response.
 pub(super) struct Response {
     pub status: StatusCode,
     pub headers: HeaderMap,

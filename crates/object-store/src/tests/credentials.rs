@@ -9,7 +9,7 @@ use super::mock::{Mock, S3_KEYS, error, response};
 use crate::{StoreError, connect};
 
 #[tokio::test]
-async fn credentials_files_are_read_as_their_tools_write_them() {
+async fn credentials_files_are_parsed_in_each_tools_format() {
     let s3 = [
         "[a]\naws_session_token=x\n[default] # main\naws_access_key_id = id ; new\naws_secret_access_key = s/+=",
         "[profile only]\naws_access_key_id=id\naws_secret_access_key=s",
@@ -157,7 +157,7 @@ async fn a_web_identity_token_is_exchanged_once_for_many_requests() {
 }
 
 #[tokio::test]
-async fn instance_credentials_need_the_setting() {
+async fn instance_credentials_are_used_only_if_enabled() {
     for (scheme, variable) in [
         ("s3", "AWS_EC2_METADATA_SERVICE_ENDPOINT"),
         ("s3", "AWS_CONTAINER_CREDENTIALS_FULL_URI"),
@@ -185,7 +185,7 @@ async fn instance_credentials_need_the_setting() {
 /// The library takes Google's metadata addresses from the environment only, so this test runs
 /// itself in a child process.
 #[tokio::test]
-async fn googles_instance_credentials_need_the_setting() {
+async fn google_instance_credentials_are_used_only_if_enabled() {
     if let Ok(url) = std::env::var("DRAVE_TEST_METADATA_MOCK") {
         let mut config = Config {
             remote_log_storage_endpoint: Some(url),
@@ -206,7 +206,7 @@ async fn googles_instance_credentials_need_the_setting() {
     let mock = Mock::start(token_service).await;
     let host = mock.url.trim_start_matches("http://");
     let child = tokio::process::Command::new(std::env::current_exe().unwrap())
-        .arg("googles_instance_credentials_need_the_setting")
+        .arg("google_instance_credentials_are_used_only_if_enabled")
         .env_clear()
         .envs([
             ("GCE_METADATA_HOST", host),

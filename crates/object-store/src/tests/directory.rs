@@ -56,7 +56,7 @@ async fn reads_create_nothing_and_a_missing_root_is_not_a_missing_object() {
 }
 
 #[tokio::test]
-async fn an_upload_removes_the_files_of_killed_uploads() {
+async fn an_upload_removes_abandoned_temporary_files() {
     let root = tempfile::tempdir().unwrap();
     let (store, uploads) = (open(root.path()), root.path().join(UPLOADS));
     fs::create_dir(&uploads).unwrap();

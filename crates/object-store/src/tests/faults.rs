@@ -108,7 +108,7 @@ async fn a_listing_skips_keys_that_are_not_normalized_paths() {
 }
 
 #[tokio::test]
-async fn a_range_past_the_end_has_the_wrong_size() {
+async fn a_range_past_the_end_of_an_object_fails_with_wrong_size() {
     for short in [
         error(416, "InvalidRange"),
         partial("2-3/4", "cd"),
@@ -123,7 +123,7 @@ async fn a_range_past_the_end_has_the_wrong_size() {
 }
 
 #[tokio::test]
-async fn an_oversized_body_is_refused_before_it_ends() {
+async fn an_oversized_body_is_refused_before_it_is_fully_received() {
     for rest in [
         "content-length: 99999999999999\r\n\r\n",
         "transfer-encoding: chunked\r\n\r\n5\r\nabcde\r\n",
@@ -140,7 +140,7 @@ async fn an_oversized_body_is_refused_before_it_ends() {
 }
 
 #[tokio::test]
-async fn a_missing_bucket_is_not_a_missing_object() {
+async fn a_missing_bucket_is_not_reported_as_a_missing_object() {
     let mock = Mock::scripted(&[error(404, "NoSuchBucket")]).await;
     assert!(matches!(mock.s3().get("k", 9).await, Err(Invalid(_))));
     assert!(matches!(mock.s3().size("k").await, Err(Invalid(_))));

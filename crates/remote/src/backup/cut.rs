@@ -208,7 +208,7 @@ impl Round<'_> {
     ) -> Option<(Offsets, Cut)> {
         let offsets = Some(self.read_offsets().await).filter(|it| it.is_complete)?;
         if planted_bugs::SKIP_COMMIT_PAUSE.is_planted() {
-            // Long enough for a commit with any seed.
+            // Waits long enough for a commit to occur with any simulation seed.
             tokio::time::sleep(3 * crate::TICK).await;
         }
         let least = offsets.unprocessed(self.topics, self.previous);

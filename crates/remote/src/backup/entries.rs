@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::leaders::Report;
 use crate::catalog::{Catalog, PartitionBackup, TopicBackup, round_of};
 
-/// After an adoption, keeps the original's entry of each topic until the restored topic is uploaded.
+/// After an adoption, keeps each topic's original entry until the restored topic is uploaded.
 pub(super) fn keep_predecessors(catalog: &mut Catalog, previous: &Catalog) {
     let (now_ms, offsets_at_ms) = (catalog.taken_at_ms, catalog.offsets_at_ms());
     let originals: BTreeMap<&String, Uuid> = (previous.topics.iter())

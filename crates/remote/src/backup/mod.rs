@@ -1,13 +1,11 @@
 //! Publishes catalogs, on the controller. Without backup, they list only the tiered topics.
 //!
-//! A round takes these steps, twice per `remote.backup.interval.ms`:
-//!
-//! 1. It reads the metadata and the group offsets, if possible as a [`cut`].
-//! 2. The [`leaders`] upload their newest records and report their manifests. Offsets wait for up to
-//!    2 intervals for the records from before them, or a restored application would skip input whose
-//!    output is lost. Deleted input can make the leaders upload again: see [`purges`].
-//! 3. It uploads the catalog, makes it the successor of the previous one in the metadata, and
-//!    points `latest.json` to it.
+//! A round runs twice per `remote.backup.interval.ms`. It first reads the metadata and the group
+//! offsets, if possible as a [`cut`]. The [`leaders`] then upload their newest records and report
+//! their manifests. Offsets wait up to 2 intervals for the records that precede them, or a restored
+//! application would skip input whose output is lost. Deleted input can cause another upload: see
+//! [`purges`]. Finally the round uploads the catalog, records it in the metadata as the previous
+//! one's successor, and points `latest.json` to it.
 //!
 //! A partition without a leader keeps its previous entry, and so does a recently deleted topic.
 //! Topics that are being restored are left out.

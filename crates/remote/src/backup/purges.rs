@@ -48,7 +48,7 @@ pub(super) async fn flush_output(
             });
         reports.extend(settled);
         if purged_again.is_empty() || repeat == REPEATS_MAX || started.elapsed() > wait {
-            // Their earlier reports still have the input.
+            // The earlier reports of these partitions still include the input.
             return;
         }
         reports.extend(purged_again);

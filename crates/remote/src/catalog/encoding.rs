@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_of_a_catalog_of_10_000_partitions_is_proportional_to_its_changes() {
+    fn a_delta_of_10_000_partitions_has_a_size_proportional_to_its_changes() {
         let mut catalog = catalog(10_000, 0..80);
         let (full, base) = catalog.encode(None);
         for (changed, fraction) in [(0, 1_000), (100, 50)] {
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_base_is_kept_until_it_is_too_old_or_too_different() {
+    fn a_base_catalog_is_kept_until_it_is_too_old_or_its_deltas_too_large() {
         let mut catalog = catalog(200, 0..80);
         let (first, (_, base)) = (catalog.id, catalog.encode(None));
         for (age, changed, is_kept) in [

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_that_no_catalog_had_are_not_claimed() {
+    fn the_history_omits_offsets_that_were_in_no_catalog() {
         let mut history = History::default();
         history.advance(&manifest(0..10), 11, 1, 800);
         history.advance(&manifest(11..30), 30, 2, 800);

@@ -28,7 +28,7 @@ pub struct Catalog {
     pub id: CatalogId,
     /// The cluster that wrote it.
     pub cluster_id: Uuid,
-    /// When it was begun, in ms since 1970.
+    /// When the controller began the catalog, in ms since 1970.
     pub taken_at_ms: i64,
     /// The URLs of the objects of other origins.
     pub sources: BTreeMap<u64, String>,
@@ -40,7 +40,7 @@ pub struct Catalog {
     pub interval_ms: u64,
     /// `None` if backup is off.
     pub cluster: Option<ClusterBackup>,
-    /// Whether it has a consistent point.
+    /// Whether the catalog has a consistent point.
     #[serde(skip)]
     pub transactions: Transactions,
     /// The catalog whose object is needed to decode this one.
@@ -144,10 +144,10 @@ pub struct PartitionBackup {
     pub offsets: Vec<GroupOffset>,
     /// The start offsets of share groups.
     pub share_offsets: Vec<(String, i64)>,
-    /// Its part of the consistent point.
+    /// The partition's state at the consistent point.
     #[serde(skip)]
     pub point: Option<Point>,
-    /// Its records before the log start offset.
+    /// The deleted records before the log start offset.
     #[serde(skip)]
     pub history: History,
 }

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_candidate_must_be_found_by_all_searches_during_the_wait() {
+    fn an_object_is_deleted_only_if_every_search_during_the_wait_finds_it() {
         let (mut candidates, start) = (Candidates::default(), Instant::now());
         let mut update = |found: &[u8], seconds| {
             candidates.update(

@@ -1,9 +1,9 @@
 //! Chooses the objects that a search examines, with bounded memory. Pure.
 //!
-//! The ledger divides the objects, in the order of their stamps, into *segments* of a few dozen. For
-//! each it keeps only a digest of the listing, and the time at which it is due again. A segment is
-//! also due when its listing or a reference into it has changed. A mistake here can delay a deletion,
-//! but never cause one.
+//! The ledger divides the objects, ordered by stamp, into *segments* of a few dozen. For each
+//! segment it keeps only a digest of the listing and the next due time. A segment is also due when
+//! its listing or a reference into it has changed. A mistake here can delay a deletion, but never
+//! cause one.
 //!
 //! If more objects are due than fit into memory, consecutive searches take one *window* each.
 
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_bucket_is_examined_once_and_then_only_where_it_changes() {
+    fn a_large_bucket_is_examined_in_full_once_and_then_incrementally() {
         let mut objects = Vec::from_iter((0..4_000).map(|it| object(it * 1_237 % 4_000)));
         let ledger = &mut Ledger::default();
         assert_eq!(sweep(ledger, &objects, 0), Vec::from_iter(0..4_000));

@@ -1,14 +1,14 @@
-//! Compares the bucket with all references to it, on the controller. It deletes unreferenced objects,
-//! and has the leaders repack sparse ones and replace lost ones. No other code deletes from the bucket.
+//! Garbage-collects the bucket, on the controller: deletes unreferenced objects, and has the
+//! leaders repack sparse ones and replace lost ones. No other code deletes from the bucket.
 //!
 //! A search lists the bucket *first*, and then publishes a catalog with a confirmed manifest of
 //! every partition. An upload is prepared before its object exists, so a listed object that this
-//! catalog does not reference can never be committed. No clock takes part, and a stale listing
+//! catalog does not reference can never be committed. No clock is involved, and a stale listing
 //! only delays a deletion. The [`ledger`] limits a search to the objects that may have changed.
 //!
-//! An unreferenced object is *doomed*. A search deletes it one interval later, which leaves time for
-//! the readers of older manifests and catalogs. A sparse object waits as long, because the rest of
-//! its blocks often expire meanwhile.
+//! An unreferenced object is *doomed*. A search deletes it one interval later, which leaves time
+//! for the readers of older manifests and catalogs. A sparse object waits as long, because the rest
+//! of its blocks often expire meanwhile.
 //!
 //! A restore reads an older catalog, and its topics are in no catalog until it ends. A search that
 //! overlaps a restore therefore deletes only other catalogs. A later restore begins from the
@@ -48,7 +48,7 @@ use crate::upload::repack::Repack;
 use crate::waste::{Verdict, erasure_step_ms};
 use crate::{Remote, TICK};
 
-/// The pause before the first search of a term, and after a fault. It doubles while the fault lasts.
+/// The pause before a term's first search, and after a fault. It doubles while the fault lasts.
 const EARLY_PAUSE: Duration = Duration::from_secs(10);
 /// The memory for each object of a window: its entry, its place among the candidates, and slack.
 const OBJECT_BYTES: usize = drave_base::scaled!(160, 2_048);

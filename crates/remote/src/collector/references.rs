@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unreadable_page_keeps_all_objects_that_could_be_below_it() {
+    async fn an_unreadable_page_protects_all_objects_that_it_could_reference() {
         let page = Trees::default().page(4, vec![block(2, 0)]);
         let all = references(vec![
             manifest(0, vec![page, block(6, 10)]),

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_list_still_covers_every_gap() {
+    fn a_full_gap_list_still_covers_every_gap() {
         let (mut gaps, starts) = (Vec::new(), (0..100).map(|it| it * 37 % 100 * 2));
         starts
             .clone()

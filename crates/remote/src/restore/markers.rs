@@ -31,9 +31,9 @@ pub(super) fn abort_from(offset: i64, batches: Bytes) -> Bytes {
     rewritten.into()
 }
 
-/// Abort markers for the transactions that are open before a gap. If the gap had their abort
-/// markers, the producers' next commits would expose their records. A short gap takes those first
-/// that the preceding block lists as `aborted`.
+/// Builds abort markers for the transactions that are open before a gap. If the gap held their
+/// abort markers, the producers' next commits would expose their records. Transactions listed in
+/// `aborted` go first, because a short gap may lack the offsets for all markers.
 pub(super) fn abort_open(log: &Shared, gap: Range<i64>, aborted: &[AbortedRange]) -> Bytes {
     let (mut open, mut markers) = (log.open_transactions(), Vec::new());
     open.sort_by_key(|open| {

@@ -24,7 +24,7 @@ struct Status(Vec<u64>);
 #[derive(Default, Serialize, Deserialize)]
 struct Reports {
     partitions: Vec<(u64, Restored)>,
-    /// The broker's problem as the controller.
+    /// The broker's last failure in its role as the controller.
     problem: Option<String>,
 }
 

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_omitted_batch_that_may_be_earlier_is_reported() {
+    fn every_omitted_batch_that_may_precede_the_target_time_is_reported() {
         // Each batch is early, late, or has a timestamp in the future.
         for (batches, end, gap) in [
             ("eee", None, None),

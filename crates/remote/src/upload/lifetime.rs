@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn purged_and_compacted_partitions_come_before_those_that_keep_every_record() {
+    fn purged_and_compacted_partitions_sort_before_unlimited_retention() {
         let lifetimes = [
             Lifetime::of(Some(1), Some(9), false, 0..10),
             Lifetime::of(Some(1), None, false, 0..10),

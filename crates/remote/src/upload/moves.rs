@@ -1,6 +1,6 @@
 //! Finds the nodes of a stable chain that a repack moves, and computes the edits.
 //!
-//! Objects are immutable, so the pages above a moved node are written again too. A copy differs from
+//! Objects are immutable, so the pages above a moved node are rewritten too. A copy differs from
 //! its original only in its location.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,8 +129,8 @@ impl Moves {
         roots.map(|it| Edit::Put(ChainKind::Stable, it)).collect()
     }
 
-    /// Drops the copies of roots that the manifest no longer has. They can refer to objects that the
-    /// collector has deleted, or hold records that compaction has removed.
+    /// Drops the copies of roots that the manifest no longer has. They can refer to deleted
+    /// objects, or hold records that compaction has removed.
     pub(super) fn rebase(&self, manifest: &Manifest, upload: &mut Upload) {
         upload.after = manifest.last_object;
         let is_current = |copy: &Node| {

@@ -1,8 +1,8 @@
 //! Copies the used blocks of sparse objects into new ones, on the leaders of their partitions.
 //!
-//! A repack is an ordinary upload, prepared and committed in each partition. It deletes nothing: the
-//! collector later finds the vacated objects unreferenced. The downloads run beside the passes of
-//! the uploader, and use no local disk space.
+//! A repack is an ordinary upload, prepared and committed in each partition. It deletes nothing:
+//! the collector later finds the vacated objects unreferenced. The downloads run concurrently with
+//! the uploader's passes, and use no local disk space.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -95,7 +95,7 @@ async fn a_rejection_has_a_reason_and_the_peer_gets_the_matching_alert() {
 }
 
 #[tokio::test]
-async fn a_trusted_certificate_is_useless_without_its_private_key() {
+async fn a_trusted_certificate_without_its_private_key_fails_the_handshake() {
     let (alice, thief) = (issue("localhost", None, |_| {}), ca("thief", None));
     let key = rustls::pki_types::PrivateKeyDer::Pkcs8(thief.issuer.key().serialize_der().into());
     let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).unwrap();

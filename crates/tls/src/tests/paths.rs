@@ -20,7 +20,7 @@ fn expired(params: &mut CertificateParams) {
 }
 
 #[test]
-fn a_leaf_in_the_truststore_is_trusted_as_itself_and_issues_nothing() {
+fn a_leaf_in_the_truststore_is_trusted_but_cannot_act_as_a_ca() {
     let no_extensions = issue("alice", None, |it| it.is_ca = IsCa::NoCa);
     let no_cert_sign = issue("alice", None, |it| {
         as_ca(it);
@@ -49,7 +49,7 @@ fn a_leaf_in_the_truststore_is_trusted_as_itself_and_issues_nothing() {
 }
 
 #[test]
-fn a_version_1_leaf_in_the_truststore_issues_nothing() {
+fn a_version_1_leaf_in_the_truststore_cannot_act_as_a_ca() {
     let trust = Trust::load(&Truststore::file(fixture("plain.pem")), None).unwrap();
     let pem = std::fs::read_to_string(fixture("plain.pem")).unwrap();
     let mut signer = issue("localhost", None, |_| {});
@@ -79,7 +79,7 @@ fn a_chain_is_found_in_any_order_and_only_with_the_right_keys() {
 }
 
 #[test]
-fn leaves_that_kafka_accepts_are_accepted_and_no_others() {
+fn a_leaf_is_accepted_exactly_if_kafka_accepts_it() {
     let root = ca("root", None);
     let cases: [(Change, &str); 8] = [
         (as_ca, ""),
@@ -156,7 +156,7 @@ fn an_intermediate_must_be_a_valid_ca_for_the_purpose() {
 }
 
 #[test]
-fn name_constraints_apply_to_subjects_alternative_names_and_a_common_name_used_as_host() {
+fn name_constraints_apply_to_subjects_sans_and_host_common_names() {
     let root = ca("root", None);
     let mut organization = rcgen::DistinguishedName::new();
     organization.push(DnType::OrganizationName, "Example");
@@ -231,7 +231,7 @@ fn the_search_for_a_path_is_bounded() {
 }
 
 #[test]
-fn no_changed_byte_of_a_certificate_is_accepted() {
+fn a_certificate_with_any_changed_byte_is_rejected() {
     let root = ca("root", None);
     let (trust, alice) = (trust(&[&root]), leaf("alice\nforged log line", &root));
     for at in 0..alice.certificate.der().len() {
@@ -317,7 +317,7 @@ fn a_trust_anchor_may_be_expired_but_its_path_length_applies() {
 }
 
 #[test]
-fn a_leaf_with_the_name_of_its_ca_is_not_taken_for_a_trust_anchor() {
+fn a_leaf_with_the_name_of_its_ca_is_not_treated_as_a_trust_anchor() {
     let root = ca("same", None);
     let trust = trust(&[&root]);
     assert_eq!(verify(&trust, &[&leaf("same", &root)]), Ok(()));
@@ -339,7 +339,7 @@ fn the_issuer_is_found_among_many_cas_with_one_name() {
 }
 
 #[test]
-fn a_wildcard_stands_for_one_label_and_never_for_an_address() {
+fn a_wildcard_matches_one_label_and_never_an_ip_address() {
     for (certified, host, expected) in [
         ("a.org", "A.org.", true),
         ("kafka_1", "kafka_1", true),
@@ -365,7 +365,7 @@ fn a_wildcard_stands_for_one_label_and_never_for_an_address() {
 }
 
 #[test]
-fn a_name_passes_a_constraint_only_if_it_clearly_satisfies_it() {
+fn name_constraints_match_each_name_type_and_reject_ambiguous_names() {
     let name = |text: &str| match text.split_once('=').unwrap() {
         ("email", value) => element(0x81, &[value.as_bytes()]),
         ("dns", value) => element(0x82, &[value.as_bytes()]),
@@ -422,7 +422,7 @@ fn a_name_passes_a_constraint_only_if_it_clearly_satisfies_it() {
 
 /// AWS-LC takes a self-issued version 1 certificate for a CA.
 #[test]
-fn a_version_1_leaf_with_the_name_of_its_ca_issues_nothing() {
+fn a_version_1_leaf_with_the_name_of_its_ca_cannot_act_as_a_ca() {
     let root = ca("same", None);
     let holder = leaf("same", &root);
     let version_1 = signed_again(&holder, &root, |fields| fields[1..7].concat());

@@ -184,7 +184,7 @@ fn a_corrupt_crl_is_never_ignored() {
 }
 
 #[test]
-fn a_future_crl_withdraws_no_revocation() {
+fn a_future_dated_crl_does_not_undo_a_revocation() {
     let root = ca("root", None);
     let eve = leaf("eve", &root);
     let future = sign(&root, params(2, 2999, &[]));
@@ -209,7 +209,7 @@ fn the_new_key_of_a_ca_revokes_the_certificates_of_its_old_key() {
 }
 
 #[test]
-fn a_crl_in_the_truststore_applies_also_after_an_export() {
+fn a_crl_in_the_truststore_still_applies_after_a_pem_export() {
     let root = ca("root", None);
     let eve = leaf("eve", &root);
     let mut pem = root.certificate.pem() + &sign(&root, current(1, &[&eve]));
@@ -225,7 +225,7 @@ fn a_crl_in_the_truststore_applies_also_after_an_export() {
 }
 
 #[test]
-fn a_large_crl_applies() {
+fn a_crl_with_10_000_entries_is_enforced() {
     let root = ca("root", None);
     let (eve, alice) = (leaf("eve", &root), leaf("alice", &root));
     let mut large = current(1, &[&leaf("other", &root), &eve]);

@@ -77,7 +77,7 @@ fn a_keystore_error_names_the_setting_or_the_fix_but_never_the_password() {
 }
 
 #[test]
-fn every_truststore_format_trusts_what_java_trusts() {
+fn every_truststore_format_yields_the_certificates_that_java_trusts() {
     let password = Some("changeit");
     for (name, password, subject) in [
         ("ca.der", None, "CN=ca"),
@@ -129,7 +129,7 @@ fn irregular_pem_is_accepted_but_commented_out_blocks_are_ignored() {
 }
 
 #[test]
-fn a_chain_is_put_in_order() {
+fn an_unordered_keystore_chain_is_sorted_from_leaf_to_root() {
     let root = ca("root", None);
     let middle = ca("middle", Some(&root));
     let alice = leaf("alice", &middle);
@@ -145,7 +145,7 @@ fn a_chain_is_put_in_order() {
 }
 
 #[test]
-fn a_truncated_or_changed_store_is_an_error() {
+fn a_truncated_or_corrupt_store_is_rejected() {
     for name in ["trust.jks", "openssl-trust.p12"] {
         let bytes = std::fs::read(fixture(name)).unwrap();
         for at in (0..bytes.len()).step_by(13) {

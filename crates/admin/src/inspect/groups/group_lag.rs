@@ -60,7 +60,6 @@ pub struct Line {
     pub is_watched: bool,
 }
 
-/// The state of a topic's partitions, as their leaders report it.
 struct Topic {
     leaders: Vec<i32>,
     ends: BTreeMap<i32, i64>,
@@ -160,8 +159,8 @@ async fn ask_leaders(cluster: &Cluster, topic: &str) -> Topic {
 }
 
 impl Topic {
-    /// `told_lag` is the lag that the leader reports for a share group, which may have finished
-    /// records after its start offset.
+    /// `reported_lag` comes from the leader: a share group may have finished records after its
+    /// start offset.
     fn line(
         &self,
         (topic, partition): (String, i32),

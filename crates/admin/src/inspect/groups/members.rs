@@ -75,7 +75,7 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
     })
 }
 
-/// Describes a group that uses the consumer protocol. Fails with [`GROUP_ID_NOT_FOUND`] if it does not.
+/// Describes a consumer-protocol group. Fails with [`GROUP_ID_NOT_FOUND`] for other groups.
 async fn describe_consumer_group(
     cluster: &Cluster,
     name: &str,

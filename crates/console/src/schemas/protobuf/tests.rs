@@ -124,7 +124,7 @@ fn message_indexes_are_resolved_with_and_without_map_entries() {
     // Java does not count the entry of a `map<>` field.
     assert_eq!(nested(&schema, 0, b"\x0a\x01x"), r#"{"a":"x","onlyA":0}"#);
     assert_eq!(nested(&schema, 1, b"\x0a\x01x"), r#"{"b":"x"}"#);
-    // The other clients do, which shows when Java's reading does not fit.
+    // Other clients count the entry. Their numbering applies when Java's does not fit.
     assert_eq!(nested(&schema, 1, b"\x10\x07"), r#"{"a":"","onlyA":7}"#);
     assert_eq!(nested(&schema, 2, b"\x0a\x01x"), r#"{"b":"x"}"#);
 
@@ -226,7 +226,7 @@ fn imports_that_serializers_do_not_register_are_built_in() {
 }
 
 #[test]
-fn a_file_that_only_reexports_another_has_its_messages() {
+fn a_file_with_only_a_public_import_uses_the_imported_messages() {
     let references = BTreeMap::from([("money.proto".to_owned(), MONEY.to_owned())]);
     let schema = Protobuf::parse("import public \"money.proto\";", references).unwrap();
     assert_eq!(
