@@ -71,8 +71,8 @@ impl ClientListeners {
 
     /// The advertised addresses, for display.
     pub(crate) fn advertised(&self) -> String {
-        let told = self.endpoints.iter().map(|it| it.address.to_string());
-        told.collect::<Vec<_>>().join(",")
+        let addresses = self.endpoints.iter().map(|it| it.address.to_string());
+        addresses.collect::<Vec<_>>().join(",")
     }
 }
 

@@ -57,7 +57,7 @@ pub(crate) async fn open(
             },
         },
     };
-    match set_aside(config, &damage, security).await {
+    match quarantine(config, &damage, security).await {
         Ok(aside) => warn!(
             aside = %aside.display(),
             "quarantined the data directory, replicating from the other brokers; delete the \
@@ -100,7 +100,7 @@ async fn open_store(
 }
 
 /// Quarantines the data directory if the other brokers have all data; returns its new path.
-async fn set_aside(
+async fn quarantine(
     config: &Arc<Config>,
     damage: &str,
     security: Option<Arc<dyn Security>>,

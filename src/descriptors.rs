@@ -119,7 +119,7 @@ mod tests {
         assert!(DescriptorBudget::of(191, 10_000, 3, false).is_err());
         assert!(
             DescriptorBudget::of(256, 10_000, 60, false).is_err(),
-            "brokers that don't fit"
+            "too many peers for the limit"
         );
     }
 }

@@ -201,9 +201,9 @@ mod tests {
             unknown: 0,
         };
         let words = records.words(3);
-        let told = "lost 620 records of 4 partitions (a-0, a-1, b-0, …) committed on this broker, \
+        let expected = "lost 620 records of 4 partitions (a-0, a-1, b-0, …) committed on this broker, \
                     starting at 2026-12-17 18:00:00 UTC";
-        assert!(words.contains(told), "{words}");
+        assert!(words.contains(expected), "{words}");
         let both = Loss {
             records: 1,
             partitions: vec!["a-0".to_owned()],
@@ -211,7 +211,7 @@ mod tests {
             since_ms: 0,
             unknown: 2,
         };
-        let told = "lost at least 1 record of 1 partition (a-0) and 7 changes to the metadata";
-        assert!(both.words(3).contains(told), "{}", both.words(3));
+        let expected = "lost at least 1 record of 1 partition (a-0) and 7 changes to the metadata";
+        assert!(both.words(3).contains(expected), "{}", both.words(3));
     }
 }

@@ -17,7 +17,7 @@ pub(crate) fn spawn_watchdog() -> JoinHandle<()> {
         let mut signs = interval(silence_max / 3);
         loop {
             signs.tick().await;
-            tell(NotifyState::Watchdog);
+            notify_systemd(NotifyState::Watchdog);
         }
     })
 }
@@ -25,15 +25,15 @@ pub(crate) fn spawn_watchdog() -> JoinHandle<()> {
 /// Reports that the broker has opened its store and its ports. It does not wait for other brokers:
 /// `systemctl start` on the first machine of a new cluster must return before a second one exists.
 pub(crate) fn started() {
-    tell(NotifyState::Ready);
+    notify_systemd(NotifyState::Ready);
 }
 
 /// Reports that the broker is stopping.
 pub(crate) fn stopping() {
-    tell(NotifyState::Stopping);
+    notify_systemd(NotifyState::Stopping);
 }
 
-fn tell(state: NotifyState) {
+fn notify_systemd(state: NotifyState) {
     if let Err(error) = sd_notify::notify(&[state]) {
         warn!(%error, "cannot notify systemd");
     }

@@ -231,11 +231,11 @@ mod tests {
         for mechanism in Mechanism::ALL {
             let admin = accounts.credential(&image, ADMIN, mechanism);
             assert!(admin.is_of(mechanism, b"a secret word"));
-            let made_up = |user| accounts.credential(&image, user, mechanism).to_text();
-            let salt = |user| made_up(user).split(",stored").next().map(str::to_owned);
+            let decoy = |user| accounts.credential(&image, user, mechanism).to_text();
+            let salt = |user| decoy(user).split(",stored").next().map(str::to_owned);
             assert_eq!(salt("eve"), salt("eve"));
             assert_ne!(salt("eve"), salt("adam"));
-            assert_ne!(made_up("eve"), made_up("eve"), "there is nothing to guess");
+            assert_ne!(decoy("eve"), decoy("eve"), "decoy keys are random");
         }
         std::fs::write(&file, "short\n").unwrap();
         assert!(load().is_err());

@@ -178,7 +178,7 @@ impl Authorizer {
         subject: &Subject,
         operation: Operation,
         resource: Resource<'_>,
-        is_asked: bool,
+        is_requested: bool,
     ) -> bool {
         if self.is_open() {
             return true;
@@ -189,7 +189,7 @@ impl Authorizer {
         let because = match answer {
             Answer::Allowed(_) => return true,
             Answer::WithoutAcls if self.allows_without_acls => return true,
-            _ if !is_asked => return false,
+            _ if !is_requested => return false,
             Answer::Denied(acl) => acl.to_string(),
             Answer::NoMatchingAcl | Answer::WithoutAcls => "no ACL allows it".to_owned(),
         };
@@ -310,7 +310,7 @@ impl Permissions {
             || (image.acls).allow_every(subject, roles, operation, ResourceType::Topic)
     }
 
-    fn decide(&self, operation: Operation, resource: Resource<'_>, is_asked: bool) -> bool {
+    fn decide(&self, operation: Operation, resource: Resource<'_>, is_requested: bool) -> bool {
         let Some(Limited {
             authorizer,
             subject,
@@ -318,7 +318,7 @@ impl Permissions {
         else {
             return true;
         };
-        authorizer.allows(subject, operation, resource, is_asked)
+        authorizer.allows(subject, operation, resource, is_requested)
             || authorizer.mode == AuthorizerMode::Audit
     }
 
@@ -459,7 +459,7 @@ mod tests {
         Arc::new(Authorizer::new(&config, image))
     }
 
-    fn rights(authorizer: &Arc<Authorizer>, user: &str) -> Permissions {
+    fn permissions(authorizer: &Arc<Authorizer>, user: &str) -> Permissions {
         authorizer.permissions_of(format!("User:{user}").into(), [10, 0, 0, 1].into())
     }
 
@@ -471,9 +471,9 @@ mod tests {
         use AuthorizerMode::{Auto, Off};
         for (setting, is_open) in [(None, false), (Some(Auto), false), (Some(Off), true)] {
             let authorizer = authorizer(Off, |config| config.authorizer = setting);
-            assert!(rights(&authorizer, "alice").may(Operation::Read, ORDERS));
+            assert!(permissions(&authorizer, "alice").may(Operation::Read, ORDERS));
             assert_eq!(
-                rights(&authorizer, "bob").may(Operation::Read, ORDERS),
+                permissions(&authorizer, "bob").may(Operation::Read, ORDERS),
                 is_open
             );
         }
@@ -486,15 +486,15 @@ mod tests {
         let authorizer = authorizer(AuthorizerMode::On, |config| {
             config.super_users = Some("User:root; User:bob".to_owned());
         });
-        let alice = rights(&authorizer, "alice");
+        let alice = permissions(&authorizer, "alice");
         assert!(alice.may(Operation::Read, ORDERS) && !alice.may(Operation::Write, ORDERS));
         assert!(!alice.may(Operation::Read, BILLS));
         assert_eq!(authorizer.denied(), 2);
         assert!(alice.have_any_topic(Operation::Read) && !alice.have_any_topic(Operation::Write));
         assert_eq!(alice.among(0b1_0001_1000, ORDERS), 0b1_0000_1000);
-        assert!(!rights(&authorizer, "eve").may(Operation::Read, ORDERS));
+        assert!(!permissions(&authorizer, "eve").may(Operation::Read, ORDERS));
         for user in ["admin", "root", "bob"] {
-            assert!(rights(&authorizer, user).is_unrestricted(), "{user}");
+            assert!(permissions(&authorizer, user).is_unrestricted(), "{user}");
         }
     }
 
@@ -517,10 +517,10 @@ mod tests {
     #[test]
     fn audit_mode_counts_denials_without_enforcing_them() {
         let audit = authorizer(AuthorizerMode::Audit, |_| ());
-        assert!(rights(&audit, "eve").may(Operation::Read, ORDERS));
+        assert!(permissions(&audit, "eve").may(Operation::Read, ORDERS));
         assert_eq!(audit.denied(), 1);
         let off = authorizer(AuthorizerMode::Off, |_| ());
-        assert!(rights(&off, "eve").is_unrestricted());
+        assert!(permissions(&off, "eve").is_unrestricted());
     }
 
     #[test]
@@ -528,7 +528,7 @@ mod tests {
         let open = authorizer(AuthorizerMode::On, |config| {
             config.allow_everyone_if_no_acl_found = true;
         });
-        let eve = rights(&open, "eve");
+        let eve = permissions(&open, "eve");
         assert!(eve.may(Operation::Read, BILLS) && !eve.may(Operation::Read, ORDERS));
         assert!(eve.have_any_topic(Operation::Write));
     }

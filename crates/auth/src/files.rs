@@ -61,11 +61,11 @@ pub(crate) fn identity(keystore: &Keystore) -> anyhow::Result<Identity> {
 }
 
 /// Counts the requests to reload all files.
-static ASKED: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::channel(0).0);
+static RELOADS: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::channel(0).0);
 
 /// Reloads all files, whether or not they look changed.
 pub fn reload_all() {
-    ASKED.send_modify(|asked| *asked += 1);
+    RELOADS.send_modify(|reloads| *reloads += 1);
 }
 
 /// Reloads all files when a certificate becomes valid, if that is in the future. The clock of a CA
@@ -109,9 +109,9 @@ impl Watched {
         reread: impl Fn() + Send + Sync + 'static,
     ) {
         let reread = Arc::new(reread);
-        let mut asked = ASKED.subscribe();
+        let mut reloads = RELOADS.subscribe();
         loop {
-            let mut is_due = timeout(interval, asked.changed()).await.is_ok();
+            let mut is_due = timeout(interval, reloads.changed()).await.is_ok();
             for (file, seen) in self.files.iter().zip(&mut self.seen) {
                 let now = tokio::fs::metadata(file).await.ok().map(|it| stamp(&it));
                 is_due |= now.is_some() && now != *seen;

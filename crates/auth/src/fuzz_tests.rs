@@ -42,10 +42,10 @@ fn arbitrary_scram_messages_cause_no_panic() {
     };
     fuzz("SCRAM", &good, CASES, |message| {
         begin(message);
-        let exchange = begin(&good[0]).expect("a good first message");
+        let exchange = begin(&good[0]).expect("a valid first message");
         assert!(
             exchange.finish(message).is_err(),
-            "no proof is right by chance"
+            "a fuzzed proof must be rejected"
         );
     });
 }
@@ -90,7 +90,7 @@ fn arbitrary_oauth_messages_and_tokens_cause_no_panic() {
     assert!(good.iter().all(|message| check(message).is_ok()));
     fuzz("OAUTHBEARER", &good, CASES, |message| {
         if let Ok((proof, _)) = check(message) {
-            assert_eq!(&*proof.user, "alice", "a signature covers all that counts");
+            assert_eq!(&*proof.user, "alice", "the user name is signed");
         }
     });
 }

@@ -56,7 +56,7 @@ fn parse_uri(uri: &str) -> Option<PeerIdentity> {
 }
 
 /// The brokers that the first certificate of a chain identifies.
-fn proved_by(chain: &[CertificateDer<'_>]) -> Vec<PeerIdentity> {
+fn identities_in(chain: &[CertificateDer<'_>]) -> Vec<PeerIdentity> {
     let own = chain.first().and_then(|own| Certificate::parse(own).ok());
     own.map_or_else(Vec::new, |own| own.uris().filter_map(parse_uri).collect())
 }
@@ -87,7 +87,7 @@ impl Stores {
         verified
             .with_context(|| format!("brokers that trust {truststore} would refuse {keystore}"))?;
         ensure!(
-            proved_by(identity.chain())
+            identities_in(identity.chain())
                 .iter()
                 .any(|it| it.broker == broker),
             "{keystore} is not for broker {broker}: its certificate lacks the alternative name URI:{}",
@@ -240,7 +240,7 @@ impl PeerTls {
 fn secured(stream: TlsStream<PeerStream>) -> Secured {
     let certificates = stream.get_ref().1.peer_certificates();
     Secured {
-        proved: proved_by(certificates.unwrap_or_default()),
+        proved: identities_in(certificates.unwrap_or_default()),
         stream: Box::new(stream),
     }
 }

@@ -359,17 +359,14 @@ mod tests {
         assert!(login.choose(Mechanism::Plain));
         assert!(!allowed(ApiKey::ApiVersions) && allowed(ApiKey::SaslAuthenticate));
         drop(login.take());
-        assert!(!login.choose(Mechanism::Plain), "one try for a connection");
-        assert!(
-            !allowed(ApiKey::Metadata),
-            "a login that is under way is none"
-        );
+        assert!(!login.choose(Mechanism::Plain), "only one attempt");
+        assert!(!allowed(ApiKey::Metadata), "authentication is incomplete");
         assert!(login.put(Step::Proven(Proof::of("alice")), None));
         assert!(allowed(ApiKey::Metadata));
         assert_eq!(login.user().as_deref(), Some("alice"));
         assert_eq!(&*login.principal(), "User:alice");
-        let nobody = Login::new(Rule::Nobody);
-        assert_eq!(nobody.refuses(ApiKey::Metadata as i16), None);
+        let without_sasl = Login::new(Rule::Nobody);
+        assert_eq!(without_sasl.refuses(ApiKey::Metadata as i16), None);
     }
 
     #[test]
@@ -391,10 +388,10 @@ mod tests {
         age_session(REAUTHENTICATION_INTERVAL_MIN);
         assert!(!login.choose(Mechanism::Scram(scram::Mechanism::Sha256)));
         assert!(login.choose(Mechanism::Plain) && login.is_missing());
-        assert!(!login.put(proven("bob"), lifetime), "somebody else");
+        assert!(!login.put(proven("bob"), lifetime), "different user");
         assert!(login.put(proven("alice"), lifetime) && !login.is_missing());
         age_session(minute + Duration::from_millis(1));
-        assert!(login.is_missing(), "it has ended");
+        assert!(login.is_missing(), "the session has expired");
         assert_eq!(&*login.principal(), "User:alice");
     }
 

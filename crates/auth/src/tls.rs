@@ -190,9 +190,9 @@ impl Tls {
         let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let turn = self.turns.acquire().await;
         let config = Arc::clone(config(&self.served.load()));
-        let answered = tokio::task::spawn_blocking(move || hello.into_stream(config)).await?;
+        let handshake = tokio::task::spawn_blocking(move || hello.into_stream(config)).await?;
         drop(turn);
-        match answered.into_fallible().await {
+        match handshake.into_fallible().await {
             Ok(stream) => Ok(stream),
             Err((error, mut stream)) => {
                 // Lets the client read the alert.

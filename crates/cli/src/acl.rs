@@ -274,8 +274,8 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
                 host,
                 roles: Default::default(),
             };
-            let asked = (resource.of, &*resource.name);
-            match acls.decide(&subject, roles, operation, asked) {
+            let requested = (resource.of, &*resource.name);
+            match acls.decide(&subject, roles, operation, requested) {
                 Answer::Allowed(acl) => {
                     let done = json!({ "allowed": true, "by": acl.to_string() });
                     print_done(output, &format!("allowed by {acl}"), done)

@@ -39,12 +39,12 @@ pub(crate) async fn run(args: BalanceArgs) -> anyhow::Result<()> {
         let alter =
             async |cluster: &Cluster| configs::alter(cluster, Owner::Brokers, &set, &[]).await;
         args.connect.run(alter).await?;
-        let said = if args.resume {
+        let message = if args.resume {
             "automatic rebalancing is resumed"
         } else {
             "automatic rebalancing is paused until --resume"
         };
-        return print_done(args.output, said, json!({ "by_itself": args.resume }));
+        return print_done(args.output, message, json!({ "by_itself": args.resume }));
     }
     let plan =
         async |cluster: &Cluster| make_plan(cluster, &Goal::Rebalance, Initiator::Operator).await;

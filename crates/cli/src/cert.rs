@@ -143,10 +143,10 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
             create(&certificate, authority.certificate())?;
             let (certificate, key) = (certificate.display(), key.display());
             let done = json!({ "certificate": certificate.to_string(), "key": key.to_string() });
-            let said = format!(
+            let message = format!(
                 "created CA certificate {certificate} for clients and brokers; keep {key} secret"
             );
-            print_done(output, &said, done)
+            print_done(output, &message, done)
         }
         CertCommand::Broker {
             ca,
@@ -162,8 +162,8 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
             let file = out.unwrap_or(ca).join(format!("broker-{id}.pem"));
             create(&file, &pem)?;
             let file = file.display().to_string();
-            let said = format!("created {file}; it contains the private key of broker {id}");
-            print_done(output, &said, json!({ "file": file }))
+            let message = format!("created {file}; it contains the private key of broker {id}");
+            print_done(output, &message, json!({ "file": file }))
         }
         CertCommand::Client {
             ca,
@@ -176,9 +176,9 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
             let file = out.unwrap_or(ca).join(format!("{name}.pem"));
             create(&file, &pem)?;
             let file = file.display().to_string();
-            let said =
+            let message =
                 format!("created {file}; it contains the private key of principal User:CN={name}");
-            print_done(output, &said, json!({ "file": file }))
+            print_done(output, &message, json!({ "file": file }))
         }
         CertCommand::Renew {
             ca,
@@ -202,8 +202,8 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
                 replace(file, renewed)?;
             }
             let files: Vec<String> = files.iter().map(|it| it.display().to_string()).collect();
-            let said = format!("renewed for {days} days: {}", files.join(", "));
-            print_done(output, &said, json!({ "files": files }))
+            let message = format!("renewed for {days} days: {}", files.join(", "));
+            print_done(output, &message, json!({ "files": files }))
         }
         CertCommand::Revoke {
             ca,
@@ -223,11 +223,11 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
             let earlier = earlier.with_context(|| shown.clone())?;
             let list = authority.revoke(earlier.as_deref(), &revoked, days);
             replace(&file, &list.with_context(|| shown.clone())?)?;
-            let said = format!(
+            let message = format!(
                 "wrote CRL {shown}; use it as the brokers' ssl.crl.location and \
                  peer.ssl.crl.location"
             );
-            print_done(output, &said, json!({ "file": shown }))
+            print_done(output, &message, json!({ "file": shown }))
         }
     }
 }

@@ -186,8 +186,8 @@ async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
 
 /// Runs `drave cluster health`. A failed request counts as not available.
 async fn health(connect: &Connect, output: OutputArgs) -> anyhow::Result<ExitCode> {
-    let asked = connect.run(async |cluster| overview(cluster).await).await;
-    let (health, reasons) = match asked {
+    let result = connect.run(async |cluster| overview(cluster).await).await;
+    let (health, reasons) = match result {
         Ok(overview) => health_of(&overview),
         Err(error) => (Health::NotAvailable, vec![causes(&error)]),
     };

@@ -75,8 +75,8 @@ async fn cancel(args: MemberArgs) -> anyhow::Result<ExitCode> {
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let altered = args.connect.run(async |cluster| {
-        let answer = cluster.call(&request).await?;
-        for result in &answer.responses {
+        let response = cluster.call(&request).await?;
+        for result in &response.responses {
             let message = result.error_message.as_ref().map(|text| text.as_str());
             check(result.error_code, || format!("broker {broker}"), message)?;
         }
@@ -96,9 +96,9 @@ pub(crate) async fn begin(cluster: &Cluster, broker: i32) -> anyhow::Result<()> 
         AlterPartitionReassignmentsRequest::default().with_timeout_ms(timeout_ms(cluster));
     let field = drain::encode(u32::try_from(broker)?);
     request.unknown_tagged_fields.insert(drain::TAG, field);
-    let answer = cluster.call(&request).await?;
-    let message = answer.error_message.as_ref().map(|text| text.as_str());
-    check(answer.error_code, || format!("broker {broker}"), message)
+    let response = cluster.call(&request).await?;
+    let message = response.error_message.as_ref().map(|text| text.as_str());
+    check(response.error_code, || format!("broker {broker}"), message)
         .map_err(unsafe_change::or_other)
 }
 

@@ -22,14 +22,14 @@ pub(crate) async fn run(cluster: &Cluster, output: OutputArgs) -> anyhow::Result
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("drave"))
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-    let answer = cluster.call(&request).await?;
-    check(answer.error_code, || "features".to_owned(), None)?;
+    let response = cluster.call(&request).await?;
+    check(response.error_code, || "features".to_owned(), None)?;
     let mut features: BTreeMap<String, Feature> = BTreeMap::new();
-    for known in answer.supported_features {
+    for known in response.supported_features {
         let feature = features.entry(known.name.to_string()).or_default();
         feature.supported = Some((known.min_version, known.max_version));
     }
-    for known in answer.finalized_features {
+    for known in response.finalized_features {
         let feature = features.entry(known.name.to_string()).or_default();
         feature.level = Some(known.max_version_level);
     }

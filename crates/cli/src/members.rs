@@ -39,9 +39,9 @@ pub(crate) async fn add_voter(args: MemberArgs) -> anyhow::Result<ExitCode> {
         .with_timeout_ms(TIMEOUT_MS)
         .with_voter_id(broker);
     let changed = args.connect.run(async |cluster| {
-        let answer = cluster.call(&request).await?;
-        let message = answer.error_message.as_deref();
-        check(answer.error_code, || format!("broker {broker}"), message)?;
+        let response = cluster.call(&request).await?;
+        let message = response.error_message.as_deref();
+        check(response.error_code, || format!("broker {broker}"), message)?;
         print_result(
             cluster,
             args.output,
@@ -85,19 +85,19 @@ pub(crate) async fn stop_voting(cluster: &Cluster, broker: i32) -> anyhow::Resul
     let request = RemoveRaftVoterRequest::default()
         .with_cluster_id(None)
         .with_voter_id(broker);
-    let answer = cluster.call(&request).await?;
-    let message = answer.error_message.as_deref();
-    check(answer.error_code, || format!("broker {broker}"), message)
+    let response = cluster.call(&request).await?;
+    let message = response.error_message.as_deref();
+    check(response.error_code, || format!("broker {broker}"), message)
         .map_err(unsafe_change::or_other)
 }
 
 /// Unregisters a broker that is down and has no replicas.
 pub(crate) async fn forget(cluster: &Cluster, broker: i32) -> anyhow::Result<()> {
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker));
-    let answer = cluster.call(&request).await?;
-    let message = answer.error_message.as_deref();
+    let response = cluster.call(&request).await?;
+    let message = response.error_message.as_deref();
     Ok(check(
-        answer.error_code,
+        response.error_code,
         || format!("broker {broker}"),
         message,
     )?)
@@ -121,12 +121,12 @@ async fn print_result(cluster: &Cluster, output: OutputArgs, done: &str) -> anyh
 
 /// Voters of the metadata group.
 pub(crate) async fn voters(cluster: &Cluster) -> anyhow::Result<Vec<i32>> {
-    let asked = TopicData::default()
+    let requested = TopicData::default()
         .with_topic_name(topic_name("__cluster_metadata"))
         .with_partitions(vec![PartitionData::default()]);
-    let request = DescribeQuorumRequest::default().with_topics(vec![asked]);
-    let answer = cluster.call(&request).await?;
-    let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    let request = DescribeQuorumRequest::default().with_topics(vec![requested]);
+    let response = cluster.call(&request).await?;
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let quorum = partitions
         .next()
         .context("the DescribeQuorum response contains no partition")?;

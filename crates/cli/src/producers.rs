@@ -85,8 +85,8 @@ async fn producers(cluster: &Cluster, topic: &str) -> Result<Vec<ProducerLine>, 
             .with_partition_indexes(partitions);
         let request = DescribeProducersRequest::default().with_topics(vec![wanted]);
         let connection = cluster.broker(leader).await?;
-        let answer = connection.call(&request, cluster.retry_timeout()).await?;
-        for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+        let response = connection.call(&request, cluster.retry_timeout()).await?;
+        for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let index = partition.partition_index;
             let message = partition.error_message.as_ref().map(|text| text.as_str());
             check(partition.error_code, || format!("{topic}-{index}"), message)?;

@@ -174,8 +174,8 @@ async fn alter(cluster: &Cluster, who: &QuotaEntity, ops: Vec<OpData>) -> anyhow
         .with_entity(entity.collect())
         .with_ops(ops);
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
-    let answer = cluster.call(&request).await?;
-    let entry = answer
+    let response = cluster.call(&request).await?;
+    let entry = response
         .entries
         .first()
         .context("the AlterClientQuotas response is empty")?;
@@ -208,11 +208,11 @@ pub(crate) async fn clear(cluster: &Cluster, who: &QuotaEntity) -> anyhow::Resul
 
 pub(crate) async fn list(cluster: &Cluster) -> anyhow::Result<Vec<QuotaLine>> {
     let request = DescribeClientQuotasRequest::default();
-    let answer = cluster.call(&request).await?;
-    let message = answer.error_message.as_ref().map(|it| it.as_str());
-    check(answer.error_code, || "quotas".to_owned(), message)?;
+    let response = cluster.call(&request).await?;
+    let message = response.error_message.as_ref().map(|it| it.as_str());
+    check(response.error_code, || "quotas".to_owned(), message)?;
     let mut quotas = Vec::new();
-    for entry in answer.entries.into_iter().flatten() {
+    for entry in response.entries.into_iter().flatten() {
         let parts = entry.entity.iter().map(|part| {
             let name = part.entity_name.as_ref().map(|name| name.to_string());
             (part.entity_type.to_string(), name)

@@ -41,10 +41,10 @@ pub(crate) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
     }
     if is_up(&cluster, broker).await? {
         let replicas = count(moved, "replica");
-        let ask = format!(
+        let next_step = format!(
             "broker {broker} is drained, {replicas} moved: stop its process to complete the removal"
         );
-        print_message("next", &ask);
+        print_message("next", &next_step);
         while is_up(&cluster, broker).await? {
             sleep(POLL).await;
         }

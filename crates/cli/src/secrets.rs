@@ -127,7 +127,7 @@ impl Secrets {
     }
 
     /// Writes the files for clients.
-    pub(crate) fn tell(&self, bootstrap: &str) -> anyhow::Result<()> {
+    pub(crate) fn write_client_files(&self, bootstrap: &str) -> anyhow::Result<()> {
         let password = fs::read_to_string(self.password())?;
         let (password, authority) = (password.trim_end(), self.authority());
         let trusted = authority.display();

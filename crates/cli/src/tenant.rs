@@ -152,7 +152,7 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
                 if !quota.is_empty() {
                     quota::set(cluster, &quota::QuotaEntity::role(&name), &quota).await?;
                 }
-                acl::create(cluster, OWN.map(|of| rights(&name, of)).into(), &name).await
+                acl::create(cluster, OWN.map(|of| prefix_acl(&name, of)).into(), &name).await
             };
             connect.run(add).await?;
             let done = json!({ "tenant": name });
@@ -187,7 +187,7 @@ fn key(user: &str) -> String {
 }
 
 /// An ACL that allows all operations on resources with the tenant's prefix.
-fn rights(tenant: &str, of: ResourceType) -> AclCreation {
+fn prefix_acl(tenant: &str, of: ResourceType) -> AclCreation {
     AclCreation::default()
         .with_resource_type(of.number())
         .with_resource_pattern_type(PatternType::Prefixed.number())

@@ -127,14 +127,14 @@ async fn list(
 }
 
 /// Requests the state from the transaction coordinator, and retries if the coordinator changes.
-async fn ask_state(cluster: &Cluster, id: &str) -> anyhow::Result<TransactionState> {
+async fn fetch_state(cluster: &Cluster, id: &str) -> anyhow::Result<TransactionState> {
     let request = DescribeTransactionsRequest::default()
         .with_transactional_ids(vec![TransactionalId(str_bytes(id))]);
     let retry_timeout = cluster.retry_timeout();
     let attempt = || async {
         let coordinator = cluster.transaction_coordinator(id).await?;
-        let answer = coordinator.call(&request, retry_timeout).await?;
-        let state = answer.transaction_states.into_iter().next();
+        let response = coordinator.call(&request, retry_timeout).await?;
+        let state = response.transaction_states.into_iter().next();
         let code = state.as_ref().map_or(0, |state| state.error_code);
         check(code, || format!("transactional id {id}"), None).map(|()| state)
     };
@@ -143,7 +143,7 @@ async fn ask_state(cluster: &Cluster, id: &str) -> anyhow::Result<TransactionSta
 }
 
 async fn describe(cluster: &Cluster, id: &str, output: OutputArgs) -> anyhow::Result<()> {
-    let state = ask_state(cluster, id).await?;
+    let state = fetch_state(cluster, id).await?;
     let partitions = state.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(|partition| PartitionLine {
@@ -181,7 +181,7 @@ async fn describe(cluster: &Cluster, id: &str, output: OutputArgs) -> anyhow::Re
 
 /// Aborts the transaction by fencing its producer, as a new producer with the same id would.
 async fn abort(cluster: &Cluster, id: &str, output: OutputArgs) -> anyhow::Result<()> {
-    let state = ask_state(cluster, id).await?;
+    let state = fetch_state(cluster, id).await?;
     if state.transaction_state.as_str() != ONGOING {
         let state = state.transaction_state.as_str();
         bail!("transactional id {id} has no open transaction: its state is {state}");

@@ -104,7 +104,7 @@ pub async fn up(args: UpArgs) -> anyhow::Result<()> {
         if partial.is_none() {
             secrets.create_for_peers(nodes)?;
         }
-        secrets.tell(&plan.bootstrap())?;
+        secrets.write_client_files(&plan.bootstrap())?;
         plan.secrets = Some(secrets);
     }
     if let Some(url) = &args.remote {
@@ -314,13 +314,13 @@ async fn wait_until_ready(
 
 /// Restarts brokers that have exited. Returns whether a message was printed.
 fn supervise(plan: &Plan, nodes: &mut [Node]) -> anyhow::Result<bool> {
-    let mut said = false;
+    let mut has_printed = false;
     for node in nodes.iter_mut() {
         let State::Running = node.state else { continue };
         let Some(status) = node.child.try_wait()? else {
             continue;
         };
-        said = true;
+        has_printed = true;
         let id = node.process.node;
         let log = plan.directory.log(id);
         if node.started.elapsed() < HEALTHY_AFTER {
@@ -334,16 +334,16 @@ fn supervise(plan: &Plan, nodes: &mut [Node]) -> anyhow::Result<bool> {
             eprintln!("node {id} exited with {status}, restarting it in {pause} s; log: {log}");
         }
     }
-    let is_asked = plan.directory.take_restart_request();
+    let is_requested = plan.directory.take_restart_request();
     for position in 0..nodes.len() {
         let State::Ended(at) = nodes[position].state else {
             continue;
         };
-        if is_asked || at.is_some_and(|at| at <= Instant::now()) {
+        if is_requested || at.is_some_and(|at| at <= Instant::now()) {
             let id = nodes[position].process.node;
             nodes[position] = start(plan, id)?;
             save(plan, nodes)?;
-            said = true;
+            has_printed = true;
             eprintln!("node {id} was restarted");
         }
     }
@@ -353,7 +353,7 @@ fn supervise(plan: &Plan, nodes: &mut [Node]) -> anyhow::Result<bool> {
     {
         bail!("all brokers have exited");
     }
-    Ok(said)
+    Ok(has_printed)
 }
 
 fn print_welcome(plan: &Plan, data: &Path) -> anyhow::Result<()> {

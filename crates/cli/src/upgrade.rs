@@ -77,12 +77,12 @@ async fn finalize(cluster: &Cluster) -> anyhow::Result<(i16, i16)> {
         let request = UpdateFeaturesRequest::default()
             .with_timeout_ms(TIMEOUT_MS)
             .with_feature_updates(vec![update]);
-        let answer = cluster.call(&request).await?;
-        let message = answer
+        let response = cluster.call(&request).await?;
+        let message = response
             .error_message
             .as_ref()
             .map(|message| message.as_str());
-        check(answer.error_code, || FEATURE.to_owned(), message)?;
+        check(response.error_code, || FEATURE.to_owned(), message)?;
     }
     Ok((level, level.max(highest)))
 }
@@ -107,22 +107,24 @@ struct Status {
 impl Status {
     async fn of(cluster: &Cluster) -> anyhow::Result<Status> {
         let brokers = visible_overview(cluster).await?.brokers;
-        let answers = join_all(brokers.iter().map(|broker| async move {
-            let answer = ask(cluster, &broker.address).await;
-            (broker.id, answer)
+        let responses = join_all(brokers.iter().map(|broker| async move {
+            let response = fetch_levels(cluster, &broker.address).await;
+            (broker.id, response)
         }));
-        Ok(Status::new(answers.await.into_iter().collect()))
+        Ok(Status::new(responses.await.into_iter().collect()))
     }
 
     /// `responses` has each broker's supported levels, and its view of the cluster's level.
-    fn new(answers: BTreeMap<i32, Option<(Supported, i16)>>) -> Status {
-        let supported = |answer: &Option<(Supported, i16)>| answer.map(|(levels, _)| levels);
-        let highest = answers.values().map(|answer| Some(supported(answer)?.max));
+    fn new(responses: BTreeMap<i32, Option<(Supported, i16)>>) -> Status {
+        let supported = |response: &Option<(Supported, i16)>| response.map(|(levels, _)| levels);
+        let highest = responses
+            .values()
+            .map(|response| Some(supported(response)?.max));
         Status {
-            level: answers.values().flatten().map(|(_, level)| *level).max(),
+            level: responses.values().flatten().map(|(_, level)| *level).max(),
             highest: highest.min().flatten(),
-            brokers: (answers.iter())
-                .map(|(id, answer)| (*id, supported(answer)))
+            brokers: (responses.iter())
+                .map(|(id, response)| (*id, supported(response)))
                 .collect(),
         }
     }
@@ -163,20 +165,20 @@ impl Status {
     }
 }
 
-async fn ask(cluster: &Cluster, address: &str) -> Option<(Supported, i16)> {
+async fn fetch_levels(cluster: &Cluster, address: &str) -> Option<(Supported, i16)> {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("drave"))
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
     let connection = cluster.connection(address).await.ok()?;
-    let answer = connection.call(&request, REQUEST_TIMEOUT).await.ok()?;
-    Some(levels(&answer))
+    let response = connection.call(&request, REQUEST_TIMEOUT).await.ok()?;
+    Some(levels(&response))
 }
 
 /// Reads the supported levels and the cluster's level. Versions that return none support level 1.
-fn levels(answer: &ApiVersionsResponse) -> (Supported, i16) {
-    let mut supported = answer.supported_features.iter();
+fn levels(response: &ApiVersionsResponse) -> (Supported, i16) {
+    let mut supported = response.supported_features.iter();
     let supported = supported.find(|feature| feature.name.as_str() == FEATURE);
-    let mut finalized = answer.finalized_features.iter();
+    let mut finalized = response.finalized_features.iter();
     let finalized = finalized.find(|feature| feature.name.as_str() == FEATURE);
     let supported = supported.map_or(Supported { min: 1, max: 1 }, |feature| Supported {
         min: feature.min_version,
@@ -194,20 +196,20 @@ mod tests {
 
     #[test]
     fn the_highest_feature_level_is_limited_by_the_oldest_broker() {
-        let knows = |max, level| Some((Supported { min: 1, max }, level));
-        let status = |answers: [_; 2]| Status::new([1, 2].into_iter().zip(answers).collect());
-        let mixed = status([knows(2, 1), knows(1, 1)]);
+        let supports = |max, level| Some((Supported { min: 1, max }, level));
+        let status = |responses: [_; 2]| Status::new([1, 2].into_iter().zip(responses).collect());
+        let mixed = status([supports(2, 1), supports(1, 1)]);
         assert_eq!((mixed.level, mixed.highest), (Some(1), Some(1)));
-        let ready = status([knows(2, 1), knows(3, 1)]);
+        let ready = status([supports(2, 1), supports(3, 1)]);
         assert_eq!((ready.level, ready.highest), (Some(1), Some(2)));
         assert!(
             ready
                 .sentence()
                 .contains("`drave cluster upgrade finalize`")
         );
-        let silent = status([knows(2, 1), None]);
+        let silent = status([supports(2, 1), None]);
         assert_eq!((silent.level, silent.highest), (Some(1), None));
-        let said = "the cluster is on feature level 1; no response from broker 2";
-        assert_eq!(silent.sentence(), said);
+        let expected = "the cluster is on feature level 1; no response from broker 2";
+        assert_eq!(silent.sentence(), expected);
     }
 }

@@ -41,7 +41,7 @@ mod tests {
     const COMMIT: i16 = 1;
     const ABORT: i16 = 0;
 
-    enum Wrote {
+    enum BatchKind {
         /// Two records of a transaction.
         Records,
         /// Two records outside of a transaction.
@@ -49,26 +49,26 @@ mod tests {
         /// A commit or abort marker.
         Marker(i16),
     }
-    use Wrote::*;
+    use BatchKind::*;
 
     /// One batch for each pair of producer id and kind, with consecutive offsets.
-    fn log(wrote: &[(i64, Wrote)]) -> Vec<Batch> {
+    fn log(written: &[(i64, BatchKind)]) -> Vec<Batch> {
         let mut bytes = BytesMut::new();
         let mut offset = 0i64;
-        for (producer, wrote) in wrote {
+        for (producer, written) in written {
             let mut builder = BatchBuilder::with_capacity(0);
-            match wrote {
-                Marker(says) => {
-                    let key = [[0, 0], says.to_be_bytes()].concat();
+            match written {
+                Marker(marker_type) => {
+                    let key = [[0, 0], marker_type.to_be_bytes()].concat();
                     builder.push(0, Some(&key), Some(&[0; 6]));
                 }
                 _ => (0..2).for_each(|_| builder.push(0, None, Some(b"record"))),
             }
             let records = i64::from(builder.records());
-            if !matches!(wrote, Plain) {
+            if !matches!(written, Plain) {
                 builder.set_transactional();
             }
-            if matches!(wrote, Marker(_)) {
+            if matches!(written, Marker(_)) {
                 builder.set_control();
             }
             let batch = builder.finish(Compression::None, *producer, 0, 0).unwrap();
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn only_aborted_batches_up_to_their_marker_are_removed() {
-        let wrote = [
+        let written = [
             (1, Records),        // 0: committed
             (2, Records),        // 2: aborted
             (1, Marker(COMMIT)), // 4
@@ -112,35 +112,35 @@ mod tests {
             (1, Records),        // 16: committed
         ];
         let listed = [(1, 9), (2, 2)];
-        assert_eq!(left(log(&wrote), &listed), [0, 5, 12, 16]);
-        assert_eq!(left(log(&wrote), &[]), [0, 2, 5, 7, 9, 12, 16]);
+        assert_eq!(left(log(&written), &listed), [0, 5, 12, 16]);
+        assert_eq!(left(log(&written), &[]), [0, 2, 5, 7, 9, 12, 16]);
     }
 
     #[test]
     fn an_aborted_transaction_that_began_before_the_fetch_is_removed() {
-        let wrote = [
+        let written = [
             (1, Records),
             (1, Marker(ABORT)),
             (1, Records),
             (1, Marker(ABORT)),
         ];
         let listed = [(1, 0), (1, 3)];
-        assert_eq!(left(log(&wrote), &listed), [0i64; 0]);
+        assert_eq!(left(log(&written), &listed), [0i64; 0]);
         // The first batch of the fetch is in the middle of the first transaction.
-        assert_eq!(left(log(&wrote).split_off(1), &listed), [0i64; 0]);
+        assert_eq!(left(log(&written).split_off(1), &listed), [0i64; 0]);
         // A transaction that begins after the fetched batches removes nothing.
-        assert_eq!(left(log(&wrote), &[(1, 6)]), [0, 3]);
+        assert_eq!(left(log(&written), &[(1, 6)]), [0, 3]);
     }
 
     #[test]
     fn commit_and_abort_markers_are_distinguished_from_data() {
         let read = log(&[(1, Marker(COMMIT)), (1, Marker(ABORT)), (1, Records)]);
-        let said: Vec<_> = read
+        let kinds: Vec<_> = read
             .iter()
             .map(|it| (it.is_control(), it.is_transactional(), it.is_abort_marker()))
             .collect();
         assert_eq!(
-            said,
+            kinds,
             [
                 (true, true, false),
                 (true, true, true),

@@ -222,11 +222,11 @@ impl Batch {
     /// Whether this is a control batch that aborts a transaction.
     pub fn is_abort_marker(&self) -> bool {
         // The key holds a version and the marker's type, two bytes each.
-        let says = |record: &Record| match record.key.as_deref() {
+        let marker_type = |record: &Record| match record.key.as_deref() {
             Some([_, _, high, low, ..]) => Some(i16::from_be_bytes([*high, *low])),
             _ => None,
         };
-        let of = |records: Vec<Record>| records.first().and_then(says);
+        let of = |records: Vec<Record>| records.first().and_then(marker_type);
         self.is_control() && records(self).ok().and_then(of) == Some(ABORT)
     }
 }
@@ -557,7 +557,7 @@ mod tests {
         assert_eq!(read[0].headers, headers);
         assert_eq!((&read[0].value, read[1].headers.len()), (&None, 0));
         let other = RecordBatchDecoder::decode(&mut batch).unwrap().records;
-        assert_eq!(other[0].headers.len(), 2, "it keeps the last of a name");
+        assert_eq!(other[0].headers.len(), 2, "duplicate names are merged");
         assert_eq!(other[1].value.as_deref(), Some(&b"next"[..]));
     }
 

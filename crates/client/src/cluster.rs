@@ -292,18 +292,18 @@ impl Cluster {
             .with_topics(topics.map(|topics| topics.iter().map(topic).collect()))
             .with_allow_auto_topic_creation(create);
         let connection = self.any().await?;
-        let asked = connection.call(&request, METADATA_TIMEOUT).await;
-        let answer = asked.inspect_err(|_| self.prefer_another_broker())?;
-        if answer.brokers.is_empty() {
+        let result = connection.call(&request, METADATA_TIMEOUT).await;
+        let response = result.inspect_err(|_| self.prefer_another_broker())?;
+        if response.brokers.is_empty() {
             self.prefer_another_broker();
             return Err(ClientError::NotReady(connection.address().to_owned()));
         }
-        let brokers = answer.brokers.iter();
+        let brokers = response.brokers.iter();
         *self.0.brokers.lock().unpoisoned() = brokers
             .map(|broker| (*broker.node_id, host_port(&broker.host, broker.port)))
             .collect();
-        *self.0.leaderless.lock().unpoisoned() = leaderless(&answer);
-        Ok(answer)
+        *self.0.leaderless.lock().unpoisoned() = leaderless(&response);
+        Ok(response)
     }
 
     /// Like [`Cluster::metadata`], but retries with other brokers: a broker that has just
@@ -318,8 +318,8 @@ impl Cluster {
 
     /// Leaders of a topic's partitions, by partition index; -1 for partitions without a leader.
     pub async fn leaders(&self, topic: &str, create: bool) -> Result<Vec<i32>, ClientError> {
-        let answer = self.metadata(Some(&[topic]), create).await?;
-        let leaders = leaders_in(&answer, topic)?;
+        let response = self.metadata(Some(&[topic]), create).await?;
+        let leaders = leaders_in(&response, topic)?;
         // This broker may be partitioned from the others and have old metadata.
         if leaders.contains(&-1) {
             self.prefer_another_broker();
@@ -378,14 +378,15 @@ impl Cluster {
         let request = FindCoordinatorRequest::default()
             .with_key(str_bytes(key))
             .with_key_type(key_type);
-        let asked = self.any().await?.call(&request, METADATA_TIMEOUT).await;
-        let answer = asked.inspect_err(|_| self.prefer_another_broker())?;
-        let message = answer
+        let result = self.any().await?.call(&request, METADATA_TIMEOUT).await;
+        let response = result.inspect_err(|_| self.prefer_another_broker())?;
+        let message = response
             .error_message
             .as_ref()
             .map(|message| message.as_str());
-        check(answer.error_code, about, message)?;
-        self.connection(&host_port(&answer.host, answer.port)).await
+        check(response.error_code, about, message)?;
+        self.connection(&host_port(&response.host, response.port))
+            .await
     }
 
     /// Repeats `attempt` while it fails with a retriable error, for at most `within`.
@@ -414,8 +415,8 @@ impl Cluster {
     }
 }
 
-fn leaders_in(answer: &MetadataResponse, topic: &str) -> Result<Vec<i32>, ClientError> {
-    let found = answer
+fn leaders_in(response: &MetadataResponse, topic: &str) -> Result<Vec<i32>, ClientError> {
+    let found = response
         .topics
         .iter()
         .find(|found| name_str(found.name.as_ref()) == topic);

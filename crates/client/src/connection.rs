@@ -75,7 +75,7 @@ struct Supported {
 
 /// A request that was sent and awaits its response.
 pub struct PendingResponse<R> {
-    answer: oneshot::Receiver<Result<Bytes, ClientError>>,
+    response: oneshot::Receiver<Result<Bytes, ClientError>>,
     /// Keeps the connection open until the response arrives.
     connection: Connection,
     version: i16,
@@ -85,7 +85,7 @@ pub struct PendingResponse<R> {
 impl<R: Decodable + HeaderVersion> PendingResponse<R> {
     /// Waits for the response. A timeout closes the connection.
     pub async fn answer(self, timeout: Duration) -> Result<R, ClientError> {
-        let bytes = self.connection.0.answer(self.answer, timeout).await?;
+        let bytes = self.connection.0.answer(self.response, timeout).await?;
         let integers_max = self.connection.0.integers_max();
         decode(&bytes, self.version, integers_max).map_err(|reason| ClientError::Malformed {
             address: self.connection.address().to_owned(),
@@ -255,7 +255,7 @@ impl Connection {
         version_max: i16,
         timeout: Duration,
     ) -> Result<R::Response, ClientError> {
-        let _wait = self.0.wait_for_answer(R::KEY);
+        let _wait = self.0.wait_for_response(R::KEY);
         let version = self.version::<R>()?.min(version_max);
         self.send_version(request, version)
             .await?
@@ -279,8 +279,8 @@ impl Connection {
     ) -> Result<PendingResponse<R::Response>, ClientError> {
         let correlation_id = self.next_correlation_id();
         let frame = self.0.frame(request, version, correlation_id)?;
-        let answer = self.0.enqueue(vec![frame], correlation_id).await?;
-        Ok(self.pending(answer, version))
+        let response = self.0.enqueue(vec![frame], correlation_id).await?;
+        Ok(self.pending(response, version))
     }
 
     /// Correlation id for a request that the caller encodes.
@@ -302,8 +302,8 @@ impl Connection {
     ) -> Result<PendingResponse<R>, ClientError> {
         let bytes: usize = chunks.iter().map(Bytes::len).sum();
         chunks.insert(0, Bytes::copy_from_slice(&(bytes as u32).to_be_bytes()));
-        let answer = self.0.enqueue(chunks, correlation_id).await?;
-        Ok(self.pending(answer, version))
+        let response = self.0.enqueue(chunks, correlation_id).await?;
+        Ok(self.pending(response, version))
     }
 
     /// Sends an encoded request that gets no response (`acks=0`).
@@ -316,7 +316,7 @@ impl Connection {
         let outgoing = Outgoing {
             chunks,
             correlation_id: 0,
-            answer: None,
+            response: None,
         };
         self.0
             .outgoing
@@ -327,12 +327,12 @@ impl Connection {
 
     fn pending<R>(
         &self,
-        answer: oneshot::Receiver<Result<Bytes, ClientError>>,
+        response: oneshot::Receiver<Result<Bytes, ClientError>>,
         version: i16,
     ) -> PendingResponse<R> {
         let connection = self.clone();
         PendingResponse {
-            answer,
+            response,
             connection,
             version,
             kind: std::marker::PhantomData,
@@ -378,11 +378,11 @@ impl Inner {
         chunks: Vec<Bytes>,
         correlation_id: i32,
     ) -> BoxFuture<'_, Result<oneshot::Receiver<Result<Bytes, ClientError>>, ClientError>> {
-        let (answer, receiver) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         let outgoing = Outgoing {
             chunks,
             correlation_id,
-            answer: Some(answer),
+            response: Some(response),
         };
         Box::pin(async move {
             let sent = self.outgoing.send(outgoing).await;
@@ -394,22 +394,22 @@ impl Inner {
     /// Waits for the bytes of a response.
     fn answer(
         &self,
-        answer: oneshot::Receiver<Result<Bytes, ClientError>>,
+        response: oneshot::Receiver<Result<Bytes, ClientError>>,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, ClientError>> {
         Box::pin(async move {
-            let answer = tokio::time::timeout(timeout, answer).await;
-            let answer = answer.map_err(|_| {
+            let response = tokio::time::timeout(timeout, response).await;
+            let response = response.map_err(|_| {
                 // Later responses would queue behind this one.
                 let error = ClientError::TimedOut(self.address.clone());
                 self.waiting.fail(error.clone());
                 error
             })?;
-            answer.unwrap_or_else(|_| Err(self.failure()))
+            response.unwrap_or_else(|_| Err(self.failure()))
         })
     }
 
-    fn wait_for_answer(&self, api_key: i16) -> Wait {
+    fn wait_for_response(&self, api_key: i16) -> Wait {
         let address = &self.address;
         self.waits.begin(match ApiKey::try_from(api_key) {
             Ok(api) => format!("{address} has not responded to {api:?} yet"),
@@ -432,11 +432,11 @@ impl Inner {
                 .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
             let correlation_id = self.correlation_id.fetch_add(1, Ordering::Relaxed);
             let frame = self.frame(&request, version, correlation_id)?;
-            let answer = self.enqueue(vec![frame], correlation_id).await?;
-            let answer = tokio::time::timeout(timeout, answer).await;
-            let bytes = match answer {
+            let response = self.enqueue(vec![frame], correlation_id).await?;
+            let response = tokio::time::timeout(timeout, response).await;
+            let bytes = match response {
                 Err(_) => return Err(unreachable(&self.address, "timed out")),
-                Ok(answer) => answer.unwrap_or_else(|_| Err(self.failure()))?,
+                Ok(response) => response.unwrap_or_else(|_| Err(self.failure()))?,
             };
             // A broker that does not support the requested version responds with version 0 and
             // UNSUPPORTED_VERSION.
@@ -446,13 +446,13 @@ impl Inner {
                 if refused { 0 } else { version },
                 self.integers_max(),
             );
-            let answer = decoded.map_err(|reason| ClientError::Malformed {
+            let response = decoded.map_err(|reason| ClientError::Malformed {
                 address: self.address.clone(),
                 reason,
             })?;
-            if answer.error_code == 0 {
-                let keys = answer.api_keys.iter();
-                let features = answer.finalized_features.iter();
+            if response.error_code == 0 {
+                let keys = response.api_keys.iter();
+                let features = response.finalized_features.iter();
                 return Ok(Supported {
                     versions: keys
                         .map(|key| (key.api_key, (key.min_version, key.max_version)))

@@ -320,17 +320,17 @@ impl Shared {
             .with_session_epoch(-1)
             .with_topics(vec![topic]);
         let connection = self.cluster.broker(broker).await?;
-        let answer = connection
+        let response = connection
             .call(&request, self.config.wait + REQUEST_TIMEOUT)
             .await?;
         check(
-            answer.error_code,
+            response.error_code,
             || format!("fetch from broker {broker}"),
             None,
         )?;
         let mut fetched = Vec::new();
         let mut moved = false;
-        for partition in answer
+        for partition in response
             .responses
             .into_iter()
             .flat_map(|topic| topic.partitions)

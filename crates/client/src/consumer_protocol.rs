@@ -144,7 +144,7 @@ impl ConsumerMember {
     }
 
     /// Sends a heartbeat and applies the response. `reports_owned` adds the owned partitions.
-    async fn beat(&mut self, tells: bool) -> Result<(), ClientError> {
+    async fn beat(&mut self, reports_owned: bool) -> Result<(), ClientError> {
         let mut request = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(GroupId(str_bytes(&self.group)))
             .with_member_id(self.id.clone())
@@ -156,7 +156,7 @@ impl ConsumerMember {
                 .with_rebalance_timeout_ms(REBALANCE_TIMEOUT.as_millis() as i32)
                 .with_subscribed_topic_names(Some(topics.collect()));
         }
-        if tells {
+        if reports_owned {
             let owned = self.owned.iter().map(|(topic, partitions)| {
                 TopicPartitions::default()
                     .with_topic_id(*topic)
@@ -164,11 +164,11 @@ impl ConsumerMember {
             });
             request = request.with_topic_partitions(Some(owned.collect()));
         }
-        let answer = self.coordinator.call(&request).await?;
-        let message = answer.error_message.as_ref();
-        self.coordinator.check(answer.error_code, message)?;
-        self.epoch = answer.member_epoch;
-        if let Some(assignment) = answer.assignment {
+        let response = self.coordinator.call(&request).await?;
+        let message = response.error_message.as_ref();
+        self.coordinator.check(response.error_code, message)?;
+        self.epoch = response.member_epoch;
+        if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.into_iter();
             let topics = topics.map(|mut topic| {
                 topic.partitions.sort_unstable();

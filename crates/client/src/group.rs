@@ -234,11 +234,11 @@ impl Member {
             .with_group_id(GroupId(str_bytes(&self.group)))
             .with_generation_id(self.generation)
             .with_member_id(self.id.clone());
-        let answer = match self.coordinator.connection().await {
+        let response = match self.coordinator.connection().await {
             Ok(coordinator) => coordinator.call(&request, REQUEST_TIMEOUT).await,
             Err(error) => Err(error),
         };
-        let outcome = answer.and_then(|answer| self.check(answer.error_code));
+        let outcome = response.and_then(|response| self.check(response.error_code));
         self.state_after(outcome)
     }
 
@@ -295,8 +295,8 @@ impl Member {
         }
         let request = commit_request(&self.group, offsets, self.committer());
         let coordinator = self.coordinator.connection().await?;
-        let answer = coordinator.call_up_to(&request, COMMIT_VERSION_MAX, REQUEST_TIMEOUT);
-        check_commit(&self.group, &answer.await?)
+        let response = coordinator.call_up_to(&request, COMMIT_VERSION_MAX, REQUEST_TIMEOUT);
+        check_commit(&self.group, &response.await?)
     }
 
     /// Derives the member's state from a response; retriable errors leave it as it is.
@@ -341,8 +341,8 @@ impl Member {
         } else {
             request.with_member_id(self.id.clone())
         };
-        let answer = coordinator.call(&request, REQUEST_TIMEOUT).await?;
-        match answer.error_code {
+        let response = coordinator.call(&request, REQUEST_TIMEOUT).await?;
+        match response.error_code {
             UNKNOWN_MEMBER_ID => Ok(()),
             code => self.check(code),
         }

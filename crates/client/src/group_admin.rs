@@ -33,8 +33,8 @@ pub async fn set_group_config(
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let attempt = || async {
-        let answer = cluster.call(&request).await?;
-        let mut changed = answer.responses.iter();
+        let response = cluster.call(&request).await?;
+        let mut changed = response.responses.iter();
         let about = || format!("{name} of group {group}");
         changed.try_for_each(|it| check(it.error_code, about, None))
     };
@@ -51,8 +51,8 @@ pub async fn delete_group(
     let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(group))]);
     let attempt = || async {
         let coordinator = cluster.coordinator(group).await?;
-        let answer = coordinator.call(&request, REQUEST_TIMEOUT).await?;
-        let code = answer.results.first().map_or(0, |gone| gone.error_code);
+        let response = coordinator.call(&request, REQUEST_TIMEOUT).await?;
+        let code = response.results.first().map_or(0, |gone| gone.error_code);
         match code {
             NON_EMPTY_GROUP => Err(ClientError::TimedOut(coordinator.address().to_owned())),
             GROUP_ID_NOT_FOUND => Ok(()),

@@ -48,11 +48,11 @@ impl GroupCoordinator {
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let coordinator = self.connection().await?;
-        let answer = coordinator.call(request, REQUEST_TIMEOUT).await;
-        if answer.is_err() {
+        let response = coordinator.call(request, REQUEST_TIMEOUT).await;
+        if response.is_err() {
             self.forget();
         }
-        answer
+        response
     }
 
     /// Turns a response's error code into a result.

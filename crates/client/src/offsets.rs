@@ -75,14 +75,14 @@ pub async fn available_offsets(
         by_leader.entry(leader).or_default().push(partition as i32);
     }
     by_leader.remove(&-1);
-    let asked = by_leader
+    let requested = by_leader
         .into_iter()
         .map(|(leader, partitions)| async move {
-            let asked = fetch_offsets(cluster, topic, timestamp, false, leader, &partitions);
-            tokio::time::timeout(LEADER_TIMEOUT, asked).await
+            let requested = fetch_offsets(cluster, topic, timestamp, false, leader, &partitions);
+            tokio::time::timeout(LEADER_TIMEOUT, requested).await
         });
-    let answers = join_all(asked).await.into_iter().flatten().flatten();
-    let partitions = answers.flat_map(|answer| answer.topics);
+    let responses = join_all(requested).await.into_iter().flatten().flatten();
+    let partitions = responses.flat_map(|response| response.topics);
     let partitions = partitions.flat_map(|topic| topic.partitions);
     Ok(partitions
         .filter(|partition| partition.error_code == 0)
@@ -111,8 +111,11 @@ pub async fn leader_epochs(
     timeout: Duration,
 ) -> Result<BTreeMap<i32, i32>, ClientError> {
     let request = offsets_request(topic, LATEST, false, partitions);
-    let answer = broker.call(&request, timeout).await?;
-    let partitions = answer.topics.into_iter().flat_map(|topic| topic.partitions);
+    let response = broker.call(&request, timeout).await?;
+    let partitions = response
+        .topics
+        .into_iter()
+        .flat_map(|topic| topic.partitions);
     let led = partitions.filter(|it| it.error_code == 0 && it.leader_epoch >= 0);
     Ok(led
         .map(|it| (it.partition_index, it.leader_epoch))
@@ -131,14 +134,14 @@ fn offsets_request(
             .with_current_leader_epoch(-1)
             .with_timestamp(timestamp)
     });
-    let asked = ListOffsetsTopic::default()
+    let requested = ListOffsetsTopic::default()
         .with_name(topic_name(topic))
         .with_partitions(partitions.collect());
     ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_isolation_level(i8::from(read_committed))
         .with_timeout_ms(10_000)
-        .with_topics(vec![asked])
+        .with_topics(vec![requested])
 }
 
 async fn retry_list_offsets(
@@ -175,7 +178,7 @@ async fn list_offsets_once(
     }
     let mut offsets = BTreeMap::new();
     for (leader, partitions) in by_leader {
-        let asked = fetch_offsets(
+        let requested = fetch_offsets(
             cluster,
             topic,
             timestamp,
@@ -183,8 +186,8 @@ async fn list_offsets_once(
             leader,
             &partitions,
         );
-        let answer = asked.await?;
-        for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+        let response = requested.await?;
+        for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let index = partition.partition_index;
             check(
                 partition.error_code,
@@ -206,24 +209,24 @@ pub async fn stable_offsets(
     topic: &str,
     partitions: &[i32],
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
-    let asked = OffsetFetchRequestTopic::default()
+    let requested = OffsetFetchRequestTopic::default()
         .with_name(topic_name(topic))
         .with_partition_indexes(partitions.to_vec());
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(str_bytes(group)))
         .with_require_stable(true)
-        .with_topics(Some(vec![asked]));
+        .with_topics(Some(vec![requested]));
     cluster
         .retry(cluster.retry_timeout(), || async {
             let coordinator = cluster.coordinator(group).await?;
-            let answer = coordinator.call(&request, REQUEST_TIMEOUT).await?;
+            let response = coordinator.call(&request, REQUEST_TIMEOUT).await?;
             check(
-                answer.error_code,
+                response.error_code,
                 || format!("offsets of group {group}"),
                 None,
             )?;
             let mut offsets = BTreeMap::new();
-            for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+            for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
                 check(
                     partition.error_code,
                     || format!("offsets of group {group}"),
@@ -272,8 +275,11 @@ pub(super) fn commit_request(
 }
 
 /// Returns the first error of an OffsetCommit response.
-pub(super) fn check_commit(group: &str, answer: &OffsetCommitResponse) -> Result<(), ClientError> {
-    let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+pub(super) fn check_commit(
+    group: &str,
+    response: &OffsetCommitResponse,
+) -> Result<(), ClientError> {
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     partitions.try_for_each(|partition| {
         check(
             partition.error_code,
@@ -289,11 +295,11 @@ pub async fn commit_offsets(
     group: &str,
     offsets: &BTreeMap<String, BTreeMap<i32, i64>>,
 ) -> Result<(), ClientError> {
-    let nobody = Committer {
+    let non_member = Committer {
         generation: -1,
         member: StrBytes::default(),
     };
-    let request = commit_request(group, offsets, nobody);
+    let request = commit_request(group, offsets, non_member);
     cluster
         .retry(cluster.retry_timeout(), || async {
             let coordinator = cluster.coordinator(group).await?;

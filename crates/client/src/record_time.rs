@@ -20,7 +20,7 @@ pub async fn record_time(
     partition: i32,
     offset: i64,
 ) -> Result<Option<i64>, ClientError> {
-    let asked = FetchPartition::default()
+    let requested = FetchPartition::default()
         .with_partition(partition)
         .with_current_leader_epoch(-1)
         .with_fetch_offset(offset)
@@ -30,7 +30,7 @@ pub async fn record_time(
         .with_partition_max_bytes(1);
     let topics = FetchTopic::default()
         .with_topic(topic_name(topic))
-        .with_partitions(vec![asked]);
+        .with_partitions(vec![requested]);
     let request = FetchRequest::default()
         .with_replica_id(BrokerId(-1))
         // Otherwise the broker does not wait for a record from remote storage.
@@ -39,10 +39,10 @@ pub async fn record_time(
         .with_session_epoch(-1)
         .with_topics(vec![topics]);
     let connection = cluster.broker(leader).await?;
-    let answer = connection.call(&request, REQUEST_TIMEOUT).await?;
+    let response = connection.call(&request, REQUEST_TIMEOUT).await?;
     let about = || format!("record {offset} of {topic}-{partition}");
-    check(answer.error_code, about, None)?;
-    let mut topics = answer.responses.into_iter();
+    check(response.error_code, about, None)?;
+    let mut topics = response.responses.into_iter();
     let found = topics.find_map(|topic| topic.partitions.into_iter().next());
     let Some(found) = found else { return Ok(None) };
     check(found.error_code, about, None)?;

@@ -94,23 +94,27 @@ impl Login<'_> {
     async fn handshake(&self, mechanism: &'static str) -> Result<(), ClientError> {
         let request =
             SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
-        let answer = self.connection.call(&request, self.timeout).await?;
-        let offered: Vec<&str> = answer.mechanisms.iter().map(|name| name.as_str()).collect();
+        let response = self.connection.call(&request, self.timeout).await?;
+        let offered: Vec<&str> = response
+            .mechanisms
+            .iter()
+            .map(|name| name.as_str())
+            .collect();
         let offered = format!("the broker's enabled mechanisms are {}", offered.join(", "));
-        check(answer.error_code, || self.about(), Some(&offered))
+        check(response.error_code, || self.about(), Some(&offered))
     }
 
     async fn step(&self, message: String) -> Result<Bytes, ClientError> {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
         let timeout = self.timeout + REFUSAL_DELAY_MAX;
-        let answer = self.connection.call(&request, timeout).await?;
-        let message = answer.error_message.as_ref().map(|it| it.as_str());
-        check(answer.error_code, || self.about(), message)?;
-        if let Ok(lifetime_ms @ 1..) = u64::try_from(answer.session_lifetime_ms) {
+        let response = self.connection.call(&request, timeout).await?;
+        let message = response.error_message.as_ref().map(|it| it.as_str());
+        check(response.error_code, || self.about(), message)?;
+        if let Ok(lifetime_ms @ 1..) = u64::try_from(response.session_lifetime_ms) {
             self.connection
                 .begin_session(Duration::from_millis(lifetime_ms));
         }
-        Ok(answer.auth_bytes)
+        Ok(response.auth_bytes)
     }
 
     fn about(&self) -> String {

@@ -98,11 +98,11 @@ impl ShareMember {
             .with_member_id(self.id.clone())
             .with_member_epoch(self.epoch)
             .with_subscribed_topic_names(topics);
-        let answer = self.coordinator.call(&request).await?;
-        let message = answer.error_message.as_ref();
-        self.coordinator.check(answer.error_code, message)?;
-        self.epoch = answer.member_epoch;
-        if let Some(assignment) = answer.assignment {
+        let response = self.coordinator.call(&request).await?;
+        let message = response.error_message.as_ref();
+        self.coordinator.check(response.error_code, message)?;
+        self.epoch = response.member_epoch;
+        if let Some(assignment) = response.assignment {
             self.partitions.clear();
             for topic in assignment.topic_partitions {
                 self.topic_id = topic.topic_id;

@@ -113,17 +113,17 @@ impl ShareSession {
     ) -> Result<ShareFetched, ClientError> {
         let request = self.fetch_request(partitions, acknowledgements, config);
         let timeout = config.wait + config.timeout;
-        let answer = self.leader.call(&request, timeout).await?;
-        let message = answer.error_message.as_ref().map(StrBytes::as_str);
-        check(answer.error_code, || self.about(), message)?;
+        let response = self.leader.call(&request, timeout).await?;
+        let message = response.error_message.as_ref().map(StrBytes::as_str);
+        check(response.error_code, || self.about(), message)?;
         self.advance();
         self.partitions.clone_from(partitions);
         let mut fetched = ShareFetched {
-            lock: Duration::from_millis(answer.acquisition_lock_timeout_ms.max(0) as u64),
+            lock: Duration::from_millis(response.acquisition_lock_timeout_ms.max(0) as u64),
             acquired: BTreeMap::new(),
             refused: BTreeMap::new(),
         };
-        let topics = answer.responses.into_iter();
+        let topics = response.responses.into_iter();
         for data in topics.flat_map(|topic| topic.partitions) {
             let partition = data.partition_index;
             let about = || format!("{} of partition {partition}", self.about());
@@ -151,11 +151,11 @@ impl ShareSession {
         timeout: Duration,
     ) -> Result<BTreeMap<i32, Result<(), ClientError>>, ClientError> {
         let request = self.acknowledge_request(self.epoch, acknowledgements);
-        let answer = self.leader.call(&request, timeout).await?;
-        let message = answer.error_message.as_ref().map(StrBytes::as_str);
-        check(answer.error_code, || self.about(), message)?;
+        let response = self.leader.call(&request, timeout).await?;
+        let message = response.error_message.as_ref().map(StrBytes::as_str);
+        check(response.error_code, || self.about(), message)?;
         self.advance();
-        let partitions = answer.responses.into_iter().flat_map(|it| it.partitions);
+        let partitions = response.responses.into_iter().flat_map(|it| it.partitions);
         let results = partitions.map(|data| {
             let partition = data.partition_index;
             let about = || format!("{} of partition {partition}", self.about());
@@ -170,8 +170,8 @@ impl ShareSession {
             return Ok(());
         }
         let request = self.acknowledge_request(FINAL, &BTreeMap::new());
-        let answer = self.leader.call(&request, timeout).await?;
-        check(answer.error_code, || self.about(), None)
+        let response = self.leader.call(&request, timeout).await?;
+        check(response.error_code, || self.about(), None)
     }
 
     fn about(&self) -> String {
@@ -303,7 +303,7 @@ mod tests {
         let data = PartitionData::default()
             .with_records(Some(bytes.expect("a batch")))
             .with_acquired_records(vec![range(1, 1, 1), range(2, 4, 3)]);
-        let acquired = acquired(data).expect("sound batches");
+        let acquired = acquired(data).expect("valid batches");
         let records = acquired.records.iter();
         let seen: Vec<_> = records
             .map(|it| (it.record.offset, it.delivery_count))

@@ -31,7 +31,7 @@ pub(super) struct Outgoing {
     pub(super) chunks: Vec<Bytes>,
     pub(super) correlation_id: i32,
     /// `None`: the broker sends no response (`acks=0`).
-    pub(super) answer: Option<ResponseSender>,
+    pub(super) response: Option<ResponseSender>,
 }
 
 /// Passes a response to the caller that waits for it.
@@ -61,8 +61,8 @@ impl InFlight {
     pub(super) fn fail(&self, error: ClientError) {
         let mut waiting = self.requests.lock().unpoisoned();
         if let Ok(queue) = &mut *waiting {
-            for (_, answer) in queue.drain(..) {
-                drop(answer.send(Err(error.clone())));
+            for (_, response) in queue.drain(..) {
+                drop(response.send(Err(error.clone())));
             }
             *waiting = Err(error);
             self.failed.notify_one();
@@ -119,10 +119,10 @@ async fn write_requests(
     address: String,
 ) {
     while let Some(request) = queue.recv().await {
-        if let Some(answer) = request.answer {
+        if let Some(response) = request.response {
             match &mut *waiting.requests.lock().unpoisoned() {
-                Ok(waiting) => waiting.push_back((request.correlation_id, answer)),
-                Err(error) => drop(answer.send(Err(error.clone()))),
+                Ok(waiting) => waiting.push_back((request.correlation_id, response)),
+                Err(error) => drop(response.send(Err(error.clone()))),
             }
         }
         if let Err(error) = write_vectored(&mut socket, request.chunks).await {
@@ -166,9 +166,9 @@ async fn write_vectored(
 async fn read_responses(mut socket: impl AsyncRead + Unpin, waiting: &InFlight, address: String) {
     let mut buffers = Buffers::default();
     loop {
-        let answer =
+        let response =
             read_response(&mut socket, &mut buffers, waiting.restrictions.as_deref()).await;
-        let bytes = match answer {
+        let bytes = match response {
             Ok(bytes) => bytes,
             Err(error) => return waiting.fail(lost(&address, &error)),
         };
@@ -181,8 +181,8 @@ async fn read_responses(mut socket: impl AsyncRead + Unpin, waiting: &InFlight, 
             .ok()
             .and_then(VecDeque::pop_front);
         match first {
-            Some((expected, answer)) if expected == correlation_id => {
-                drop(answer.send(Ok(bytes)));
+            Some((expected, response)) if expected == correlation_id => {
+                drop(response.send(Ok(bytes)));
             }
             first => {
                 let expected = first.map(|(expected, _)| expected);

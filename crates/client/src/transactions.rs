@@ -111,11 +111,11 @@ impl TransactionManager {
             .with_transaction_timeout_ms(timeout.as_millis() as i32)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
-        let current = coordinator.ask(within, &request, i16::MAX, |answer| {
-            check(answer.error_code, || coordinator.about(), None)?;
+        let current = coordinator.call_with_retry(within, &request, i16::MAX, |response| {
+            check(response.error_code, || coordinator.about(), None)?;
             Ok(ProducerEpoch {
-                id: *answer.producer_id,
-                epoch: answer.producer_epoch,
+                id: *response.producer_id,
+                epoch: response.producer_epoch,
             })
         });
         let state = IdentityState {
@@ -159,15 +159,17 @@ impl TransactionManager {
             .with_v3_and_below_producer_id(ProducerId(producer.id))
             .with_v3_and_below_producer_epoch(producer.epoch)
             .with_v3_and_below_topics(vec![added]);
-        let added = self.coordinator.ask(within, &request, i16::MAX, |answer| {
-            let results = answer.results_by_topic_v3_and_below.iter();
-            for result in results.flat_map(|topic| &topic.results_by_partition) {
-                let index = result.partition_index;
-                let about = || format!("{}: {topic}-{index}", self.coordinator.about());
-                check(result.partition_error_code, about, None)?;
-            }
-            Ok(())
-        });
+        let added = self
+            .coordinator
+            .call_with_retry(within, &request, i16::MAX, |response| {
+                let results = response.results_by_topic_v3_and_below.iter();
+                for result in results.flat_map(|topic| &topic.results_by_partition) {
+                    let index = result.partition_index;
+                    let about = || format!("{}: {topic}-{index}", self.coordinator.about());
+                    check(result.partition_error_code, about, None)?;
+                }
+                Ok(())
+            });
         added.await
     }
 
@@ -205,9 +207,9 @@ impl TransactionManager {
         let cluster = &self.coordinator.cluster;
         let attempt = || async {
             let coordinator = cluster.coordinator(group).await?;
-            let answer = coordinator.call_up_to(&request, self.version_max(), REQUEST_TIMEOUT);
-            let answer = answer.await?;
-            let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            let response = coordinator.call_up_to(&request, self.version_max(), REQUEST_TIMEOUT);
+            let response = response.await?;
+            let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             partitions.try_for_each(|partition| {
                 let about = || format!("commit of group {group}");
                 check(partition.error_code, about, None)
@@ -227,9 +229,11 @@ impl TransactionManager {
             .with_producer_id(ProducerId(producer.id))
             .with_producer_epoch(producer.epoch)
             .with_group_id(GroupId(str_bytes(group)));
-        let added = self.coordinator.ask(within, &request, i16::MAX, |answer| {
-            check(answer.error_code, || self.coordinator.about(), None)
-        });
+        let added = self
+            .coordinator
+            .call_with_retry(within, &request, i16::MAX, |response| {
+                check(response.error_code, || self.coordinator.about(), None)
+            });
         added.await
     }
 
@@ -244,19 +248,19 @@ impl TransactionManager {
             .with_producer_id(ProducerId(producer.id))
             .with_producer_epoch(producer.epoch)
             .with_committed(committed);
-        let ended = self
-            .coordinator
-            .ask(within, &request, self.version_max(), |answer| {
-                check(answer.error_code, || self.coordinator.about(), None)?;
-                Ok(if self.identity.is_protocol_2 {
-                    ProducerEpoch {
-                        id: *answer.producer_id,
-                        epoch: answer.producer_epoch,
-                    }
-                } else {
-                    producer
-                })
-            });
+        let ended =
+            self.coordinator
+                .call_with_retry(within, &request, self.version_max(), |response| {
+                    check(response.error_code, || self.coordinator.about(), None)?;
+                    Ok(if self.identity.is_protocol_2 {
+                        ProducerEpoch {
+                            id: *response.producer_id,
+                            epoch: response.producer_epoch,
+                        }
+                    } else {
+                        producer
+                    })
+                });
         self.identity.end(ended.await?);
         Ok(())
     }
@@ -300,7 +304,7 @@ impl Coordinator {
 
     /// Sends a request to the coordinator and retries retriable errors, looking up the
     /// coordinator again after each.
-    async fn ask<R: Request, T>(
+    async fn call_with_retry<R: Request, T>(
         &self,
         within: Duration,
         request: &R,
@@ -317,9 +321,9 @@ impl Coordinator {
                     self.cluster.transaction_coordinator(id).await?
                 }
             };
-            let answer = connection.call_up_to(request, version_max, REQUEST_TIMEOUT);
-            let answer = answer.await?;
-            let done = check(answer)?;
+            let response = connection.call_up_to(request, version_max, REQUEST_TIMEOUT);
+            let response = response.await?;
+            let done = check(response)?;
             *self.connection.lock().unpoisoned() = Some(connection);
             Ok(done)
         };

@@ -224,10 +224,10 @@ mod tests {
     fn a_ratio_above_1_and_a_password_in_a_url_are_refused() {
         let refused = |flag, value| load(None, &[flag, value]).unwrap_err().to_string();
         assert!(refused("--balancer-disk-max-load", "80").contains("at most 1"));
-        let said = refused("--console-schema-registry-url", "http://a:secret@registry");
+        let message = refused("--console-schema-registry-url", "http://a:secret@registry");
         assert!(
-            said.contains("in a file") && !said.contains("secret"),
-            "{said}"
+            message.contains("in a file") && !message.contains("secret"),
+            "{message}"
         );
         load(
             None,

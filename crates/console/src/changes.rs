@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::Console;
-use super::api::{Answer, Fresh};
+use super::api::{ApiResult, Fresh};
 use super::error::{ApiError, PathParams};
 
 pub(crate) fn routes() -> Router<Console> {
@@ -92,7 +92,7 @@ async fn create_topic(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     Body(new): Body<NewTopic>,
-) -> Answer<Value> {
+) -> ApiResult<Value> {
     console.check(ConsoleChange::Topics)?;
     let name = new.name;
     let wanted = topics::Wanted {
@@ -110,7 +110,7 @@ async fn delete_topic(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     PathParams(topic): PathParams<String>,
-) -> Answer<Value> {
+) -> ApiResult<Value> {
     console.check(ConsoleChange::Topics)?;
     topics::delete(&console.cluster(&caller), &topic).await?;
     Ok(Fresh(json!({ "topic": topic })))
@@ -133,7 +133,7 @@ async fn alter_topic(
     Extension(caller): Extension<Caller>,
     PathParams(topic): PathParams<String>,
     Body(change): Body<TopicChange>,
-) -> Answer<Value> {
+) -> ApiResult<Value> {
     let cluster = console.cluster(&caller);
     let owner = || Owner::Topic(&topic);
     let (set, reset) = split(change.configs);
@@ -189,7 +189,7 @@ async fn alter_broker(
     Extension(caller): Extension<Caller>,
     PathParams(broker): PathParams<u32>,
     Body(change): Body<BrokerChange>,
-) -> Answer<Value> {
+) -> ApiResult<Value> {
     console.check_broker(broker)?;
     alter(&console, &caller, Owner::Broker(broker), change.configs).await?;
     Ok(Fresh(json!({ "broker": broker })))
@@ -199,7 +199,7 @@ async fn alter_brokers(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     Body(change): Body<BrokerChange>,
-) -> Answer<Value> {
+) -> ApiResult<Value> {
     alter(&console, &caller, Owner::Brokers, change.configs).await?;
     Ok(Fresh(json!({ "broker": null })))
 }
@@ -209,7 +209,7 @@ async fn write_record(
     Extension(caller): Extension<Caller>,
     PathParams(topic): PathParams<String>,
     Body(record): Body<JsonFields>,
-) -> Answer<Value> {
+) -> ApiResult<Value> {
     console.check(ConsoleChange::Produce)?;
     // The record and its request overhead must fit in one inter-broker envelope.
     if record.bytes() > ENVELOPE_BYTES_MAX - ENVELOPE_BYTES_MAX / 8 {
@@ -242,7 +242,7 @@ async fn reset_offsets(
     Extension(caller): Extension<Caller>,
     PathParams(name): PathParams<String>,
     Body(wanted): Body<Reset>,
-) -> Answer<Value> {
+) -> ApiResult<Value> {
     console.check(ConsoleChange::Offsets)?;
     let start: StartPosition = wanted.to.parse().map_err(ApiError::bad)?;
     let cluster = console.cluster(&caller);
@@ -285,7 +285,7 @@ async fn begin_moves(
     Extension(caller): Extension<Caller>,
     PathParams(topic): PathParams<String>,
     Body(moves): Body<Moves>,
-) -> Answer<Value> {
+) -> ApiResult<Value> {
     console.check(ConsoleChange::Reassignments)?;
     let placements = moves.partitions.into_iter();
     let placements = placements.map(|(partition, replicas)| (partition, Some(replicas)));
@@ -298,7 +298,7 @@ async fn cancel_moves(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     PathParams(topic): PathParams<String>,
-) -> Answer<Value> {
+) -> ApiResult<Value> {
     console.check(ConsoleChange::Reassignments)?;
     let cluster = console.cluster(&caller);
     let moving = reassignment_progress::of_topic(&cluster, &topic).await?;

@@ -103,7 +103,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T>
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<QueryParams<T>, ApiError> {
         let query = Query::<T>::try_from_uri(&parts.uri);
         query
-            .map(|Query(asked)| QueryParams(asked))
+            .map(|Query(params)| QueryParams(params))
             .map_err(ApiError::bad)
     }
 }

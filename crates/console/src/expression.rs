@@ -317,22 +317,22 @@ mod tests {
             headers: vec![("trace".to_owned(), Some("1e3".into()))],
             ..record(r#"{"total":1}"#)
         };
-        let ask = |expression: &str| {
+        let evaluate = |expression: &str| {
             let contents = (record.key.as_ref(), record.value.as_ref());
             (Expression::parse(expression).unwrap()).passes(&record, 0, contents)
         };
         for fits in ["key == '12'", "int(key) > 11", "headers.trace == '1e3'"] {
-            assert_eq!(ask(fits), Ok(true), "{fits}");
+            assert_eq!(evaluate(fits), Ok(true), "{fits}");
         }
-        for (mistake, said) in [
+        for (mistake, expected) in [
             ("key.startswith('1')", "startswith"),
             ("key.matches('(')", "regex"),
             ("value.total", "does not return a boolean"),
         ] {
-            let asked = ask(mistake);
+            let result = evaluate(mistake);
             assert!(
-                asked.as_ref().is_err_and(|it| it.contains(said)),
-                "{asked:?}"
+                result.as_ref().is_err_and(|it| it.contains(expected)),
+                "{result:?}"
             );
         }
     }
@@ -351,7 +351,7 @@ mod tests {
             (&"1 + ".repeat(1_000), "exceeds the limit"),
         ] {
             let refused = Expression::parse(expression).err();
-            let refused = refused.unwrap_or_else(|| panic!("{expression} is taken"));
+            let refused = refused.unwrap_or_else(|| panic!("{expression} is accepted"));
             assert!(refused.contains(reason), "{refused}");
         }
         let deep = format!("{}1{}", "(".repeat(200), ")".repeat(200));
@@ -398,8 +398,8 @@ mod tests {
             ..record.clone()
         };
         let contents = (None, larger.value.as_ref());
-        let ask = |text| (Expression::parse(text).unwrap()).passes(&larger, 0, contents);
-        assert!(ask("value != ''").is_err());
-        assert_eq!(ask("offset > 0"), Ok(true));
+        let evaluate = |text| (Expression::parse(text).unwrap()).passes(&larger, 0, contents);
+        assert!(evaluate("value != ''").is_err());
+        assert_eq!(evaluate("offset > 0"), Ok(true));
     }
 }

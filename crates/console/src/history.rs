@@ -157,8 +157,8 @@ pub(crate) fn serve(raft: &RaftNode, history: &Arc<History>) {
 /// Returns a broker's samples; empty if it does not respond or does not support the request.
 pub(crate) async fn of_broker(raft: &RaftNode, broker: u32) -> Vec<Sample> {
     let timeout = Duration::from_secs(2);
-    let asked = peer_calls::call(raft, broker, &Samples, timeout).await;
-    asked.unwrap_or_default()
+    let result = peer_calls::call(raft, broker, &Samples, timeout).await;
+    result.unwrap_or_default()
 }
 
 #[cfg(test)]

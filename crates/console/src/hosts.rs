@@ -97,13 +97,13 @@ fn is_name_of(broker: &Broker, name: &str) -> bool {
     }
     let image = broker.metadata.image();
     let registered = image.brokers.get(&broker.config.node_id).into_iter();
-    let told = registered.flat_map(|it| {
+    let advertised = registered.flat_map(|it| {
         let others = it.endpoints.iter().map(|endpoint| &*endpoint.address.host);
         others.chain([&*it.host])
     });
     let machine = rustix::system::uname();
     let machine = machine.nodename().to_str().ok();
-    let mut own = told.chain(machine);
+    let mut own = advertised.chain(machine);
     own.any(|own| own.eq_ignore_ascii_case(name)) || is_added(broker, name)
 }
 

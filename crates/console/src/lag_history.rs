@@ -59,10 +59,10 @@ impl Samples {
         }
     }
 
-    fn find(&self, asked: &SamplesRequest) -> Vec<(Arc<str>, i64, Unread)> {
+    fn find(&self, request: &SamplesRequest) -> Vec<(Arc<str>, i64, Unread)> {
         let named =
             |group: &Arc<str>, (at_ms, unread): &(i64, Unread)| (group.clone(), *at_ms, *unread);
-        match asked {
+        match request {
             SamplesRequest::Newest => {
                 let groups = self.groups.iter();
                 let newest = groups.filter_map(|(group, all)| Some(named(group, all.back()?)));
@@ -130,31 +130,33 @@ impl PeerRequest for SamplesRequest {
 
 /// Registers the peer service that returns this broker's lag samples.
 pub(crate) fn serve(raft: &RaftNode, history: &Arc<LagHistory>) {
-    peer_calls::serve(raft, history, |history, _, asked| async move {
-        history.0.lock().unpoisoned().find(&asked)
+    peer_calls::serve(raft, history, |history, _, request| async move {
+        history.0.lock().unpoisoned().find(&request)
     });
 }
 
 /// Collects the samples of all brokers that respond.
-async fn ask_all(
+async fn collect_samples(
     broker: &Broker,
-    asked: SamplesRequest,
+    request: SamplesRequest,
 ) -> impl Iterator<Item = (Arc<str>, i64, Unread)> {
     let image = broker.metadata.image();
     let up = image.advertised_brokers().map(|it| it.replica.broker);
-    let calls = up.map(|id| peer_calls::call(&broker.raft, id, &asked, TIMEOUT));
+    let calls = up.map(|id| peer_calls::call(&broker.raft, id, &request, TIMEOUT));
     join_all(calls).await.into_iter().flatten().flatten()
 }
 
 /// Returns the newest lag sample, a few seconds old, of each group with offsets.
 pub(crate) async fn newest(broker: &Broker) -> HashMap<Arc<str>, Unread> {
-    let samples = ask_all(broker, SamplesRequest::Newest).await;
+    let samples = collect_samples(broker, SamplesRequest::Newest).await;
     sums(samples.map(|(group, _, unread)| (group, unread)))
 }
 
 pub(crate) async fn series(broker: &Broker, groups: &[Arc<str>]) -> HashMap<Arc<str>, LagSeries> {
     let mut series: HashMap<Arc<str>, LagSeries> = HashMap::new();
-    for (group, at_ms, unread) in ask_all(broker, SamplesRequest::AllOf(groups.to_vec())).await {
+    for (group, at_ms, unread) in
+        collect_samples(broker, SamplesRequest::AllOf(groups.to_vec())).await
+    {
         let sum = series.entry(group).or_default().entry(at_ms).or_default();
         *sum = sum.and(unread);
     }
@@ -174,8 +176,8 @@ mod tests {
         samples.add(number * INTERVAL_MS, groups.collect());
     }
 
-    fn records(samples: &Samples, asked: &SamplesRequest) -> Vec<i64> {
-        let found = samples.find(asked).into_iter();
+    fn records(samples: &Samples, request: &SamplesRequest) -> Vec<i64> {
+        let found = samples.find(request).into_iter();
         found.map(|(_, _, unread)| unread.records).collect()
     }
 
@@ -188,7 +190,7 @@ mod tests {
         assert_eq!(records(&samples, &SamplesRequest::Newest), [3]);
         round(&mut samples, 3, ["a".to_owned()]);
         round(&mut samples, 4, []);
-        assert_eq!(records(&samples, &of_a), [1, 2, 3], "each time once");
+        assert_eq!(records(&samples, &of_a), [1, 2, 3], "no duplicate samples");
         assert!(records(&samples, &SamplesRequest::Newest).is_empty());
         round(&mut samples, 182, []);
         assert_eq!(records(&samples, &of_a), [3]);

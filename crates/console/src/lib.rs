@@ -46,14 +46,14 @@ use tracing::warn;
 use self::history::History;
 use self::hosts::RejectedRequests;
 use self::lag_history::LagHistory;
-use self::response_cache::Answers;
+use self::response_cache::ResponseCache;
 use self::schemas::Schemas;
 
 /// The state that the request handlers share.
 #[derive(Clone)]
 struct Console {
     broker: Arc<Broker>,
-    answers: Arc<Answers>,
+    cache: Arc<ResponseCache>,
     older: Older,
     forged: Arc<RejectedRequests>,
     /// A permit for each search.
@@ -103,11 +103,11 @@ pub fn start(broker: &Arc<Broker>, access: &Access, is_loopback: bool) -> anyhow
     ) {
         None => routes(broker, &forged)?,
         Some(why) => {
-            let said = (
+            let disabled = (
                 StatusCode::NOT_FOUND,
                 format!("The console is disabled on this broker: {why}\n"),
             );
-            Router::new().route("/", get(|| async { said }))
+            Router::new().route("/", get(|| async { disabled }))
         }
     };
     let (history, lags) = (Arc::<History>::default(), Arc::<LagHistory>::default());
@@ -127,7 +127,7 @@ pub fn start(broker: &Arc<Broker>, access: &Access, is_loopback: bool) -> anyhow
 fn routes(broker: &Arc<Broker>, forged: &Arc<RejectedRequests>) -> anyhow::Result<Router> {
     let console = Console {
         broker: broker.clone(),
-        answers: Arc::default(),
+        cache: Arc::default(),
         older: Arc::default(),
         forged: forged.clone(),
         searches: Arc::new(Semaphore::new(CONSOLE_SEARCHES_MAX)),

@@ -24,22 +24,22 @@ pub(crate) struct Page {
 impl Page {
     /// Returns the response with one page of the rows in its field `list`, filtered by their field
     /// `name`. Adds `all`, the total number of rows, and `found`, the number of matches.
-    pub(crate) fn of(&self, answer: &Value, list: &str, name: &str) -> Value {
-        self.cut(answer, list, &[name], PAGE)
+    pub(crate) fn of(&self, response: &Value, list: &str, name: &str) -> Value {
+        self.cut(response, list, &[name], PAGE)
     }
 
     /// Like `of`, but a row matches if any of the fields in `names` does.
-    pub(crate) fn searching(&self, answer: &Value, list: &str, names: &[&str]) -> Value {
-        self.cut(answer, list, names, PAGE)
+    pub(crate) fn searching(&self, response: &Value, list: &str, names: &[&str]) -> Value {
+        self.cut(response, list, names, PAGE)
     }
 
     /// Like `of`, but returns all matching rows, as a command does, unless `per_page` is given.
-    pub(crate) fn or_all_of(&self, answer: &Value, list: &str, name: &str) -> Value {
-        self.cut(answer, list, &[name], usize::MAX)
+    pub(crate) fn or_all_of(&self, response: &Value, list: &str, name: &str) -> Value {
+        self.cut(response, list, &[name], usize::MAX)
     }
 
-    fn cut(&self, answer: &Value, list: &str, names: &[&str], size: usize) -> Value {
-        let all = answer[list].as_array().map_or(&[][..], Vec::as_slice);
+    fn cut(&self, response: &Value, list: &str, names: &[&str], size: usize) -> Value {
+        let all = response[list].as_array().map_or(&[][..], Vec::as_slice);
         let wanted = self.contains.to_lowercase();
         let fits = |line: &&Value| {
             wanted.is_empty() || names.iter().any(|it| text(&line[*it]).contains(&wanted))
@@ -53,7 +53,7 @@ impl Page {
         }
         let size = self.per_page.map_or(size, |size| size.clamp(1, PAGE_MAX));
         let shown = lines.iter().skip(self.page.saturating_mul(size)).take(size);
-        let others = answer.as_object().into_iter().flatten();
+        let others = response.as_object().into_iter().flatten();
         let others = others.filter(|(field, _)| *field != list);
         let mut cut: Map<String, Value> =
             (others.map(|(field, it)| (field.clone(), it.clone()))).collect();
@@ -112,10 +112,10 @@ mod tests {
             ("c", Value::Null),
         ];
         let lines = lines.map(|(name, size)| json!({ "name": name, "size": size }));
-        let answer = json!({ "of": "x", "lines": lines });
-        let shown = |asked: Value| {
-            let page: Page = serde_json::from_value(asked).unwrap();
-            let cut = page.of(&answer, "lines", "name");
+        let response = json!({ "of": "x", "lines": lines });
+        let shown = |params: Value| {
+            let page: Page = serde_json::from_value(params).unwrap();
+            let cut = page.of(&response, "lines", "name");
             assert_eq!((&cut["all"], &cut["of"]), (&json!(4), &json!("x")));
             let lines = cut["lines"].as_array().unwrap().iter();
             let names: Vec<&str> = lines.map(|it| it["name"].as_str().unwrap()).collect();

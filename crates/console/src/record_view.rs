@@ -96,15 +96,16 @@ impl RecordView {
         let by = |read: &Option<Read>| read.as_ref().map(|read| read.by.clone());
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         // All headers together have the same size limit as a value.
-        let mut room = bytes_max;
+        let mut bytes_left = bytes_max;
         let mut headers = Vec::new();
         for (name, value) in &record.headers {
-            if room == 0 {
+            if bytes_left == 0 {
                 break;
             }
-            let name: String = name.chars().take(room / 4 + 1).collect();
-            let value = value.as_ref().map(|it| content(it, room));
-            room = room.saturating_sub(name.len() + value.as_ref().map_or(1, Content::bytes));
+            let name: String = name.chars().take(bytes_left / 4 + 1).collect();
+            let value = value.as_ref().map(|it| content(it, bytes_left));
+            bytes_left =
+                bytes_left.saturating_sub(name.len() + value.as_ref().map_or(1, Content::bytes));
             headers.push((name, value));
         }
         RecordView {
@@ -113,7 +114,7 @@ impl RecordView {
             timestamp: record.timestamp,
             key: cut(read.key()),
             value: cut(read.value()),
-            cut: is_long(read.key()) || is_long(read.value()) || room == 0,
+            cut: is_long(read.key()) || is_long(read.value()) || bytes_left == 0,
             headers,
             key_bytes: length(&record.key),
             value_bytes: length(&record.value),

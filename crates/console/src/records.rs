@@ -222,9 +222,9 @@ async fn check_available(
     cluster: &Cluster,
     topic: &str,
     partition: i32,
-    has_answered: bool,
+    has_responded: bool,
 ) -> Result<(), ApiError> {
-    if has_answered {
+    if has_responded {
         return Ok(());
     }
     let count = cluster.leaders(topic, false).await?.len();
@@ -304,14 +304,14 @@ async fn read(
             continue;
         };
         // Decompressing megabytes is slow, and other tasks need this thread.
-        let mut look_at = |record: &Record, batch: &Batch| {
+        let mut visit_record = |record: &Record, batch: &Batch| {
             first_times
                 .entry(fetched.partition)
                 .or_insert(record.timestamp);
             let shown = filter.show(fetched.partition, record);
             shown.is_none_or(|shown| add(in_batch(shown, batch)))
         };
-        let taken = tokio::task::block_in_place(|| take(&fetched, range, until, &mut look_at));
+        let taken = tokio::task::block_in_place(|| take(&fetched, range, until, &mut visit_record));
         wants_more = taken.map_err(|error| ClientError::Malformed {
             address: format!("{topic}-{}", fetched.partition),
             reason: format!("{error:#}"),
@@ -325,7 +325,7 @@ fn take(
     fetched: &Fetched,
     range: &mut (i64, i64),
     until: Instant,
-    look_at: &mut impl FnMut(&Record, &Batch) -> bool,
+    visit_record: &mut impl FnMut(&Record, &Batch) -> bool,
 ) -> anyhow::Result<bool> {
     for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
         for record in drave_client::records(batch)? {
@@ -342,7 +342,7 @@ fn take(
                 return Ok(false);
             }
             range.0 = record.offset + 1;
-            if !look_at(&record, batch) {
+            if !visit_record(&record, batch) {
                 return Ok(false);
             }
         }

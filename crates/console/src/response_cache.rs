@@ -31,7 +31,7 @@ const STABLE_TTL_FACTOR: u32 = 3;
 
 /// A query whose response can be cached.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub(crate) enum Question {
+pub(crate) enum CachedQuery {
     Cluster,
     History,
     Moves,
@@ -48,19 +48,23 @@ pub(crate) enum Question {
     Users,
 }
 
-impl Question {
+impl CachedQuery {
     /// Whether these permissions allow seeing the entire response.
-    fn is_all_seen_with(&self, rights: &Permissions) -> bool {
-        let has_own_right = match self {
-            Question::Topic(name) => rights.have(Operation::DescribeConfigs, Resource::Topic(name)),
-            Question::Group(name) => rights.have(Operation::Describe, Resource::Group(name)),
+    fn is_all_seen_with(&self, permissions: &Permissions) -> bool {
+        let has_resource_permission = match self {
+            CachedQuery::Topic(name) => {
+                permissions.have(Operation::DescribeConfigs, Resource::Topic(name))
+            }
+            CachedQuery::Group(name) => {
+                permissions.have(Operation::Describe, Resource::Group(name))
+            }
             // The rows depend on the permissions for each group or transactional id.
-            Question::TopicGroups(_) | Question::Transactions => false,
+            CachedQuery::TopicGroups(_) | CachedQuery::Transactions => false,
             _ => true,
         };
-        has_own_right
-            && rights.have(Operation::Describe, Resource::Cluster)
-            && rights.have_every_topic(Operation::Describe)
+        has_resource_permission
+            && permissions.have(Operation::Describe, Resource::Cluster)
+            && permissions.have_every_topic(Operation::Describe)
     }
 }
 
@@ -70,24 +74,24 @@ enum Viewers {
     /// All users who are authorized to see the entire response.
     Unrestricted,
     /// One principal at one address, because permissions depend on both.
-    Person(Arc<str>, IpAddr),
+    Principal(Arc<str>, IpAddr),
 }
 
 struct Shared {
-    asked: Instant,
+    requested_at: Instant,
     /// The metadata at the time of the query, if the cluster was healthy and the response covers
     /// all partitions.
-    calm_with: Option<Arc<Image>>,
-    answer: OnceCell<Result<Arc<Value>, ApiError>>,
+    stable_with: Option<Arc<Image>>,
+    response: OnceCell<Result<Arc<Value>, ApiError>>,
 }
 
 /// Recent responses, by viewers and query.
 #[derive(Default)]
-pub(crate) struct Answers(Mutex<HashMap<(Viewers, Question), Arc<Shared>>>);
+pub(crate) struct ResponseCache(Mutex<HashMap<(Viewers, CachedQuery), Arc<Shared>>>);
 
 impl Console {
     /// The permissions of a caller, who may be unauthenticated.
-    pub(crate) fn rights(&self, caller: &Caller) -> Permissions {
+    pub(crate) fn permissions(&self, caller: &Caller) -> Permissions {
         (self.broker.authorizer).permissions_of(caller.principal.clone(), caller.address)
     }
 
@@ -95,42 +99,38 @@ impl Console {
     pub(crate) async fn shared(
         &self,
         caller: &Caller,
-        question: Question,
-        ask: impl Future<Output = Result<Value, ApiError>>,
+        query: CachedQuery,
+        load: impl Future<Output = Result<Value, ApiError>>,
     ) -> Result<Arc<Value>, ApiError> {
-        let viewers = if question.is_all_seen_with(&self.rights(caller)) {
+        let viewers = if query.is_all_seen_with(&self.permissions(caller)) {
             Viewers::Unrestricted
         } else {
-            Viewers::Person(caller.principal.clone(), caller.address)
+            Viewers::Principal(caller.principal.clone(), caller.address)
         };
         let shared = {
-            let (calm_with, time) = (self.calm_image(), self.shared_for());
-            let is_fresh = |answer: &Shared| {
-                let images = answer.calm_with.as_ref().zip(calm_with.as_ref());
-                let has_been_up_for = images.is_some_and(|(then, now)| Arc::ptr_eq(then, now))
-                    && !matches!(answer.answer.get(), Some(Err(_)));
-                let times = if has_been_up_for {
-                    STABLE_TTL_FACTOR
-                } else {
-                    1
-                };
-                answer.asked.elapsed() < (time * times).max(SHARED_MIN)
+            let (stable_with, time) = (self.stable_image(), self.shared_for());
+            let is_fresh = |entry: &Shared| {
+                let images = entry.stable_with.as_ref().zip(stable_with.as_ref());
+                let is_stable = images.is_some_and(|(then, now)| Arc::ptr_eq(then, now))
+                    && !matches!(entry.response.get(), Some(Err(_)));
+                let times = if is_stable { STABLE_TTL_FACTOR } else { 1 };
+                entry.requested_at.elapsed() < (time * times).max(SHARED_MIN)
             };
-            let mut answers = self.answers.0.lock().unpoisoned();
-            answers.retain(|_, answer| is_fresh(answer));
-            let is_about_all = matches!(question, Question::Cluster | Question::Topics);
+            let mut cache = self.cache.0.lock().unpoisoned();
+            cache.retain(|_, entry| is_fresh(entry));
+            let is_about_all = matches!(query, CachedQuery::Cluster | CachedQuery::Topics);
             let new = || {
                 Arc::new(Shared {
-                    asked: Instant::now(),
-                    calm_with: calm_with.filter(|_| is_about_all),
-                    answer: OnceCell::new(),
+                    requested_at: Instant::now(),
+                    stable_with: stable_with.filter(|_| is_about_all),
+                    response: OnceCell::new(),
                 })
             };
-            let shared = answers.entry((viewers, question)).or_insert_with(new);
+            let shared = cache.entry((viewers, query)).or_insert_with(new);
             shared.clone()
         };
-        let answer = (shared.answer).get_or_init(|| async { ask.await.map(Arc::new) });
-        answer.await.clone()
+        let response = (shared.response).get_or_init(|| async { load.await.map(Arc::new) });
+        response.await.clone()
     }
 
     fn shared_for(&self) -> Duration {
@@ -142,12 +142,12 @@ impl Console {
 
     /// Returns the metadata if there is a controller, all brokers are alive, and no leader has
     /// reported an out-of-sync replica.
-    fn calm_image(&self) -> Option<Arc<Image>> {
+    fn stable_image(&self) -> Option<Arc<Image>> {
         let metadata = &self.broker.metadata;
-        let has_been_up_for = metadata.controller().is_some()
+        let is_stable = metadata.controller().is_some()
             && metadata.is_all_in_sync()
             && self.broker.raft.peers().iter().all(|peer| peer.alive);
-        has_been_up_for.then(|| metadata.image())
+        is_stable.then(|| metadata.image())
     }
 }
 
@@ -158,6 +158,6 @@ pub(crate) async fn renew(
     next: Next,
 ) -> Response {
     let response = next.run(request).await;
-    console.answers.0.lock().unpoisoned().clear();
+    console.cache.0.lock().unpoisoned().clear();
     response
 }

@@ -343,7 +343,7 @@ pub(crate) async fn newest_catalog(store: &Store) -> Result<Option<CatalogId>, R
 /// Reads the newest intact catalog before a missing or corrupt one.
 pub(crate) async fn catalog_before(
     store: &Store,
-    damaged: CatalogId,
+    corrupt: CatalogId,
 ) -> Result<Option<Catalog>, RemoteError> {
     let mut keys = BTreeSet::new();
     store
@@ -351,7 +351,7 @@ pub(crate) async fn catalog_before(
         .await?;
     for key in keys.into_iter().rev() {
         if let Key::Catalog(id) = key
-            && id.sequence < damaged.sequence
+            && id.sequence < corrupt.sequence
         {
             match read_catalog(store, id).await {
                 Err(error) if error.is_corruption() => {}

@@ -63,7 +63,7 @@ pub(super) struct Plan {
 }
 
 /// Chooses the copy to keep for each group.
-pub(super) fn choose(reports: &[Report], wishes: &RestoreOptions) -> anyhow::Result<Plan> {
+pub(super) fn choose(reports: &[Report], options: &RestoreOptions) -> anyhow::Result<Plan> {
     check(reports)?;
     let mut copies: BTreeMap<u64, BTreeMap<u32, &ReplicaReport>> = BTreeMap::new();
     for report in reports {
@@ -76,7 +76,7 @@ pub(super) fn choose(reports: &[Report], wishes: &RestoreOptions) -> anyhow::Res
         bail!("no report contains the cluster metadata: pass the reports of all brokers");
     };
     let by_broker: BTreeMap<u32, &Report> = reports.iter().map(|it| (it.broker, it)).collect();
-    let kept = by_broker[&furthest(metadata, wishes.prefer)];
+    let kept = by_broker[&furthest(metadata, options.prefer)];
     let known: BTreeSet<u64> = kept.known.iter().copied().collect();
     let (mut groups, mut unknown) = (Vec::new(), Vec::new());
     for (group, copies) in copies {
@@ -103,7 +103,7 @@ pub(super) fn choose(reports: &[Report], wishes: &RestoreOptions) -> anyhow::Res
         {
             usable.retain(|id, _| placed.contains(id));
         }
-        let mut planned = plan(group, &own, furthest(&usable, wishes.prefer));
+        let mut planned = plan(group, &own, furthest(&usable, options.prefer));
         planned.forks.extend(foreign.into_keys().map(|id| (id, 0)));
         if known.contains(&group) {
             groups.push(planned);
@@ -111,7 +111,7 @@ pub(super) fn choose(reports: &[Report], wishes: &RestoreOptions) -> anyhow::Res
             unknown.push(planned.name);
         }
     }
-    check_voters(&groups, reports, &wishes.without)?;
+    check_voters(&groups, reports, &options.without)?;
     Ok(Plan { groups, unknown })
 }
 
@@ -475,16 +475,18 @@ mod tests {
     fn a_restore_must_account_for_every_voter() {
         let whole = || copy(PARTITION, &[(1, 0)], 9, 9);
         let two = [report(1, whole()), report(2, whole())];
-        let wishes = |without: &[u32]| RestoreOptions {
+        let options = |without: &[u32]| RestoreOptions {
             without: without.to_vec(),
             prefer: None,
         };
-        let error = choose(&two, &wishes(&[])).unwrap_err().to_string();
+        let error = choose(&two, &options(&[])).unwrap_err().to_string();
         assert!(error.contains("--without 3"), "{error}");
-        assert!(choose(&two, &wishes(&[3])).is_ok());
-        let error = choose(&two[..1], &wishes(&[2, 3])).unwrap_err().to_string();
+        assert!(choose(&two, &options(&[3])).is_ok());
+        let error = choose(&two[..1], &options(&[2, 3]))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("2 of 3 copies"), "{error}");
-        assert!(choose(&[two[0].clone(), two[0].clone()], &wishes(&[3])).is_err());
+        assert!(choose(&[two[0].clone(), two[0].clone()], &options(&[3])).is_err());
         assert_eq!(incarnations(&two, 1, Uuid::from_u128(1)), [71, 72]);
     }
 

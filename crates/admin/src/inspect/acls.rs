@@ -23,11 +23,11 @@ pub async fn list(
         .with_host_filter(None)
         .with_operation(ANYTHING)
         .with_permission_type(ANYTHING);
-    let answer = cluster.call(&request).await?;
-    let message = answer.error_message.as_ref().map(|it| it.as_str());
-    check(answer.error_code, || "ACLs".to_owned(), message)?;
+    let response = cluster.call(&request).await?;
+    let message = response.error_message.as_ref().map(|it| it.as_str());
+    check(response.error_code, || "ACLs".to_owned(), message)?;
     let mut found = Vec::new();
-    for resource in answer.resources {
+    for resource in response.resources {
         let of = ResourceType::by_number(resource.resource_type);
         let pattern = PatternType::by_number(resource.pattern_type);
         for acl in resource.acls {

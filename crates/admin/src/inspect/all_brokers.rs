@@ -45,15 +45,15 @@ pub async fn list<R: Request, T>(
     {
         missing.push(format!("{what} whose brokers are down: {reason}"));
     }
-    let ask = |id: i32| async move {
+    let query_broker = |id: i32| async move {
         let connection = cluster.broker(id).await?;
         connection.call(request, REQUEST_TIMEOUT).await
     };
     let brokers: Vec<i32> = metadata.brokers.iter().map(|it| *it.node_id).collect();
-    let answers = join_all(brokers.iter().map(|id| ask(*id))).await;
+    let responses = join_all(brokers.iter().map(|id| query_broker(*id))).await;
     let mut lines = Vec::new();
-    for (id, answer) in brokers.into_iter().zip(answers) {
-        match answer.and_then(|answer| read(id, answer)) {
+    for (id, response) in brokers.into_iter().zip(responses) {
+        match response.and_then(|response| read(id, response)) {
             Ok(more) => lines.extend(more),
             Err(error) => missing.push(format!("{what} of broker {id}: {error}")),
         }

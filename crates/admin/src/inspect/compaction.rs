@@ -43,16 +43,16 @@ pub(crate) async fn of_topic(
         .with_partitions(partitions.to_vec());
     let request = DescribeLogDirsRequest::default().with_topics(Some(vec![described]));
     let request = &request;
-    let ask = |id: i32| async move {
+    let query_leader = |id: i32| async move {
         let connection = cluster.broker(id).await?;
         connection.call(request, REQUEST_TIMEOUT).await
     };
-    let answers = join_all(leaders.iter().map(|id| ask(*id))).await;
-    let answers = answers
+    let responses = join_all(leaders.iter().map(|id| query_leader(*id))).await;
+    let responses = responses
         .into_iter()
         .filter_map(Result::<DescribeLogDirsResponse, ClientError>::ok);
-    let topics = answers
-        .flat_map(|answer| answer.results)
+    let topics = responses
+        .flat_map(|response| response.results)
         .flat_map(|directory| directory.topics);
     let partitions = topics.flat_map(|topic| topic.partitions);
     let states = partitions.filter_map(|partition| {

@@ -121,7 +121,7 @@ pub async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<Effe
         .with_resource_name(str_bytes(&name))
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let answer = match owner {
+    let response = match owner {
         // Only the broker itself knows its static config.
         Owner::Broker(id) => {
             // The Metadata response provides the broker's address.
@@ -132,7 +132,7 @@ pub async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<Effe
         _ => cluster.call(&request).await?,
     };
     let mut all = Vec::new();
-    for result in answer.results {
+    for result in response.results {
         let message = result.error_message.as_ref().map(|it| it.as_str());
         check(result.error_code, || format!("configs of {owner}"), message)
             .map_err(|error| error.for_topic(owner.topic()))?;

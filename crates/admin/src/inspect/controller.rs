@@ -27,10 +27,10 @@ pub(super) async fn try_describe(
         .with_endpoint_type(1)
         .with_include_cluster_authorized_operations(true)
         .with_include_fenced_brokers(true);
-    let answer = connection.call(&request, REQUEST_TIMEOUT).await?;
-    let message = answer.error_message.as_deref();
-    check(answer.error_code, || "the cluster".to_owned(), message)?;
-    Ok(Some(answer))
+    let response = connection.call(&request, REQUEST_TIMEOUT).await?;
+    let message = response.error_message.as_deref();
+    check(response.error_code, || "the cluster".to_owned(), message)?;
+    Ok(Some(response))
 }
 
 /// Reads the state of the metadata group, which drave adds to DescribeCluster as a tagged field.
@@ -52,21 +52,21 @@ pub(crate) fn sentence(age_ms: Option<u64>, reason: &str) -> String {
 /// none responds. Uses separate connections.
 pub async fn outage(cluster: &Cluster, within: Duration) -> Option<String> {
     let cluster = &cluster.with_own_connections();
-    let ask = |address: String| async move {
+    let query_broker = |address: String| async move {
         let connection = cluster.connection(&address).await.ok()?;
         try_describe(&connection).await.ok()?
     };
     let mut explanation = None;
-    let asked = async {
+    let search = async {
         let addresses = cluster.addresses().into_iter();
-        let mut answers: FuturesUnordered<_> = addresses.map(ask).collect();
-        while let Some(answer) = answers.next().await {
-            let Some(answer) = answer else { continue };
-            if *answer.controller_id >= 0 {
+        let mut responses: FuturesUnordered<_> = addresses.map(query_broker).collect();
+        while let Some(response) = responses.next().await {
+            let Some(response) = response else { continue };
+            if *response.controller_id >= 0 {
                 explanation = None;
                 return;
             }
-            let state = state(&answer).unwrap_or_default();
+            let state = state(&response).unwrap_or_default();
             // A broker that knows the voters is better informed than one that has not joined
             // yet.
             if explanation.is_none() || !state.voters.is_empty() {
@@ -75,6 +75,6 @@ pub async fn outage(cluster: &Cluster, within: Duration) -> Option<String> {
         }
     };
     // After the time limit, the explanation found so far is used.
-    drop(tokio::time::timeout(within, asked).await);
+    drop(tokio::time::timeout(within, search).await);
     explanation
 }

@@ -132,9 +132,13 @@ mod tests {
 
     #[test]
     fn the_most_severe_problem_determines_the_health() {
-        let judged = |controller, without, state| health_of(&overview(controller, without, state));
-        assert_eq!(judged(Some(1), 0, State::Up), (Health::Healthy, vec![]));
-        let (health, reasons) = judged(Some(1), 0, State::Down);
+        let health_with =
+            |controller, without, state| health_of(&overview(controller, without, state));
+        assert_eq!(
+            health_with(Some(1), 0, State::Up),
+            (Health::Healthy, vec![])
+        );
+        let (health, reasons) = health_with(Some(1), 0, State::Down);
         assert_eq!(
             (health, &reasons[0][..]),
             (Health::Degraded, "broker 2 is down")
@@ -144,7 +148,7 @@ mod tests {
         let expected = vec!["broker 2 refuses records: the disk is full".to_owned()];
         assert_eq!(health_of(&full), (Health::NotAvailable, expected));
         // A live leader that can't be reached from here makes its partitions unavailable.
-        let (health, reasons) = judged(Some(1), 0, State::NoAnswer);
+        let (health, reasons) = health_with(Some(1), 0, State::NoAnswer);
         assert_eq!(
             (health, &reasons[0][..]),
             (
@@ -152,7 +156,7 @@ mod tests {
                 "broker 2 is unreachable from this machine; it leads 3 partitions"
             )
         );
-        let (health, reasons) = judged(None, 2, State::Down);
+        let (health, reasons) = health_with(None, 2, State::Down);
         assert_eq!(health, Health::NotAvailable);
         assert_eq!(
             reasons,

@@ -90,8 +90,8 @@ pub fn of(overview: &Overview) -> Vec<String> {
 }
 
 fn is_nearly_full(broker: &BrokerLine) -> bool {
-    let room = broker.disk_free_bytes.zip(broker.disk_bytes);
-    room.is_some_and(|(free, all)| (free as f64) < all as f64 * DISK_FREE_MIN)
+    let disk = broker.disk_free_bytes.zip(broker.disk_bytes);
+    disk.is_some_and(|(free, all)| (free as f64) < all as f64 * DISK_FREE_MIN)
         || broker.is_disk_full
 }
 

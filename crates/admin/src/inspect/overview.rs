@@ -262,7 +262,7 @@ impl BrokerResponses {
 
     fn controller(&self) -> Option<i32> {
         let described = self.described.as_ref();
-        let described = described.map(|answer| *answer.controller_id);
+        let described = described.map(|response| *response.controller_id);
         let controller = described.unwrap_or(*self.metadata.controller_id);
         Some(controller).filter(|id| *id >= 0)
     }
@@ -298,7 +298,8 @@ impl BrokerResponses {
 
     fn refusals(&self) -> Vec<String> {
         let described = self.described.as_ref();
-        let field = described.and_then(|answer| answer.unknown_tagged_fields.get(&refusals::TAG));
+        let field =
+            described.and_then(|response| response.unknown_tagged_fields.get(&refusals::TAG));
         field.map_or_else(Vec::new, |field| refusals::decode(field))
     }
 
@@ -321,7 +322,7 @@ impl BrokerResponses {
             };
             brokers.entry(id).or_insert(line);
         };
-        for broker in self.described.iter().flat_map(|answer| &answer.brokers) {
+        for broker in self.described.iter().flat_map(|response| &response.brokers) {
             let rack = broker.rack.as_ref().map(ToString::to_string);
             let address = host_port(&broker.host, broker.port);
             add(*broker.broker_id, address, rack, !broker.is_fenced);
@@ -348,12 +349,12 @@ pub async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
 /// The part of [`overview`] that the principal may describe. Counts can be too low and problems can
 /// be missing: check [`Overview::hidden`] before drawing a conclusion from their absence.
 pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
-    let ask = |address: String| async move {
+    let query_broker = |address: String| async move {
         let connection = cluster.connection(&address).await?;
         BrokerResponses::of(&connection).await
     };
     let bootstrap = cluster.bootstrap().iter().cloned();
-    let first = Arc::new(preferred(bootstrap.map(ask).collect()).await?);
+    let first = Arc::new(preferred(bootstrap.map(query_broker).collect()).await?);
     let mut brokers = first.brokers();
     // Skip fenced brokers, which would only time out. Without a controller, that information
     // may be outdated.
@@ -362,33 +363,33 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
     let others = others.map(|broker| {
         let known = (broker.address == first.address).then(|| first.clone());
         async move {
-            let answer = match known {
-                Some(answer) => Ok(answer),
-                None => ask(broker.address.clone()).await.map(Arc::new),
+            let response = match known {
+                Some(response) => Ok(response),
+                None => query_broker(broker.address.clone()).await.map(Arc::new),
             };
-            (broker.id, answer)
+            (broker.id, response)
         }
     });
-    let (mut answers, mut failures) = (HashMap::new(), HashMap::new());
-    for (id, answer) in join_all(others).await {
-        match answer {
-            Ok(answer) => drop(answers.insert(id, answer)),
+    let (mut responses, mut failures) = (HashMap::new(), HashMap::new());
+    for (id, response) in join_all(others).await {
+        match response {
+            Ok(response) => drop(responses.insert(id, response)),
             Err(error) => drop(failures.insert(id, error.to_string())),
         }
     }
     // Another broker may know the controller.
     let best = match first.controller() {
         Some(_) => &first,
-        None => (answers
+        None => (responses
             .values()
-            .find(|answer| answer.controller().is_some()))
+            .find(|response| response.controller().is_some()))
         .unwrap_or(&first),
     };
     brokers.append(&mut best.brokers());
     let mut not_enough_capacity = Vec::new();
     for (id, broker) in &mut brokers {
-        let answer = answers.get(id).map(Arc::as_ref);
-        broker.state = match (broker.alive, answer) {
+        let response = responses.get(id).map(Arc::as_ref);
+        broker.state = match (broker.alive, response) {
             (true, Some(_)) => State::Up,
             (true, None) => State::NoAnswer,
             (false, _) => State::Down,
@@ -396,15 +397,15 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         if broker.state == State::NoAnswer {
             broker.no_answer_because = failures.remove(id);
         }
-        broker.refuses_because = answer.map_or_else(Vec::new, BrokerResponses::refusals);
-        let described = answer.and_then(|it| it.described.as_ref());
+        broker.refuses_because = response.map_or_else(Vec::new, BrokerResponses::refusals);
+        let described = response.and_then(|it| it.described.as_ref());
         broker.is_disk_full =
             described.is_some_and(|it| refusals::is_disk_full(&it.unknown_tagged_fields));
-        if let Some((answer, machine)) = answer.and_then(|it| Some((it, it.machine()?))) {
-            broker.clock_ahead_ms = Some(machine.now_ms - answer.described_at_ms);
+        if let Some((response, machine)) = response.and_then(|it| Some((it, it.machine()?))) {
+            broker.clock_ahead_ms = Some(machine.now_ms - response.described_at_ms);
             broker.open_files_max = Some(machine.open_files_max);
         }
-        if let Some(placement) = answer.and_then(BrokerResponses::placement) {
+        if let Some(placement) = response.and_then(BrokerResponses::placement) {
             broker.disk_privileged_bytes = placement.privileged_bytes;
             broker.disk_max_load = Some(placement.disk_load_max);
             broker.emptied = placement.is_emptied;
@@ -412,7 +413,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
                 not_enough_capacity = placement.shortages;
             }
         }
-        let progress = answer.and_then(BrokerResponses::progress);
+        let progress = response.and_then(BrokerResponses::progress);
         let progress = progress.filter(|_| best.controller().is_some());
         broker.groups = progress.map(|progress| progress.placed);
         broker.catching_up = progress.map(|progress| progress.catching_up);
@@ -428,14 +429,14 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         },
         no_controller_because: Some(state.reason).filter(|reason| !reason.is_empty()),
         voters: state.voters,
-        faults: (brokers.keys().filter_map(|id| answers.get(id)))
-            .flat_map(|answer| answer.sentences(drave_protocol::extensions::FAULTS))
+        faults: (brokers.keys().filter_map(|id| responses.get(id)))
+            .flat_map(|response| response.sentences(drave_protocol::extensions::FAULTS))
             .collect(),
-        stalled_replicas: (brokers.keys().filter_map(|id| answers.get(id)))
-            .flat_map(|answer| answer.sentences(stalled_replicas::TAG))
+        stalled_replicas: (brokers.keys().filter_map(|id| responses.get(id)))
+            .flat_map(|response| response.sentences(stalled_replicas::TAG))
             .collect(),
         not_enough_capacity,
-        hidden: (answers.values().chain([best])).find_map(|answer| answer.hidden()),
+        hidden: (responses.values().chain([best])).find_map(|response| response.hidden()),
         ..Overview::default()
     };
     // Without a controller, the state of the internal groups is as stale as that of the partitions.
@@ -448,7 +449,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         overview.cordoned = internal.cordoned;
         overview.weak_points = Some(internal.weak_points);
     }
-    count_partitions(&mut overview, &mut brokers, &best.metadata, &answers);
+    count_partitions(&mut overview, &mut brokers, &best.metadata, &responses);
     overview.brokers = brokers.into_values().collect();
     Ok(overview)
 }
@@ -459,11 +460,14 @@ pub async fn load_free_disk_space(cluster: &Cluster, brokers: &mut [BrokerLine])
     let up = (brokers.iter_mut()).filter(|broker| broker.state == State::Up);
     join_all(up.map(|broker| async move {
         let connection = cluster.connection(&broker.address).await.ok()?;
-        let answer = connection.call(request, REQUEST_TIMEOUT).await.ok()?;
-        let directories = answer.results.iter();
+        let response = connection.call(request, REQUEST_TIMEOUT).await.ok()?;
+        let directories = response.results.iter();
         let free = directories.map(|directory| directory.usable_bytes).min()?;
         broker.disk_free_bytes = u64::try_from(free).ok();
-        let sizes = answer.results.iter().map(|directory| directory.total_bytes);
+        let sizes = response
+            .results
+            .iter()
+            .map(|directory| directory.total_bytes);
         broker.disk_bytes = u64::try_from(sizes.min()?).ok();
         Some(())
     }))
@@ -479,19 +483,19 @@ pub fn named(names: &[String], total: usize) -> String {
 
 /// Returns the first response with a controller, or any response if there is none.
 async fn preferred(
-    mut answers: FuturesUnordered<impl Future<Output = Result<BrokerResponses, ClientError>>>,
+    mut responses: FuturesUnordered<impl Future<Output = Result<BrokerResponses, ClientError>>>,
 ) -> anyhow::Result<BrokerResponses> {
     let mut failure = None;
     let mut preferred: Option<BrokerResponses> = None;
-    while let Some(answer) = answers.next().await {
-        match answer {
-            Ok(answer) if answer.controller().is_some() => return Ok(answer),
-            Ok(answer) => preferred = preferred.or(Some(answer)),
+    while let Some(response) = responses.next().await {
+        match response {
+            Ok(response) if response.controller().is_some() => return Ok(response),
+            Ok(response) => preferred = preferred.or(Some(response)),
             Err(error) => failure = failure.or(Some(error)),
         }
     }
     match (preferred, failure) {
-        (Some(answer), _) => Ok(answer),
+        (Some(response), _) => Ok(response),
         (None, Some(error)) => Err(error.into()),
         (None, None) => Err(anyhow::anyhow!("no address was specified")).context("--bootstrap"),
     }
@@ -513,13 +517,13 @@ fn count_partitions(
     overview: &mut Overview,
     brokers: &mut BTreeMap<i32, BrokerLine>,
     metadata: &MetadataResponse,
-    answers: &HashMap<i32, Arc<BrokerResponses>>,
+    responses: &HashMap<i32, Arc<BrokerResponses>>,
 ) {
     // Only the leader of a partition knows whether it reaches a majority and which replicas are
     // in sync.
     let mut own = HashMap::new();
-    for (id, answer) in answers {
-        for topic in &answer.metadata.topics {
+    for (id, response) in responses {
+        for topic in &response.metadata.topics {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());
             own.insert((*id, name), &topic.partitions);
         }

@@ -56,13 +56,13 @@ async fn list(cluster: &Cluster) -> anyhow::Result<Vec<OngoingTopicReassignment>
         .with_timeout_ms(REQUEST_TIMEOUT.as_millis() as i32)
         .with_topics(None);
     let list = || async {
-        let answer = cluster.call(&request).await?;
-        let message = answer.error_message.as_ref().map(|text| text.as_str());
-        check(answer.error_code, || "reassignments".to_owned(), message)?;
-        Ok(answer)
+        let response = cluster.call(&request).await?;
+        let message = response.error_message.as_ref().map(|text| text.as_str());
+        check(response.error_code, || "reassignments".to_owned(), message)?;
+        Ok(response)
     };
-    let answer = cluster.retry(cluster.retry_timeout(), list).await?;
-    Ok(answer.topics)
+    let response = cluster.retry(cluster.retry_timeout(), list).await?;
+    Ok(response.topics)
 }
 
 /// Every reassignment in flight without its progress, by topic and partition.
@@ -173,12 +173,12 @@ async fn sizes(
     partitions: Vec<i32>,
     brokers: &[BrokerLine],
 ) -> BTreeMap<(i32, i32), u64> {
-    let asked = DescribableLogDirTopic::default()
+    let requested = DescribableLogDirTopic::default()
         .with_topic(topic_name(topic))
         .with_partitions(partitions);
-    let request = &DescribeLogDirsRequest::default().with_topics(Some(vec![asked]));
+    let request = &DescribeLogDirsRequest::default().with_topics(Some(vec![requested]));
     let up = brokers.iter().filter(|broker| broker.state == State::Up);
-    let answers = up.map(|broker| async move {
+    let responses = up.map(|broker| async move {
         let connection = cluster.connection(&broker.address).await.ok()?;
         Some((
             broker.id,
@@ -186,8 +186,8 @@ async fn sizes(
         ))
     });
     let mut sizes = BTreeMap::new();
-    for (id, answer) in join_all(answers).await.into_iter().flatten() {
-        let topics = answer
+    for (id, response) in join_all(responses).await.into_iter().flatten() {
+        let topics = response
             .results
             .iter()
             .flat_map(|directory| &directory.topics);

@@ -62,19 +62,19 @@ pub async fn of_topics(
         let led: BTreeSet<i32> = topic.partitions.iter().map(|it| *it.leader_id).collect();
         for leader in led.into_iter().filter(|leader| *leader >= 0) {
             let of = topic.partitions.iter().filter(|it| *it.leader_id == leader);
-            let asked = DescribableLogDirTopic::default()
+            let requested = DescribableLogDirTopic::default()
                 .with_topic(topic_name(name))
                 .with_partitions(of.map(|it| it.partition_index).collect());
-            leaders.entry(leader).or_default().push(asked);
+            leaders.entry(leader).or_default().push(requested);
         }
     }
-    let answers = leaders.into_iter().map(async |(leader, topics)| {
+    let responses = leaders.into_iter().map(async |(leader, topics)| {
         let request = DescribeLogDirsRequest::default().with_topics(Some(topics));
         let connection = cluster.broker(leader).await.ok()?;
         connection.call(&request, REQUEST_TIMEOUT).await.ok()
     });
-    let answers = join_all(answers).await.into_iter().flatten();
-    let directories = answers.flat_map(|answer| answer.results);
+    let responses = join_all(responses).await.into_iter().flatten();
+    let directories = responses.flat_map(|response| response.results);
     let mut sizes: BTreeMap<String, BTreeMap<i32, u64>> = BTreeMap::new();
     for topic in directories.flat_map(|directory| directory.topics) {
         let of = sizes.entry(topic.name.to_string()).or_default();

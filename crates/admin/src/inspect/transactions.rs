@@ -72,15 +72,18 @@ async fn list_matching(
     cluster: &Cluster,
     request: &ListTransactionsRequest,
 ) -> anyhow::Result<Listed<TransactionLine>> {
-    let read = |id: i32, answer: ListTransactionsResponse| {
+    let read = |id: i32, response: ListTransactionsResponse| {
         let about = || format!("transactions of broker {id}");
-        check(answer.error_code, about, None)?;
-        let lines = answer.transaction_states.iter().map(|it| TransactionLine {
-            transactional_id: it.transactional_id.to_string(),
-            state: it.transaction_state.to_string(),
-            producer_id: *it.producer_id,
-            coordinator: id,
-        });
+        check(response.error_code, about, None)?;
+        let lines = response
+            .transaction_states
+            .iter()
+            .map(|it| TransactionLine {
+                transactional_id: it.transactional_id.to_string(),
+                state: it.transaction_state.to_string(),
+                producer_id: *it.producer_id,
+                coordinator: id,
+            });
         Ok(lines.collect())
     };
     let mut listed = all_brokers::list(cluster, "transactions", request, read).await?;

@@ -19,10 +19,10 @@ pub struct UserLine {
 /// Lists all users.
 pub async fn list(cluster: &Cluster) -> anyhow::Result<Vec<UserLine>> {
     let request = DescribeUserScramCredentialsRequest::default().with_users(None);
-    let answer = cluster.call(&request).await?;
-    let message = answer.error_message.as_ref().map(|it| it.as_str());
-    check(answer.error_code, || "users".to_owned(), message)?;
-    let users = answer.results.into_iter().map(|user| {
+    let response = cluster.call(&request).await?;
+    let message = response.error_message.as_ref().map(|it| it.as_str());
+    check(response.error_code, || "users".to_owned(), message)?;
+    let users = response.results.into_iter().map(|user| {
         let mechanisms = user.credential_infos.iter().filter_map(|info| {
             let (_, hash) = HASHES
                 .iter()

@@ -15,7 +15,7 @@ pub async fn alter(
     set: &[(String, String)],
     delete: &[String],
 ) -> anyhow::Result<()> {
-    ask(cluster, owner, (set, delete), false).await
+    send_alter(cluster, owner, (set, delete), false).await
 }
 
 /// Validates an [`alter`] without applying it.
@@ -25,10 +25,10 @@ pub async fn check_alter(
     set: &[(String, String)],
     delete: &[String],
 ) -> anyhow::Result<()> {
-    ask(cluster, owner, (set, delete), true).await
+    send_alter(cluster, owner, (set, delete), true).await
 }
 
-async fn ask(
+async fn send_alter(
     cluster: &Cluster,
     owner: Owner<'_>,
     (set, delete): (&[(String, String)], &[String]),
@@ -50,9 +50,9 @@ async fn ask(
     let request = IncrementalAlterConfigsRequest::default()
         .with_resources(vec![resource])
         .with_validate_only(validate_only);
-    for answer in cluster.call(&request).await?.responses {
-        let message = answer.error_message.as_ref().map(|it| it.as_str());
-        check(answer.error_code, || owner.to_string(), message)
+    for response in cluster.call(&request).await?.responses {
+        let message = response.error_message.as_ref().map(|it| it.as_str());
+        check(response.error_code, || owner.to_string(), message)
             .map_err(|error| error.for_topic(owner.topic()))?;
     }
     Ok(())

@@ -39,13 +39,13 @@ pub async fn begin(cluster: &Cluster, wanted: &BTreeMap<&str, Placements>) -> an
         .with_timeout_ms(timeout_ms(cluster))
         .with_allow_replication_factor_change(true)
         .with_topics(topics.collect());
-    let answer = cluster.call(&request).await?;
-    let message = answer.error_message.as_ref().map(|text| text.as_str());
+    let response = cluster.call(&request).await?;
+    let message = response.error_message.as_ref().map(|text| text.as_str());
     match wanted.keys().next() {
-        Some(topic) if wanted.len() == 1 => check_topic(answer.error_code, topic, message)?,
-        _ => check(answer.error_code, || "reassignments".to_owned(), message)?,
+        Some(topic) if wanted.len() == 1 => check_topic(response.error_code, topic, message)?,
+        _ => check(response.error_code, || "reassignments".to_owned(), message)?,
     }
-    for topic in &answer.responses {
+    for topic in &response.responses {
         for partition in &topic.partitions {
             let message = partition.error_message.as_ref().map(|text| text.as_str());
             let name = || format!("{}-{}", topic.name.as_str(), partition.partition_index);
@@ -101,15 +101,15 @@ async fn elect(
     partitions: Vec<i32>,
     tolerated: &[i16],
 ) -> anyhow::Result<()> {
-    let asked = TopicPartitions::default()
+    let requested = TopicPartitions::default()
         .with_topic(topic_name(topic))
         .with_partitions(partitions);
     let request = ElectLeadersRequest::default()
-        .with_topic_partitions(Some(vec![asked]))
+        .with_topic_partitions(Some(vec![requested]))
         .with_timeout_ms(timeout_ms(cluster));
-    let answer = cluster.call(&request).await?;
-    check_topic(answer.error_code, topic, None)?;
-    let results = answer.replica_election_results.iter();
+    let response = cluster.call(&request).await?;
+    check_topic(response.error_code, topic, None)?;
+    let results = response.replica_election_results.iter();
     let results = results.flat_map(|topic| &topic.partition_result);
     let failed = results.filter(|it| it.error_code != 0 && !tolerated.contains(&it.error_code));
     let failed: Vec<String> = failed

@@ -62,9 +62,9 @@ pub async fn add_partitions(cluster: &Cluster, name: &str, partitions: i32) -> a
     let request = CreatePartitionsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(timeout_ms(cluster));
-    for answer in cluster.call(&request).await?.results {
-        let message = answer.error_message.as_ref().map(|text| text.as_str());
-        check_topic(answer.error_code, name, message)?;
+    for response in cluster.call(&request).await?.results {
+        let message = response.error_message.as_ref().map(|text| text.as_str());
+        check_topic(response.error_code, name, message)?;
     }
     wait_for_leaders(cluster, name).await?;
     Ok(())
@@ -82,9 +82,9 @@ pub async fn delete(cluster: &Cluster, name: &str) -> Result<(), ClientError> {
         DeleteTopicsRequest::default().with_topic_names(vec![topic_name(name)])
     };
     let request = request.with_timeout_ms(timeout_ms(cluster));
-    for answer in cluster.call(&request).await?.responses {
-        let message = answer.error_message.as_ref().map(|text| text.as_str());
-        check_topic(answer.error_code, name, message)?;
+    for response in cluster.call(&request).await?.responses {
+        let message = response.error_message.as_ref().map(|text| text.as_str());
+        check_topic(response.error_code, name, message)?;
     }
     Ok(())
 }

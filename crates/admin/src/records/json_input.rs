@@ -8,7 +8,7 @@ use drave_base::text::NotUtf8;
 use crate::inspect::json_fields::JsonFields;
 
 /// Number of characters of invalid input that an error message shows.
-const SHOWN_LETTERS: usize = 20;
+const SHOWN_CHARS: usize = 20;
 
 /// The parser's position between records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +126,7 @@ impl JsonInput {
                     return Err(self.not_utf8(self.line, line));
                 }
                 let line = String::from_utf8_lossy(line);
-                let found: String = line.trim_end().chars().take(SHOWN_LETTERS).collect();
+                let found: String = line.trim_end().chars().take(SHOWN_CHARS).collect();
                 let expected = match self.place {
                     Place::AfterRecord => "`,` or `]`",
                     _ => r#"a record like {"key": "a", "value": "b"}"#,

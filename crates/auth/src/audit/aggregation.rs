@@ -160,23 +160,23 @@ mod tests {
         }
         assert_eq!(repeats.due(SUM_MS - 1), []);
         let [Event::Repeated { count, .. }] = &repeats.due(SUM_MS)[..] else {
-            panic!("one sum");
+            panic!("one summary");
         };
         assert_eq!(*count, Some(1_000));
-        assert_eq!(repeats.due(2 * SUM_MS), [], "it did not happen again");
+        assert_eq!(repeats.due(2 * SUM_MS), [], "the event has not recurred");
         assert!(repeats.note(refused([1; 4]), 2 * SUM_MS).is_some());
     }
 
     #[test]
     fn a_flood_of_distinct_events_is_bounded_and_fully_counted() {
         let mut repeats = Repeats::default();
-        let (mut told, mut counted) = (0, 0);
+        let (mut recorded, mut counted) = (0, 0);
         let floods = 3;
         for round in 0..floods {
             let now_ms = round * SUM_MS;
             for at in 0..10_000_u32 {
                 let new = repeats.note(refused(at.to_be_bytes()), now_ms + 1);
-                told += u64::from(new.is_some());
+                recorded += u64::from(new.is_some());
             }
             assert!(repeats.peers.known.len() <= REFUSALS_MAX);
             for event in repeats.due(now_ms + SUM_MS + 1) {
@@ -194,7 +194,7 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
-        assert_eq!(told + counted, 10_000 * floods as u64);
-        assert!(told <= (REFUSALS_MAX * floods as usize) as u64);
+        assert_eq!(recorded + counted, 10_000 * floods as u64);
+        assert!(recorded <= (REFUSALS_MAX * floods as usize) as u64);
     }
 }

@@ -184,12 +184,12 @@ impl Recorder {
         {
             let now_ms = (self.now)();
             let mut queue = self.queue.lock().unpoisoned();
-            let mut have_room = true;
+            let mut all_queued = true;
             for event in others {
-                have_room &= self.push(&mut queue, event, now_ms, None);
+                all_queued &= self.push(&mut queue, event, now_ms, None);
             }
-            have_room &= self.push(&mut queue, last, now_ms, Some(written));
-            if !have_room {
+            all_queued &= self.push(&mut queue, last, now_ms, Some(written));
+            if !all_queued {
                 return false;
             }
         }

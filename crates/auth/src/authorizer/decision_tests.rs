@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 
-const QUESTIONS: usize = 110;
+const QUERIES: usize = 110;
 const USERS: &[&str] = &["a", "b", "c:d"];
 const HOSTS: &[&str] = &[
     "10.0.0.1",
@@ -97,15 +97,15 @@ fn acl(random: &mut SmallRng) -> Acl {
 }
 
 /// An authorization query for one resource, or for any topic.
-struct Question {
+struct Query {
     user: &'static str,
     host: &'static str,
     operation: Operation,
     resource: Option<(ResourceType, String)>,
 }
 
-impl Question {
-    fn random(random: &mut SmallRng) -> Question {
+impl Query {
+    fn random(random: &mut SmallRng) -> Query {
         let types = [
             ResourceType::Topic,
             ResourceType::Topic,
@@ -118,7 +118,7 @@ impl Question {
                 ResourceType::Cluster => (ResourceType::Cluster, CLUSTER.to_owned()),
                 of => (of, name(random)),
             });
-        Question {
+        Query {
             user: USERS.choose(random).unwrap(),
             host: HOSTS.choose(random).unwrap(),
             operation: *Operation::ALL.choose(random).unwrap(),
@@ -142,9 +142,9 @@ impl Question {
 
     fn is_allowed(&self, authorizer: &Arc<Authorizer>) -> bool {
         let host = self.host.parse().unwrap();
-        let rights = authorizer.permissions_of(format!("User:{}", self.user).into(), host);
+        let permissions = authorizer.permissions_of(format!("User:{}", self.user).into(), host);
         let Some((of, name)) = &self.resource else {
-            return rights.have_any_topic(self.operation);
+            return permissions.have_any_topic(self.operation);
         };
         let resource = match of {
             ResourceType::Topic => Resource::Topic(name),
@@ -152,20 +152,20 @@ impl Question {
             ResourceType::TransactionalId => Resource::TransactionalId(name),
             _ => Resource::Cluster,
         };
-        rights.have(self.operation, resource)
+        permissions.have(self.operation, resource)
     }
 }
 
 /// The Java process that runs Kafka's authorizer.
 struct Kafka {
     process: Child,
-    questions: ChildStdin,
+    queries: ChildStdin,
     answers: BufReader<ChildStdout>,
 }
 
 impl Kafka {
     /// Returns `None` if Java is not installed yet, unless `is_required` is set.
-    fn start(is_asked_for: bool) -> Option<Kafka> {
+    fn start(is_required: bool) -> Option<Kafka> {
         let compat = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compat");
         let cache = || {
             let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
@@ -174,15 +174,15 @@ impl Kafka {
             cache.unwrap_or_default().join("drave/compat")
         };
         let installed = std::env::var_os("DRAVE_COMPAT_DIR").map_or_else(cache, PathBuf::from);
-        if !is_asked_for && !installed.join("java/stamp").exists() {
+        if !is_required && !installed.join("java/stamp").exists() {
             return None;
         }
         let install = Command::new(compat.join("install"))
             .arg("java")
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&install.stdout);
-        assert_eq!(said.trim(), "ready java");
+        let printed = String::from_utf8_lossy(&install.stdout);
+        assert_eq!(printed.trim(), "ready java");
         let mut process = Command::new(compat.join("run"))
             .arg("decisions")
             .stdin(Stdio::piped())
@@ -190,19 +190,14 @@ impl Kafka {
             .spawn()
             .unwrap();
         Some(Kafka {
-            questions: process.stdin.take().unwrap(),
+            queries: process.stdin.take().unwrap(),
             answers: BufReader::new(process.stdout.take().unwrap()),
             process,
         })
     }
 
     /// Returns Kafka's decision for each query.
-    fn decide(
-        &mut self,
-        acls: &BTreeSet<Acl>,
-        questions: &[Question],
-        without_acls: bool,
-    ) -> Vec<bool> {
+    fn decide(&mut self, acls: &BTreeSet<Acl>, queries: &[Query], without_acls: bool) -> Vec<bool> {
         let mut text = String::new();
         for acl in acls {
             let (of, pattern) = (acl.resource_type.number(), acl.pattern.number());
@@ -219,9 +214,9 @@ impl Kafka {
             )
             .unwrap();
         }
-        text.extend(questions.iter().map(Question::line));
+        text.extend(queries.iter().map(Query::line));
         writeln!(text, "end\t{without_acls}").unwrap();
-        self.questions.write_all(text.as_bytes()).unwrap();
+        self.queries.write_all(text.as_bytes()).unwrap();
         let mut answers = String::new();
         self.answers.read_line(&mut answers).unwrap();
         answers
@@ -253,7 +248,7 @@ fn every_decision_matches_kafkas_authorizer() {
     };
     let seed = variable("DRAVE_ACL_SEED").unwrap_or(1);
     let mut random = SmallRng::seed_from_u64(seed);
-    let (mut asked, mut allowed) = (0, 0);
+    let (mut total, mut allowed) = (0, 0);
     for set in 0..sets.unwrap_or(300) {
         let count = if random.random_ratio(1, 10) {
             80
@@ -261,9 +256,7 @@ fn every_decision_matches_kafkas_authorizer() {
             random.random_range(0..=16)
         };
         let acls: BTreeSet<Acl> = (0..count).map(|_| acl(&mut random)).collect();
-        let questions: Vec<Question> = (0..QUESTIONS)
-            .map(|_| Question::random(&mut random))
-            .collect();
+        let queries: Vec<Query> = (0..QUERIES).map(|_| Query::random(&mut random)).collect();
         let without_acls = random.random_bool(0.5);
         let config = Config {
             authorizer: Some(AuthorizerMode::On),
@@ -276,23 +269,23 @@ fn every_decision_matches_kafkas_authorizer() {
         };
         let (_, image) = watch::channel(Arc::new(image));
         let authorizer = Arc::new(Authorizer::new(&config, image));
-        let answers = kafka.decide(&acls, &questions, without_acls);
-        assert_eq!(answers.len(), questions.len());
-        for (question, answer) in questions.iter().zip(answers) {
-            let ours = question.is_allowed(&authorizer);
+        let answers = kafka.decide(&acls, &queries, without_acls);
+        assert_eq!(answers.len(), queries.len());
+        for (query, answer) in queries.iter().zip(answers) {
+            let ours = query.is_allowed(&authorizer);
             assert_eq!(
                 ours,
                 answer,
-                "seed {seed}, set {set}, without ACLs {without_acls}: Kafka says {answer} to {:?} with {acls:#?}",
-                question.line()
+                "seed {seed}, set {set}, without ACLs {without_acls}: Kafka returns {answer} to {:?} with {acls:#?}",
+                query.line()
             );
-            asked += 1;
+            total += 1;
             allowed += u64::from(answer);
         }
     }
-    println!("{asked} questions, {allowed} of them allowed");
+    println!("{total} queries, {allowed} of them allowed");
     assert!(
-        (asked / 10..asked * 9 / 10).contains(&allowed),
-        "{allowed} of {asked} are allowed"
+        (total / 10..total * 9 / 10).contains(&allowed),
+        "{allowed} of {total} are allowed"
     );
 }

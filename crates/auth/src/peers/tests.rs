@@ -105,7 +105,7 @@ async fn one(security: Option<Arc<dyn Security>>) -> (Arc<RaftNode>, SocketAddr)
 }
 
 /// Sends a request from broker 2 to broker 1, and returns the error.
-async fn ask(address: SocketAddr, security: Option<Arc<dyn Security>>) -> String {
+async fn request_error(address: SocketAddr, security: Option<Arc<dyn Security>>) -> String {
     let guest = Guest {
         broker: 2,
         cluster_id: Some(7),
@@ -113,33 +113,36 @@ async fn ask(address: SocketAddr, security: Option<Arc<dyn Security>>) -> String
         security,
     };
     let one = (1, address.into());
-    let answer = guest.call(&one, SERVICE, Bytes::new()).await;
-    answer.map_or_else(|error| error.to_string(), |_| "answered".to_owned())
+    let response = guest.call(&one, SERVICE, Bytes::new()).await;
+    response.map_or_else(|error| error.to_string(), |_| "responded".to_owned())
 }
 
 /// The requested service does not exist, but only an authenticated peer gets this error.
-const LET_IN: &str = "the peer refused the request";
+const AUTHENTICATED: &str = "the peer refused the request";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_needs_a_valid_certificate_for_its_broker_id_and_cluster() {
     let (keys, foreign) = (Keys::new(), Keys::new());
     let (_node, address) = one(tls(&keys.good(1))).await;
-    assert_eq!(ask(address, tls(&keys.good(2))).await, LET_IN);
+    assert_eq!(
+        request_error(address, tls(&keys.good(2))).await,
+        AUTHENTICATED
+    );
     let cluster = BASE64_URL_SAFE_NO_PAD.encode(7u128.to_be_bytes());
     let here = keys.config(2, &keys.issue(uri(2, Some(&cluster))));
-    assert_eq!(ask(address, tls(&here)).await, LET_IN);
+    assert_eq!(request_error(address, tls(&here)).await, AUTHENTICATED);
 
-    let another = ask(address, tls(&keys.good(3))).await;
+    let another = request_error(address, tls(&keys.good(3))).await;
     assert!(another.contains("certificate is for another"), "{another}");
     let cluster = BASE64_URL_SAFE_NO_PAD.encode(8u128.to_be_bytes());
     let elsewhere = keys.config(2, &keys.issue(uri(2, Some(&cluster))));
-    let elsewhere = ask(address, tls(&elsewhere)).await;
+    let elsewhere = request_error(address, tls(&elsewhere)).await;
     assert!(
         elsewhere.contains("certificate is for another"),
         "{elsewhere}"
     );
-    let plaintext = ask(address, None).await;
-    assert_ne!(plaintext, LET_IN);
+    let plaintext = request_error(address, None).await;
+    assert_ne!(plaintext, AUTHENTICATED);
 
     // A certificate that expired after its broker started.
     let config = keys.good(2);
@@ -151,12 +154,12 @@ async fn a_peer_needs_a_valid_certificate_for_its_broker_id_and_cluster() {
     let expired = PeerTls::of(&config).unwrap().unwrap();
     let stale = super::Keys::new(identity, expired.stores.trust().unwrap());
     expired.keys.store(Arc::new(stale.unwrap()));
-    let expired = ask(address, Some(expired)).await;
+    let expired = request_error(address, Some(expired)).await;
     assert!(expired.contains("CertificateExpired"), "{expired}");
 
     // Each side verifies the other independently.
-    let stranger = ask(address, tls(&foreign.good(2))).await;
-    assert!(stranger.contains("unknown issuer"), "{stranger}");
+    let untrusted = request_error(address, tls(&foreign.good(2))).await;
+    assert!(untrusted.contains("unknown issuer"), "{untrusted}");
     let trusting = foreign.good(2);
     foreign.write(
         "ca.pem",
@@ -166,7 +169,7 @@ async fn a_peer_needs_a_valid_certificate_for_its_broker_id_and_cluster() {
         ]
         .concat(),
     );
-    let refused = ask(address, tls(&trusting)).await;
+    let refused = request_error(address, tls(&trusting)).await;
     assert!(refused.contains("UnknownCA"), "{refused}");
 }
 
@@ -186,11 +189,11 @@ async fn tls_and_plaintext_brokers_interoperate_until_plaintext_is_refused() {
         (None, Some(keys.good(2)), false),
     ] {
         let (node, address) = one(first.as_ref().and_then(tls)).await;
-        let answer = ask(address, second.as_ref().and_then(tls)).await;
+        let response = request_error(address, second.as_ref().and_then(tls)).await;
         assert_eq!(
-            answer == LET_IN,
+            response == AUTHENTICATED,
             is_let_in,
-            "{first:?} {second:?}: {answer}"
+            "{first:?} {second:?}: {response}"
         );
         node.shutdown().await;
     }
@@ -202,25 +205,25 @@ async fn inter_broker_traffic_is_encrypted() {
     let ((one, at_one), (two, at_two)) = (bind().await, bind().await);
     let (relay, at_relay) = bind().await;
     // Broker 1 connects to broker 2 through a proxy that records the traffic.
-    let heard = tokio::spawn(async move {
+    let captured = tokio::spawn(async move {
         let (mut near, _) = relay.accept().await.unwrap();
         let mut far = TcpStream::connect(at_two).await.unwrap();
-        let mut heard = Vec::new();
+        let mut captured = Vec::new();
         let mut bytes = [0; 4096];
-        while heard.len() < 4096 {
+        while captured.len() < 4096 {
             tokio::select! {
                 read = near.read(&mut bytes) => {
                     let read = read.unwrap();
-                    heard.extend_from_slice(&bytes[..read]);
+                    captured.extend_from_slice(&bytes[..read]);
                     far.write_all(&bytes[..read]).await.unwrap();
                 }
                 read = async { let mut bytes = vec![0; 4096]; let read = far.read(&mut bytes).await.unwrap(); bytes.truncate(read); bytes } => {
-                    heard.extend_from_slice(&read);
+                    captured.extend_from_slice(&read);
                     near.write_all(&read).await.unwrap();
                 }
             }
         }
-        heard
+        captured
     });
     let one = start(1, one, &[(1, at_one), (2, at_relay)], tls(&keys.good(1))).await;
     let two = start(2, two, &[(1, at_one), (2, at_two)], tls(&keys.good(2))).await;
@@ -232,10 +235,13 @@ async fn inter_broker_traffic_is_encrypted() {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(SOON, both_up).await.expect("they meet");
-    let heard = timeout(SOON, heard).await.expect("enough").unwrap();
-    assert_eq!(heard[0], 0x16, "TLS from the first byte on");
-    assert!(!heard.windows(8).any(|bytes| bytes == b"dravpeer"));
+    timeout(SOON, both_up).await.expect("the brokers connect");
+    let captured = timeout(SOON, captured)
+        .await
+        .expect("captured traffic")
+        .unwrap();
+    assert_eq!(captured[0], 0x16, "the first byte is a TLS handshake");
+    assert!(!captured.windows(8).any(|bytes| bytes == b"dravpeer"));
 }
 
 #[test]
@@ -292,7 +298,7 @@ async fn a_broker_certificate_in_the_truststore_cannot_act_as_a_ca() {
     keys.write("ca.pem", &[&*first, &second, &third].concat());
     let (_node, address) = one(tls(&keys.config(1, &first))).await;
     let config = keys.config(2, &second);
-    assert_eq!(ask(address, tls(&config)).await, LET_IN);
+    assert_eq!(request_error(address, tls(&config)).await, AUTHENTICATED);
 
     let (key, certificate) = third.split_at(third.find("-----BEGIN CERTIFICATE").unwrap());
     let third = CertificateAuthority::read(certificate.to_owned(), key).unwrap();
@@ -306,7 +312,7 @@ async fn a_broker_certificate_in_the_truststore_cannot_act_as_a_ca() {
         peer.stores.trust().unwrap(),
     );
     peer.keys.store(Arc::new(forged.unwrap()));
-    let refused = ask(address, Some(peer)).await;
+    let refused = request_error(address, Some(peer)).await;
     assert!(refused.contains("UnknownCA"), "{refused}");
 }
 
@@ -369,16 +375,19 @@ async fn a_broker_with_a_revoked_certificate_is_rejected_and_audited() {
     let audit = Recorder::new(1, true, false, Arc::new(|| 0));
     let mut auditing = Box::pin(security.audit_refusals(audit.clone()));
     let (_node, address) = super::tests::one(Some(security)).await;
-    let refused = ask(address, tls(&two)).await;
+    let refused = request_error(address, tls(&two)).await;
     assert!(refused.contains("CertificateRevoked"), "{refused}");
-    assert_eq!(ask(address, tls(&keys.good(2))).await, LET_IN);
+    assert_eq!(
+        request_error(address, tls(&keys.good(2))).await,
+        AUTHENTICATED
+    );
     assert!(futures_util::FutureExt::now_or_never(&mut auditing).is_none());
-    assert!(audit.has_any(), "it is recorded");
+    assert!(audit.has_any(), "the rejection is audited");
 
     // With the same CRL, the revoked broker cannot even start.
-    let knows = Config {
+    let with_crl = Config {
         peer_ssl_crl_location: one.peer_ssl_crl_location,
         ..keys.config(2, &revoked)
     };
-    assert!(PeerTls::of(&knows).is_err());
+    assert!(PeerTls::of(&with_crl).is_err());
 }

@@ -129,17 +129,17 @@ impl Client {
 
     /// Whether this many partitions may be created or deleted. A client that doesn't support the
     /// quota error is allowed, and throttled afterwards.
-    pub fn may_change(&self, partitions: usize, knows_error: bool, now: Instant) -> bool {
+    pub fn may_change(&self, partitions: usize, supports_error: bool, now: Instant) -> bool {
         let Some(Limited { quota, usage }) = &self.changed else {
             return true;
         };
         let mut usage = usage.lock().unpoisoned();
         let mut time = usage.wait(*quota, now);
-        let may = time.is_zero() || !knows_error;
+        let may = time.is_zero() || !supports_error;
         if may {
             usage.take(partitions as f64);
         }
-        if !knows_error {
+        if !supports_error {
             time = usage.wait(*quota, now);
         }
         self.decide(quota::MUTATION, time);

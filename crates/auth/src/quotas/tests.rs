@@ -95,11 +95,8 @@ fn a_fetch_over_quota_is_throttled_but_an_oversized_batch_is_eventually_sent() {
         time: seconds(5),
     };
     assert_eq!(alice.decided(), expected);
-    assert_eq!(alice.decided(), Delay::default(), "it is decided once");
-    assert!(
-        alice.may_fetch(100, now),
-        "what was not sent does not count"
-    );
+    assert_eq!(alice.decided(), Delay::default(), "the delay is reset");
+    assert!(alice.may_fetch(100, now), "unsent bytes are not counted");
     assert!(alice.may_fetch(5_000, now + seconds(11)));
     assert!(!alice.may_fetch(1, now + seconds(12)));
 }
@@ -113,7 +110,7 @@ fn partition_mutations_are_allowed_until_the_quota_is_exhausted() {
     assert_eq!(alice.decided().time, seconds(0));
     assert!(!alice.may_change(1, true, now));
     assert_eq!(alice.decided().time, seconds(2));
-    assert!(alice.may_change(1, false, now), "an old client only waits");
+    assert!(alice.may_change(1, false, now), "old clients are throttled");
     assert_eq!(alice.decided().time, seconds(3));
     assert!(alice.may_change(1, true, now + seconds(3)));
 }
@@ -140,7 +137,7 @@ fn connections_are_throttled_per_address() {
     }
     for _ in 0..3 {
         let wait = quotas.connect(address, now);
-        assert_eq!(wait, Duration::from_millis(500), "refused ones don't count");
+        assert_eq!(wait, Duration::from_millis(500), "refusals are not counted");
     }
     assert_eq!(quotas.connect([192, 0, 2, 2].into(), now), seconds(0));
     let throttled = quotas.throttled.by_user();
@@ -162,7 +159,7 @@ fn tracked_entities_are_bounded_and_expire() {
     }
     let produce = |client_id| client(&quotas, "", client_id).unwrap().produce(10, now);
     assert_eq!(produce("late").time, seconds(0));
-    assert_eq!(produce("later").time, seconds(10), "they share the default");
+    assert_eq!(produce("later").time, seconds(10), "shared default quota");
     assert_eq!(produce("known").time, seconds(0));
     let long = "x".repeat(2 * CLIENT_ID_BYTES_TRACKED);
     assert_eq!(produce(&long).time, seconds(20));

@@ -10,7 +10,7 @@ use drave_bench::history_file::Saved;
 use drave_bench::report::{FORMAT_VERSION, Report};
 use drave_bench::report::{TABLE_HEADER, TargetReport, table as rows};
 
-use super::scenario_report::{is_ok, judged};
+use super::scenario_report::{checked_report, is_ok};
 use crate::output::{Output, OutputArgs, print_json, print_line, table};
 
 /// Arguments of `drave bench check`.
@@ -40,7 +40,7 @@ pub(super) fn run(args: &CheckHistoryArgs) -> anyhow::Result<usize> {
             history: saved.history,
             ..ScenarioOutcome::default()
         };
-        let scenario = judged(&saved.scenario, "", outcome);
+        let scenario = checked_report(&saved.scenario, "", outcome);
         let known = report.targets.iter_mut().find(|it| it.name == saved.target);
         match known {
             Some(target) => target.scenarios.push(scenario),

@@ -15,7 +15,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use super::arguments::{DurabilityArgs, Target};
 use super::environment;
-use super::scenario_report::{is_ok, judged, not_started, skipped, summary};
+use super::scenario_report::{checked_report, is_ok, not_started, skipped, summary};
 use crate::output::{Output, print_json, print_line, table};
 
 /// The zstd level. Histories are mostly ascending numbers, which compress well.
@@ -93,7 +93,7 @@ impl Benchmark<'_> {
                 None => match runner.run(*scenario, &folder, &self.progress).await {
                     Ok(outcome) => {
                         self.save_history(&target.name(), &name, &outcome)?;
-                        judged(&name, &about, outcome)
+                        checked_report(&name, &about, outcome)
                     }
                     Err(error) => not_started(&name, &about, format!("{error:#}")),
                 },
@@ -118,7 +118,7 @@ impl Benchmark<'_> {
         let outcome = existing.run(&self.progress).await?;
         let (name, about) = ("given", "Faults injected by the user's command");
         self.save_history(name, name, &outcome)?;
-        self.add(judged(name, about, outcome))
+        self.add(checked_report(name, about, outcome))
     }
 
     fn begin(&mut self, name: String, settings: String) {

@@ -12,7 +12,7 @@ const OUTAGE_US: u64 = 500_000;
 pub(super) fn skipped(name: &str, description: &str, why: String) -> ScenarioReport {
     ScenarioReport {
         skipped: Some(why),
-        ..judged(name, description, ScenarioOutcome::default())
+        ..checked_report(name, description, ScenarioOutcome::default())
     }
 }
 
@@ -20,12 +20,16 @@ pub(super) fn skipped(name: &str, description: &str, why: String) -> ScenarioRep
 pub(super) fn not_started(name: &str, description: &str, why: String) -> ScenarioReport {
     ScenarioReport {
         not_started: Some(why),
-        ..judged(name, description, ScenarioOutcome::default())
+        ..checked_report(name, description, ScenarioOutcome::default())
     }
 }
 
 /// Checks the history of a scenario and builds its report.
-pub(super) fn judged(name: &str, description: &str, outcome: ScenarioOutcome) -> ScenarioReport {
+pub(super) fn checked_report(
+    name: &str,
+    description: &str,
+    outcome: ScenarioOutcome,
+) -> ScenarioReport {
     let history = outcome.history;
     ScenarioReport {
         name: name.to_owned(),
@@ -95,7 +99,7 @@ mod tests {
             "Kafka: kill: failed to start: no Java here"
         );
         assert!(!is_ok(&report));
-        let silent = judged("kill", "", ScenarioOutcome::default());
+        let silent = checked_report("kill", "", ScenarioOutcome::default());
         assert!(summary("Kafka", &silent).contains("inconclusive"));
     }
 }

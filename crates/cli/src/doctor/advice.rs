@@ -143,9 +143,9 @@ mod tests {
     #[test]
     fn each_kind_of_wrong_port_gets_specific_advice() {
         let at = Address::Bootstrap("kafka:9092");
-        let said = |port: Port, tls| on_port(at, &port, tls).unwrap_or_default();
-        assert_eq!(said(Port::Kafka, false), "");
-        assert_eq!(said(Port::Tls(vec![]), true), "");
+        let advice_for = |port: Port, tls| on_port(at, &port, tls).unwrap_or_default();
+        assert_eq!(advice_for(Port::Kafka, false), "");
+        assert_eq!(advice_for(Port::Tls(vec![]), true), "");
         for (port, tls, word) in [
             (Port::Kafka, true, "does not use TLS"),
             (Port::Tls(vec![]), false, "SASL_SSL"),
@@ -159,16 +159,19 @@ mod tests {
             ),
             (Port::Unreachable("y".into()), false, "firewall"),
         ] {
-            let said = said(port, tls);
-            assert!(said.contains(word) && said.contains("kafka:9092"), "{said}");
+            let advice = advice_for(port, tls);
+            assert!(
+                advice.contains(word) && advice.contains("kafka:9092"),
+                "{advice}"
+            );
         }
-        let told = on_port(
+        let advertised = on_port(
             Address::Advertised(2, "localhost:9092"),
             &Port::Refused,
             false,
         );
         assert_eq!(
-            told.unwrap(),
+            advertised.unwrap(),
             "broker 2 advertises localhost:9092, which refuses connections from this machine: \
              set advertised.listeners (or advertise) of broker 2 to an address that clients can \
              reach"

@@ -77,8 +77,8 @@ pub(super) async fn write(
         Err(error) => missing.push(format!("groups: {error:#}")),
     }
     let up = brokers.iter().filter(|broker| broker.state == State::Up);
-    let asked = up.map(async |broker| (broker.id, ask(cluster, broker).await));
-    for (id, reported) in join_all(asked).await {
+    let reports = up.map(async |broker| (broker.id, fetch_report(cluster, broker).await));
+    for (id, reported) in join_all(reports).await {
         match reported {
             Ok(reported) => {
                 let reported = reported.into_iter();
@@ -96,13 +96,13 @@ pub(super) async fn write(
     Ok(missing)
 }
 
-async fn ask(cluster: &Cluster, broker: &BrokerLine) -> anyhow::Result<Files> {
+async fn fetch_report(cluster: &Cluster, broker: &BrokerLine) -> anyhow::Result<Files> {
     let mut request = DescribeClusterRequest::default().with_endpoint_type(1);
     let fields = &mut request.unknown_tagged_fields;
     fields.insert(report::TAG, report::question());
     let connection = cluster.connection(&broker.address).await?;
-    let answer = connection.call(&request, REPORT_TIMEOUT).await?;
-    let field = answer.unknown_tagged_fields.get(&report::TAG);
+    let response = connection.call(&request, REPORT_TIMEOUT).await?;
+    let field = response.unknown_tagged_fields.get(&report::TAG);
     let files = field.and_then(|field| report::decode(field));
     files.context(
         "no report returned: a report requires the DescribeConfigs permission on the \

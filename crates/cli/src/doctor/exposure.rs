@@ -13,7 +13,7 @@ use kafka_protocol::messages::DescribeClusterRequest;
 pub(super) async fn check(cluster: &Cluster, brokers: &[BrokerLine]) -> Vec<(String, String)> {
     let request = &DescribeClusterRequest::default()
         .with_unknown_tagged_field(EXPOSED_DIRECTORIES, Vec::new().into());
-    let ask = async |broker: &BrokerLine| {
+    let fetch_settings = async |broker: &BrokerLine| {
         let connection = cluster.connection(&broker.address).await.ok()?;
         let response = connection.call(request, REQUEST_TIMEOUT).await.ok()?;
         let settings = response.unknown_tagged_fields.get(&EXPOSED_DIRECTORIES)?;
@@ -21,7 +21,7 @@ pub(super) async fn check(cluster: &Cluster, brokers: &[BrokerLine]) -> Vec<(Str
     };
     let up = brokers.iter().filter(|it| it.state == State::Up);
     let mut found = Vec::new();
-    for (id, settings) in join_all(up.map(ask)).await.into_iter().flatten() {
+    for (id, settings) in join_all(up.map(fetch_settings)).await.into_iter().flatten() {
         for setting in settings {
             let kind = if setting == "data" { "data" } else { "bucket" };
             let name = format!("{kind} directory of broker {id}");

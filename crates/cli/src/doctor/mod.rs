@@ -106,15 +106,16 @@ pub async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
         }
     }
     let code = ExitCode::from(u8::from(found.advice.is_some()));
-    let said = json!({ "checks": found.checks, "advice": found.advice });
+    let summary = json!({ "checks": found.checks, "advice": found.advice });
     if let Some(path) = &args.bundle {
-        for missing in bundle::write(&cluster, path, &said, &found.names, args.anonymize).await? {
+        for missing in bundle::write(&cluster, path, &summary, &found.names, args.anonymize).await?
+        {
             print_message("not in the bundle", &missing);
         }
         print_message("written", &path.display().to_string());
     }
     if args.output.output == Output::Json {
-        print_json(&said)?;
+        print_json(&summary)?;
         return Ok(code);
     }
     let rows = found.checks.iter().map(|it| {
@@ -190,7 +191,7 @@ async fn examine_address(
         Address::Advertised(id, address) => (format!("broker {id} at {address}"), address),
     };
     let security = cluster.security();
-    let port = port::ask(address).await;
+    let port = port::probe(address).await;
     if let Port::Tls(names) = &port {
         found.names.hosts.extend_from_slice(names);
     }
@@ -251,9 +252,13 @@ async fn required_mechanisms(connection: &Connection) -> Option<String> {
     // A broker without SASL rejects the handshake with a different error.
     const UNSUPPORTED_MECHANISM: i16 = 33;
     let request = SaslHandshakeRequest::default().with_mechanism(str_bytes(ANY_MECHANISM));
-    let answer = connection.call(&request, REQUEST_TIMEOUT).await.ok()?;
-    let offered: Vec<String> = answer.mechanisms.iter().map(ToString::to_string).collect();
-    let is_wanted = answer.error_code == UNSUPPORTED_MECHANISM && !offered.is_empty();
+    let response = connection.call(&request, REQUEST_TIMEOUT).await.ok()?;
+    let offered: Vec<String> = response
+        .mechanisms
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    let is_wanted = response.error_code == UNSUPPORTED_MECHANISM && !offered.is_empty();
     is_wanted.then(|| offered.join(" or "))
 }
 
@@ -302,8 +307,8 @@ async fn examine_advertised(cluster: &Cluster, overview: &Overview, found: &mut 
 /// Returns the cluster id of a broker.
 async fn cluster_of(connection: &Connection) -> Option<String> {
     let request = metadata_request().with_topics(Some(Vec::new()));
-    let answer = connection.call(&request, REQUEST_TIMEOUT).await.ok()?;
-    answer.cluster_id.map(|id| id.to_string())
+    let response = connection.call(&request, REQUEST_TIMEOUT).await.ok()?;
+    response.cluster_id.map(|id| id.to_string())
 }
 
 /// Identifies the connected broker, which returns broker configs only for its own id.
@@ -314,9 +319,9 @@ async fn connected_broker_id(connection: &Connection, ids: &[u32]) -> Option<u32
             .with_resource_name(str_bytes(&id.to_string()))
             .with_configuration_keys(Some(vec![str_bytes("node.id")]));
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let answer = connection.call(&request, REQUEST_TIMEOUT).await;
-        let answer: Result<_, ClientError> = answer;
-        if answer.ok()?.results.first()?.error_code == 0 {
+        let response = connection.call(&request, REQUEST_TIMEOUT).await;
+        let response: Result<_, ClientError> = response;
+        if response.ok()?.results.first()?.error_code == 0 {
             return Some(*id);
         }
     }
@@ -337,8 +342,8 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<Broke
         return Vec::new();
     };
     load_free_disk_space(cluster, &mut overview.brokers).await;
-    for (check, said, advice) in hosts::check(&overview.brokers) {
-        found.note(check, said, advice);
+    for (check, summary, advice) in hosts::check(&overview.brokers) {
+        found.note(check, summary, advice);
     }
     for broker in &overview.brokers {
         let Some(free) = broker.disk_free_bytes else {
@@ -364,11 +369,11 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<Broke
         Some(step) => format!("{reason}. {}", step.trim_end_matches('.')),
         None => reason.clone(),
     });
-    let said = match (&reasons[..], overview.hidden) {
+    let summary = match (&reasons[..], overview.hidden) {
         ([], None) => "healthy".to_owned(),
         ([], Some(hidden)) => format!("unknown: {hidden}"),
         _ => reasons.join("; "),
     };
-    found.note("health", said, worst);
+    found.note("health", summary, worst);
     overview.brokers
 }

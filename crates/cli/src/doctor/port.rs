@@ -39,7 +39,7 @@ pub(super) enum Port {
     Other,
 }
 
-pub(super) async fn ask(address: &str) -> Port {
+pub(super) async fn probe(address: &str) -> Port {
     let addresses: Vec<_> = match lookup_host(address).await {
         Ok(found) => found.collect(),
         Err(error) => return Port::NoName(error.to_string()),
@@ -51,16 +51,16 @@ pub(super) async fn ask(address: &str) -> Port {
         Ok(Err(error)) => return Port::Unreachable(error.to_string()),
         Err(_) => return Port::Unreachable("connection timed out".to_owned()),
     };
-    let mut answer = [0; NUMBER.end];
-    let asked = async {
+    let mut response = [0; NUMBER.end];
+    let exchange = async {
         socket.write_all(&HELLO).await?;
-        socket.read_exact(&mut answer).await
+        socket.read_exact(&mut response).await
     };
-    if let Ok(Ok(_)) = timeout(STEP, asked).await {
-        if answer[NUMBER] == HELLO[8..12] {
+    if let Ok(Ok(_)) = timeout(STEP, exchange).await {
+        if response[NUMBER] == HELLO[8..12] {
             return Port::Kafka;
         }
-        if answer.starts_with(b"HTTP") {
+        if response.starts_with(b"HTTP") {
             return Port::Http;
         }
     }

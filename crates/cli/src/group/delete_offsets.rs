@@ -1,7 +1,7 @@
 //! `drave group delete-offsets`: deletes a group's offsets for a topic.
 
 use clap::Args;
-use drave_admin::inspect::groups::{TopicOffsets, ask, fetch_offsets, members, share};
+use drave_admin::inspect::groups::{TopicOffsets, call_coordinator, fetch_offsets, members, share};
 use drave_client::{ClientError, Cluster, check, str_bytes};
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
@@ -75,10 +75,12 @@ async fn delete(
         (code == SUBSCRIBED)
             .then_some("the group is subscribed to the topic: stop its consumers first")
     };
-    let check = |answer: &OffsetDeleteResponse| {
-        check(answer.error_code, about, None)?;
-        let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    let check = |response: &OffsetDeleteResponse| {
+        check(response.error_code, about, None)?;
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         partitions.try_for_each(|it| check(it.error_code, about, reason(it.error_code)))
     };
-    ask(cluster, name, &request, check).await.map(|_| ())
+    call_coordinator(cluster, name, &request, check)
+        .await
+        .map(|_| ())
 }

@@ -110,7 +110,7 @@ mod tests {
             Some(format!("{owns} since the last leader election"))
         );
         assert_eq!(silence(Some(&owner), Some(0.4), true), None);
-        assert_eq!(silence(Some(&owner), None, false), None, "not at drave");
+        assert_eq!(silence(Some(&owner), None, false), None, "not reported");
         assert_eq!(silence(None, None, true), None);
     }
 }

@@ -6,7 +6,9 @@ mod describe;
 mod reset;
 
 use clap::Subcommand;
-use drave_admin::inspect::groups::{self, GROUP_ID_NOT_FOUND, NO_SUCH_GROUP, ask, streams};
+use drave_admin::inspect::groups::{
+    self, GROUP_ID_NOT_FOUND, NO_SUCH_GROUP, call_coordinator, streams,
+};
 use drave_client::{Cluster, check, str_bytes};
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use serde_json::json;
@@ -110,8 +112,8 @@ async fn delete(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::Re
     // Only the group records which internal topics belong to it.
     let internal = streams::internal_topics(cluster, name).await?;
     let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(name))]);
-    let check = |answer: &DeleteGroupsResponse| {
-        let mut results = answer.results.iter();
+    let check = |response: &DeleteGroupsResponse| {
+        let mut results = response.results.iter();
         results.try_for_each(|result| {
             let reason = match result.error_code {
                 NON_EMPTY_GROUP => Some(NOT_EMPTY),
@@ -121,7 +123,7 @@ async fn delete(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::Re
             check(result.error_code, || format!("group {name}"), reason)
         })
     };
-    ask(cluster, name, &request, check).await?;
+    call_coordinator(cluster, name, &request, check).await?;
     let mut sentence = format!("deleted group {name}");
     if !internal.is_empty() {
         sentence += "; its internal topics were not deleted: ";

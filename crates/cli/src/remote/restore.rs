@@ -159,7 +159,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
         .await
         .inspect_err(|_| print_message("note", CONTINUES))?;
     let problem = progress.problem.clone();
-    let objection = || problem.unwrap_or_else(|| "the restore was cancelled".to_owned());
+    let cancel_reason = || problem.unwrap_or_else(|| "the restore was cancelled".to_owned());
     if (&progress.request.topic, &progress.request.new_name) != (&request.topic, &request.new_name)
     {
         ensure!(
@@ -173,7 +173,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
         );
     }
     if progress.step == Step::Cancelled {
-        bail!(UnsafeChange(objection()));
+        bail!(UnsafeChange(cancel_reason()));
     }
     let mut reports = progress.partitions.iter().flat_map(|it| &it.restored);
     if !progress.owns_source && reports.any(|it| it.attached_end_offset > it.start_offset) {
@@ -187,7 +187,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     if request.adopt && !progress.owns_source {
         bail!(UnsafeChange(format!(
             "the topics are restored, but the bucket is not adopted: {}",
-            objection()
+            cancel_reason()
         )));
     }
     Ok(())

@@ -74,12 +74,12 @@ impl Accumulator {
     }
 
     /// Applies a former leader's hint of the new leader (KIP-951). Returns whether it was accepted.
-    pub(super) fn follow(&mut self, asked: i32, (leader, epoch): (i32, i32)) -> bool {
-        let is_news = leader >= 0 && leader != asked && epoch >= self.hinted_epoch;
-        if is_news {
+    pub(super) fn follow(&mut self, former_leader: i32, (leader, epoch): (i32, i32)) -> bool {
+        let is_accepted = leader >= 0 && leader != former_leader && epoch >= self.hinted_epoch;
+        if is_accepted {
             (self.leader, self.hinted_epoch, self.retry_at) = (leader, epoch, None);
         }
-        is_news
+        is_accepted
     }
 
     /// Appends a record of at most `bytes` to the open batch; `timestamp` is used if the record has
@@ -229,11 +229,11 @@ mod tests {
     #[test]
     fn a_leader_hint_is_followed_unless_it_is_stale_or_invalid() {
         let mut accumulator = Accumulator::new(1);
-        assert!(!accumulator.follow(1, (-1, -1)), "it knows none");
-        assert!(!accumulator.follow(1, (1, 7)), "it can't send it to itself");
+        assert!(!accumulator.follow(1, (-1, -1)), "no leader hint");
+        assert!(!accumulator.follow(1, (1, 7)), "hint names the sender");
         assert!(accumulator.follow(1, (2, 8)));
-        assert!(accumulator.follow(1, (2, 8)), "the next batch");
-        assert!(!accumulator.follow(3, (1, 7)), "one that was cut off");
+        assert!(accumulator.follow(1, (2, 8)), "repeated hint");
+        assert!(!accumulator.follow(3, (1, 7)), "stale epoch");
         assert_eq!(accumulator.leader, 2);
     }
 
@@ -241,12 +241,12 @@ mod tests {
     fn records_count_as_waiting_only_with_no_leader_and_no_batch_in_flight() {
         let now = Instant::now();
         let mut accumulator = accumulator(now);
-        assert!(!accumulator.waits_since(now), "they can be sent");
+        assert!(!accumulator.waits_since(now), "the leader is known");
         accumulator.leader = -1;
         assert!(accumulator.waits_since(now));
         assert!(!accumulator.waits_since(now - Duration::from_millis(1)));
         accumulator.in_flight.insert(2);
-        assert!(!accumulator.waits_since(now), "an answer may come");
+        assert!(!accumulator.waits_since(now), "a batch is in flight");
     }
 
     #[test]
@@ -263,7 +263,7 @@ mod tests {
         assert_eq!(
             ready(&accumulator),
             Err(None),
-            "it may have to be sent again"
+            "the oldest batch may need a retry"
         );
         accumulator.in_flight.clear();
         assert_eq!(ready(&accumulator), Ok(()));
@@ -292,17 +292,17 @@ mod tests {
         let mut accumulator = accumulator(now);
         assert_eq!(ready(&accumulator), Ok(()));
         accumulator.in_flight.insert(2);
-        assert_eq!(ready(&accumulator), Ok(()), "several are under way");
+        assert_eq!(ready(&accumulator), Ok(()), "batches are pipelined");
         accumulator.retry(batch(1));
-        assert_eq!(ready(&accumulator), Err(None), "until all are answered");
+        assert_eq!(ready(&accumulator), Err(None), "batches are in flight");
         accumulator.in_flight.clear();
         assert_eq!(ready(&accumulator), Ok(()));
         let repeated = accumulator.retry.pop_first().expect("batch 1").0;
         accumulator.in_flight.insert(repeated);
-        assert_eq!(ready(&accumulator), Err(None), "until it is answered");
+        assert_eq!(ready(&accumulator), Err(None), "the retry is in flight");
         accumulator.in_flight.clear();
         assert_eq!(ready(&accumulator), Ok(()));
         accumulator.in_flight.insert(3);
-        assert_eq!(ready(&accumulator), Ok(()), "several again");
+        assert_eq!(ready(&accumulator), Ok(()), "pipelining resumes");
     }
 }

@@ -341,11 +341,11 @@ async fn producer_id(cluster: &Cluster) -> Result<ProducerEpoch, ClientError> {
         .with_producer_epoch(-1);
     cluster
         .retry(cluster.retry_timeout(), || async {
-            let answer = cluster.call(&request).await?;
-            check(answer.error_code, || "producer id".to_owned(), None)?;
+            let response = cluster.call(&request).await?;
+            check(response.error_code, || "producer id".to_owned(), None)?;
             Ok(ProducerEpoch {
-                id: *answer.producer_id,
-                epoch: answer.producer_epoch,
+                id: *response.producer_id,
+                epoch: response.producer_epoch,
             })
         })
         .await

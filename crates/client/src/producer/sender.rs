@@ -263,29 +263,29 @@ impl Sender {
                     }
                 }
             }
-            Event::Answered {
+            Event::Responded {
                 broker,
                 batches,
-                answer,
+                response,
             } => {
                 if let Some(known) = self.brokers.get_mut(&broker) {
                     known.in_flight -= 1;
                 }
-                self.settle(broker, batches, answer);
+                self.settle(broker, batches, response);
             }
         }
     }
 
     fn settle(
         &mut self,
-        asked: i32,
+        responder: i32,
         batches: Vec<Batch>,
-        answer: Result<Option<ProduceResponse>, ClientError>,
+        response: Result<Option<ProduceResponse>, ClientError>,
     ) {
         let mut named = HashMap::new();
-        let outcomes: HashMap<i32, Result<i64, ClientError>> = match &answer {
-            Ok(Some(answer)) => {
-                let partitions = answer
+        let outcomes: HashMap<i32, Result<i64, ClientError>> = match &response {
+            Ok(Some(response)) => {
+                let partitions = response
                     .responses
                     .iter()
                     .flat_map(|topic| &topic.partition_responses);
@@ -307,7 +307,7 @@ impl Sender {
             _ => HashMap::new(),
         };
         for batch in batches {
-            let outcome = match (&answer, outcomes.get(&(batch.partition as i32))) {
+            let outcome = match (&response, outcomes.get(&(batch.partition as i32))) {
                 (Err(error), _) => Err(error.clone()),
                 (Ok(None), _) => Ok(-1),
                 (Ok(Some(_)), Some(outcome)) => outcome.clone(),
@@ -316,7 +316,7 @@ impl Sender {
                 )),
             };
             let named = named.get(&(batch.partition as i32)).copied();
-            self.settle_batch(batch, outcome, (asked, named.unwrap_or((-1, -1))));
+            self.settle_batch(batch, outcome, (responder, named.unwrap_or((-1, -1))));
         }
     }
 
@@ -326,7 +326,7 @@ impl Sender {
         &mut self,
         batch: Batch,
         outcome: Result<i64, ClientError>,
-        (asked, named): (i32, (i32, i32)),
+        (responder, named): (i32, (i32, i32)),
     ) {
         let shared = self.shared.clone();
         let mut state = shared.state.lock().unpoisoned();
@@ -347,7 +347,7 @@ impl Sender {
             && accumulator.follows_unacknowledged(batch.order);
         let age = batch.appended_at[0].elapsed();
         if (error.is_retriable() || follows) && age < shared.config.delivery_timeout {
-            if accumulator.follow(asked, named) {
+            if accumulator.follow(responder, named) {
                 accumulator.retry(batch);
                 *state.retries.entry(error.kind()).or_default() += 1;
                 return;

@@ -22,10 +22,10 @@ const PROTOCOL_1_MAX: i16 = 11;
 
 /// Events that workers and metadata requests report to the sender task.
 pub(super) enum Event {
-    Answered {
+    Responded {
         broker: i32,
         batches: Vec<Batch>,
-        answer: Result<Option<ProduceResponse>, ClientError>,
+        response: Result<Option<ProduceResponse>, ClientError>,
     },
     Leaders(Result<Vec<i32>, ClientError>),
 }
@@ -46,17 +46,17 @@ impl Worker {
             let (broker, events) = (self.broker, self.events.clone());
             let timeout = self.config.request_timeout + Duration::from_secs(2);
             tokio::spawn(async move {
-                let answer = match pending {
+                let response = match pending {
                     Ok(Some(pending)) => pending.answer(timeout).await.map(Some),
                     Ok(None) => Ok(None),
                     Err(error) => Err(error),
                 };
                 drop(
                     events
-                        .send(Event::Answered {
+                        .send(Event::Responded {
                             broker,
                             batches,
-                            answer,
+                            response,
                         })
                         .await,
                 );

@@ -164,7 +164,7 @@ fn ssl_client_auth_applies_to_listeners_as_in_kafka() {
     assert_eq!(shown(file), [Some(all.clone()), None, Some(own)]);
     let both = format!("{file}listener.name.sasl_ssl.ssl.client.auth = \"required\"");
     let both = shown(&both).swap_remove(1);
-    assert_eq!(both, Some((true, all.1, false)), "the login says who it is");
+    assert_eq!(both, Some((true, all.1, false)), "SASL sets the principal");
 }
 
 #[test]

@@ -18,9 +18,9 @@ use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::{Answer, Fresh};
+use super::{ApiResult, Fresh};
 use crate::error::{ApiError, PathParams};
-use crate::response_cache::Question;
+use crate::response_cache::CachedQuery;
 use crate::{Console, history};
 
 /// Maximum number of topics whose reassignments are listed.
@@ -29,15 +29,15 @@ const MOVING_TOPICS_MAX: usize = 20;
 pub(super) async fn state(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-) -> Answer<Value> {
-    let asked = ask_state(&console, &caller);
-    let shared = console.shared(&caller, Question::Cluster, asked);
-    let mut answer = Value::clone(&*shared.await?);
-    answer["user"] = json!(caller.is_known.then_some(&*caller.principal));
-    Ok(Fresh(answer))
+) -> ApiResult<Value> {
+    let load = load_state(&console, &caller);
+    let shared = console.shared(&caller, CachedQuery::Cluster, load);
+    let mut response = Value::clone(&*shared.await?);
+    response["user"] = json!(caller.is_known.then_some(&*caller.principal));
+    Ok(Fresh(response))
 }
 
-async fn ask_state(console: &Console, caller: &Caller) -> Result<Value, ApiError> {
+async fn load_state(console: &Console, caller: &Caller) -> Result<Value, ApiError> {
     let cluster = console.cluster(caller);
     let mut overview = visible_overview(&cluster).await?;
     load_free_disk_space(&cluster, &mut overview.brokers).await;
@@ -74,18 +74,18 @@ async fn ask_state(console: &Console, caller: &Caller) -> Result<Value, ApiError
 pub(super) async fn history(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-) -> Answer<Arc<Value>> {
+) -> ApiResult<Arc<Value>> {
     if !(caller.rights).have(Operation::Describe, Resource::Cluster) {
         return Err(ApiError::lacks_acl("describe on the cluster"));
     }
-    let asked = async {
+    let load = async {
         let (image, raft) = (console.broker.metadata.image(), &console.broker.raft);
         let brokers = image.advertised_brokers().map(|it| it.replica.broker);
-        let asked = brokers.map(async |id| (id, history::of_broker(raft, id).await));
-        let samples: BTreeMap<u32, _> = join_all(asked).await.into_iter().collect();
+        let calls = brokers.map(async |id| (id, history::of_broker(raft, id).await));
+        let samples: BTreeMap<u32, _> = join_all(calls).await.into_iter().collect();
         Ok(json!({ "interval_seconds": history::INTERVAL.as_secs(), "brokers": samples }))
     };
-    let shared = console.shared(&caller, Question::History, asked);
+    let shared = console.shared(&caller, CachedQuery::History, load);
     shared.await.map(Fresh)
 }
 
@@ -93,13 +93,13 @@ pub(super) async fn history(
 pub(super) async fn moves(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-) -> Answer<Arc<Value>> {
-    let asked = async {
+) -> ApiResult<Arc<Value>> {
+    let load = async {
         let cluster = console.cluster(&caller);
         let (topics, moving) = reassignment_progress::of_first(&cluster, MOVING_TOPICS_MAX).await?;
         Ok(json!({ "topics": topics, "moving": moving }))
     };
-    let shared = console.shared(&caller, Question::Moves, asked);
+    let shared = console.shared(&caller, CachedQuery::Moves, load);
     shared.await.map(Fresh)
 }
 
@@ -107,7 +107,7 @@ pub(super) async fn broker(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     PathParams(broker): PathParams<u32>,
-) -> Answer<Value> {
+) -> ApiResult<Value> {
     console.check_broker(broker)?;
     let all = configs::all(&console.cluster(&caller), Owner::Broker(broker)).await?;
     let (defaults, set): (Vec<_>, Vec<_>) =

@@ -15,10 +15,10 @@ use drave_partition::lag::Unread;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Answer, Fresh};
+use super::{ApiResult, Fresh};
 use crate::error::{ApiError, PathParams, QueryParams};
 use crate::paging::Page;
-use crate::response_cache::Question;
+use crate::response_cache::CachedQuery;
 use crate::{Console, history, lag_history};
 
 /// Maximum number of groups that the overview plots.
@@ -37,8 +37,8 @@ pub(super) async fn list(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     QueryParams(page): QueryParams<Page>,
-) -> Answer<Value> {
-    let asked = async {
+) -> ApiResult<Value> {
+    let load = async {
         let listed = groups::list(&console.cluster(&caller)).await?;
         let lags = lag_history::newest(&console.broker).await;
         let lines = listed.lines.iter().map(|group| {
@@ -52,7 +52,7 @@ pub(super) async fn list(
         let lacks = listed.check_complete().err().map(|lacks| lacks.to_string());
         Ok(json!({ "lacks": lacks, "groups": lines.collect::<Vec<_>>() }))
     };
-    let shared = console.shared(&caller, Question::Groups, asked);
+    let shared = console.shared(&caller, CachedQuery::Groups, load);
     Ok(Fresh(page.of(&*shared.await?, "groups", "group")))
 }
 
@@ -62,21 +62,22 @@ pub(super) async fn of_topic(
     Extension(caller): Extension<Caller>,
     PathParams(topic): PathParams<String>,
     QueryParams(page): QueryParams<Page>,
-) -> Answer<Value> {
-    let asked = async {
+) -> ApiResult<Value> {
+    let load = async {
         let cluster = console.cluster(&caller);
         // Fails unless the topic exists and the caller may describe it.
         cluster.leaders_with_retry(&topic).await?;
         let mut listed = groups::list(&cluster).await?;
         // Describe on the cluster lists all groups. Fetching their offsets would log denials.
-        let rights = console.rights(&caller);
-        (listed.lines).retain(|it| rights.have(Operation::Describe, Resource::Group(&it.group)));
+        let permissions = console.permissions(&caller);
+        (listed.lines)
+            .retain(|it| permissions.have(Operation::Describe, Resource::Group(&it.group)));
         let found = select(&cluster, listed, &topic).await;
         let rows = with_lag(&console.broker, &topic, &found.lines).await;
         let lacks = found.check_complete().err().map(|lacks| lacks.to_string());
         Ok(json!({ "lacks": lacks, "groups": rows }))
     };
-    let shared = console.shared(&caller, Question::TopicGroups(topic.clone()), asked);
+    let shared = console.shared(&caller, CachedQuery::TopicGroups(topic.clone()), load);
     Ok(Fresh(page.of(&*shared.await?, "groups", "group")))
 }
 
@@ -113,17 +114,17 @@ pub(super) async fn describe(
     Extension(caller): Extension<Caller>,
     PathParams(group): PathParams<String>,
     QueryParams(page): QueryParams<Page>,
-) -> Answer<Value> {
-    let asked = async {
+) -> ApiResult<Value> {
+    let load = async {
         let mut read = group_lag::without_ages(&console.cluster(&caller), &group).await?;
         add_ages(&console.broker, &mut read).await;
         let lines = || read.offsets.iter();
-        let mut answer = json!(read);
-        answer["lag"] = json!(lines().filter_map(|it| it.lag).fold(0, add_lag));
-        answer["lag_seconds"] = json!(lines().filter_map(|it| it.lag_seconds).reduce(f64::max));
-        Ok(answer)
+        let mut response = json!(read);
+        response["lag"] = json!(lines().filter_map(|it| it.lag).fold(0, add_lag));
+        response["lag_seconds"] = json!(lines().filter_map(|it| it.lag_seconds).reduce(f64::max));
+        Ok(response)
     };
-    let shared = console.shared(&caller, Question::Group(group.clone()), asked);
+    let shared = console.shared(&caller, CachedQuery::Group(group.clone()), load);
     Ok(Fresh(page.or_all_of(&*shared.await?, "offsets", "topic")))
 }
 
@@ -153,17 +154,17 @@ async fn add_ages(broker: &Broker, read: &mut GroupLag) {
 }
 
 /// Describe on the cluster suffices, because it also exposes all groups in `/metrics`.
-fn may_see(rights: &Permissions, group: &str) -> bool {
-    rights.have(Operation::Describe, Resource::Cluster)
-        || rights.have(Operation::Describe, Resource::Group(group))
+fn may_see(permissions: &Permissions, group: &str) -> bool {
+    permissions.have(Operation::Describe, Resource::Cluster)
+        || permissions.have(Operation::Describe, Resource::Group(group))
 }
 
 pub(super) async fn lag(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     PathParams(group): PathParams<String>,
-) -> Answer<Value> {
-    if !may_see(&console.rights(&caller), &group) {
+) -> ApiResult<Value> {
+    if !may_see(&console.permissions(&caller), &group) {
         return Err(ApiError::lacks_acl("describe on the group"));
     }
     Ok(Fresh(lag_chart(&console.broker, &[group.into()]).await))
@@ -173,11 +174,13 @@ pub(super) async fn lag(
 pub(super) async fn furthest_behind(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
-) -> Answer<Arc<Value>> {
-    let asked = async {
-        let rights = console.rights(&caller);
+) -> ApiResult<Arc<Value>> {
+    let load = async {
+        let permissions = console.permissions(&caller);
         let all = lag_history::newest(&console.broker).await.into_iter();
-        let mut seen: Vec<_> = all.filter(|(group, _)| may_see(&rights, group)).collect();
+        let mut seen: Vec<_> = all
+            .filter(|(group, _)| may_see(&permissions, group))
+            .collect();
         seen.sort_by(|(a, of_a), (b, of_b)| {
             let by_age = (of_b.seconds.unwrap_or(0.0)).total_cmp(&of_a.seconds.unwrap_or(0.0));
             by_age.then(of_b.records.cmp(&of_a.records)).then(a.cmp(b))
@@ -186,7 +189,7 @@ pub(super) async fn furthest_behind(
         let groups: Vec<Arc<str>> = first.map(|(group, _)| group).collect();
         Ok(lag_chart(&console.broker, &groups).await)
     };
-    let shared = console.shared(&caller, Question::Lag, asked);
+    let shared = console.shared(&caller, CachedQuery::Lag, load);
     shared.await.map(Fresh)
 }
 

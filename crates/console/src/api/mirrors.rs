@@ -6,19 +6,19 @@ use drave_broker::http_server::Caller;
 use drave_metadata::mirror_api::{Description, PartitionStatus, TopicStatus};
 use serde_json::{Value, json};
 
-use super::{Answer, Fresh};
+use super::{ApiResult, Fresh};
 use crate::Console;
 use crate::error::QueryParams;
 use crate::paging::Page;
-use crate::response_cache::Question;
+use crate::response_cache::CachedQuery;
 
 /// Returns all mirrors, and one page of their topics.
 pub(super) async fn list(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     QueryParams(page): QueryParams<Page>,
-) -> Answer<Value> {
-    let asked = async {
+) -> ApiResult<Value> {
+    let load = async {
         let all = mirrors::describe(&console.cluster(&caller), "").await?;
         let mut topics = Vec::new();
         for mirror in &all {
@@ -26,7 +26,7 @@ pub(super) async fn list(
         }
         Ok(json!({ "mirrors": Vec::from_iter(all.iter().map(mirror_row)), "topics": topics }))
     };
-    let shared = console.shared(&caller, Question::Mirrors, asked);
+    let shared = console.shared(&caller, CachedQuery::Mirrors, load);
     Ok(Fresh(page.of(&*shared.await?, "topics", "name")))
 }
 

@@ -61,7 +61,7 @@ impl<T: Serialize> IntoResponse for Fresh<T> {
     }
 }
 
-pub(crate) type Answer<T> = Result<Fresh<T>, ApiError>;
+pub(crate) type ApiResult<T> = Result<Fresh<T>, ApiError>;
 
 impl Console {
     /// Fails unless the broker belongs to the cluster, whether it is up or not.

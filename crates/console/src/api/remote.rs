@@ -10,19 +10,19 @@ use drave_metadata::remote_api::TopicStatus;
 use drave_metadata::state::acls::Operation;
 use serde_json::{Value, json};
 
-use super::{Answer, Fresh};
+use super::{ApiResult, Fresh};
 use crate::Console;
 use crate::error::QueryParams;
 use crate::paging::Page;
-use crate::response_cache::Question;
+use crate::response_cache::CachedQuery;
 
 /// Returns the status, with one page of topics.
 pub(super) async fn status(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     QueryParams(page): QueryParams<Page>,
-) -> Answer<Value> {
-    let asked = async {
+) -> ApiResult<Value> {
+    let load = async {
         let status = remote::status(&console.cluster(&caller), None, false).await?;
         Ok(json!({
             "url": status.url,
@@ -31,7 +31,7 @@ pub(super) async fn status(
             "topics": Vec::from_iter(status.topics.iter().map(topic_row)),
         }))
     };
-    let shared = console.shared(&caller, Question::Remote, asked);
+    let shared = console.shared(&caller, CachedQuery::Remote, load);
     Ok(Fresh(page.of(&*shared.await?, "topics", "name")))
 }
 
@@ -49,7 +49,7 @@ pub(super) async fn tiers(
     topic: Option<&str>,
 ) -> BTreeMap<String, TopicStatus> {
     let is_allowed = console
-        .rights(caller)
+        .permissions(caller)
         .have(Operation::Describe, Resource::Cluster);
     if !is_allowed || !console.broker.remote.is_used() {
         return BTreeMap::new();

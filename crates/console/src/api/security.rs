@@ -7,18 +7,18 @@ use drave_config::AuthorizerMode;
 use drave_metadata::state::acls::Acl;
 use serde_json::{Value, json};
 
-use super::{Answer, Fresh};
+use super::{ApiResult, Fresh};
 use crate::Console;
 use crate::error::QueryParams;
 use crate::paging::Page;
-use crate::response_cache::Question;
+use crate::response_cache::CachedQuery;
 
 pub(super) async fn list_acls(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     QueryParams(page): QueryParams<Page>,
-) -> Answer<Value> {
-    let asked = async {
+) -> ApiResult<Value> {
+    let load = async {
         let authorizer = match console.broker.authorizer.mode() {
             // DescribeAcls fails without an authorizer.
             AuthorizerMode::Off => return Ok(json!({ "authorizer": "off", "acls": [] })),
@@ -29,7 +29,7 @@ pub(super) async fn list_acls(
         let rows: Value = all.iter().map(acl_row).collect();
         Ok(json!({ "authorizer": authorizer, "acls": rows }))
     };
-    let shared = console.shared(&caller, Question::Acls, asked).await?;
+    let shared = console.shared(&caller, CachedQuery::Acls, load).await?;
     let searched = ["principal", "resource_name"];
     Ok(Fresh(page.searching(&shared, "acls", &searched)))
 }
@@ -50,11 +50,11 @@ pub(super) async fn list_users(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     QueryParams(page): QueryParams<Page>,
-) -> Answer<Value> {
-    let asked = async {
+) -> ApiResult<Value> {
+    let load = async {
         let all = users::list(&console.cluster(&caller)).await?;
         Ok(json!({ "users": all }))
     };
-    let shared = console.shared(&caller, Question::Users, asked);
+    let shared = console.shared(&caller, CachedQuery::Users, load);
     Ok(Fresh(page.of(&*shared.await?, "users", "name")))
 }

@@ -8,13 +8,13 @@ use drave_broker::http_server::Caller;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Answer, Fresh, remote};
+use super::{ApiResult, Fresh, remote};
 use crate::Console;
 use crate::error::{ApiError, PathParams, QueryParams};
 use crate::paging::Page;
 use crate::record_view::RecordView;
 use crate::records::{self, SearchParams};
-use crate::response_cache::Question;
+use crate::response_cache::CachedQuery;
 
 #[derive(Serialize)]
 struct SizedTopic<'a> {
@@ -30,8 +30,8 @@ pub(super) async fn list(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     QueryParams(page): QueryParams<Page>,
-) -> Answer<Value> {
-    let asked = async {
+) -> ApiResult<Value> {
+    let load = async {
         let cluster = console.cluster(&caller);
         let metadata = cluster.metadata_with_retry(None).await?;
         let lines = topics::list(&metadata);
@@ -45,7 +45,7 @@ pub(super) async fn list(
         });
         Ok(json!({ "topics": sized.collect::<Vec<_>>() }))
     };
-    let shared = console.shared(&caller, Question::Topics, asked);
+    let shared = console.shared(&caller, CachedQuery::Topics, load);
     Ok(Fresh(page.of(&*shared.await?, "topics", "name")))
 }
 
@@ -54,8 +54,8 @@ pub(super) async fn describe(
     Extension(caller): Extension<Caller>,
     PathParams(topic): PathParams<String>,
     QueryParams(page): QueryParams<Page>,
-) -> Answer<Value> {
-    let asked = async {
+) -> ApiResult<Value> {
+    let load = async {
         let cluster = console.cluster(&caller);
         let described = topics::describe(&cluster, &topic).await?;
         let sampled_ms = console.broker.raft.clock().now_ms();
@@ -64,14 +64,14 @@ pub(super) async fn describe(
         let tiers = remote::tiers(&console, &caller, Some(&topic))
             .await
             .remove(&topic);
-        let mut answer = json!(described);
+        let mut response = json!(described);
         let records = |it: &PartitionLine| Some((it.next_offset? - it.first_offset?).max(0));
-        answer["records"] = json!(sum(&described.partitions, records));
-        answer["next_offsets_sum"] = json!(sum(&described.partitions, |it| it.next_offset));
-        answer["sampled_ms"] = json!(sampled_ms);
+        response["records"] = json!(sum(&described.partitions, records));
+        response["next_offsets_sum"] = json!(sum(&described.partitions, |it| it.next_offset));
+        response["sampled_ms"] = json!(sampled_ms);
         for (at, line) in described.partitions.iter().enumerate() {
             let size = sizes.get(&topic).and_then(|it| it.get(&line.partition));
-            let row = &mut answer["partitions"][at];
+            let row = &mut response["partitions"][at];
             row["bytes"] = json!(size);
             if let Some(Some(it)) = tiers
                 .as_ref()
@@ -83,13 +83,13 @@ pub(super) async fn describe(
             }
         }
         if let Some(tiers) = tiers {
-            answer["remote_mode"] = json!(tiers.mode);
+            response["remote_mode"] = json!(tiers.mode);
         }
-        Ok(answer)
+        Ok(response)
     };
-    let shared = console.shared(&caller, Question::Topic(topic.clone()), asked);
-    let answer = shared.await?;
-    Ok(Fresh(page.or_all_of(&answer, "partitions", "partition")))
+    let shared = console.shared(&caller, CachedQuery::Topic(topic.clone()), load);
+    let response = shared.await?;
+    Ok(Fresh(page.or_all_of(&response, "partitions", "partition")))
 }
 
 /// Sums a value over the partitions; `None` if it is unknown for any of them.
@@ -101,7 +101,7 @@ pub(super) async fn configs(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     PathParams(topic): PathParams<String>,
-) -> Answer<Value> {
+) -> ApiResult<Value> {
     let all = configs::all(&console.cluster(&caller), Owner::Topic(&topic)).await?;
     let (defaults, set): (Vec<_>, Vec<_>) =
         (all.into_iter()).partition(|config| config.source == Source::Default);
@@ -115,7 +115,7 @@ pub(super) async fn find_records(
     Extension(caller): Extension<Caller>,
     PathParams(topic): PathParams<String>,
     QueryParams(wanted): QueryParams<SearchParams>,
-) -> Answer<records::SearchResult> {
+) -> ApiResult<records::SearchResult> {
     let _permit = console.searches.acquire().await;
     let cluster = console.cluster(&caller);
     records::find(&cluster, &console.schemas, &topic, &wanted)
@@ -127,7 +127,7 @@ pub(super) async fn one_record(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     PathParams((topic, partition, offset)): PathParams<(String, i32, i64)>,
-) -> Answer<RecordView> {
+) -> ApiResult<RecordView> {
     let _permit = console.searches.acquire().await;
     let cluster = console.cluster(&caller);
     let found = records::one(&cluster, &console.schemas, &topic, partition, offset).await?;

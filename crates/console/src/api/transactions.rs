@@ -5,18 +5,18 @@ use drave_admin::inspect::transactions::{self, OpenTransaction};
 use drave_broker::http_server::Caller;
 use serde_json::{Value, json};
 
-use super::{Answer, Fresh};
+use super::{ApiResult, Fresh};
 use crate::Console;
 use crate::error::QueryParams;
 use crate::paging::Page;
-use crate::response_cache::Question;
+use crate::response_cache::CachedQuery;
 
 pub(super) async fn list(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     QueryParams(page): QueryParams<Page>,
-) -> Answer<Value> {
-    let asked = async {
+) -> ApiResult<Value> {
+    let load = async {
         let open = transactions::open(&console.cluster(&caller)).await?;
         let now_ms = console.broker.raft.clock().now_ms();
         let rows: Value = open.lines.iter().map(|it| row(it, now_ms)).collect();
@@ -24,7 +24,7 @@ pub(super) async fn list(
         Ok(json!({ "lacks": lacks, "transactions": rows }))
     };
     let shared = console
-        .shared(&caller, Question::Transactions, asked)
+        .shared(&caller, CachedQuery::Transactions, load)
         .await?;
     Ok(Fresh(page.of(&shared, "transactions", "transactional_id")))
 }

@@ -37,7 +37,7 @@ impl Control<'_> {
         if let Err(problem) = self.copy_acls(report).await {
             report.fail(None, problem);
         }
-        let asked_at = Instant::now();
+        let requested_at = Instant::now();
         let topics = self
             .link
             .broker
@@ -45,7 +45,7 @@ impl Control<'_> {
             .await
             .map_err(problems::local)?
             .topics;
-        self.confirm_configs(&topics, asked_at, report).await;
+        self.confirm_configs(&topics, requested_at, report).await;
         report.bounds = self.source_bounds(&layout, &topics).await;
         let (mut topics, promoted): (Vec<_>, Vec<_>) =
             topics.into_iter().partition(|it| it.phase.follows_source());
@@ -55,7 +55,7 @@ impl Control<'_> {
                 .filter_map(|it| late_writes(it, &layout, &report.bounds)),
         );
         self.copy_offsets(&layout, &topics, closing, report).await;
-        self.judge(&layout, &topics, report).await;
+        self.assess_readiness(&layout, &topics, report).await;
         topics.retain(|it| closing.contains(&it.name));
         let ends = |it: &Result<Bounds, Problem>| it.as_ref().ok().map(|it| (it.stable, it.end));
         for (place, now) in self.source_bounds(&layout, &topics).await {
@@ -70,7 +70,12 @@ impl Control<'_> {
         Ok(())
     }
 
-    async fn judge(&mut self, layout: &Layout, topics: &[TopicStatus], report: &mut Report) {
+    async fn assess_readiness(
+        &mut self,
+        layout: &Layout,
+        topics: &[TopicStatus],
+        report: &mut Report,
+    ) {
         let positions =
             |place: &TopicPartition| report.positions.get(place).map_or(&[][..], Vec::as_slice);
         let (mut needed, mut open) = (Vec::new(), BTreeMap::new());

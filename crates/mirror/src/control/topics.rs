@@ -67,7 +67,7 @@ impl Control<'_> {
     pub(super) async fn confirm_configs(
         &mut self,
         topics: &[TopicStatus],
-        asked_at: Instant,
+        requested_at: Instant,
         report: &mut Report,
     ) {
         let image = self.link.broker.metadata.image();
@@ -80,7 +80,7 @@ impl Control<'_> {
             let Some((changes, read_at)) = self.unconfirmed.get(&id) else {
                 continue;
             };
-            let age_ms = asked_at.saturating_duration_since(*read_at).as_millis() as u64;
+            let age_ms = requested_at.saturating_duration_since(*read_at).as_millis() as u64;
             let is_confirmed = topic.stopped().next().is_none()
                 && topic.partitions.iter().all(|it| {
                     it.as_ref()

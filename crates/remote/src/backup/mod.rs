@@ -70,7 +70,7 @@ pub(crate) struct Published {
 #[derive(Default)]
 struct Previous {
     catalog: Option<Arc<Catalog>>,
-    damaged_reads: u32,
+    corrupt_reads: u32,
     /// Offsets that are newer than the records of some partition.
     pending: Option<Offsets>,
     pending_cut: Option<Cut>,
@@ -244,7 +244,7 @@ impl Publisher {
                 CatalogRef { id, complete_at_ms },
             ))
             .await?;
-        (known.catalog, known.base, known.damaged_reads) = (Some(catalog.clone()), base, 0);
+        (known.catalog, known.base, known.corrupt_reads) = (Some(catalog.clone()), base, 0);
         write_json(&remote.bucket.owned().await?, LATEST_KEY, &id).await?;
         Ok(Published {
             catalog,
@@ -450,12 +450,12 @@ impl Previous {
             self.base = None;
             self.catalog = match read_catalog(store, id).await {
                 Ok(catalog) => Some(Arc::new(catalog)),
-                Err(error) if error.is_corruption() && self.damaged_reads >= CORRUPT_READS_MAX => {
+                Err(error) if error.is_corruption() && self.corrupt_reads >= CORRUPT_READS_MAX => {
                     warn!(%error, "the previous catalog is lost: deleted topics may no longer be restorable");
                     catalog_before(store, id).await?.map(Arc::new)
                 }
                 Err(error) => {
-                    self.damaged_reads += u32::from(error.is_corruption());
+                    self.corrupt_reads += u32::from(error.is_corruption());
                     return Err(error);
                 }
             };

@@ -62,7 +62,7 @@ impl Losses {
             self.stamps.insert(object.stamp());
         }
         if self.count < CONFIRMATIONS_MAX {
-            let cause = match visit.damage {
+            let cause = match visit.corruption {
                 Some(error) => error,
                 None => match remote.recheck_size(visit.node.extent).await {
                     Err(error) if error.is_corruption() => RemoteError::Unreadable {

@@ -201,7 +201,7 @@ impl Collector<'_> {
         let (mut batch, mut losses) = self
             .count(references_of(remote, &published), window, now_seconds)
             .await?;
-        let (mut unused, mut sparse) = self.judge(&store, &mut batch, now_seconds).await?;
+        let (mut unused, mut sparse) = self.apply_verdicts(&store, &mut batch, now_seconds).await?;
         // Runs after the verdicts, because it counts the same nodes again. No leader can repair
         // these losses.
         let repairs = std::mem::take(&mut losses.offsets);
@@ -268,7 +268,7 @@ impl Collector<'_> {
     }
 
     /// Returns the objects to delete and those to repack, which stay due.
-    async fn judge(
+    async fn apply_verdicts(
         &self,
         store: &Store,
         batch: &mut Batch,

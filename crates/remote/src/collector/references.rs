@@ -55,7 +55,7 @@ impl References {
         let mut walk = Walk::new(pages, changed);
         while let Some(visits) = walk.step(|it| it.starts[0] != it.starts[1]).await? {
             for visit in visits {
-                if visit.damage.is_some() {
+                if visit.corruption.is_some() {
                     ledger.touch_stamps(visit.node.stamps);
                 } else if visit.starts.contains(&None) {
                     ledger.touch(visit.node.extent.object);
@@ -121,7 +121,7 @@ impl<'a> Census<'a> {
                 usage.erasure_at = usage.erasure_at.into_iter().chain(erasure_at).min();
                 is_suspect = entry.bytes < extent.position.saturating_add(extent.length);
             }
-            if visit.damage.is_some() {
+            if visit.corruption.is_some() {
                 is_suspect = true;
                 for entry in batch.entries_in(&Rank::of_stamps(visit.node.stamps)) {
                     entry.usage.is_incomplete = true;

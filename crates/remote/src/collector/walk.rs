@@ -29,7 +29,7 @@ pub(super) struct Visit {
     /// The first offset of the node that each side uses.
     pub starts: [Option<i64>; 2],
     /// Why the nodes below a page are not visited.
-    pub damage: Option<RemoteError>,
+    pub corruption: Option<RemoteError>,
 }
 
 pub(super) struct Walk<'a> {
@@ -87,7 +87,7 @@ impl<'a> Walk<'a> {
         let reads = join_all(reads).await;
         for (mut page, read) in pages.into_iter().zip(reads) {
             match read {
-                Err(error) if error.is_corruption() => page.damage = Some(error),
+                Err(error) if error.is_corruption() => page.corruption = Some(error),
                 read => read?
                     .into_iter()
                     .for_each(|it| self.add(page.partition, it, page.starts)),
@@ -124,7 +124,7 @@ impl<'a> Walk<'a> {
             partition,
             node,
             starts,
-            damage: None,
+            corruption: None,
         });
         for (known, start) in visit.starts.iter_mut().zip(starts) {
             *known = known.iter().copied().chain(start).min();

@@ -24,7 +24,7 @@ pub(super) fn remaining_wait(remote: &Remote, source: &Source) -> Duration {
 }
 
 /// Returns the reason why the bucket must not be adopted.
-pub(super) async fn objection(
+pub(super) async fn refusal_reason(
     remote: &Remote,
     source: &Source,
 ) -> Result<Option<String>, RemoteError> {
@@ -58,15 +58,15 @@ pub(super) async fn adopt(remote: &Remote, source: &Source) -> Result<Option<Str
             source.url
         )));
     }
-    let objection = objection(remote, source).await?;
-    if objection.is_none() {
+    let reason = refusal_reason(remote, source).await?;
+    if reason.is_none() {
         remote
             .bucket
             .write_marker(&remote.bucket.open(&source.url).await?)
             .await?;
         remote.change(RemoteChange::Adopt).await?;
     }
-    Ok(objection)
+    Ok(reason)
 }
 
 /// Returns the metadata change that records this cluster's marker: `Adopt` if the cluster was

@@ -42,14 +42,14 @@ pub(super) async fn run(remote: &Remote, restore: &Restore) {
 
 async fn step(remote: &Remote, restore: &Restore) -> Result<(), RemoteError> {
     let (image, source) = (remote.metadata.image(), &restore.source);
-    let cancel = |objection| remote.change(RemoteChange::CancelRestore(restore.id, objection));
+    let cancel = |reason| remote.change(RemoteChange::CancelRestore(restore.id, reason));
     let next = match restore.step {
         Step::Waiting => {
             let has_waited = adoption::remaining_wait(remote, source).is_zero();
-            match adoption::objection(remote, source).await? {
+            match adoption::refusal_reason(remote, source).await? {
                 None if has_waited => Step::Security,
                 None => return Ok(()),
-                objection => return cancel(objection).await,
+                reason => return cancel(reason).await,
             }
         }
         Step::Security => {
@@ -63,8 +63,8 @@ async fn step(remote: &Remote, restore: &Restore) -> Result<(), RemoteError> {
         Step::Records | Step::Offsets => {
             let topics = image.restored_topics(restore);
             let mut reports = progress::gather(remote, &topics).await;
-            if let Some(objection) = incomplete_until(restore, &image, &reports) {
-                return cancel(Some(objection)).await;
+            if let Some(reason) = incomplete_until(restore, &image, &reports) {
+                return cancel(Some(reason)).await;
             }
             reports.retain(|_, it| it.has_ended || (it.is_copied && restore.step == Step::Records));
             if reports.len() < topics.iter().map(|it| it.partitions.len()).sum() {
@@ -83,7 +83,7 @@ async fn step(remote: &Remote, restore: &Restore) -> Result<(), RemoteError> {
         }
         Step::Adoption => match adoption::adopt(remote, source).await? {
             None => Step::Done,
-            objection => return cancel(objection).await,
+            reason => return cancel(reason).await,
         },
         Step::Done | Step::Cancelled => return Ok(()),
     };

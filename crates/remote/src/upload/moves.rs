@@ -46,7 +46,7 @@ pub(super) struct Moves {
     /// The offset from which the next object continues.
     pub rest: Option<i64>,
     /// A page that was skipped.
-    pub damage: Option<RemoteError>,
+    pub corruption: Option<RemoteError>,
 }
 
 pub(super) struct Search<'a> {
@@ -84,7 +84,7 @@ impl Search<'_> {
                     0 => Vec::new(),
                     _ => match self.pages.children(node).await {
                         Err(error) if error.is_corruption() => {
-                            moves.damage = Some(error);
+                            moves.corruption = Some(error);
                             continue;
                         }
                         children => children?,

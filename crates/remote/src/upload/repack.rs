@@ -158,7 +158,7 @@ impl<'a> Sweep<'a> {
                 Some(offset) => next.from = offset,
                 None => drop(self.waiting.pop_front()),
             }
-            if let Some(error) = &moves.damage {
+            if let Some(error) = &moves.corruption {
                 self.report(&replica, error);
             }
             plan.extend((moves.bytes > 0).then(|| (replica.group(), (replica, moves))));

@@ -19,7 +19,7 @@ fn files(names: &[&str]) -> Vec<Vec<u8>> {
 }
 
 /// Without a password, no checksum hides an edit from the parsers behind it.
-fn hunt_in_stores(format: &str, names: &[&str]) {
+fn fuzz_stores(format: &str, names: &[&str]) {
     let password = Some(Secret::new("keypass"));
     let keystore = Keystore {
         password,
@@ -33,17 +33,17 @@ fn hunt_in_stores(format: &str, names: &[&str]) {
 
 #[test]
 fn mutated_jks_stores_cause_no_panic() {
-    hunt_in_stores("JKS", &["keytool.jks", "trust.jks"]);
+    fuzz_stores("JKS", &["keytool.jks", "trust.jks"]);
 }
 
 #[test]
 fn mutated_pkcs12_stores_cause_no_panic() {
-    hunt_in_stores("PKCS#12", &["quick-aes.p12", "quick-legacy.p12"]);
+    fuzz_stores("PKCS#12", &["quick-aes.p12", "quick-legacy.p12"]);
 }
 
 #[test]
 fn mutated_pem_files_cause_no_panic() {
-    hunt_in_stores("PEM", &["plain.pem", "traditional.pem"]);
+    fuzz_stores("PEM", &["plain.pem", "traditional.pem"]);
 }
 
 #[test]

@@ -105,15 +105,15 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
         }));
     }
     let names: BTreeSet<&String> = committed.keys().map(|(topic, _)| topic).collect();
-    let asked = join_all(names.iter().map(|topic| ask_leaders(cluster, topic))).await;
-    let mut topics: BTreeMap<String, Topic> = names.into_iter().cloned().zip(asked).collect();
+    let states = join_all(names.iter().map(|topic| query_leaders(cluster, topic))).await;
+    let mut topics: BTreeMap<String, Topic> = names.into_iter().cloned().zip(states).collect();
     if is_share {
         // Leaders report the clients that send Fetch requests, but not share consumers.
         topics.values_mut().for_each(|topic| topic.readers.clear());
     }
     let lines = committed.into_iter().map(|(at, offset)| {
-        let (owner, told) = (owners.get(&at).copied(), lags.get(&at).copied());
-        topics[&at.0].line(at, offset, told, owner)
+        let (owner, reported_lag) = (owners.get(&at).copied(), lags.get(&at).copied());
+        topics[&at.0].line(at, offset, reported_lag, owner)
     });
     Ok(GroupLag {
         group: name.to_owned(),
@@ -126,7 +126,7 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
 
 /// Queries the partition leaders. The result is incomplete for a deleted topic and for leaderless
 /// partitions.
-async fn ask_leaders(cluster: &Cluster, topic: &str) -> Topic {
+async fn query_leaders(cluster: &Cluster, topic: &str) -> Topic {
     let leaders = cluster.leaders(topic, false).await.unwrap_or_default();
     let ends = available_offsets(cluster, topic, LATEST)
         .await
@@ -136,15 +136,15 @@ async fn ask_leaders(cluster: &Cluster, topic: &str) -> Topic {
         .with_partitions((0..leaders.len() as i32).collect());
     let request = &DescribeLogDirsRequest::default().with_topics(Some(vec![described]));
     let brokers: BTreeSet<i32> = leaders.iter().copied().filter(|id| *id >= 0).collect();
-    let answers = join_all(brokers.into_iter().map(async |id| {
+    let responses = join_all(brokers.into_iter().map(async |id| {
         let connection = cluster.broker(id).await.ok()?;
         connection.call(request, REQUEST_TIMEOUT).await.ok()
     }));
-    let directories = answers
+    let directories = responses
         .await
         .into_iter()
         .flatten()
-        .flat_map(|answer| answer.results);
+        .flat_map(|response| response.results);
     let partitions = directories.flat_map(|directory| directory.topics);
     let partitions = partitions.flat_map(|topic| topic.partitions);
     let readers = partitions.filter_map(|partition| {
@@ -165,12 +165,12 @@ impl Topic {
         &self,
         (topic, partition): (String, i32),
         committed: Option<i64>,
-        told_lag: Option<i64>,
+        reported_lag: Option<i64>,
         owner: Option<&Member>,
     ) -> Line {
         let end = self.ends.get(&partition).copied();
         let lag = end.zip(committed).map(|(end, committed)| end - committed);
-        let lag = told_lag.or(lag);
+        let lag = reported_lag.or(lag);
         let readers = self.readers.get(&partition);
         let fetched = readers.into_iter().flatten().find(|reader| {
             owner.is_some_and(|owner| {

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
 };
 
 use super::description::{Description, Member, address};
-use super::{GROUP_ID_NOT_FOUND, NO_SUCH_GROUP, ask, share, streams};
+use super::{GROUP_ID_NOT_FOUND, NO_SUCH_GROUP, call_coordinator, share, streams};
 
 /// Describes the group.
 pub async fn describe(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
@@ -48,8 +48,8 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
         described => return described,
     }
     let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(str_bytes(name))]);
-    let check = |answer: &DescribeGroupsResponse| {
-        let mut groups = answer.groups.iter();
+    let check = |response: &DescribeGroupsResponse| {
+        let mut groups = response.groups.iter();
         groups.try_for_each(|group| {
             // The broker's message would only report that the group is not a classic group.
             let message = match group.error_code {
@@ -59,8 +59,8 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
             check(group.error_code, || format!("group {name}"), message)
         })
     };
-    let answer = ask(cluster, name, &request, check).await?;
-    let group = answer.groups.into_iter().next().unwrap_or_default();
+    let response = call_coordinator(cluster, name, &request, check).await?;
+    let group = response.groups.into_iter().next().unwrap_or_default();
     let members = group.members.into_iter().map(|member| Member {
         id: member.member_id.to_string(),
         instance_id: member.group_instance_id.map(|id| id.to_string()),
@@ -82,12 +82,12 @@ async fn describe_consumer_group(
 ) -> Result<Description, ClientError> {
     let ids = vec![GroupId(str_bytes(name))];
     let request = ConsumerGroupDescribeRequest::default().with_group_ids(ids);
-    let check = |answer: &ConsumerGroupDescribeResponse| {
-        let mut groups = answer.groups.iter();
+    let check = |response: &ConsumerGroupDescribeResponse| {
+        let mut groups = response.groups.iter();
         groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))
     };
-    let answer = ask(cluster, name, &request, check).await?;
-    let group = answer.groups.into_iter().next().unwrap_or_default();
+    let response = call_coordinator(cluster, name, &request, check).await?;
+    let group = response.groups.into_iter().next().unwrap_or_default();
     let members = group.members.into_iter().map(|member| {
         let topics = member.assignment.topic_partitions.into_iter();
         let partitions = topics.flat_map(|topic| {

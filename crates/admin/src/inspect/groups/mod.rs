@@ -37,7 +37,7 @@ pub struct GroupLine {
 }
 
 /// Sends a request to the group's coordinator. Retries if the coordinator changes.
-pub async fn ask<R: Request>(
+pub async fn call_coordinator<R: Request>(
     cluster: &Cluster,
     name: &str,
     request: &R,
@@ -46,8 +46,8 @@ pub async fn ask<R: Request>(
     let retry_timeout = cluster.retry_timeout();
     let attempt = || async {
         let coordinator = cluster.coordinator(name).await?;
-        let answer = coordinator.call(request, retry_timeout).await?;
-        check(&answer).map(|()| answer)
+        let response = coordinator.call(request, retry_timeout).await?;
+        check(&response).map(|()| response)
     };
     cluster.retry(retry_timeout, attempt).await
 }
@@ -63,11 +63,11 @@ pub async fn fetch_offsets(
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(str_bytes(name)))
         .with_topics(None);
-    let check = |answer: &OffsetFetchResponse| {
+    let check = |response: &OffsetFetchResponse| {
         let about = || format!("offsets of group {name}");
-        check(answer.error_code, about, None)
+        check(response.error_code, about, None)
     };
-    let topics = ask(cluster, name, &request, check)
+    let topics = call_coordinator(cluster, name, &request, check)
         .await?
         .topics
         .into_iter();
@@ -81,9 +81,13 @@ pub async fn fetch_offsets(
 
 /// Lists all groups by querying every broker for the groups that it coordinates.
 pub async fn list(cluster: &Cluster) -> anyhow::Result<Listed<GroupLine>> {
-    let read = |id: i32, answer: ListGroupsResponse| {
-        check(answer.error_code, || format!("groups of broker {id}"), None)?;
-        let lines = answer.groups.iter().map(|group| GroupLine {
+    let read = |id: i32, response: ListGroupsResponse| {
+        check(
+            response.error_code,
+            || format!("groups of broker {id}"),
+            None,
+        )?;
+        let lines = response.groups.iter().map(|group| GroupLine {
             group: group.group_id.to_string(),
             state: group.group_state.to_string(),
             protocol: group.group_type.to_string(),

@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 };
 
 use super::description::{Description, Member, address};
-use super::{TopicOffsets, ask};
+use super::{TopicOffsets, call_coordinator};
 
 /// Name of the protocol in the output.
 pub const PROTOCOL: &str = "share";
@@ -30,12 +30,12 @@ pub(crate) async fn describe_group(
 ) -> Result<Description, ClientError> {
     let ids = vec![GroupId(str_bytes(name))];
     let request = ShareGroupDescribeRequest::default().with_group_ids(ids);
-    let check = |answer: &ShareGroupDescribeResponse| {
-        let mut groups = answer.groups.iter();
+    let check = |response: &ShareGroupDescribeResponse| {
+        let mut groups = response.groups.iter();
         groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))
     };
-    let answer = ask(cluster, name, &request, check).await?;
-    let group = answer.groups.into_iter().next().unwrap_or_default();
+    let response = call_coordinator(cluster, name, &request, check).await?;
+    let group = response.groups.into_iter().next().unwrap_or_default();
     let members = group.members.into_iter().map(|member| {
         let topics = member.assignment.topic_partitions.into_iter();
         let partitions = topics.flat_map(|topic| {
@@ -73,14 +73,14 @@ pub async fn fetch_progress(cluster: &Cluster, name: &str) -> Result<Progress, C
         .with_group_id(GroupId(str_bytes(name)))
         .with_topics(None);
     let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
-    let check = |answer: &DescribeShareGroupOffsetsResponse| {
+    let check = |response: &DescribeShareGroupOffsetsResponse| {
         let about = || format!("offsets of group {name}");
-        let mut groups = answer.groups.iter();
+        let mut groups = response.groups.iter();
         groups.try_for_each(|group| check(group.error_code, about, None))
     };
-    let answer = ask(cluster, name, &request, check).await?;
+    let response = call_coordinator(cluster, name, &request, check).await?;
     let (mut offsets, mut lags) = (Vec::new(), BTreeMap::new());
-    for topic in answer.groups.into_iter().flat_map(|group| group.topics) {
+    for topic in response.groups.into_iter().flat_map(|group| group.topics) {
         for partition in &topic.partitions {
             let at = (topic.topic_name.to_string(), partition.partition_index);
             lags.extend(newer_versions::lag(partition).map(|lag| (at, lag)));
@@ -104,15 +104,17 @@ pub async fn delete_offsets(
     let request = DeleteShareGroupOffsetsRequest::default()
         .with_group_id(GroupId(str_bytes(name)))
         .with_topics(topics.collect());
-    let check = |answer: &DeleteShareGroupOffsetsResponse| {
-        check(answer.error_code, || format!("group {name}"), None)?;
-        let mut topics = answer.responses.iter();
+    let check = |response: &DeleteShareGroupOffsetsResponse| {
+        check(response.error_code, || format!("group {name}"), None)?;
+        let mut topics = response.responses.iter();
         topics.try_for_each(|topic| {
             let about = || format!("offsets of group {name} in {}", topic.topic_name.as_str());
             check(topic.error_code, about, topic.error_message.as_deref())
         })
     };
-    ask(cluster, name, &request, check).await.map(|_| ())
+    call_coordinator(cluster, name, &request, check)
+        .await
+        .map(|_| ())
 }
 
 /// Sets the share group's start offsets.
@@ -134,11 +136,13 @@ pub(crate) async fn set_offsets(
     let request = AlterShareGroupOffsetsRequest::default()
         .with_group_id(GroupId(str_bytes(name)))
         .with_topics(topics.collect());
-    let check = |answer: &AlterShareGroupOffsetsResponse| {
-        check(answer.error_code, || format!("group {name}"), None)?;
-        let mut partitions = (answer.responses.iter()).flat_map(|topic| &topic.partitions);
+    let check = |response: &AlterShareGroupOffsetsResponse| {
+        check(response.error_code, || format!("group {name}"), None)?;
+        let mut partitions = (response.responses.iter()).flat_map(|topic| &topic.partitions);
         let about = || format!("offsets of group {name}");
         partitions.try_for_each(|it| check(it.error_code, about, it.error_message.as_deref()))
     };
-    ask(cluster, name, &request, check).await.map(|_| ())
+    call_coordinator(cluster, name, &request, check)
+        .await
+        .map(|_| ())
 }

@@ -6,7 +6,7 @@ use drave_protocol::streams_groups::{
     StreamsGroupDescribeResponse, TaskIds,
 };
 
-use super::ask;
+use super::call_coordinator;
 use super::description::{Description, Member, address};
 
 /// Fails with [`GROUP_ID_NOT_FOUND`](super::GROUP_ID_NOT_FOUND) for a group of another protocol.
@@ -15,12 +15,12 @@ async fn describe(cluster: &Cluster, name: &str) -> Result<DescribedGroup, Clien
         group_ids: vec![str_bytes(name)],
         ..StreamsGroupDescribeRequest::default()
     };
-    let check = |answer: &StreamsGroupDescribeResponse| {
-        let mut groups = answer.groups.iter();
+    let check = |response: &StreamsGroupDescribeResponse| {
+        let mut groups = response.groups.iter();
         groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))
     };
-    let answer = ask(cluster, name, &request, check).await?;
-    Ok(answer.groups.into_iter().next().unwrap_or_default())
+    let response = call_coordinator(cluster, name, &request, check).await?;
+    Ok(response.groups.into_iter().next().unwrap_or_default())
 }
 
 fn subtopologies(group: &mut DescribedGroup) -> Vec<DescribedSubtopology> {
