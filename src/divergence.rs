@@ -24,7 +24,6 @@ use tokio::time::sleep;
 const COMPARISONS_MIN: usize = 3;
 /// Maximum number of comparisons while a group has no leader. A deleted group never gets one.
 const COMPARISONS_MAX: usize = 10;
-/// Pause between comparisons.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Number of entries searched for the timestamp of the first lost command.
 const FIRST_ENTRIES: u64 = 16;
@@ -73,7 +72,6 @@ impl Loss {
     }
 }
 
-/// Describes the operator's recovery options.
 fn recovery_options(broker: u32) -> String {
     format!(
         "this broker will not start until you choose which data to keep. To keep the running \

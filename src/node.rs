@@ -50,7 +50,6 @@ use crate::divergence;
 use crate::service_manager;
 use crate::shutdown::with_deadlines;
 
-/// A running broker and its tasks.
 struct Running {
     broker: Arc<Broker>,
     clients: Server,

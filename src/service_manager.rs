@@ -28,7 +28,6 @@ pub(crate) fn started() {
     notify_systemd(NotifyState::Ready);
 }
 
-/// Reports that the broker is stopping.
 pub(crate) fn stopping() {
     notify_systemd(NotifyState::Stopping);
 }

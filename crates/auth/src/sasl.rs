@@ -102,7 +102,6 @@ pub enum Basis {
     Token(Arc<str>),
 }
 
-/// The session of an authenticated client.
 struct Session {
     proof: Proof,
     /// The principal including its type, as ACLs name it.

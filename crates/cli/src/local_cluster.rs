@@ -76,7 +76,6 @@ impl Process {
         Process::new(0, std::process::id())
     }
 
-    /// Whether this process still runs.
     pub(crate) fn is_alive(&self) -> bool {
         start_time(self.pid) == Some(self.started)
     }
@@ -122,7 +121,6 @@ impl Directory {
         std::fs::remove_file(self.0.join(START_FILE)).is_ok()
     }
 
-    /// A broker's log file.
     pub(crate) fn log(&self, node: u32) -> PathBuf {
         self.0.join(format!("node-{node}")).join("log")
     }
@@ -164,7 +162,6 @@ impl Directory {
 /// Settings of a local cluster.
 pub(crate) struct Plan {
     pub(crate) directory: Directory,
-    /// Number of brokers.
     pub(crate) nodes: u32,
     pub(crate) base_port: u16,
     /// Keys and passwords, if the cluster requires authentication.
@@ -179,7 +176,6 @@ impl Plan {
         format!("127.0.0.1:{}", self.port(node, 0))
     }
 
-    /// URL of the web console.
     pub(crate) fn console(&self) -> String {
         let scheme = if self.secrets.is_some() {
             "https"
@@ -189,7 +185,6 @@ impl Plan {
         format!("{scheme}://localhost:{}", self.port(1, 2))
     }
 
-    /// Creates a client with the given bootstrap brokers.
     pub(crate) fn client(&self, bootstrap: &str) -> anyhow::Result<Cluster> {
         let security = self.secrets.as_ref().map(Secrets::security).transpose()?;
         let security = security.unwrap_or_default();
@@ -336,7 +331,6 @@ impl Plan {
     }
 }
 
-/// Waits until a port is free.
 fn wait_for_port(port: u16, patience: Duration) -> std::io::Result<()> {
     let deadline = Instant::now() + patience;
     loop {

@@ -119,7 +119,6 @@ async fn print_result(cluster: &Cluster, output: OutputArgs, done: &str) -> anyh
     )
 }
 
-/// Voters of the metadata group.
 pub(crate) async fn voters(cluster: &Cluster) -> anyhow::Result<Vec<i32>> {
     let requested = TopicData::default()
         .with_topic_name(topic_name("__cluster_metadata"))

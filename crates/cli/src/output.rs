@@ -103,7 +103,6 @@ pub(crate) fn print_list<T: Serialize>(
     }
 }
 
-/// Prints a value as JSON.
 pub(crate) fn print_json<T: Serialize + ?Sized>(value: &T) -> anyhow::Result<()> {
     let text = serde_json::to_string_pretty(value)?;
     Ok(writeln!(std::io::stdout(), "{}", ascii_controls(&text))?)
@@ -148,7 +147,6 @@ pub fn print_line(line: &str) -> anyhow::Result<()> {
     Ok(writeln!(std::io::stdout(), "{}", lines.join("\n"))?)
 }
 
-/// Joins values with commas.
 pub(crate) fn commas<T: ToString>(values: &[T]) -> String {
     values
         .iter()

@@ -86,7 +86,6 @@ pub struct ElectArgs {
 pub(crate) struct PartitionList(Vec<(i32, i32)>);
 
 impl PartitionList {
-    /// The highest partition in the list.
     pub(crate) fn highest(&self) -> Option<i32> {
         self.0.iter().map(|(_, to)| *to).max()
     }

@@ -11,7 +11,6 @@ use kafka_protocol::messages::{DescribeConfigsRequest, ListConfigResourcesReques
 /// Configs of each role by its name.
 pub(crate) type Roles = BTreeMap<String, BTreeMap<String, String>>;
 
-/// All roles of the cluster.
 pub(crate) async fn all(cluster: &Cluster) -> anyhow::Result<Roles> {
     let request = ListConfigResourcesRequest::default().with_resource_types(vec![ROLE]);
     let known = cluster.call(&request).await?;

@@ -332,7 +332,6 @@ fn print_partitions(lines: &[PartitionLine]) -> anyhow::Result<()> {
     print_line(&table(&header, rows).trim_fmt())
 }
 
-/// One row of `drave topic config`.
 #[derive(Serialize)]
 struct ConfigLine {
     topic: String,

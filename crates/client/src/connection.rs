@@ -64,7 +64,6 @@ impl Drop for Inner {
     }
 }
 
-/// The API versions and features that a broker supports.
 #[derive(Default)]
 struct Supported {
     /// Lowest and highest version by API key.
@@ -234,7 +233,6 @@ impl Connection {
         level.copied().unwrap_or(0)
     }
 
-    /// Version of the transaction protocol.
     pub(super) fn transaction_version(&self) -> i16 {
         self.feature(TRANSACTION_VERSION)
     }

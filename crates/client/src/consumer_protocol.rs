@@ -36,7 +36,6 @@ const STALE_MEMBER_EPOCH: i16 = 113;
 /// Partitions by topic id.
 type Partitions = BTreeMap<Uuid, Vec<i32>>;
 
-/// A member of a consumer group.
 pub(super) struct ConsumerMember {
     cluster: Cluster,
     coordinator: GroupCoordinator,

@@ -42,7 +42,6 @@ impl GroupCoordinator {
         self.known = None;
     }
 
-    /// Sends a request to the coordinator.
     pub(super) async fn call<R: Request>(
         &mut self,
         request: &R,

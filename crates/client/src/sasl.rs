@@ -16,7 +16,6 @@ pub(super) const AUTHENTICATION_FAILED: i16 = 58;
 /// After repeated failures, a broker delays its refusal by up to this time.
 const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// Authenticates a new connection.
 pub(super) async fn authenticate(
     connection: &Connection,
     sasl: &Sasl,

@@ -71,7 +71,6 @@ pub fn random_text() -> String {
     digits.iter().rev().collect()
 }
 
-/// A SCRAM exchange in progress.
 pub(super) struct Exchange<'a> {
     hash: ScramHash,
     password: &'a str,

@@ -67,7 +67,6 @@ pub(super) struct Wait {
 }
 
 impl Waits {
-    /// Begins a wait.
     pub(super) fn begin(self: &Arc<Self>, reason: impl Into<WaitReason>) -> Wait {
         let mut table = self.0.lock().unpoisoned();
         table.next += 1;

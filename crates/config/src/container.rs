@@ -38,7 +38,6 @@ pub(crate) struct Container {
 }
 
 impl Container {
-    /// The container that this process runs in.
     pub(crate) fn current() -> Container {
         let mounts = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
         let mounts = String::from_utf8_lossy(&mounts);

@@ -59,7 +59,6 @@ impl Entry {
         }
     }
 
-    /// A message about this entry.
     pub(crate) fn message(&self, text: &str) -> String {
         if self.is_in_file() {
             format!("{}: {} {text}", self.origin, self.key)
@@ -86,7 +85,6 @@ pub(crate) fn is_secret(key: &str) -> bool {
     endings.iter().any(|ending| key.ends_with(ending))
 }
 
-/// Reads a TOML file.
 pub(crate) fn toml_file(path: &Path) -> Result<Vec<Entry>, String> {
     let origin = format!("config file {}", path.display());
     let text = text::read_file(path).map_err(|error| format!("{origin}: {error}"))?;

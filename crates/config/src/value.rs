@@ -291,7 +291,6 @@ impl Value for ConsoleChanges {
 #[error("{0}")]
 pub struct InvalidValue(pub(crate) String);
 
-/// The type of a setting's value.
 pub(crate) trait Value: Sized {
     /// Parses a value. The error describes the expected value.
     fn parse(text: &str) -> Result<Self, String>;

@@ -14,9 +14,7 @@ use drave_raft::{FormatError, RaftNode};
 use drave_storage::{DurationCounts, Unpoisoned};
 use serde::{Deserialize, Serialize};
 
-/// Time between two samples.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of samples kept.
 pub(crate) const SAMPLES_MAX: usize = 180;
 
 /// A broker's metrics for one interval. Sent between brokers: never reorder the fields.

@@ -27,7 +27,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// A group's total lag over all its partitions, by time in milliseconds since 1970.
 pub(crate) type LagSeries = BTreeMap<i64, Unread>;
 
-/// Samples of this broker.
 #[derive(Default)]
 pub(crate) struct LagHistory(Mutex<Samples>);
 

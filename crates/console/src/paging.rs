@@ -13,7 +13,6 @@ const PAGE_MAX: usize = 1_000;
 pub(crate) struct Page {
     /// A case-insensitive substring of the name.
     contains: String,
-    /// The field to sort by.
     sort: String,
     descending: bool,
     /// Zero-based page number.

@@ -62,7 +62,6 @@ pub(crate) struct SearchResult {
     next: String,
     /// Whether the search has no more records at present.
     done: bool,
-    /// Number of offsets searched.
     searched: i64,
     /// Number of offsets remaining.
     left: i64,

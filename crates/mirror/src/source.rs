@@ -288,7 +288,6 @@ pub(crate) async fn end_of_epoch(
     Ok(Some(end.end_offset).filter(|it| *it >= 0))
 }
 
-/// A Fetch response.
 #[derive(Default)]
 pub(crate) struct Fetched {
     /// In the order of the request. A throttled response omits partitions.

@@ -47,7 +47,6 @@ pub(crate) struct Usage {
     pub is_incomplete: bool,
 }
 
-/// The action to take on an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Keep the object until its references change.

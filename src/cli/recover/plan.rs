@@ -15,7 +15,6 @@ use uuid::Uuid;
 
 use super::report::{ReplicaReport, Report};
 
-/// The operator's options.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RestoreOptions {
     /// Brokers whose disks and backups are lost.
@@ -24,7 +23,6 @@ pub(super) struct RestoreOptions {
     pub(super) prefer: Option<u32>,
 }
 
-/// The restore plan of one Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct GroupPlan {
     pub(super) group: u64,
@@ -54,7 +52,6 @@ pub(super) struct Loss {
     pub(super) records: Option<i64>,
 }
 
-/// The restore plan of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) groups: Vec<GroupPlan>,

@@ -15,7 +15,6 @@ use uuid::Uuid;
 
 use super::{BrokerArgs, open};
 
-/// Version of the format.
 const FORMAT: u32 = 1;
 /// A report includes the offsets of this many of a log's latest terms.
 const OFFSETS: usize = 16;
@@ -39,7 +38,6 @@ pub(super) struct Report {
     /// Brokers on which its metadata places each group, by group id.
     #[serde(default)]
     pub(super) placed: BTreeMap<u64, Vec<u32>>,
-    /// The broker's replicas.
     pub(super) replicas: Vec<ReplicaReport>,
 }
 

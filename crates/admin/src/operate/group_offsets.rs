@@ -115,7 +115,6 @@ impl IdleGroup {
     }
 }
 
-/// All offsets that the group has committed, by topic and partition.
 async fn committed(cluster: &Cluster, name: &str, is_share: bool) -> Result<Offsets, ClientError> {
     let topics = if is_share {
         share::fetch_progress(cluster, name).await?.offsets

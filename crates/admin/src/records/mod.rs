@@ -17,7 +17,6 @@ pub use format::{FORMAT_HELP, Format};
 pub use input::{InputFormat, InputOptions};
 pub use print::{Columns, Printer, Style};
 
-/// A record with its position.
 struct RecordAt<'a> {
     topic: &'a str,
     partition: i32,

@@ -55,7 +55,6 @@ struct Queue {
 /// This broker's queue of audit records.
 pub struct Recorder {
     broker: u32,
-    /// Whether the audit log is enabled.
     is_on: bool,
     /// Whether a change must be recorded before it is made.
     is_strict: bool,

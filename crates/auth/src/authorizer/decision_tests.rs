@@ -196,7 +196,6 @@ impl Kafka {
         })
     }
 
-    /// Returns Kafka's decision for each query.
     fn decide(&mut self, acls: &BTreeSet<Acl>, queries: &[Query], without_acls: bool) -> Vec<bool> {
         let mut text = String::new();
         for acl in acls {

@@ -19,7 +19,6 @@ use crate::ca::CertificateAuthority;
 const SOON: Duration = Duration::from_secs(20);
 const SERVICE: u8 = 200;
 
-/// The key and certificate files of the test brokers.
 struct Keys {
     folder: tempfile::TempDir,
     authority: CertificateAuthority,

@@ -146,7 +146,6 @@ enum TornWrites {
 }
 
 impl DurabilityArgs {
-    /// The load during each scenario.
     pub(super) fn load(&self) -> Load {
         let load = Load {
             partitions: self.partitions,

@@ -106,7 +106,6 @@ impl Benchmark<'_> {
         Ok(())
     }
 
-    /// Tests an existing cluster.
     async fn test_existing(&mut self, bootstrap: &str) -> anyhow::Result<()> {
         self.begin(bootstrap.to_owned(), String::new());
         let existing = ExistingCluster {

@@ -34,7 +34,6 @@ pub(super) struct Sender {
     pub(super) topic: Arc<str>,
     /// The producer id and epoch, if the producer is not transactional.
     pub(super) identity: ProducerEpoch,
-    /// The sequence numbers of each partition.
     pub(super) numbering: Vec<Numbering>,
     pub(super) report: Report,
     pub(super) brokers: HashMap<i32, Broker>,

@@ -7,7 +7,6 @@
 use serde::Serialize;
 use uuid::Uuid;
 
-/// Identifies a schema in the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum SchemaId {

@@ -93,7 +93,6 @@ impl Response {
     }
 }
 
-/// The client of one store.
 #[derive(Clone)]
 pub(super) struct Http {
     id: u64,

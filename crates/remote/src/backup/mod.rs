@@ -60,7 +60,6 @@ const POINT_WAIT: Duration = Duration::from_secs(60);
 /// A pin outlasts the wait for uploads by this time, for the round's other requests.
 const PIN_MARGIN: Duration = Duration::from_secs(5);
 
-/// A catalog that was published.
 pub(crate) struct Published {
     pub catalog: Arc<Catalog>,
     /// The partitions whose entries are from an earlier catalog.

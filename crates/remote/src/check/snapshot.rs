@@ -58,7 +58,6 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, RemoteError>>>(
     }
 }
 
-/// The references of one partition.
 #[derive(Default)]
 pub(super) struct References {
     pub topic: String,

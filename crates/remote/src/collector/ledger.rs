@@ -47,7 +47,6 @@ impl Rank {
     }
 }
 
-/// A listed object.
 pub(super) struct Entry {
     pub rank: Rank,
     pub bytes: u32,

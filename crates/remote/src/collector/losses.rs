@@ -15,7 +15,6 @@ const CONFIRMATIONS_MAX: usize = 64;
 /// With more suspect stamps, the next search examines all objects.
 const STAMPS_MAX: usize = 4_096;
 
-/// The losses that one search has found.
 #[derive(Default)]
 pub(super) struct Losses {
     /// The error of the first lost object.

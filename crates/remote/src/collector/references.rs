@@ -20,7 +20,6 @@ pub(super) struct Owner {
     pub erasure_seconds: u32,
 }
 
-/// The references of one partition.
 #[derive(Default)]
 pub(super) struct Versions {
     pub owner: Option<Owner>,

@@ -34,7 +34,6 @@ pub(super) enum Scope {
     All,
 }
 
-/// The result of a job's turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
     /// All records are in objects.

@@ -35,7 +35,6 @@ const STALL_PAUSE: Duration = Duration::from_secs(10);
 /// Partitions that prepare or commit at the same time.
 const PROPOSALS_MAX: usize = 128;
 
-/// The size of a full object.
 fn object_bytes(config: &Config) -> usize {
     (Memory::of(config).remote_uploads / PREPARED_MAX)
         .clamp(REMOTE_BLOCK_BYTES_MAX, REMOTE_OBJECT_BYTES_MAX)

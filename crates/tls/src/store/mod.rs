@@ -65,7 +65,6 @@ impl fmt::Display for Source {
     }
 }
 
-/// A private key as it is stored.
 enum StoredKey {
     Plain(PrivateKeyDer<'static>),
     /// An EncryptedPrivateKeyInfo.

@@ -3,7 +3,6 @@
 const GROUP_START: u64 = 3;
 const GROUP_END: u64 = 4;
 
-/// The value of a field.
 #[derive(Clone, Copy)]
 pub(super) enum Wire<'a> {
     Number(u64),
