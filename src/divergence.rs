@@ -24,7 +24,6 @@ use tokio::time::sleep;
 const COMPARISONS_MIN: usize = 3;
 /// Maximum number of comparisons while a group has no leader. A deleted group never gets one.
 const COMPARISONS_MAX: usize = 10;
-/// Pause between comparisons.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Number of entries searched for the timestamp of the first lost command.
 const FIRST_ENTRIES: u64 = 16;
@@ -73,7 +72,6 @@ impl Loss {
     }
 }
 
-/// Describes the operator's recovery options.
 fn recovery_options(broker: u32) -> String {
     format!(
         "this broker will not start until you choose which data to keep. To keep the running \
@@ -201,9 +199,9 @@ mod tests {
             unknown: 0,
         };
         let words = records.words(3);
-        let told = "lost 620 records of 4 partitions (a-0, a-1, b-0, …) committed on this broker, \
+        let expected = "lost 620 records of 4 partitions (a-0, a-1, b-0, …) committed on this broker, \
                     starting at 2026-12-17 18:00:00 UTC";
-        assert!(words.contains(told), "{words}");
+        assert!(words.contains(expected), "{words}");
         let both = Loss {
             records: 1,
             partitions: vec!["a-0".to_owned()],
@@ -211,7 +209,7 @@ mod tests {
             since_ms: 0,
             unknown: 2,
         };
-        let told = "lost at least 1 record of 1 partition (a-0) and 7 changes to the metadata";
-        assert!(both.words(3).contains(told), "{}", both.words(3));
+        let expected = "lost at least 1 record of 1 partition (a-0) and 7 changes to the metadata";
+        assert!(both.words(3).contains(expected), "{}", both.words(3));
     }
 }

@@ -190,9 +190,9 @@ impl Tls {
         let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let turn = self.turns.acquire().await;
         let config = Arc::clone(config(&self.served.load()));
-        let answered = tokio::task::spawn_blocking(move || hello.into_stream(config)).await?;
+        let handshake = tokio::task::spawn_blocking(move || hello.into_stream(config)).await?;
         drop(turn);
-        match answered.into_fallible().await {
+        match handshake.into_fallible().await {
             Ok(stream) => Ok(stream),
             Err((error, mut stream)) => {
                 // Lets the client read the alert.
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_for_another_name_can_be_renewed() {
+    fn a_certificate_with_a_mismatched_host_name_can_be_renewed() {
         let (files, tls) = Files::start("kafka.example");
         let first = served(&tls);
         files.write("broker.pem", &files.issue("kafka.example", 2));

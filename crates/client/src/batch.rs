@@ -222,11 +222,11 @@ impl Batch {
     /// Whether this is a control batch that aborts a transaction.
     pub fn is_abort_marker(&self) -> bool {
         // The key holds a version and the marker's type, two bytes each.
-        let says = |record: &Record| match record.key.as_deref() {
+        let marker_type = |record: &Record| match record.key.as_deref() {
             Some([_, _, high, low, ..]) => Some(i16::from_be_bytes([*high, *low])),
             _ => None,
         };
-        let of = |records: Vec<Record>| records.first().and_then(says);
+        let of = |records: Vec<Record>| records.first().and_then(marker_type);
         self.is_control() && records(self).ok().and_then(of) == Some(ABORT)
     }
 }
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn an_independent_decoder_reads_the_encoded_batches() {
+    fn the_kafka_protocol_crate_decodes_the_encoded_batches() {
         for compression in ALL {
             let set = RecordBatchDecoder::decode(&mut built(compression)).unwrap();
             assert_eq!(set.records.len(), 301);
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn an_independent_decoder_sees_the_transactional_flag() {
+    fn the_kafka_protocol_crate_decodes_the_transactional_flag() {
         for transactional in [false, true] {
             let mut builder = BatchBuilder::with_capacity(0);
             builder.push(0, None, Some(b"record"));
@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_read_by_this_decoder_and_an_independent_one() {
+    fn record_headers_round_trip_through_both_decoders() {
         let header = |name: &str, value: Option<&'static [u8]>| {
             (name.to_owned(), value.map(Bytes::from_static))
         };
@@ -557,12 +557,12 @@ mod tests {
         assert_eq!(read[0].headers, headers);
         assert_eq!((&read[0].value, read[1].headers.len()), (&None, 0));
         let other = RecordBatchDecoder::decode(&mut batch).unwrap().records;
-        assert_eq!(other[0].headers.len(), 2, "it keeps the last of a name");
+        assert_eq!(other[0].headers.len(), 2, "duplicate names are merged");
         assert_eq!(other[1].value.as_deref(), Some(&b"next"[..]));
     }
 
     #[test]
-    fn a_flipped_bit_is_detected() {
+    fn a_flipped_bit_fails_the_batch_checksum() {
         let mut bytes = BytesMut::from(&built(Compression::None)[..]);
         bytes[100] ^= 1;
         assert!(batches(bytes.freeze()).is_err());

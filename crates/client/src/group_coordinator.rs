@@ -18,7 +18,7 @@ pub(super) struct GroupCoordinator {
 }
 
 impl GroupCoordinator {
-    /// Uses its own connections, because JoinGroup waits for other members, and fetches wait for records.
+    /// Uses separate connections, because JoinGroup and Fetch requests can block for a long time.
     pub(super) fn new(cluster: &Cluster, group: &str) -> GroupCoordinator {
         GroupCoordinator {
             cluster: cluster.with_own_connections(),
@@ -42,17 +42,16 @@ impl GroupCoordinator {
         self.known = None;
     }
 
-    /// Sends a request to the coordinator.
     pub(super) async fn call<R: Request>(
         &mut self,
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let coordinator = self.connection().await?;
-        let answer = coordinator.call(request, REQUEST_TIMEOUT).await;
-        if answer.is_err() {
+        let response = coordinator.call(request, REQUEST_TIMEOUT).await;
+        if response.is_err() {
             self.forget();
         }
-        answer
+        response
     }
 
     /// Turns a response's error code into a result.

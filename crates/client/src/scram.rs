@@ -71,7 +71,6 @@ pub fn random_text() -> String {
     digits.iter().rev().collect()
 }
 
-/// A SCRAM exchange in progress.
 pub(super) struct Exchange<'a> {
     hash: ScramHash,
     password: &'a str,
@@ -150,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_client_reproduces_the_example_of_the_rfc() {
+    fn the_client_reproduces_the_scram_rfc_example() {
         let nonce = "rOprNGfwEbeRWgbNEkqO".to_owned();
         let (exchange, first) =
             Exchange::with_nonce(ScramHash::Sha256, ("user", "pencil"), nonce, "");

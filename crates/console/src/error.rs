@@ -11,7 +11,6 @@ use kafka_protocol::ResponseError;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-/// An error response.
 #[derive(Clone, Debug)]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
@@ -95,7 +94,6 @@ impl IntoResponse for ApiError {
     }
 }
 
-/// Extracts the query parameters.
 pub(crate) struct QueryParams<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
@@ -104,12 +102,11 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T>
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<QueryParams<T>, ApiError> {
         let query = Query::<T>::try_from_uri(&parts.uri);
         query
-            .map(|Query(asked)| QueryParams(asked))
+            .map(|Query(params)| QueryParams(params))
             .map_err(ApiError::bad)
     }
 }
 
-/// Extracts the path parameters.
 pub(crate) struct PathParams<T>(pub(crate) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathParams<T> {

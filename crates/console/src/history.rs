@@ -14,9 +14,7 @@ use drave_raft::{FormatError, RaftNode};
 use drave_storage::{DurationCounts, Unpoisoned};
 use serde::{Deserialize, Serialize};
 
-/// Time between two samples.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of samples kept.
 pub(crate) const SAMPLES_MAX: usize = 180;
 
 /// A broker's metrics for one interval. Sent between brokers: never reorder the fields.
@@ -141,7 +139,7 @@ impl PeerRequest for Samples {
     }
 }
 
-/// Registers the service.
+/// Registers the peer service that returns this broker's samples.
 pub(crate) fn serve(raft: &RaftNode, history: &Arc<History>) {
     peer_calls::serve(raft, history, |history, _, Samples| async move {
         history
@@ -157,8 +155,8 @@ pub(crate) fn serve(raft: &RaftNode, history: &Arc<History>) {
 /// Returns a broker's samples; empty if it does not respond or does not support the request.
 pub(crate) async fn of_broker(raft: &RaftNode, broker: u32) -> Vec<Sample> {
     let timeout = Duration::from_secs(2);
-    let asked = peer_calls::call(raft, broker, &Samples, timeout).await;
-    asked.unwrap_or_default()
+    let result = peer_calls::call(raft, broker, &Samples, timeout).await;
+    result.unwrap_or_default()
 }
 
 #[cfg(test)]

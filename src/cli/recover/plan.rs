@@ -15,7 +15,6 @@ use uuid::Uuid;
 
 use super::report::{ReplicaReport, Report};
 
-/// The operator's options.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RestoreOptions {
     /// Brokers whose disks and backups are lost.
@@ -24,7 +23,6 @@ pub(super) struct RestoreOptions {
     pub(super) prefer: Option<u32>,
 }
 
-/// The restore plan of one Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct GroupPlan {
     pub(super) group: u64,
@@ -54,7 +52,6 @@ pub(super) struct Loss {
     pub(super) records: Option<i64>,
 }
 
-/// The restore plan of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) groups: Vec<GroupPlan>,
@@ -63,7 +60,7 @@ pub(super) struct Plan {
 }
 
 /// Chooses the copy to keep for each group.
-pub(super) fn choose(reports: &[Report], wishes: &RestoreOptions) -> anyhow::Result<Plan> {
+pub(super) fn choose(reports: &[Report], options: &RestoreOptions) -> anyhow::Result<Plan> {
     check(reports)?;
     let mut copies: BTreeMap<u64, BTreeMap<u32, &ReplicaReport>> = BTreeMap::new();
     for report in reports {
@@ -76,7 +73,7 @@ pub(super) fn choose(reports: &[Report], wishes: &RestoreOptions) -> anyhow::Res
         bail!("no report contains the cluster metadata: pass the reports of all brokers");
     };
     let by_broker: BTreeMap<u32, &Report> = reports.iter().map(|it| (it.broker, it)).collect();
-    let kept = by_broker[&furthest(metadata, wishes.prefer)];
+    let kept = by_broker[&furthest(metadata, options.prefer)];
     let known: BTreeSet<u64> = kept.known.iter().copied().collect();
     let (mut groups, mut unknown) = (Vec::new(), Vec::new());
     for (group, copies) in copies {
@@ -103,7 +100,7 @@ pub(super) fn choose(reports: &[Report], wishes: &RestoreOptions) -> anyhow::Res
         {
             usable.retain(|id, _| placed.contains(id));
         }
-        let mut planned = plan(group, &own, furthest(&usable, wishes.prefer));
+        let mut planned = plan(group, &own, furthest(&usable, options.prefer));
         planned.forks.extend(foreign.into_keys().map(|id| (id, 0)));
         if known.contains(&group) {
             groups.push(planned);
@@ -111,7 +108,7 @@ pub(super) fn choose(reports: &[Report], wishes: &RestoreOptions) -> anyhow::Res
             unknown.push(planned.name);
         }
     }
-    check_voters(&groups, reports, &wishes.without)?;
+    check_voters(&groups, reports, &options.without)?;
     Ok(Plan { groups, unknown })
 }
 
@@ -282,8 +279,8 @@ mod tests {
 
     const PARTITION: u64 = PARTITION_GROUP_MIN;
 
-    /// A copy of a log with these terms, each with its first index, of which the entries before `committed_end` are
-    /// known to be committed. Each entry has ten records.
+    /// Builds a log copy from pairs of term and first index. Entries before `committed_end` are
+    /// known to be committed. Each entry has 10 records.
     fn copy(group: u64, terms: &[(u64, u64)], end: u64, committed_end: u64) -> ReplicaReport {
         let term_history = json!({ "first": 0, "end": end, "terms": terms });
         let starts = terms.iter().map(|(_, index)| *index).chain([end]);
@@ -321,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_copy_of_one_history_is_kept_over_a_former_leaders_longer_log() {
+    fn the_copy_with_the_latest_term_is_kept_over_a_former_leaders_longer_log() {
         let copies = [
             copy(PARTITION, &[(1, 0)], 40, 30),
             copy(PARTITION, &[(1, 0), (2, 32)], 36, 34),
@@ -400,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_the_kept_metadata_does_not_place_is_not_kept() {
+    fn a_copy_on_a_broker_that_the_kept_metadata_does_not_assign_is_discarded() {
         // The partition was reassigned from broker 3 to broker 4 before the last backup.
         let mut reports: Vec<_> = (1..)
             .zip([30, 40, 35, 50])
@@ -475,16 +472,18 @@ mod tests {
     fn a_restore_must_account_for_every_voter() {
         let whole = || copy(PARTITION, &[(1, 0)], 9, 9);
         let two = [report(1, whole()), report(2, whole())];
-        let wishes = |without: &[u32]| RestoreOptions {
+        let options = |without: &[u32]| RestoreOptions {
             without: without.to_vec(),
             prefer: None,
         };
-        let error = choose(&two, &wishes(&[])).unwrap_err().to_string();
+        let error = choose(&two, &options(&[])).unwrap_err().to_string();
         assert!(error.contains("--without 3"), "{error}");
-        assert!(choose(&two, &wishes(&[3])).is_ok());
-        let error = choose(&two[..1], &wishes(&[2, 3])).unwrap_err().to_string();
+        assert!(choose(&two, &options(&[3])).is_ok());
+        let error = choose(&two[..1], &options(&[2, 3]))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("2 of 3 copies"), "{error}");
-        assert!(choose(&[two[0].clone(), two[0].clone()], &wishes(&[3])).is_err());
+        assert!(choose(&[two[0].clone(), two[0].clone()], &options(&[3])).is_err());
         assert_eq!(incarnations(&two, 1, Uuid::from_u128(1)), [71, 72]);
     }
 

@@ -1,4 +1,4 @@
-//! The work per record of `drave consume` and `drave produce`.
+//! Formats and parses the records of `drave consume` and `drave produce`.
 //!
 //! The CLI crate is not optimized, so the entry points here are neither generic nor `async fn`:
 //! rustc would compile those in the calling crate.
@@ -17,7 +17,6 @@ pub use format::{FORMAT_HELP, Format};
 pub use input::{InputFormat, InputOptions};
 pub use print::{Columns, Printer, Style};
 
-/// A record with its position.
 struct RecordAt<'a> {
     topic: &'a str,
     partition: i32,
@@ -29,7 +28,7 @@ fn push_number(output: &mut Vec<u8>, number: i64) {
     serde_json::to_writer(output, &number).expect("a vector accepts all bytes");
 }
 
-/// A batch with a record for each key, value and headers, from offset 0 and timestamp 1,000 on.
+/// Builds a batch of these records, starting at offset 0 and timestamp 1,000.
 #[cfg(test)]
 fn batch_of(records: &[drave_client::NewRecord<'_>]) -> drave_client::Batch {
     let mut builder = drave_client::BatchBuilder::with_capacity(0);

@@ -55,7 +55,6 @@ struct Queue {
 /// This broker's queue of audit records.
 pub struct Recorder {
     broker: u32,
-    /// Whether the audit log is enabled.
     is_on: bool,
     /// Whether a change must be recorded before it is made.
     is_strict: bool,
@@ -184,12 +183,12 @@ impl Recorder {
         {
             let now_ms = (self.now)();
             let mut queue = self.queue.lock().unpoisoned();
-            let mut have_room = true;
+            let mut all_queued = true;
             for event in others {
-                have_room &= self.push(&mut queue, event, now_ms, None);
+                all_queued &= self.push(&mut queue, event, now_ms, None);
             }
-            have_room &= self.push(&mut queue, last, now_ms, Some(written));
-            if !have_room {
+            all_queued &= self.push(&mut queue, last, now_ms, Some(written));
+            if !all_queued {
                 return false;
             }
         }

@@ -69,7 +69,7 @@ fn controller_listeners_do_not_serve_clients() {
 }
 
 #[test]
-fn a_refusal_names_its_cause() {
+fn an_invalid_listener_configuration_is_refused_with_its_cause() {
     let two = "listeners = \"A://127.0.0.1:1,SSL://0.0.0.0:2\"\n";
     let with = |more: &str| refused(&format!("{two}{more}"));
     for (error, cause) in [
@@ -164,7 +164,7 @@ fn ssl_client_auth_applies_to_listeners_as_in_kafka() {
     assert_eq!(shown(file), [Some(all.clone()), None, Some(own)]);
     let both = format!("{file}listener.name.sasl_ssl.ssl.client.auth = \"required\"");
     let both = shown(&both).swap_remove(1);
-    assert_eq!(both, Some((true, all.1, false)), "the login says who it is");
+    assert_eq!(both, Some((true, all.1, false)), "SASL sets the principal");
 }
 
 #[test]

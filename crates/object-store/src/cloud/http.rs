@@ -51,7 +51,6 @@ struct Connection {
     used_at: Instant,
 }
 
-/// A complete response.
 pub(super) struct Response {
     pub status: StatusCode,
     pub headers: HeaderMap,
@@ -94,7 +93,6 @@ impl Response {
     }
 }
 
-/// The client of one store.
 #[derive(Clone)]
 pub(super) struct Http {
     id: u64,

@@ -1,13 +1,11 @@
 //! Publishes catalogs, on the controller. Without backup, they list only the tiered topics.
 //!
-//! A round takes these steps, twice per `remote.backup.interval.ms`:
-//!
-//! 1. It reads the metadata and the group offsets, if possible as a [`cut`].
-//! 2. The [`leaders`] upload their newest records and report their manifests. Offsets wait for up to
-//!    2 intervals for the records from before them, or a restored application would skip input whose
-//!    output is lost. Deleted input can make the leaders upload again: see [`purges`].
-//! 3. It uploads the catalog, makes it the successor of the previous one in the metadata, and
-//!    points `latest.json` to it.
+//! A round runs twice per `remote.backup.interval.ms`. It first reads the metadata and the group
+//! offsets, if possible as a [`cut`]. The [`leaders`] then upload their newest records and report
+//! their manifests. Offsets wait up to 2 intervals for the records that precede them, or a restored
+//! application would skip input whose output is lost. Deleted input can cause another upload: see
+//! [`purges`]. Finally the round uploads the catalog, records it in the metadata as the previous
+//! one's successor, and points `latest.json` to it.
 //!
 //! A partition without a leader keeps its previous entry, and so does a recently deleted topic.
 //! Topics that are being restored are left out.
@@ -62,7 +60,6 @@ const POINT_WAIT: Duration = Duration::from_secs(60);
 /// A pin outlasts the wait for uploads by this time, for the round's other requests.
 const PIN_MARGIN: Duration = Duration::from_secs(5);
 
-/// A catalog that was published.
 pub(crate) struct Published {
     pub catalog: Arc<Catalog>,
     /// The partitions whose entries are from an earlier catalog.
@@ -72,7 +69,7 @@ pub(crate) struct Published {
 #[derive(Default)]
 struct Previous {
     catalog: Option<Arc<Catalog>>,
-    damaged_reads: u32,
+    corrupt_reads: u32,
     /// Offsets that are newer than the records of some partition.
     pending: Option<Offsets>,
     pending_cut: Option<Cut>,
@@ -246,7 +243,7 @@ impl Publisher {
                 CatalogRef { id, complete_at_ms },
             ))
             .await?;
-        (known.catalog, known.base, known.damaged_reads) = (Some(catalog.clone()), base, 0);
+        (known.catalog, known.base, known.corrupt_reads) = (Some(catalog.clone()), base, 0);
         write_json(&remote.bucket.owned().await?, LATEST_KEY, &id).await?;
         Ok(Published {
             catalog,
@@ -452,12 +449,12 @@ impl Previous {
             self.base = None;
             self.catalog = match read_catalog(store, id).await {
                 Ok(catalog) => Some(Arc::new(catalog)),
-                Err(error) if error.is_corruption() && self.damaged_reads >= CORRUPT_READS_MAX => {
+                Err(error) if error.is_corruption() && self.corrupt_reads >= CORRUPT_READS_MAX => {
                     warn!(%error, "the previous catalog is lost: deleted topics may no longer be restorable");
                     catalog_before(store, id).await?.map(Arc::new)
                 }
                 Err(error) => {
-                    self.damaged_reads += u32::from(error.is_corruption());
+                    self.corrupt_reads += u32::from(error.is_corruption());
                     return Err(error);
                 }
             };

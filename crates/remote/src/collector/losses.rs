@@ -15,7 +15,6 @@ const CONFIRMATIONS_MAX: usize = 64;
 /// With more suspect stamps, the next search examines all objects.
 const STAMPS_MAX: usize = 4_096;
 
-/// The losses that one search has found.
 #[derive(Default)]
 pub(super) struct Losses {
     /// The error of the first lost object.
@@ -62,7 +61,7 @@ impl Losses {
             self.stamps.insert(object.stamp());
         }
         if self.count < CONFIRMATIONS_MAX {
-            let cause = match visit.damage {
+            let cause = match visit.corruption {
                 Some(error) => error,
                 None => match remote.recheck_size(visit.node.extent).await {
                     Err(error) if error.is_corruption() => RemoteError::Unreadable {

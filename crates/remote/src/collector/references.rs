@@ -20,7 +20,6 @@ pub(super) struct Owner {
     pub erasure_seconds: u32,
 }
 
-/// The references of one partition.
 #[derive(Default)]
 pub(super) struct Versions {
     pub owner: Option<Owner>,
@@ -55,7 +54,7 @@ impl References {
         let mut walk = Walk::new(pages, changed);
         while let Some(visits) = walk.step(|it| it.starts[0] != it.starts[1]).await? {
             for visit in visits {
-                if visit.damage.is_some() {
+                if visit.corruption.is_some() {
                     ledger.touch_stamps(visit.node.stamps);
                 } else if visit.starts.contains(&None) {
                     ledger.touch(visit.node.extent.object);
@@ -121,7 +120,7 @@ impl<'a> Census<'a> {
                 usage.erasure_at = usage.erasure_at.into_iter().chain(erasure_at).min();
                 is_suspect = entry.bytes < extent.position.saturating_add(extent.length);
             }
-            if visit.damage.is_some() {
+            if visit.corruption.is_some() {
                 is_suspect = true;
                 for entry in batch.entries_in(&Rank::of_stamps(visit.node.stamps)) {
                     entry.usage.is_incomplete = true;
@@ -211,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unreadable_page_keeps_all_objects_that_could_be_below_it() {
+    async fn an_unreadable_page_protects_all_objects_that_it_could_reference() {
         let page = Trees::default().page(4, vec![block(2, 0)]);
         let all = references(vec![
             manifest(0, vec![page, block(6, 10)]),

@@ -1,8 +1,8 @@
 //! Copies the used blocks of sparse objects into new ones, on the leaders of their partitions.
 //!
-//! A repack is an ordinary upload, prepared and committed in each partition. It deletes nothing: the
-//! collector later finds the vacated objects unreferenced. The downloads run beside the passes of
-//! the uploader, and use no local disk space.
+//! A repack is an ordinary upload, prepared and committed in each partition. It deletes nothing:
+//! the collector later finds the vacated objects unreferenced. The downloads run concurrently with
+//! the uploader's passes, and use no local disk space.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -158,7 +158,7 @@ impl<'a> Sweep<'a> {
                 Some(offset) => next.from = offset,
                 None => drop(self.waiting.pop_front()),
             }
-            if let Some(error) = &moves.damage {
+            if let Some(error) = &moves.corruption {
                 self.report(&replica, error);
             }
             plan.extend((moves.bytes > 0).then(|| (replica.group(), (replica, moves))));
