@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_base::planted_bugs::READ_UNCOMMITTED;
 use drave_metadata::state::acls::Operation;
 use drave_partition::Partitions;
 use drave_partition::fetch_context::Revision;
@@ -203,7 +204,8 @@ impl PartitionReader<'_> {
         let (view, offset) = (&read.from.view, asked.fetch_offset);
         read.diverging = diverging(view, asked.last_fetched_epoch, offset)?;
         let is_at_end = offset == read.end_offset && offset >= view.local_start_offset();
-        if is_at_end || read.diverging.is_some() {
+        let reads_past_end = READ_UNCOMMITTED.is_planted() && read.from.replica.is_some();
+        if (is_at_end && !reads_past_end) || read.diverging.is_some() {
             return Ok(());
         }
         let replica = (read.from.replica.as_ref()).ok_or(ResponseError::OffsetOutOfRange)?;
