@@ -49,7 +49,7 @@ def handlers() -> dict[Path, str]:
     crates = manual.ROOT / "crates"
     paths = [
         *(crates / "broker/src/handlers").rglob("*.rs"),
-        crates / "partition/src/requests/fetch_sessions.rs",
+        *(crates / "partition/src/requests").glob("fetch_*.rs"),
     ]
     return {
         path: re.sub(r"//.*", "", path.read_text().partition("\nmod tests {")[0])
