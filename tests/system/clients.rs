@@ -33,7 +33,10 @@ const ROUND_TRIP_SECONDS: &str = "300";
 /// Result of a round trip.
 enum Outcome {
     Passed(f32),
+    /// The client's toolchain is missing on this machine.
     Skipped(String),
+    /// The client lacks the feature on any machine, so the release check accepts the omission.
+    Unsupported(String),
     Failed(String),
 }
 
@@ -129,7 +132,7 @@ fn round_trip(target: &Target, client: &str, compression: &str, partitions: i32)
             Ok(()) => Outcome::Passed(started.elapsed().as_secs_f32()),
             Err(why) => Outcome::Failed(why),
         },
-        Some(CANNOT) => Outcome::Skipped(printed),
+        Some(CANNOT) => Outcome::Unsupported(printed),
         _ => Outcome::Failed(format!("{}\n{printed}", output.status)),
     }
 }
@@ -173,15 +176,16 @@ fn show(table: &BTreeMap<(&str, i32, &str), Outcome>) {
             .map(|kind| (*kind, 1))
             .chain([("none", 3)])
         {
+            let mut omitted = |label: &str, why: &str| {
+                reasons +=
+                    &format!("{label}: {client}, {compression}, {partitions} partitions: {why}\n");
+                label.to_owned()
+            };
             let cell = match &table[&(client, partitions, compression)] {
                 Outcome::Passed(seconds) => format!("ok {seconds:.1} s"),
                 Outcome::Failed(_) => "FAILED".to_owned(),
-                Outcome::Skipped(why) => {
-                    reasons += &format!(
-                        "skipped: {client}, {compression}, {partitions} partitions: {why}\n"
-                    );
-                    "skipped".to_owned()
-                }
+                Outcome::Skipped(why) => omitted("skipped", why),
+                Outcome::Unsupported(why) => omitted("unsupported", why),
             };
             lines += &format!("{cell:>14}");
         }
