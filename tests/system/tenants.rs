@@ -1,17 +1,23 @@
 //! Tenants that share a cluster. Each owns the names with its prefix, has its own limits, and
 //! cannot see other tenants.
 
+use drave_metadata::state::roles::PREFIX;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, ListConfigResourcesRequest, MetadataRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, IncrementalAlterConfigsRequest,
+    ListConfigResourcesRequest, MetadataRequest,
 };
 
+use crate::cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{eventually, produce_request, topic_name};
 use crate::cluster::wire::Wire;
 use crate::delegation_tokens::Users;
-use crate::security::{fails, succeeds};
+use crate::security::{fails, run, succeeds};
 
 const TOPIC_DENIED: i16 = 29;
 const CLUSTER_DENIED: i16 = 31;
@@ -118,6 +124,9 @@ fn a_tenant_is_confined_to_its_prefix_and_its_limits() {
 fn members_of_a_tenant_share_one_quota() {
     let users = Users::start(&[]);
     let drave = |line: &str| users.drave(&line.split(' ').collect::<Vec<_>>(), "");
+    fails(&drave("tenant add misspelled --quota producer_bytes=1000"));
+    let listed = succeeds(&drave("tenant list"));
+    assert!(!listed.contains("misspelled"), "{listed}");
     let add = "tenant add acme --member alice --member bob --quota producer_byte_rate=1000";
     succeeds(&drave(add));
     succeeds(&drave("tenant add initech --member eve"));
@@ -137,4 +146,34 @@ fn members_of_a_tenant_share_one_quota() {
         eventually("eve to write", || wait_ms(&mut eve, "initech.a")),
         0
     );
+}
+
+#[test]
+fn without_an_authorizer_a_tenant_is_not_created_but_can_be_removed() {
+    let cluster = cluster::shared();
+    let address = cluster.node(1).address();
+    let drave = |command: &str| {
+        let arguments = ["tenant", command, "unenforced", "--bootstrap", &address];
+        run(cluster::drave(), &arguments, "")
+    };
+    assert!(fails(&drave("add")).contains("nothing was changed"));
+    assert!(fails(&drave("remove")).contains("does not exist"));
+
+    // A tenant from the time when the cluster had an authorizer.
+    let prefix = AlterableConfig::default()
+        .with_name(PREFIX.into())
+        .with_value(Some("unenforced.".into()));
+    let role = AlterConfigsResource::default()
+        .with_resource_type(ROLE)
+        .with_resource_name("unenforced".into())
+        .with_configs(vec![prefix]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![role]);
+    let altered = Wire::connect(&address).unwrap().call(1, &request).unwrap();
+    assert_eq!(altered.responses[0].error_code, 0);
+    eventually("the removal", || {
+        drave("remove").status.success().then_some(())
+    });
+    eventually("the tenant to be gone", || {
+        (!drave("remove").status.success()).then_some(())
+    });
 }

@@ -158,14 +158,36 @@ pub(crate) async fn set(
     who: &QuotaEntity,
     quotas: &[(String, f64)],
 ) -> anyhow::Result<()> {
+    alter(cluster, who, set_ops(quotas), false).await
+}
+
+/// Fails if the broker would refuse a [`set`]. Changes nothing.
+pub(crate) async fn validate(
+    cluster: &Cluster,
+    who: &QuotaEntity,
+    quotas: &[(String, f64)],
+) -> anyhow::Result<()> {
+    alter(cluster, who, set_ops(quotas), true).await
+}
+
+fn set_ops(quotas: &[(String, f64)]) -> Vec<OpData> {
     let ops = quotas.iter().map(|(name, value)| {
         let op = OpData::default().with_key(str_bytes(name));
         op.with_value(*value).with_remove(false)
     });
-    alter(cluster, who, ops.collect()).await
+    ops.collect()
 }
 
-async fn alter(cluster: &Cluster, who: &QuotaEntity, ops: Vec<OpData>) -> anyhow::Result<()> {
+/// Sends no request if there are no `ops`.
+async fn alter(
+    cluster: &Cluster,
+    who: &QuotaEntity,
+    ops: Vec<OpData>,
+    validate_only: bool,
+) -> anyhow::Result<()> {
+    if ops.is_empty() {
+        return Ok(());
+    }
     let entity = who.0.iter().map(|(kind, name)| {
         let part = EntityData::default().with_entity_type(str_bytes(kind));
         part.with_entity_name(name.as_deref().map(str_bytes))
@@ -173,7 +195,9 @@ async fn alter(cluster: &Cluster, who: &QuotaEntity, ops: Vec<OpData>) -> anyhow
     let entry = EntryData::default()
         .with_entity(entity.collect())
         .with_ops(ops);
-    let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
+    let request = AlterClientQuotasRequest::default()
+        .with_entries(vec![entry])
+        .with_validate_only(validate_only);
     let answer = cluster.call(&request).await?;
     let entry = answer
         .entries
@@ -185,25 +209,31 @@ async fn alter(cluster: &Cluster, who: &QuotaEntity, ops: Vec<OpData>) -> anyhow
 }
 
 async fn delete(cluster: &Cluster, who: &QuotaEntity) -> anyhow::Result<()> {
-    let removed = clear(cluster, who).await?;
-    ensure!(removed > 0, "{who} has no quota");
-    Ok(())
+    let quotas = of_entity(cluster, who).await?;
+    ensure!(!quotas.is_empty(), "{who} has no quota");
+    remove(cluster, who, &quotas).await
 }
 
-/// Removes all quotas of an entity, and returns how many there were.
-pub(crate) async fn clear(cluster: &Cluster, who: &QuotaEntity) -> anyhow::Result<usize> {
+/// The quotas of an entity, by name.
+pub(crate) async fn of_entity(
+    cluster: &Cluster,
+    who: &QuotaEntity,
+) -> anyhow::Result<Vec<(String, f64)>> {
     let (quotas, name) = (list(cluster).await?, who.to_string());
-    let own = quotas.iter().filter(|line| line.who == name);
-    let ops = own.map(|line| {
-        let op = OpData::default().with_key(str_bytes(&line.quota));
+    let own = quotas.into_iter().filter(|line| line.who == name);
+    Ok(own.map(|line| (line.quota, line.value)).collect())
+}
+
+pub(crate) async fn remove(
+    cluster: &Cluster,
+    who: &QuotaEntity,
+    quotas: &[(String, f64)],
+) -> anyhow::Result<()> {
+    let ops = quotas.iter().map(|(name, _)| {
+        let op = OpData::default().with_key(str_bytes(name));
         op.with_remove(true)
     });
-    let ops: Vec<OpData> = ops.collect();
-    let removed = ops.len();
-    if removed > 0 {
-        alter(cluster, who, ops).await?;
-    }
-    Ok(removed)
+    alter(cluster, who, ops.collect(), false).await
 }
 
 pub(crate) async fn list(cluster: &Cluster) -> anyhow::Result<Vec<QuotaLine>> {

@@ -7,16 +7,19 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
+use drave_admin::inspect::acls;
 use drave_admin::inspect::configs::Owner;
 use drave_admin::operate;
-use drave_client::{Cluster, str_bytes};
+use drave_client::{ClientError, Cluster, str_bytes};
 use drave_metadata::state::acls::{ANY, Operation, PatternType, Permission, ResourceType};
 use drave_metadata::state::roles::{MEMBER, PARTITIONS_MAX, PREFIX, members, principal};
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use serde::Serialize;
 use serde_json::json;
 
-use super::output::{OutputArgs, print_done, print_list};
+use super::explained::client_error;
+use super::output::{OutputArgs, print_done, print_list, print_message};
 use super::{Connect, acl, quota, roles};
 
 /// The resource types on which a tenant gets all permissions.
@@ -147,11 +150,15 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
                 .chain(member.iter().map(|it| (key(it), String::new())));
             let configs: Vec<_> = configs.collect();
             let add = async |cluster: &Cluster| -> anyhow::Result<()> {
+                // Fail before the first change if a later step would be refused.
+                let entity = quota::QuotaEntity::role(&name);
+                acls::list(cluster, Some((ResourceType::Topic, name.as_str())))
+                    .await
+                    .with_context(|| format!("tenant {name} needs ACLs, so nothing was changed"))?;
+                quota::validate(cluster, &entity, &quota).await?;
                 // Create the ACLs last, so that no member has permissions without the limits.
                 operate::configs::alter(cluster, Owner::Role(&name), &configs, &[]).await?;
-                if !quota.is_empty() {
-                    quota::set(cluster, &quota::QuotaEntity::role(&name), &quota).await?;
-                }
+                quota::set(cluster, &entity, &quota).await?;
                 acl::create(cluster, OWN.map(|of| rights(&name, of)).into(), &name).await
             };
             connect.run(add).await?;
@@ -229,8 +236,23 @@ async fn change(args: Members, are_in: bool) -> anyhow::Result<()> {
 
 async fn remove(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     let keys: Vec<String> = known(cluster, name).await?.into_keys().collect();
-    acl::delete_all_of(cluster, &principal(name)).await?;
-    quota::clear(cluster, &quota::QuotaEntity::role(name)).await?;
+    // Quotas need other permissions than ACLs and roles, so check them before the first change.
+    let entity = quota::QuotaEntity::role(name);
+    let quotas = quota::of_entity(cluster, &entity).await?;
+    quota::validate(cluster, &entity, &quotas).await?;
+    let role = principal(name);
+    if let Err(error) = acl::delete_all_of(cluster, &role).await {
+        let code = client_error(&error).and_then(ClientError::code);
+        if code != Some(ResponseError::SecurityDisabled.code()) {
+            return Err(error);
+        }
+        let warning = format!(
+            "the broker has no authorizer, so any stored ACLs of {role} remain: \
+             check `drave acl list` if you enable it"
+        );
+        print_message("warning", &warning);
+    }
+    quota::remove(cluster, &entity, &quotas).await?;
     operate::configs::alter(cluster, Owner::Role(name), &[], &keys).await
 }
 
