@@ -15,6 +15,38 @@ fn rows(list: &Value, fields: &[&str]) -> Value {
 }
 
 #[test]
+fn listing_the_groups_of_a_topic_fetches_no_offsets_of_other_topics() {
+    let cluster = Cluster::start();
+    let bootstrap = ["--bootstrap", &cluster.bootstrap()];
+    let drave = |line: String| {
+        let arguments: Vec<&str> = line.split(' ').chain(bootstrap).collect();
+        succeeds(&run(cluster::drave(), &arguments, ""))
+    };
+    // A response that includes this topic is longer than its name.
+    let other = "x".repeat(240);
+    for topic in ["orders", other.as_str()] {
+        drave(format!("topic create {topic} --partitions 1"));
+        drave(format!(
+            "group reset-offsets both --topic {topic} --to-earliest"
+        ));
+    }
+    let fetched_bytes = || -> f64 {
+        let name = "drave_response_bytes_total{api=\"OffsetFetch\"}";
+        (1..=3).map(|id| cluster.node(id).metric(name)).sum()
+    };
+    let http = cluster.node(1).http();
+    let before = eventually("the group", || {
+        let before = fetched_bytes();
+        let (found, _) = ask(&http, "topics/orders/groups", &[]);
+        (rows(&found["groups"], &["group"]) == json!([["both"]])).then_some(before)
+    });
+    let bytes = eventually("the response to be counted", || {
+        Some(fetched_bytes() - before).filter(|bytes| *bytes > 0.0)
+    });
+    assert!(bytes < other.len() as f64, "{bytes} bytes");
+}
+
+#[test]
 fn a_topic_reports_its_record_count_and_the_lag_of_its_groups() {
     let cluster = Cluster::start();
     let bootstrap = ["--bootstrap", &cluster.bootstrap()];

@@ -66,12 +66,12 @@ pub(super) async fn of_topic(
     let asked = async {
         let cluster = console.cluster(&caller);
         // Fails unless the topic exists and the caller may describe it.
-        cluster.leaders_with_retry(&topic).await?;
+        let partitions = cluster.leaders_with_retry(&topic).await?.len();
         let mut listed = groups::list(&cluster).await?;
         // Describe on the cluster lists all groups. Fetching their offsets would log denials.
         let rights = console.rights(&caller);
         (listed.lines).retain(|it| rights.have(Operation::Describe, Resource::Group(&it.group)));
-        let found = select(&cluster, listed, &topic).await;
+        let found = select(&cluster, listed, &topic, partitions).await;
         let rows = with_lag(&console.broker, &topic, &found.lines).await;
         let lacks = found.check_complete().err().map(|lacks| lacks.to_string());
         Ok(json!({ "lacks": lacks, "groups": rows }))
