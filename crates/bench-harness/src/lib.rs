@@ -28,6 +28,7 @@ pub mod linearizable;
 pub mod load;
 pub mod network;
 pub mod operation;
+mod poison;
 pub mod proxy;
 pub mod record;
 pub mod report;

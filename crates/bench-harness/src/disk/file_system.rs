@@ -11,7 +11,7 @@ use super::saved_pages::{Images, PAGE_BYTES};
 use super::space::Space;
 use super::tree::{Folder, NodeKind, ROOT, Tree, make_hidden, remove_hidden};
 use super::{Loss, Options};
-use drave_primitives::Unpoisoned;
+use crate::poison::Unpoisoned;
 use fuser::{FileAttr, FileType, INodeNo};
 use rand::rngs::StdRng;
 use rustix::fs::FallocateFlags;

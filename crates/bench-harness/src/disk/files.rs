@@ -2,7 +2,7 @@
 
 use super::content::{Content, Shared};
 use super::space::Space;
-use drave_primitives::Unpoisoned;
+use crate::poison::Unpoisoned;
 use rustix::io::Errno;
 use std::fs::File;
 use std::io;

@@ -4,7 +4,7 @@
 
 use super::file_system::{Change, Creation, Entry, FileSystem};
 use super::saved_pages::PAGE_BYTES;
-use drave_primitives::Unpoisoned;
+use crate::poison::Unpoisoned;
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo,
     InitFlags, KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::sync::Mutex;
 
-use drave_primitives::Unpoisoned;
+use crate::poison::Unpoisoned;
 
 type Request = Box<dyn FnOnce() + Send>;
 

@@ -6,8 +6,8 @@
 use super::file_system::{Control, FileSystem};
 use super::fuse::FuseHandler;
 use super::{Loss, Options, Rate, Stats};
-use drave_primitives::Unpoisoned;
-use fuser::{BackgroundSession, Config, Session, SessionACL};
+use crate::poison::Unpoisoned;
+use fuser::{Config, Session, SessionACL};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rustix::io::Errno;
@@ -20,7 +20,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tracing::warn;
 
@@ -29,6 +29,9 @@ const THREADS: usize = 4;
 
 /// Time limit for the FUSE threads to exit after an unmount.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The thread that runs a FUSE session.
+type SessionThread = JoinHandle<io::Result<()>>;
 
 /// A simulated disk. Dropping it unmounts the file system. If the power is on, the backing
 /// directory keeps everything that was written, durable or not.
@@ -44,7 +47,7 @@ pub struct Disk {
 #[derive(Debug)]
 struct Running {
     file_system: Arc<FileSystem>,
-    session: Option<BackgroundSession>,
+    session: Option<SessionThread>,
     chance: StdRng,
 }
 
@@ -217,7 +220,7 @@ impl Drop for Disk {
     fn drop(&mut self) {
         self.set_hung(false);
         if self.running.is_poisoned() {
-            // An abort would leave this mount behind, and skip the cleanup of the owner.
+            // A panic here would leave the mount behind.
             if let Err(error) = detach(&self.at) {
                 warn!(%error, at = %self.at.display(), "can't unmount a disk");
             }
@@ -250,7 +253,7 @@ fn is_abandoned(error: &io::Error) -> bool {
 }
 
 /// Mounts the file system and starts the threads that handle requests.
-fn start(file_system: &Arc<FileSystem>, at: &Path) -> io::Result<BackgroundSession> {
+fn start(file_system: &Arc<FileSystem>, at: &Path) -> io::Result<SessionThread> {
     let fuse = File::options().read(true).write(true).open("/dev/fuse");
     let fuse = fuse.map_err(|error| io::Error::new(error.kind(), format!("/dev/fuse: {error}")))?;
     let data = format!(
@@ -270,7 +273,10 @@ fn start(file_system: &Arc<FileSystem>, at: &Path) -> io::Result<BackgroundSessi
     config.n_threads = Some(THREADS);
     let served = FuseHandler::new(Arc::clone(file_system));
     let session = Session::from_fd(served, OwnedFd::from(fuse), SessionACL::All, config);
-    session.and_then(Session::spawn).inspect_err(|_| {
+    // Only the threads keep /dev/fuse open. If they all panic, requests fail instead of blocking
+    // the brokers forever.
+    let spawned = session.and_then(Session::spawn);
+    spawned.map(|session| session.guard).inspect_err(|_| {
         if let Err(error) = detach(at) {
             warn!(%error, at = %at.display(), "can't unmount a disk");
         }
@@ -283,15 +289,19 @@ fn detach(at: &Path) -> io::Result<()> {
 }
 
 /// Waits until the threads have exited, at most [`END_TIMEOUT`].
-fn join_threads(session: BackgroundSession) {
+fn join_threads(session: SessionThread) {
     let begun = Instant::now();
-    while !session.guard.is_finished() && begun.elapsed() < END_TIMEOUT {
+    while !session.is_finished() && begun.elapsed() < END_TIMEOUT {
         thread::sleep(Duration::from_millis(1));
     }
-    if !session.guard.is_finished() {
+    if !session.is_finished() {
         warn!("a disk is still in use after it was unmounted");
-    } else if let Err(error) = session.join() {
-        warn!(%error, "the FUSE session of a disk failed");
+        return;
+    }
+    match session.join() {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => warn!(%error, "the FUSE session of a disk failed"),
+        Err(_) => warn!("the FUSE session of a disk panicked"),
     }
 }
 
@@ -324,6 +334,7 @@ mod tests {
         }));
         assert!(unwound.is_err() && disk.running.is_poisoned());
         // An abort here fails the test.
+        assert!(catch_unwind(AssertUnwindSafe(|| disk.stats())).is_err());
         drop(disk);
     }
 }

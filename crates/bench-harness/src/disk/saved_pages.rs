@@ -1,7 +1,7 @@
 //! Stores the old content of changed pages in an unlinked temporary file, so that memory holds
 //! only a map entry for each page. Syncs free the space.
 
-use drave_primitives::Unpoisoned;
+use crate::poison::Unpoisoned;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;

@@ -2,7 +2,7 @@
 
 use super::extents::Extents;
 use super::saved_pages::PAGE_BYTES;
-use drave_primitives::Unpoisoned;
+use crate::poison::Unpoisoned;
 use std::collections::HashMap;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::history::{Key, Outcome, ProducerKind, Transaction, Transforms, Write};
+use crate::poison::Unpoisoned;
 use crate::record::{self, RecordId};
-use drave_primitives::Unpoisoned;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 

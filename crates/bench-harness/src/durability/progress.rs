@@ -4,10 +4,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drave_primitives::Unpoisoned;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::producers::Counters;
+use crate::poison::Unpoisoned;
 
 /// Time between updates.
 const TICK: Duration = Duration::from_millis(250);

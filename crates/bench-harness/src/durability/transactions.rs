@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::history::{Ending, ProducerKind, Transaction};
+use crate::poison::Unpoisoned;
 use crate::record::RecordId;
-use drave_primitives::Unpoisoned;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use drave_primitives::Unpoisoned;
 use futures_util::future::LocalBoxFuture;
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
 
 use super::{Measurement, Progress, ProgressReporter, RandomValues, Usage, histogram};
+use crate::poison::Unpoisoned;
 use drave_client::{BatchReport, ClientError, Cluster, NewRecord, Producer, ProducerConfig};
 
 /// Records sent before other tasks of the thread may run.

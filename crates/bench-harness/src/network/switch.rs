@@ -2,7 +2,7 @@
 //! sleeps until a packet arrives or is due, and ends when its [`Switch`] is dropped.
 
 use super::links::{Direction, Links};
-use drave_primitives::Unpoisoned;
+use crate::poison::Unpoisoned;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use rustix::io::{Errno, write};
 use std::fmt;

@@ -5,13 +5,13 @@ use std::collections::HashSet;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use drave_primitives::Unpoisoned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::sleep;
 
 use super::{RequestFault, Shared};
+use crate::poison::Unpoisoned;
 
 /// A larger frame closes the connection, as on Kafka's brokers by default.
 const FRAME_LENGTH_MAX: usize = 100 << 20;

@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use drave_client::Cluster;
-use drave_primitives::Unpoisoned;
 use futures_util::future::{join_all, try_join_all};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -41,6 +40,7 @@ use super::scenario::Scenario;
 use super::testbed::{Testbed, wait_topics_in_sync};
 use crate::checker::{FindingKind, Verdict};
 use crate::history::History;
+use crate::poison::Unpoisoned;
 
 /// A request that has not succeeded after this time is a permanent stall. Every fault is shorter.
 const STALL_LIMIT: Duration = Duration::from_secs(120);

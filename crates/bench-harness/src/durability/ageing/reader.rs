@@ -11,7 +11,6 @@ use anyhow::{Context, bail, ensure};
 use drave_client::{
     Cluster, EARLIEST, Record, batches, check, records, remove_aborted, topic_name,
 };
-use drave_primitives::Unpoisoned;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -25,6 +24,7 @@ use super::ledger::{Pass, Read};
 use super::state::{State, Topic};
 use super::{STALL_LIMIT, admin};
 use crate::checker::FindingKind;
+use crate::poison::Unpoisoned;
 
 /// ListOffsets timestamp for the local log start offset.
 const EARLIEST_LOCAL: i64 = -4;

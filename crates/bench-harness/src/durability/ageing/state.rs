@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use drave_primitives::Unpoisoned;
-
 use super::ledger::Ledger;
 use super::topics::Workload;
 use crate::checker::{Counts, FindingKind, Findings};
 use crate::durability::clock::Clock;
 use crate::durability::producers::Counters;
 use crate::history::Write;
+use crate::poison::Unpoisoned;
 
 /// A topic with the ledgers of its partitions.
 #[derive(Debug)]

@@ -10,7 +10,6 @@ use anyhow::{Context, bail};
 use drave_client::{
     BatchReport, ClientError, Cluster, NewRecord, Producer, ProducerConfig, TransactionManager,
 };
-use drave_primitives::Unpoisoned;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
@@ -21,6 +20,7 @@ use super::state::{State, Topic};
 use super::topics::{Behaviour, Cleanup, IDLE_RETENTION_MS, STEADY, Workload};
 use super::{STALL_LIMIT, admin};
 use crate::history::{self, Write};
+use crate::poison::Unpoisoned;
 use crate::record::RecordId;
 
 const VALUE_BYTES_MIN: u32 = 16;

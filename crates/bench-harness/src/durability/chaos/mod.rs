@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use drave_primitives::Unpoisoned;
 use futures_util::future::LocalBoxFuture;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -24,6 +23,7 @@ use super::consumers::read_back;
 use super::implementation::Implementation;
 use super::testbed::wait_in_sync;
 use super::topics::create_topic;
+use crate::poison::Unpoisoned;
 use crate::record::{self, RecordId};
 use drave_client::{
     BatchReport, Cluster, LATEST, Producer, ProducerConfig, list_offsets, stable_offsets,

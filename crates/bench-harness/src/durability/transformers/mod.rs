@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drave_primitives::Unpoisoned;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -30,6 +29,7 @@ use crate::history::{
     Assignment, Derived, Ending, Fenced, OffsetCommit, Poll, ProducerKind, Transaction, Transforms,
     is_transformed,
 };
+use crate::poison::Unpoisoned;
 use crate::record::RecordId;
 use drave_client::{
     ClientError, HEARTBEAT_INTERVAL, Member, MemberState, Producer, ProducerConfig,
