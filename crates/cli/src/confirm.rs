@@ -1,10 +1,15 @@
 //! Asks the operator before an irreversible change. Scripts without a terminal are not asked.
 
+use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
+use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
+use drave_client::Cluster;
+use uuid::Uuid;
 
 use super::output::printable;
+use super::waiting::with_timeout;
 
 /// On a terminal, fails unless the operator agrees.
 pub(crate) fn confirm(question: &str) -> anyhow::Result<()> {
@@ -19,4 +24,50 @@ pub(crate) fn confirm(question: &str) -> anyhow::Result<()> {
         "cancelled: nothing was changed"
     );
     Ok(())
+}
+
+/// Like [`confirm`], and fails if one of the topics is deleted or recreated during the prompt.
+/// `timeout` does not include the time to answer.
+pub(crate) async fn confirm_topics(
+    cluster: &Cluster,
+    timeout: Duration,
+    topics: &[String],
+    question: &str,
+) -> anyhow::Result<()> {
+    if !std::io::stdin().is_terminal() {
+        return Ok(());
+    }
+    let ids = with_timeout(cluster, timeout, TopicIds::read(cluster, topics)).await?;
+    confirm(question)?;
+    let checked = with_timeout(cluster, timeout, ids.check(cluster)).await;
+    checked.context("nothing was changed")
+}
+
+/// Topic names with their ids. Most requests name no topic id, so they would also apply to a new
+/// topic with the same name.
+pub(crate) struct TopicIds(BTreeMap<String, Uuid>);
+
+impl TopicIds {
+    /// A topic that does not exist has the nil id.
+    pub(crate) async fn read(cluster: &Cluster, topics: &[String]) -> anyhow::Result<TopicIds> {
+        let names: Vec<&str> = topics.iter().map(String::as_str).collect();
+        let metadata = cluster.metadata_with_retry(Some(names.as_slice())).await?;
+        let topics = metadata.topics.into_iter();
+        let ids = topics.filter_map(|it| Some((it.name?.to_string(), it.topic_id)));
+        Ok(TopicIds(ids.collect()))
+    }
+
+    /// Fails if a name now refers to another topic, or to none.
+    pub(crate) async fn check(&self, cluster: &Cluster) -> anyhow::Result<()> {
+        let names: Vec<String> = self.0.keys().cloned().collect();
+        let now = TopicIds::read(cluster, &names).await?;
+        for (name, id) in &self.0 {
+            ensure!(
+                now.0.get(name) == Some(id),
+                "topic {name} was deleted or recreated while the command ran: check it, then \
+                 repeat the command"
+            );
+        }
+        Ok(())
+    }
 }

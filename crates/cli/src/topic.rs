@@ -384,7 +384,7 @@ async fn alter(args: AlterArgs) -> anyhow::Result<()> {
         .chain(&args.delete_config);
     if !args.yes && keys.any(|key| affects_retention(key)) {
         let action = "This can delete records. Change the retention of";
-        confirm_patterns(action, &args.names, &names)?;
+        confirm_patterns(&args.connect, action, &args.names, &names).await?;
     }
     let alter_all = async |cluster: &Cluster| {
         for name in &names {
@@ -416,7 +416,7 @@ async fn delete(args: DeleteArgs) -> anyhow::Result<()> {
     let find = async |cluster: &Cluster| matching(cluster, &args.names).await;
     let names = args.connect.run(find).await?;
     if !args.yes && !args.dry_run {
-        confirm_patterns("Permanently delete", &args.names, &names)?;
+        confirm_patterns(&args.connect, "Permanently delete", &args.names, &names).await?;
     }
     let delete_all = async |cluster: &Cluster| {
         for name in &names {

@@ -3,7 +3,8 @@
 use anyhow::{Context, bail};
 use drave_client::Cluster;
 
-use super::confirm::confirm;
+use super::Connect;
+use super::confirm::confirm_topics;
 use super::output::count;
 
 fn is_pattern(name: &str) -> bool {
@@ -12,7 +13,8 @@ fn is_pattern(name: &str) -> bool {
 
 /// Asks whether to apply `action` to the `matched` topics, if a pattern in `names` selected them.
 /// Call it outside of `--timeout`, which must not include the time to answer.
-pub(crate) fn confirm_patterns(
+pub(crate) async fn confirm_patterns(
+    connect: &Connect,
     action: &str,
     names: &[String],
     matched: &[String],
@@ -21,7 +23,8 @@ pub(crate) fn confirm_patterns(
         return Ok(());
     }
     let topics = count(matched.len(), "topic");
-    confirm(&format!("{action} {topics} ({})?", matched.join(", ")))
+    let question = format!("{action} {topics} ({})?", matched.join(", "));
+    confirm_topics(&connect.cluster(), connect.timeout, matched, &question).await
 }
 
 /// Expands patterns to the names of existing topics.

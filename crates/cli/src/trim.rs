@@ -5,10 +5,9 @@ use clap::Args;
 use drave_admin::inspect::{configs, times};
 use drave_admin::operate::trim::{self, Boundary, Trim};
 use drave_client::Cluster;
-use uuid::Uuid;
 
 use super::Connect;
-use super::confirm::confirm;
+use super::confirm::{TopicIds, confirm};
 use super::output::{OutputArgs, count, print_list, print_message};
 use super::reassign::{self, PartitionList};
 use super::waiting::with_timeout;
@@ -54,7 +53,8 @@ struct TrimRange {
 
 pub(crate) async fn run(args: TrimArgs) -> anyhow::Result<()> {
     let (cluster, timeout) = (args.connect.cluster(), args.connect.timeout);
-    let id = with_timeout(&cluster, timeout, topic_id(&cluster, &args.topic)).await?;
+    let topics = std::slice::from_ref(&args.topic);
+    let ids = with_timeout(&cluster, timeout, TopicIds::read(&cluster, topics)).await?;
     let mut trims = with_timeout(&cluster, timeout, plan(&cluster, &args)).await?;
     if args.dry_run {
         print_message("note", "dry run: no records were deleted");
@@ -82,12 +82,8 @@ pub(crate) async fn run(args: TrimArgs) -> anyhow::Result<()> {
             continue;
         }
         let apply = async {
-            // DeleteRecords names no topic id, and the prompt can stay open for any time.
-            ensure!(
-                topic_id(&cluster, &args.topic).await? == id,
-                "topic {} was deleted or recreated after its offsets were read",
-                args.topic
-            );
+            // DeleteRecords names no topic id, and the offsets belong to the planned topic.
+            ids.check(&cluster).await?;
             anyhow::Ok(trim::apply(&cluster, &planned).await?)
         };
         match with_timeout(&cluster, timeout, apply).await {
@@ -101,11 +97,6 @@ pub(crate) async fn run(args: TrimArgs) -> anyhow::Result<()> {
         }
     }
     print(args.output, &trims)
-}
-
-async fn topic_id(cluster: &Cluster, topic: &str) -> anyhow::Result<Option<Uuid>> {
-    let metadata = cluster.metadata_with_retry(Some(&[topic])).await?;
-    Ok(metadata.topics.first().map(|it| it.topic_id))
 }
 
 async fn plan(cluster: &Cluster, args: &TrimArgs) -> anyhow::Result<Vec<Trim>> {

@@ -77,24 +77,30 @@ fn a_pattern_needs_confirmation_on_a_terminal_before_it_deletes_data() {
 }
 
 #[test]
-fn trim_keeps_the_records_of_a_topic_that_is_recreated_during_the_prompt() {
+fn a_topic_that_is_recreated_during_the_prompt_keeps_its_records() {
     let topic = unique("recreated");
     let fill = || {
         stdout_of(&["topic", "create", &topic, "-p", "1"], b"");
         stdout_of(&["produce", &topic], b"a\nb\n");
     };
     fill();
-    let mut child = terminal(&format!("topic trim {topic} --all"));
-    let mut byte = [0];
-    while byte != *b"?" {
-        let output = child.stdout.as_mut().unwrap();
-        output.read_exact(&mut byte).expect("the prompt");
+    for command in [
+        format!("trim {topic} --all"),
+        format!("delete '{topic}*'"),
+        format!("alter '{topic}*' --config retention.ms=1"),
+    ] {
+        let mut child = terminal(&format!("topic {command}"));
+        let mut byte = [0];
+        while byte != *b"?" {
+            let output = child.stdout.as_mut().unwrap();
+            output.read_exact(&mut byte).expect("the prompt");
+        }
+        stdout_of(&["topic", "delete", &topic], b"");
+        fill();
+        let (is_done, shown) = finish(child, "y\n");
+        assert!(!is_done && shown.contains("or recreated"), "{shown}");
+        assert_eq!(starts(&topic), [0], "{command}");
     }
-    stdout_of(&["topic", "delete", &topic], b"");
-    fill();
-    let (is_done, shown) = finish(child, "y\n");
-    assert!(!is_done && shown.contains("or recreated"), "{shown}");
-    assert_eq!(starts(&topic), [0]);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use drave_metadata::state::mirrors::Phase;
 use serde_json::json;
 
 use super::session::{MirrorArgs, Session, listed, names};
-use crate::confirm::confirm;
+use crate::confirm::confirm_topics;
 use crate::output::{count, print_done, print_message};
 use crate::unsafe_change::UnsafeChange;
 use crate::waiting;
@@ -37,7 +37,8 @@ pub(super) async fn run(args: DeleteArgs) -> anyhow::Result<()> {
     if args.delete_topics {
         deleted = names(following(&mirror));
         if !args.yes && !deleted.is_empty() {
-            confirm(&format!("Delete {} from this cluster?", listed(&deleted)))?;
+            let question = format!("Delete {} from this cluster?", listed(&deleted));
+            confirm_topics(&session.cluster, session.timeout, &deleted, &question).await?;
         }
         if is_upgraded {
             action = Action::DeleteWithTopics {

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::readiness::{self, NotReady};
 use super::session::{MirrorArgs, Selection, Session, listed, names, progress_bar, show_lag};
-use crate::confirm::confirm;
+use crate::confirm::confirm_topics;
 use crate::output::{Output, count, print_done, print_json, print_line, print_message, table};
 use crate::unsafe_change::UnsafeChange;
 
@@ -252,10 +252,11 @@ async fn force(
     );
     let topics = names(topics);
     if !args.yes {
-        confirm(&format!(
+        let question = format!(
             "Promote {} without the missing records? This cannot be undone.",
             listed(&topics)
-        ))?;
+        );
+        confirm_topics(&session.cluster, session.timeout, &topics, &question).await?;
     }
     session.act(Action::PromoteNow { topics }).await?;
     Ok(Some(lag))

@@ -6,7 +6,7 @@ use drave_metadata::mirror_api::Action;
 use serde_json::json;
 
 use super::session::{MirrorArgs, Selection, listed};
-use crate::confirm::confirm;
+use crate::confirm::confirm_topics;
 use crate::output::{count, print_done, print_message};
 
 /// Arguments of `drave mirror resync`.
@@ -45,22 +45,18 @@ pub(super) async fn run(args: ResyncArgs) -> anyhow::Result<()> {
         "no partition has stopped: select some with --topics and --partitions"
     );
     let total = count(plan.values().map(Vec::len).sum(), "partition");
-    let what = format!(
-        "{total} of {}",
-        listed(&Vec::from_iter(plan.keys().cloned()))
-    );
+    let topics: Vec<String> = plan.keys().cloned().collect();
+    let what = format!("{total} of {}", listed(&topics));
     if !args.yes {
-        confirm(&format!(
-            "Discard {what}? Records that the source no longer has are lost."
-        ))?;
+        let question = format!("Discard {what}? Records that the source no longer has are lost.");
+        confirm_topics(&session.cluster, session.timeout, &topics, &question).await?;
     }
     for (done, (topic, partitions)) in plan.clone().into_iter().enumerate() {
         let outcome = session.act(Action::Resync { topic, partitions }).await;
         if outcome.is_err() && done > 0 {
-            let topics = Vec::from_iter(plan.keys().take(done).cloned());
             print_message(
                 "note",
-                &format!("the resync of {} has begun", listed(&topics)),
+                &format!("the resync of {} has begun", listed(&topics[..done])),
             );
         }
         outcome?;
