@@ -1,5 +1,6 @@
 //! The console's API for a topic's groups, transactions, ACLs and users.
 
+use drave_admin::inspect::groups;
 use serde_json::{Value, json};
 
 use crate::cluster::kafka::{code, eventually};
@@ -34,11 +35,14 @@ fn listing_the_groups_of_a_topic_fetches_no_offsets_of_other_topics() {
         let name = "drave_response_bytes_total{api=\"OffsetFetch\"}";
         (1..=3).map(|id| cluster.node(id).metric(name)).sum()
     };
-    let http = cluster.node(1).http();
+    // The metric omits the console's own requests, so the test runs the query as a client.
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let client = drave_client::Cluster::new(bootstrap[1], "test");
     let before = eventually("the group", || {
         let before = fetched_bytes();
-        let (found, _) = ask(&http, "topics/orders/groups", &[]);
-        (rows(&found["groups"], &["group"]) == json!([["both"]])).then_some(before)
+        let listed = runtime.block_on(groups::list(&client)).ok()?;
+        let found = runtime.block_on(groups::of_topic::select(&client, listed, "orders", 1));
+        (found.lines.first()?.offsets == [(0, 0)]).then_some(before)
     });
     let bytes = eventually("the response to be counted", || {
         Some(fetched_bytes() - before).filter(|bytes| *bytes > 0.0)

@@ -12,10 +12,10 @@ use kafka_protocol::messages::{
     ListConfigResourcesRequest, MetadataRequest,
 };
 
-use crate::cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{eventually, produce_request, topic_name};
 use crate::cluster::wire::Wire;
+use crate::cluster::{self, Cluster};
 use crate::delegation_tokens::Users;
 use crate::security::{fails, run, succeeds};
 
@@ -150,7 +150,7 @@ fn members_of_a_tenant_share_one_quota() {
 
 #[test]
 fn without_an_authorizer_a_tenant_is_not_created_but_can_be_removed() {
-    let cluster = cluster::shared();
+    let cluster = Cluster::start();
     let address = cluster.node(1).address();
     let drave = |command: &str| {
         let arguments = ["tenant", command, "unenforced", "--bootstrap", &address];

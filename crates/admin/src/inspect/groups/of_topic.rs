@@ -1,6 +1,6 @@
 //! Finds the groups that have offsets in a topic.
 //!
-//! Kafka has no request for this, so each coordinator is asked for its groups' offsets in the topic.
+//! Kafka has no request for this, so each coordinator is asked for its groups' offsets in it.
 
 use std::collections::BTreeMap;
 
