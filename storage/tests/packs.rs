@@ -121,8 +121,9 @@ fn device_bytes() -> u64 {
     bytes.unwrap().parse().unwrap()
 }
 
+/// On a fast device, the first reader uses direct I/O, and the second one fills the page cache.
 #[test]
-fn a_second_reader_of_large_blocks_does_not_read_the_device() {
+fn at_most_two_readers_of_large_blocks_read_the_device() {
     let store = tempfile::tempdir().unwrap();
     let engine = Engine::open(store.path(), small()).unwrap();
     engine.submit(G, Write::Append(entries(0..16, 1, 500_000)), None);
@@ -130,7 +131,7 @@ fn a_second_reader_of_large_blocks_does_not_read_the_device() {
     let engine = Engine::open(store.path(), small()).unwrap();
     let log = engine.log(G).unwrap();
     evict_journal(store.path());
-    let [_, second] = [(); 2].map(|()| {
+    let [_, _, third] = [(); 3].map(|()| {
         let before = device_bytes();
         for index in (0..16).step_by(2) {
             let mut block = log.read_block(index, 16, 1 << 20).unwrap();
@@ -139,7 +140,7 @@ fn a_second_reader_of_large_blocks_does_not_read_the_device() {
         device_bytes() - before
     });
     // The kernel may evict a few pages, and the test's own code may be paged in.
-    assert!(second < 2_000_000, "{second}");
+    assert!(third < 2_000_000, "{third}");
 }
 
 /// The corrupt entries that one pass of the scrubber finds.
