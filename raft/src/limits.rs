@@ -123,6 +123,8 @@ pub(crate) const LEADERSHIPS_PER_MESSAGE_MAX: usize = 4096;
 pub(crate) const GROUPS_WON_QUEUED_MAX: usize = 1024;
 /// Groups that a node hands back to their preferred leaders in one round.
 pub(crate) const PREFERRED_TRANSFERS_PER_ROUND_MAX: usize = 100;
+/// Groups that are remembered because a peer has sent a request before they were open.
+pub(crate) const REQUESTED_GROUPS_MAX: usize = 16_384;
 /// Groups whose stalled replication a node restarts in one round.
 pub(crate) const NUDGES_PER_ROUND_MAX: usize = 50;
 

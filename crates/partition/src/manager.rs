@@ -3,7 +3,7 @@
 //! One task owns the set of open replicas and the registry. Opening and closing run in separate
 //! tasks, with bounded concurrency.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use drave_raft::{
     COMMIT_NOTICE_WAIT, DataAfterClose, GroupId, GroupSpec, RaftNode, ReplicaId, blocking,
 };
 use drave_storage::SharedStore;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tracing::{debug, error, info, warn};
 
@@ -75,13 +75,42 @@ struct Placed {
     first_term: u64,
 }
 
+/// The replicas that wait to be opened.
+///
+/// Groups that a peer has requested go first, so that active partitions recover before idle ones.
+/// The others are opened by id on every broker, because an election needs a majority.
+struct OpenQueue<T> {
+    waiting: BTreeMap<GroupId, T>,
+    requested: Vec<GroupId>,
+}
+
+impl<T> OpenQueue<T> {
+    fn new() -> Self {
+        OpenQueue {
+            waiting: BTreeMap::new(),
+            requested: Vec::new(),
+        }
+    }
+
+    fn pop(&mut self, take_requested: impl FnOnce() -> Vec<GroupId>) -> Option<(GroupId, T)> {
+        if self.requested.is_empty() {
+            self.requested = take_requested();
+        }
+        let mut requested = std::iter::from_fn(|| self.requested.pop());
+        let found = requested.find_map(|group| self.waiting.remove_entry(&group));
+        found.or_else(|| self.waiting.pop_first())
+    }
+}
+
 pub(crate) struct Manager {
     partitions: Arc<Partitions>,
     raft: Arc<RaftNode>,
     store: SharedStore,
     open: HashMap<GroupId, Arc<Partition>>,
-    /// Groups that are being opened or closed.
+    /// Groups that are being opened or closed, or are in `queue`.
     changing: HashSet<GroupId>,
+    /// Each group has its placement, and whether the image of that placement had caught up.
+    queue: OpenQueue<(Placed, bool)>,
     placed: HashMap<GroupId, Placed>,
     /// Groups placed on this broker, but on another data directory.
     displaced: HashSet<GroupId>,
@@ -110,6 +139,7 @@ impl Manager {
             store,
             open: HashMap::new(),
             changing: HashSet::new(),
+            queue: OpenQueue::new(),
             placed: HashMap::new(),
             displaced: HashSet::new(),
             unfounded: HashSet::new(),
@@ -135,6 +165,8 @@ impl Manager {
                         Ok(finished) => self.handle_finished(finished),
                         Err(error) => error!(%error, "a task that opens or closes a replica failed"),
                     },
+                    Ok(permit) = Arc::clone(&self.permits).acquire_owned(),
+                        if !self.queue.waiting.is_empty() => self.open_next(permit),
                 }
             }
         }
@@ -193,7 +225,6 @@ impl Manager {
         for partition in replaced {
             self.close(partition);
         }
-        // All brokers use the same order, because an election needs a majority of open replicas.
         for group in changed {
             self.open(group);
         }
@@ -287,22 +318,26 @@ impl Manager {
         }
     }
 
-    /// Opens a group that is placed here, unless it is open or being changed.
+    /// Queues a group that is placed here, unless it is open or being changed.
     fn open(&mut self, group: GroupId) {
-        let Some(placed) = self.placed.get(&group) else {
+        if let Some(placed) = self.placed.get(&group)
+            && !self.open.contains_key(&group)
+            && self.changing.insert(group)
+        {
+            // A stale image may name a replica that has since been removed, whose log is erased or
+            // now belongs to its successor.
+            (self.queue.waiting).insert(group, (placed.clone(), self.caught_up));
+        }
+    }
+
+    fn open_next(&mut self, permit: OwnedSemaphorePermit) {
+        let next = self.queue.pop(|| self.raft.take_requested_groups());
+        let Some((group, (placed, is_certain))) = next else {
             return;
         };
-        if self.open.contains_key(&group) || !self.changing.insert(group) {
-            return;
-        }
-        let (placed, raft) = (placed.clone(), Arc::clone(&self.raft));
-        let permits = Arc::clone(&self.permits);
-        let appenders = Arc::clone(&self.appenders);
-        // A stale image may name a replica that has since been removed, whose log is erased or now
-        // belongs to its successor.
-        let is_certain = self.caught_up;
+        let (raft, appenders) = (Arc::clone(&self.raft), Arc::clone(&self.appenders));
         self.work.spawn(async move {
-            let _permit = permits.acquire().await;
+            let _permit = permit;
             let view = Arc::new(PartitionView::default());
             let spec = GroupSpec {
                 group,
@@ -434,5 +469,24 @@ impl Manager {
                 "deleting replicas that were unassigned while this broker was down"
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requested_replicas_are_opened_first_and_each_replica_once() {
+        let mut queue = OpenQueue::new();
+        queue.waiting.extend((1..=4).map(|id| (GroupId(id), ())));
+        let mut pop = |requested: &[u64]| {
+            let next = queue.pop(|| requested.iter().copied().map(GroupId).collect());
+            next.map(|(group, ())| group.0)
+        };
+        assert_eq!(pop(&[]), Some(1));
+        assert_eq!(pop(&[4, 1, 9]), Some(4));
+        assert_eq!(pop(&[4]), Some(2));
+        assert_eq!([pop(&[]), pop(&[3])], [Some(3), None]);
     }
 }

@@ -6,10 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use drave_storage::GroupId;
 use futures_util::{StreamExt, stream};
+use rand::seq::SliceRandom;
 
 use crate::limits::BACKGROUND_WAKES_MAX;
 use crate::node::state::NodeInner;
@@ -49,27 +51,74 @@ pub(crate) async fn resend_commits(node: &Arc<NodeInner>) {
             }
         }
     }
-    for followers in parked.into_values() {
+    for (broker, followers) in parked {
         let node = node.clone();
         tokio::spawn(async move {
-            // A notice can wake the follower.
             let notify = |(group, follower)| notify(&node, group, follower);
-            (stream::iter(followers).for_each_concurrent(BACKGROUND_WAKES_MAX, notify)).await;
+            let left = notify_until_unresponsive(followers, notify).await;
+            let left = left.into_iter().map(|(group, _)| (group, broker));
+            node.resyncs.unacknowledged().extend(left);
         });
     }
 }
 
-/// Sends the commit notice of a parked leader, and wakes the leader if the follower refuses it.
-async fn notify(node: &NodeInner, group: GroupId, follower: ReplicaId) {
-    let Some(leader) = node.group(group) else {
-        return;
+/// Calls `notify` for each follower, until many have not responded. Returns the remaining ones.
+///
+/// A starting broker opens first the groups that it gets requests for. Notices for all idle groups
+/// would hide the active ones.
+async fn notify_until_unresponsive<T: Copy, F: Future<Output = bool>>(
+    mut followers: Vec<T>,
+    notify: impl Fn(T) -> F,
+) -> Vec<T> {
+    // Followers that never respond must not starve the others.
+    followers.shuffle(&mut rand::rng());
+    let failures = &AtomicUsize::new(0);
+    let is_responsive = || failures.load(Ordering::Relaxed) < BACKGROUND_WAKES_MAX;
+    let taken = std::iter::from_fn(|| is_responsive().then(|| followers.pop())?);
+    let send = |follower| {
+        let has_responded = notify(follower);
+        async move {
+            let has_failed = !has_responded.await;
+            failures.fetch_add(has_failed.into(), Ordering::Relaxed);
+        }
     };
-    match leader.parked_notices().send(follower, NOTICE_TIMEOUT).await {
-        Some(AppendReply::Stored(_)) => return,
+    // A notice can wake the follower.
+    (stream::iter(taken).for_each_concurrent(BACKGROUND_WAKES_MAX, send)).await;
+    followers
+}
+
+/// Sends the commit notice of a parked leader, and wakes the leader if the follower refuses it.
+/// Returns `false` if the follower has not responded.
+async fn notify(node: &NodeInner, group: GroupId, follower: ReplicaId) -> bool {
+    let Some(leader) = node.group(group) else {
+        return true;
+    };
+    let reply = leader.parked_notices().send(follower, NOTICE_TIMEOUT).await;
+    match reply {
+        Some(AppendReply::Stored(_)) => return true,
         Some(AppendReply::Conflict(_) | AppendReply::HigherVote(_)) => {
             node.parking.wake_later(group);
         }
         None => {}
     }
     (node.resyncs.unacknowledged()).insert((group, follower.broker));
+    reply.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn notices_stop_only_after_many_followers_have_not_responded() {
+        const ALL: usize = 10 * BACKGROUND_WAKES_MAX;
+        let left = async |unresponsive: usize| {
+            let notify = |follower: usize| async move { follower >= unresponsive };
+            let followers = Vec::from_iter(0..ALL);
+            notify_until_unresponsive(followers, notify).await.len()
+        };
+        assert_eq!(left(BACKGROUND_WAKES_MAX - 1).await, 0);
+        let sent = ALL - left(ALL).await;
+        assert!((BACKGROUND_WAKES_MAX..=2 * BACKGROUND_WAKES_MAX).contains(&sent));
+    }
 }

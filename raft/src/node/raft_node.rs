@@ -150,6 +150,7 @@ impl RaftNode {
                 groups: RwLock::default(),
                 open_groups_held: Arc::default(),
                 opening: (0..64).map(|_| tokio::sync::Mutex::new(())).collect(),
+                requested: Mutex::default(),
                 services: RwLock::default(),
                 side_data: SideDataSlot::default(),
                 purge_due,
@@ -231,6 +232,13 @@ impl RaftNode {
         let with = OpenWith::Own;
         let opened = lifecycle::open_group(&self.inner, spec, with, machine_type, machine);
         Ok(opened.await?.map(Group::of))
+    }
+
+    /// Takes the groups for which a peer's request was dropped because they were not open.
+    pub fn take_requested_groups(&self) -> Vec<GroupId> {
+        Vec::from_iter(std::mem::take(
+            &mut *self.inner.requested.lock().unpoisoned(),
+        ))
     }
 
     /// Stops a replica, if it is open, and keeps or deletes its data according to `data`.

@@ -1,7 +1,7 @@
 //! State shared by the tasks of a node, and the reaction of its groups to peers that fail or
 //! return. [`crate::RaftNode`] is the handle to it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, RwLock};
@@ -52,6 +52,8 @@ pub(crate) struct NodeInner {
     pub(crate) open_groups_held: Arc<()>,
     /// Locks that serialise the opening and closing of a group. All groups share 64 locks.
     pub(crate) opening: Vec<tokio::sync::Mutex<()>>,
+    /// See [`crate::RaftNode::take_requested_groups`].
+    pub(crate) requested: Mutex<BTreeSet<GroupId>>,
     pub(crate) services: RwLock<HashMap<u8, Service>>,
     pub(crate) side_data: SideDataSlot,
     pub(crate) purge_due: mpsc::Sender<PurgeDue>,

@@ -22,7 +22,7 @@ use tracing::{debug, warn};
 
 use crate::codec;
 use crate::config::Types;
-use crate::limits::{APPENDS_IN_RAFT_MAX, APPENDS_QUEUED_MAX};
+use crate::limits::{APPENDS_IN_RAFT_MAX, APPENDS_QUEUED_MAX, REQUESTED_GROUPS_MAX};
 use crate::log::entry::decode_membership;
 use crate::node::leadership_transfer::ATTEMPT;
 use crate::node::state::NodeInner;
@@ -412,6 +412,10 @@ impl Inbound for Receiver {
         }
         // The group is not open here. The dropped reply makes the peer retry later.
         let Some(group) = node.group(GroupId(message.group)) else {
+            let mut requested = node.requested.lock().unpoisoned();
+            if requested.len() < REQUESTED_GROUPS_MAX {
+                requested.insert(GroupId(message.group));
+            }
             return;
         };
         if group.raft.instance.is_parked() && node.flow.disk.times().is_hung() {

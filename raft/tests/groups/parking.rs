@@ -105,6 +105,18 @@ async fn parked_replicas_fail_over_and_catch_up_a_returning_broker_without_a_wri
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_reports_the_groups_that_peers_request_before_they_are_open() {
+    let cluster = Cluster::start(3).await;
+    for at in 0..2 {
+        open(&cluster, at, EAGER).await;
+    }
+    cluster.write(GROUP, "first").await;
+    let raft = &cluster.nodes[2].as_ref().unwrap().raft;
+    let is_requested = || raft.take_requested_groups() == [GroupId(GROUP)];
+    eventually("the group is not reported", is_requested).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_parked_leader_transfers_its_leadership_to_a_parked_follower() {
     let cluster = start(3).await;
     let (at, leader) = cluster.leader(GROUP).await;

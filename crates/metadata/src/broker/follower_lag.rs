@@ -33,6 +33,9 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 const CATCH_UP_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// Delay between winning an election and checking the group, because elections come in bursts.
 const ELECTION_DELAY: Duration = Duration::from_millis(50);
+/// Minimum check interval per out-of-sync replica. Each check visits and reports all of them, so
+/// the checks would otherwise run continuously while a broker with 100,000 replicas restarts.
+const INTERVAL_PER_REPLICA: Duration = Duration::from_micros(25);
 
 /// A follower that lacks entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +110,7 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
     let mut followers = Followers::default();
     let mut stalls = StallDetector::new(lag_max);
     let mut publisher = IsrPublisher::default();
-    let mut next = Instant::now();
+    let (mut next, mut earliest) = (Instant::now(), Instant::now());
     let mut checked_all: Option<(Instant, Arc<Image>)> = None;
     loop {
         let mut won = Vec::new();
@@ -123,7 +126,7 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
                         Err(RecvError::Lagged(_)) => checked_all = None,
                         Err(RecvError::Closed) => return,
                     }
-                    next = next.min(Instant::now() + ELECTION_DELAY);
+                    next = next.min(earliest.max(Instant::now() + ELECTION_DELAY));
                     continue;
                 }
             };
@@ -157,6 +160,8 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
             } else {
                 pause
             };
+        earliest = Instant::now() + INTERVAL_PER_REPLICA * checked.out_of_sync.len() as u32;
+        next = next.max(earliest);
         metadata.in_sync.set_lagging(checked.lagging);
         let findings = Findings {
             nodes: nodes.values().map(|(node, _)| *node).collect(),
