@@ -144,7 +144,7 @@ async fn quarantine(
     Ok(held.set_aside(time)?)
 }
 
-/// Before the broker runs, nothing else handles signals.
+/// Waits for a stop signal. No other signal handler exists before the broker runs.
 async fn stop_signal() -> io::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -13,7 +13,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 const OWN: usize = 64;
 /// Below this process limit, the budgets would be too small.
 const LIMIT_MIN: usize = 192;
-/// One connection in each direction, and one that replaces either.
+/// Descriptors per peer: one connection in each direction, and one for a reconnect.
 const PER_PEER: usize = 3;
 /// RocksDB treats a higher limit as unlimited.
 const STORE_MAX: usize = 4_000_000;
@@ -61,8 +61,8 @@ pub(crate) fn raise_limit() -> Result<usize, DescriptorsError> {
 }
 
 impl DescriptorBudget {
-    /// Divides `limit`. Clients get up to `clients_max`, the store the rest, which is at least a
-    /// quarter of `limit`.
+    /// Divides `limit` among the components. Clients get up to `clients_max`. The store gets the
+    /// remainder, which is at least 25% of `limit`.
     pub(crate) fn of(
         limit: usize,
         clients_max: usize,

@@ -177,7 +177,7 @@ fn commands_between(log: &SharedLog, from: u64, end: u64) -> usize {
     commands
 }
 
-/// When the first command from an entry on was written, in ms since 1970; 0 if unknown.
+/// Returns the time of the first command at or after `from`, in ms since 1970, or 0 if unknown.
 fn written_at(log: &SharedLog, from: u64) -> i64 {
     let entries = log.read(from, from + FIRST_ENTRIES, LOG_READ_BYTES_MIN);
     let entries = entries.unwrap_or_default().into_iter();

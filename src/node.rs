@@ -322,7 +322,7 @@ fn log_shares(config: &Config, shares: &DescriptorBudget) {
 
 impl Running {
     async fn stop(self, end: &End) {
-        // An outdated broker must not choose other leaders.
+        // A broker with an outdated data directory must not transfer leaderships.
         if !matches!(end, End::Outdated(_)) {
             let leases = self.broker.partitions.release_read_leases();
             tokio::join!(leases, self.broker.raft.transfer_leaderships());

@@ -8,7 +8,7 @@ use tracing::warn;
 
 /// The deadline while the disk is stalled. Leadership transfers end well before it.
 const STALLED_DEADLINE: Duration = Duration::from_secs(10);
-/// The deadline in any case. The systemd unit and the Helm chart allow at least 60 s.
+/// The overall shutdown deadline. The systemd unit and the Helm chart allow at least 60 s.
 const DEADLINE: Duration = Duration::from_secs(55);
 const POLL: Duration = Duration::from_millis(250);
 

@@ -25,7 +25,7 @@ pub(crate) const READ_BUFFER_BYTES: usize = 64 * KIB;
 pub(crate) const READ_BUFFER_FREE_BYTES_MIN: usize = 4 * KIB;
 /// Larger frames get a buffer of their own.
 pub(crate) const SHARED_FRAME_BYTES_MAX: usize = 32 * KIB;
-/// Bytes allocated for a large frame before they have arrived.
+/// Maximum bytes allocated for a large frame before its data has arrived.
 pub(crate) const FRAME_PREALLOCATED_BYTES_MAX: usize = MIB;
 /// Bytes queued for one connection.
 pub(crate) const OUTBOX_BYTES_MAX: usize = 64 * MIB;
@@ -74,7 +74,7 @@ pub(crate) const FLOW_BUDGET_BYTES_DEFAULT: usize = 256 * APPEND_BYTES_MAX;
 pub(crate) const LIVE_ALLOWANCE_BYTES_MAX: usize = 32 * APPEND_BYTES_MAX;
 /// Smaller commands, such as transaction markers and deletions, are proposed without credit.
 pub(crate) const CONTROL_COMMAND_BYTES_MAX: usize = APPEND_BYTES_MAX / 64;
-/// A write measures the unloaded disk if it shared the queue with at most this many bytes.
+/// A write is a sample of the unloaded latency if at most this many bytes were queued with it.
 pub(crate) const UNLOADED_BYTES_MAX: u64 = APPEND_BYTES_MAX as u64 / 16;
 /// Reads from disk that the groups of a node run at once, to replicate or to apply entries.
 pub(crate) const LOG_READS_MAX: usize = 8;
@@ -116,14 +116,14 @@ const _: () = assert!(APPENDS_IN_RAFT_MAX <= APPENDS_QUEUED_MAX);
 
 /// Concurrent campaigns of this node's groups. Further groups wait.
 pub(crate) const CAMPAIGNS_MAX: usize = 128;
-/// Leaderships in one announcement; more take several messages.
+/// Maximum leaderships per announcement message. Longer lists are split.
 pub(crate) const LEADERSHIPS_PER_MESSAGE_MAX: usize = 4096;
 /// Notifications of won elections that are queued for a slow receiver. Beyond this, it gets
 /// `Lagged`.
 pub(crate) const GROUPS_WON_QUEUED_MAX: usize = 1024;
 /// Groups that a node hands back to their preferred leaders in one round.
 pub(crate) const PREFERRED_TRANSFERS_PER_ROUND_MAX: usize = 100;
-/// Groups that are remembered because a peer has sent a request before they were open.
+/// Maximum tracked groups for which a peer's request arrived before the group was open.
 pub(crate) const REQUESTED_GROUPS_MAX: usize = 16_384;
 /// Groups whose stalled replication a node restarts in one round.
 pub(crate) const NUDGES_PER_ROUND_MAX: usize = 50;
@@ -141,13 +141,13 @@ pub(crate) const BACKGROUND_WAKES_MAX: usize = 256;
 
 // Checkpoints, purges and repairs.
 
-/// The newest checkpoints of a group that are all retained. Older checkpoints are thinned out.
+/// This many of a group's newest checkpoints are all retained. Older ones are thinned out.
 pub(crate) const CHECKPOINTS_RECENT_MAX: usize = 16;
 /// Terms of purged entries that a log retains, for comparisons with replicas that were offline.
 pub(crate) const TERMS_REMEMBERED_MAX: usize = 256;
 /// Groups in one request for committed history.
 pub(crate) const HISTORY_REQUEST_GROUPS_MAX: usize = 256;
-/// Queued purges. A further one is dropped, and the group's next checkpoint requests it again.
+/// Maximum queued purges. Excess requests are dropped, and repeated at the group's next checkpoint.
 pub(crate) const PURGES_QUEUED_MAX: usize = 1024;
 /// Bytes of entries that a peer is sent to repair its log; a larger entry is sent alone.
 pub(crate) const REPAIR_BYTES_MAX: usize = APPEND_BYTES_MAX;
@@ -155,7 +155,7 @@ pub(crate) const REPAIR_BYTES_MAX: usize = APPEND_BYTES_MAX;
 pub(crate) const REPAIR_ENTRIES_MAX: u64 = 256;
 /// Repair responses that are read from disk concurrently. Further requests are dropped.
 pub(crate) const REPAIR_READS_MAX: usize = 4;
-/// Concurrent repairs of one group. All but one of them are stuck.
+/// Maximum concurrent repairs per group. All but one wait for an entry that no peer has.
 pub(crate) const REPAIRS_PER_GROUP_MAX: usize = 16;
 /// Bytes of entries read at once from the store of a stopped node.
 pub(crate) const OFFLINE_READ_BYTES_MAX: usize = 4 * MIB;

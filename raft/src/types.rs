@@ -77,8 +77,8 @@ impl ReplicaId {
         self.broker == node.broker && self.directory as u64 == node.directory as u64
     }
 
-    /// The replica that replaces this one when its broker runs on the directory of `node`. If the
-    /// broker returns to its former directory, this is the former replica again.
+    /// Returns the id that replaces this replica when its broker runs on the directory of `node`.
+    /// If the broker returns to its former directory, the result is the former id again.
     #[must_use]
     pub fn moved_to(self, node: ReplicaId) -> ReplicaId {
         match Arrival::of(self.directory) {
@@ -120,7 +120,7 @@ impl Default for Levels {
 }
 
 impl Levels {
-    /// Returns whether such a node can belong to a cluster of that level.
+    /// Whether the feature level is in the supported range.
     pub fn contains(&self, level: u16) -> bool {
         (self.min..=self.max).contains(&level)
     }

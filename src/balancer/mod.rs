@@ -243,7 +243,7 @@ impl Balancer<'_> {
         Ok(outcome)
     }
 
-    /// Whether the reassignments can still finish, are still wanted, and nothing is more urgent.
+    /// Whether the reassignments can finish and are still needed, and no trigger is more urgent.
     fn may_continue(&mut self, trigger: Trigger, running: &[&Change]) -> bool {
         let image = self.broker.metadata.image();
         let Some(config) = self.config_if_active(&image) else {

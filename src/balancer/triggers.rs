@@ -9,7 +9,7 @@ use drave_metadata::controller::capacity::Disks;
 use drave_metadata::state::image::Image;
 use tokio::time::Instant;
 
-/// How long a disk must be above its limit, or a reassignment run, before its trigger fires.
+/// How long a disk overload or a reassignment must last before its trigger fires.
 const SETTLE: Duration = Duration::from_secs(20);
 /// Cooldown before the same trigger fires again.
 const COOLDOWN: Duration = Duration::from_secs(60);
@@ -23,7 +23,7 @@ pub(super) enum Trigger {
     Lost(u32),
     /// The broker's disk is above `balancer.disk.max.load`.
     Overloaded(u32),
-    /// The broker is new or has returned, and waits for its share.
+    /// The broker is new or has returned, and has not received its share of replicas yet.
     Joined(u32),
 }
 
@@ -83,7 +83,7 @@ struct State {
     since: Instant,
     /// End of the cooldown; `None` until the trigger first fires.
     next: Option<Instant>,
-    /// Why the last plan fell short.
+    /// The capacity shortage that limited the last plan, if any.
     shortage: Option<String>,
 }
 
@@ -146,7 +146,7 @@ impl Triggers {
         lasting.any(|(trigger, state)| matches!(trigger, Trigger::Lost(_)) && state.next.is_none())
     }
 
-    /// Records why a trigger's plan fell short. Returns whether it is the first time in a row.
+    /// Records the capacity shortage of a trigger's plan. Returns whether the shortage is new.
     pub(super) fn set_shortage(&mut self, trigger: Trigger, shortage: Option<String>) -> bool {
         let state = self.active.get_mut(&trigger);
         state.is_some_and(|state| {
@@ -155,7 +155,7 @@ impl Triggers {
         })
     }
 
-    /// The shortages of the conditions that still hold.
+    /// Returns the capacity shortages of the active triggers.
     pub(super) fn shortages(&self) -> Vec<String> {
         let states = self.active.values();
         let mut shortages: Vec<String> = states.filter_map(|it| it.shortage.clone()).collect();

@@ -206,7 +206,7 @@ mod tests {
 
     use super::*;
 
-    /// The commands that can be run.
+    /// Collects the runnable commands: those that require no subcommand.
     fn leaves(command: &Command, path: &str, found: &mut Vec<String>) {
         for below in command.get_subcommands().filter(|it| !it.is_hide_set()) {
             let path = format!("{path} {}", below.get_name())

@@ -34,7 +34,7 @@ const COMMON_OPTIONS: &[&str] = &[
     "log",
 ];
 
-/// Leaves all but the common options to `--help`.
+/// Hides uncommon options from `-h`. `--help` still shows them.
 pub(super) fn shorten_help(command: clap::Command) -> clap::Command {
     let command = command.about("Run one broker; --help lists all settings");
     command.mut_args(|arg| {
@@ -119,7 +119,7 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
     if args.new_session {
         // rustix's `getsid` is unsound in a container, where the session id can be 0.
         match rustix::process::setsid() {
-            // A broker that restarts itself leads its session already.
+            // A broker that has re-executed itself is already a session leader.
             Ok(_) | Err(rustix::io::Errno::PERM) => {}
             Err(error) => return Err(error).context("cannot detach from the terminal's session"),
         }

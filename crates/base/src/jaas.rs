@@ -146,7 +146,7 @@ fn is_in_word(letter: char) -> bool {
     !matches!(letter, '\0'..=' ' | '/' | '"' | '\'' | ';' | '=' | '\u{81}'..='\u{9f}')
 }
 
-/// Skips what follows a slash: up to `*/` after `/*`, and otherwise the rest of the line.
+/// Skips a comment after its slash: up to `*/` after `/*`, and otherwise the rest of the line.
 fn skip_comment(letters: &mut Peekable<Chars<'_>>) {
     if letters.next_if_eq(&'*').is_none() {
         letters.find(|letter| matches!(letter, '\n' | '\r'));
@@ -172,7 +172,7 @@ fn quoted(letters: &mut Peekable<Chars<'_>>, quote: char) -> Option<String> {
     }
 }
 
-/// Reads what follows a backslash.
+/// Decodes the escape sequence after a backslash.
 fn escaped(letters: &mut Peekable<Chars<'_>>) -> Option<char> {
     Some(match letters.next()? {
         'a' => '\x07',

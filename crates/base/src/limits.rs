@@ -9,7 +9,7 @@ use drave_protocol::limits::{DECOMPRESSED_BYTES_BASE, WRITE_COPY_BYTES_MAX};
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
-/// Chooses the second value in a simulation, whose short logs would never reach the first.
+/// Selects the second value in a simulation, whose short logs would never reach the first value.
 #[macro_export]
 macro_rules! scaled {
     ($real:expr, $simulated:expr) => {
@@ -49,7 +49,7 @@ pub const FRAME_CHARGE_BYTES_MAX: usize = 256 * KIB;
 pub const BUDGET_WAIT_MS_MAX: u64 = 2_000;
 /// Size of reads from a socket between requests.
 pub const SCRATCH_BYTES: usize = 4 * KIB;
-/// Size of these reads after one has filled [`SCRATCH_BYTES`].
+/// Size of a socket read after an earlier read has filled [`SCRATCH_BYTES`].
 pub const SCRATCH_BUSY_BYTES: usize = 16 * KIB;
 /// Requests of one connection that were dispatched and are not complete.
 pub const CONNECTION_REQUESTS_IN_FLIGHT_MAX: usize = 32;
@@ -68,9 +68,9 @@ pub const WRITE_STALLED_CROWDED_MS_MAX: u64 = 2_000;
 
 // The whole broker, its metadata and consumer groups.
 
-/// Other brokers that may be connected.
+/// Maximum number of connected peer brokers.
 pub const PEERS_MAX: usize = 4_096;
-/// HTTP connections. Each may have a whole response of `/metrics` in memory.
+/// Maximum number of HTTP connections. Each may hold a whole `/metrics` response in memory.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// Maximum size of a request that the console forwards to another broker.
 pub const ENVELOPE_BYTES_MAX: usize = MIB;
@@ -81,11 +81,11 @@ pub const ENVELOPE_PIPE_BYTES: usize = 256 * KIB;
 pub const REMOTE_BLOCK_BYTES_MAX: usize = scaled!(MIB, 2 * KIB);
 /// Maximum size of a remote object, if the memory budget allows it.
 pub const REMOTE_OBJECT_BYTES_MAX: usize = scaled!(64 * MIB, 16 * KIB);
-/// Unused bytes of a remote object that are never worth a repack.
+/// A remote object with at most this many unused bytes is never repacked.
 pub const REMOTE_WASTE_BYTES_MAX: usize = scaled!(4 * KIB, 256);
 /// Remote blocks that are read ahead of one consumer.
 pub const REMOTE_READ_AHEAD_BYTES_MAX: usize = 64 * REMOTE_BLOCK_BYTES_MAX;
-/// Adjacent remote blocks that share a request, unless one block is larger.
+/// Maximum bytes of adjacent remote blocks read in one request, unless one block is larger.
 pub const REMOTE_RUN_BYTES_MAX: usize = 8 * REMOTE_BLOCK_BYTES_MAX;
 /// The space that an eviction leaves below `local.retention.bytes`.
 pub const LOCAL_HEADROOM_BYTES_MAX: i64 = 512 * MIB as i64;
@@ -93,7 +93,7 @@ pub const LOCAL_HEADROOM_BYTES_MAX: i64 = 512 * MIB as i64;
 pub const REMOTE_CATALOG_BYTES_MAX: usize = 1024 * MIB;
 /// A smaller catalog is always written in full.
 pub const REMOTE_CATALOG_BASE_BYTES_MIN: usize = scaled!(16 * KIB, KIB);
-/// The gaps that a restore lists for one partition. The last one covers all further gaps.
+/// Maximum offset gaps that a restore lists per partition. The last one covers all further gaps.
 pub const RESTORE_GAPS_MAX: usize = 32;
 /// Maximum size of a bucket's JSON object, a credentials file, or a remote storage request.
 pub const REMOTE_TEXT_BYTES_MAX: usize = 64 * KIB;
@@ -106,7 +106,7 @@ pub const MIRRORS_MAX: usize = 16;
 pub const MIRROR_REQUEST_BYTES_MAX: usize = MIB;
 /// Records in one Fetch response from a mirror's source, if the memory budget allows that many.
 pub const MIRROR_FETCH_BYTES_MAX: usize = scaled!(8 * MIB, 16 * KIB);
-/// The least memory for responses of mirror sources, so that the largest batch fits.
+/// Minimum memory budget for responses from mirror sources, so that the largest batch fits.
 pub const MIRROR_RESPONSES_BYTES_MIN: usize = FETCH_BYTES_MAX + 8 * MIB;
 /// Consecutive offsets that compaction may have removed from a mirror's source.
 pub const MIRROR_GAP_MAX: i64 = 1 << 42;
@@ -157,7 +157,7 @@ pub const TOKENS_PER_USER_MAX: usize = 1_000;
 pub const TOKEN_BYTES_MAX: usize = 8 * KIB;
 /// Roles of the cluster, which every broker has in memory.
 pub const ROLES_MAX: usize = 10_000;
-/// Members and other configs of one role.
+/// Maximum number of configs per role, including its members.
 pub const ROLE_CONFIGS_MAX: usize = 10_000;
 /// Recent denials that are tracked to suppress repeated log messages.
 pub const DENIALS_REMEMBERED_MAX: usize = 1_000;
@@ -182,7 +182,7 @@ pub const VERIFY_DIFFERENCES_MAX: usize = 100;
 pub const SCRUB_BYTES_PER_SECOND_MIN: u64 = MIB as u64;
 /// A smaller step of the scrubber counts as this many bytes.
 pub const SCRUB_STEP_BYTES_MIN: u64 = 64 * KIB as u64;
-/// Corrupt entries whose repair the scrubber follows. The next pass finds the others again.
+/// Corrupt entries that the scrubber tracks until repaired. Its next pass finds any others again.
 pub const SCRUB_UNREPAIRED_MAX: usize = 1_000;
 /// Size of each file of a broker in `drave doctor --bundle`, and of the in-memory log tail.
 pub const REPORT_FILE_BYTES_MAX: usize = MIB;
@@ -194,16 +194,16 @@ pub const PROFILED_THREADS_MAX: usize = 128;
 pub const PROFILE_LINES_MAX: usize = 200;
 /// Topic deletions that the metadata machine recognises when the request is repeated.
 pub const DELETIONS_REMEMBERED_MAX: usize = 1_000;
-/// Bytes of the metadata group's log after which it stores a checkpoint.
+/// The metadata group stores a checkpoint after this many bytes of log.
 pub const METADATA_CHECKPOINT_BYTES: u64 = scaled!(MIB as u64, 8 * KIB as u64);
 /// Groups whose members this broker changes at the same time, after a disk was replaced.
 pub const RECONCILED_GROUPS_MAX: usize = 8;
 /// The share of [`RECONCILED_GROUPS_MAX`] for reassignments. One group fills a replica while the
 /// other changes its voters.
 pub const REASSIGNED_GROUPS_MAX: usize = 2;
-/// Groups that this broker checks at the same time when another one wants to discard its data.
+/// Concurrent redundancy checks of Raft groups, run before another broker discards its data.
 pub const REDUNDANCY_CHECKS_MAX: usize = 128;
-/// Bytes of a coordinator's log after which it stores a checkpoint.
+/// A coordinator stores a checkpoint after this many bytes of log.
 pub const COORDINATOR_CHECKPOINT_BYTES: u64 = scaled!(4 * MIB as u64, 32 * KIB as u64);
 /// Maximum number of members in a consumer group.
 pub const GROUP_MEMBERS_MAX: usize = 10_000;
@@ -278,7 +278,7 @@ pub const PRODUCERS_MAX_DEFAULT: u32 = 65_536;
 
 /// Bytes of one Raft entry with appended batches, unless one batch alone is larger.
 pub const APPEND_ENTRY_BYTES_MAX: usize = scaled!(MIB, 8 * KIB);
-/// Entries of one partition in flight, below which queued batches are sent immediately.
+/// Queued batches are proposed immediately while a partition has fewer entries than this in flight.
 pub const APPENDS_IN_FLIGHT_PROMPT: usize = 2;
 /// Replaces [`APPENDS_IN_FLIGHT_PROMPT`] while [`PARTITIONS_BUSY_MIN`] partitions have entries in
 /// flight. Together they keep the disk and the peers busy, and one larger entry costs less than
@@ -286,9 +286,9 @@ pub const APPENDS_IN_FLIGHT_PROMPT: usize = 2;
 pub const APPENDS_IN_FLIGHT_PROMPT_BUSY: usize = 1;
 /// See [`APPENDS_IN_FLIGHT_PROMPT_BUSY`].
 pub const PARTITIONS_BUSY_MIN: usize = 64;
-/// One more entry is sent immediately for every this many ms of the round trip to a majority.
+/// One more entry may be proposed immediately for every this many ms of the quorum round trip.
 pub const APPEND_ROUND_TRIP_MS_PER_ENTRY: u64 = 5;
-/// With more entries in flight, queued batches wait until they have this many bytes.
+/// Beyond the limit for immediate proposals, queued batches wait until they total this many bytes.
 pub const APPEND_ENTRY_BYTES_FULL: usize = scaled!(256 * KIB, 4 * KIB);
 /// Entries of one partition in flight.
 pub const APPENDS_IN_FLIGHT_MAX: usize = 8;
@@ -297,9 +297,9 @@ pub const APPENDS_IN_FLIGHT_MAX: usize = 8;
 pub const APPEND_COPIED_BYTES_MAX: usize = 4 * KIB;
 /// Batch bytes queued for one partition.
 pub const PARTITION_QUEUED_BYTES_MAX: usize = 64 * MIB;
-/// Bytes that a Fetch request of a fast consumer reads from disk.
+/// Lower bound on the disk read limit of a Fetch request. It applies to fast consumers.
 pub const FETCH_DISK_BYTES_MIN: usize = scaled!(2 * MIB, 16 * KIB);
-/// The disk read limit per ms since the previous response, if that yields a higher limit.
+/// Disk read limit of a Fetch request per ms since the previous response, if above the minimum.
 pub const FETCH_DISK_BYTES_PER_MS: usize = scaled!(128 * KIB, KIB);
 /// Bytes that are prefetched after one Fetch response.
 pub const PREFETCHED_BYTES_MAX: usize = scaled!(8 * MIB, 64 * KIB);
@@ -313,9 +313,9 @@ pub const FETCH_COPIED_BYTES_MAX: usize = KIB;
 pub const FETCH_SESSIONS_MIN: usize = 1_000;
 /// The lowest limit on the partitions of all fetch sessions.
 pub const FETCH_SESSION_PARTITIONS_MIN: usize = 1_000_000;
-/// Share groups of a partition. All replicas must agree: part of the format.
+/// Maximum share groups per partition. Part of the format, because all replicas must agree on it.
 pub const PARTITION_SHARE_GROUPS_MAX: usize = 1_000;
-/// Requests of share groups whose changes go into one entry of a partition's log.
+/// Maximum number of share group requests whose updates are combined into one log entry.
 pub const SHARE_ENTRY_UPDATES_MAX: usize = 256;
 /// Maximum length of a share group id or member id at a partition, which stores the group id.
 pub const SHARE_ID_LENGTH_MAX: usize = KIB;
@@ -341,7 +341,7 @@ pub const PRODUCER_BATCHES_MAX: usize = 5;
 pub const PARTITION_READERS_MAX: usize = 16;
 /// Client ids and addresses that a follower reports to a leader in one response.
 pub const REPORTED_READERS_BYTES_MAX: usize = 4 << 20;
-/// Open transactions in a partition. All replicas must agree: part of the format.
+/// Maximum open transactions per partition. Part of the format: all replicas must agree on it.
 pub const OPEN_TRANSACTIONS_MAX: usize = 16_384;
 /// Length of a pattern for transactional ids.
 pub(crate) const PATTERN_LENGTH_MAX: usize = 4 * KIB;
@@ -351,28 +351,28 @@ pub(crate) const PATTERN_BYTES_MAX: usize = MIB;
 pub const CONFIRMED_TRANSACTIONS_MAX: usize = 1_024;
 /// Newest aborted transactions of a partition that are in memory.
 pub const ABORTED_IN_MEMORY_MAX: usize = scaled!(512, 2);
-/// Lowest bound on the idempotent producers of a partition, however many there are in total.
+/// Lower bound on a partition's limit of idempotent producers, whatever the broker's total is.
 pub const PARTITION_PRODUCERS_MIN: u32 = 16;
-/// Leader epochs retained per partition. All replicas must agree: part of the format.
+/// Leader epochs retained per partition. Part of the format, because all replicas must agree on it.
 pub const LEADER_EPOCHS_MAX: usize = 4_096;
 /// Newest entries of a partition whose positions are in memory.
 pub const INDEX_POSITIONS_MAX: usize = scaled!(64, 4);
 /// Newest points of a partition's sparse index that are in memory.
 pub const INDEX_POINTS_MAX: usize = scaled!(1_024, 2);
-/// Newest entries with dead batches of a partition that are in memory.
+/// Per partition, the number of newest entries whose dead batches are tracked in memory.
 pub const INDEX_DEAD_MAX: usize = scaled!(4_096, 2);
 /// Keys of a batch that are buffered before all its records are known to be readable. A batch with
 /// more keys is read twice.
 pub const CLEANED_BATCH_KEYS_MAX: usize = 16 * KIB;
 /// Smallest read of a partition's log from the store.
 pub const LOG_READ_BYTES_MIN: usize = scaled!(64 * KIB, KIB);
-/// Bytes of expired records that one retention check reads of a partition. The next one continues.
+/// Bytes of expired records that a retention check scans per partition. The next check resumes.
 pub const EXPIRY_SCAN_BYTES_MAX: usize = scaled!(32 * MIB, 4 * KIB);
 /// Deleted records that are not purged yet may occupy the disk's size divided by this number.
 pub const SLACK_DISK_SHARE: u64 = scaled!(50, u64::MAX);
-/// Bytes of deleted records below which a replica is not worth a checkpoint.
+/// No checkpoint is rebuilt to purge a replica with fewer bytes of deleted records than this.
 pub const SLACK_BYTES_MIN: u64 = scaled!(4 * KIB as u64, 1_500);
-/// Bytes of deleted records that are replayed to rebuild checkpoints before those logs are purged.
+/// Bytes of deleted records that one round replays to rebuild checkpoints before it purges.
 pub const SLACK_REPLAY_BYTES_MAX: u64 = 256 * MIB as u64;
 /// Uncompacted bytes that suffice for another compaction round, even if `segment.bytes` is larger.
 pub const DIRTY_BYTES_ENOUGH: u64 = 16 * MIB as u64;

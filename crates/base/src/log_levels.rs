@@ -39,7 +39,7 @@ static LEVELS: Mutex<Option<(Levels, Reload)>> = Mutex::new(None);
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Levels {
-    /// The whole filter, if it has span directives. Its levels are then not parsed.
+    /// The whole filter if it has span directives, in which case its levels are not parsed.
     spans: String,
     by_module: BTreeMap<String, LevelFilter>,
 }
@@ -113,7 +113,7 @@ pub fn start(filter: &str, reload: Reload) {
     *LEVELS.lock().unpoisoned() = Some((Levels::parse(filter), reload));
 }
 
-/// The level of each crate, and of each module that has one of its own.
+/// Returns the log level of each crate, and of each module that has its own level.
 pub fn all() -> BTreeMap<String, LevelFilter> {
     let levels = LEVELS.lock().unpoisoned();
     levels

@@ -48,7 +48,7 @@ pub const CHECK_IMPORTED_SEQUENCES: PlantedBug = PlantedBug::named("check-import
 pub const COPY_SOURCE_EPOCHS: PlantedBug = PlantedBug::named("copy-source-epochs");
 /// A mirrored partition that is copied again begins with the first leader epoch.
 pub const RESET_EPOCH_AT_RESYNC: PlantedBug = PlantedBug::named("reset-epoch-at-resync");
-/// A mirror discards a copy that had caught up, as if it were a first copy.
+/// A mirror discards a partition copy that had caught up, as if it were the initial copy.
 pub const RESTART_COMPLETE_COPY: PlantedBug = PlantedBug::named("restart-complete-copy");
 /// A promoted partition remembers the source's producers.
 pub const KEEP_IMPORTED_PRODUCERS: PlantedBug = PlantedBug::named("keep-imported-producers");
@@ -63,7 +63,7 @@ pub const REPACK_KEEPS_STAMPS: PlantedBug = PlantedBug::named("repack-keeps-stam
 pub const DELETE_BEFORE_REPACK: PlantedBug = PlantedBug::named("delete-before-repack");
 /// A backup reads its consistent point while transactions commit.
 pub const SKIP_COMMIT_PAUSE: PlantedBug = PlantedBug::named("skip-commit-pause");
-/// A listing of the bucket alone selects the newest catalog.
+/// The newest catalog is selected from the bucket listing alone.
 pub const TRUST_LISTING: PlantedBug = PlantedBug::named("trust-listing");
 
 /// Crash points after each step of a compaction round.
@@ -107,8 +107,8 @@ pub fn check(_: &[PlantedBug]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the bug that is switched on; a name that is neither in this file nor in `others` is an
-/// error.
+/// Prints the enabled bug. Fails if the bug's name is declared neither in this file nor in
+/// `others`.
 #[cfg(feature = "planted-bugs")]
 pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
     let bugs = [

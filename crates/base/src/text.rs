@@ -94,7 +94,7 @@ impl Decoder {
         }
     }
 
-    /// Appends `bytes` to `text`.
+    /// Decodes `bytes` and appends the result to `text`.
     fn push(&mut self, bytes: &[u8], text: &mut Vec<u8>) {
         if self.encoding == Some(Encoding::Bytes) {
             return text.extend_from_slice(bytes);

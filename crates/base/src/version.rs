@@ -10,13 +10,13 @@ static COMMIT: OnceLock<Commit> = OnceLock::new();
 /// The git commit of the build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Commit {
-    /// Abbreviated, with `-dirty` if files were changed.
+    /// The abbreviated commit hash, with `-dirty` if the working tree was modified.
     pub hash: &'static str,
     /// YYYY-MM-DD.
     pub date: &'static str,
 }
 
-/// Sets the commit; `main` calls it first. `None` or empty if it is unknown.
+/// Sets the commit, which is `None` or empty if unknown. `main` calls this first.
 pub fn set_commit(hash: Option<&'static str>, date: Option<&'static str>) {
     let known = |text: Option<&'static str>| text.filter(|text| !text.is_empty());
     if let (Some(hash), Some(date)) = (known(hash), known(date)) {

@@ -335,7 +335,7 @@ pub struct RecordRef<'a> {
     pub key: Option<&'a [u8]>,
     /// See [`Record::value`].
     pub value: Option<&'a [u8]>,
-    /// Encoded, and known to be well-formed.
+    /// The encoded headers, already validated.
     headers: &'a [u8],
 }
 

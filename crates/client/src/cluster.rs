@@ -39,7 +39,7 @@ pub fn metadata_request() -> MetadataRequest {
     MetadataRequest::default().with_unknown_tagged_field(KNOWS_STARTING_BROKERS, Bytes::new())
 }
 
-/// A cluster that is reached through any of its brokers. Clones share connections.
+/// A client for one cluster, bootstrapped from any broker. Clones share connections.
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 

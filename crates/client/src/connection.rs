@@ -27,8 +27,8 @@ use super::waits::{Wait, Waits};
 
 /// Requests that may queue for the socket before `send` waits.
 const REQUESTS_QUEUED_MAX: usize = 64;
-/// Highest version used of each API key, where it is lower than the codec's. Higher versions
-/// name topics by id, or take several groups, keys or transactions in one request.
+/// Maximum version to use for each API key, if lower than the codec's maximum. Higher versions
+/// identify topics by id, or batch several groups, keys or transactions in one request.
 const VERSIONS_MAX: &[(i16, i16)] = &[
     (0, 12),
     (1, 12),

@@ -86,7 +86,7 @@ struct Shared {
     topic: String,
     config: ConsumerConfig,
     positions: Mutex<BTreeMap<i32, Position>>,
-    /// The partitions with a storage error since their last records.
+    /// Partitions that have returned a storage error and no records since.
     unreadable: Mutex<BTreeMap<i32, Wait>>,
     /// Held while batches are queued and the position advances: after a change of leader, the
     /// tasks of both brokers may have fetched the same batches.
@@ -215,7 +215,7 @@ impl Shared {
         }
     }
 
-    /// Shows in [`Cluster::waits`] why a partition can't be read; `None` when all can.
+    /// Records a read error as a wait reason in [`Cluster::waits`]. `None` clears the reason.
     fn show_wait(&self, unread: &mut Option<Wait>, error: Option<ClientError>) {
         let Some(error) = error else {
             *unread = None;

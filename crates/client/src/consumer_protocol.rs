@@ -121,7 +121,7 @@ impl ConsumerMember {
                 _ => return self.state_after(outcome),
             }
             sleep(RETRY_PAUSE).await;
-            // The response has the member's epoch.
+            // The heartbeat response returns the current member epoch.
             if let Err(error) = self.beat(false).await
                 && self.is_removed(&error)
             {
@@ -193,7 +193,7 @@ impl ConsumerMember {
         check_commit(&self.group, &self.coordinator.call(&request).await?)
     }
 
-    /// Derives the member's state from a response; retriable errors leave it as it is.
+    /// Derives the member's state from a response. Retriable errors leave the state unchanged.
     fn state_after(
         &mut self,
         outcome: Result<(), ClientError>,

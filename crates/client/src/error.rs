@@ -27,7 +27,7 @@ pub enum ClientError {
     Lost {
         /// `HOST:PORT`
         address: String,
-        /// Error of the operating system, or what the broker sent.
+        /// The operating system's error, or a description of the broker's unexpected data.
         reason: String,
         /// The TLS failure that caused the error, if it is a known one.
         tls: Option<TlsFault>,
@@ -93,8 +93,8 @@ impl ClientError {
         }
     }
 
-    /// Groups errors for counting: Kafka's name of the error code, else a fixed text without
-    /// addresses.
+    /// Returns a label for error counts: Kafka's name of the error code, or else a fixed text
+    /// without addresses.
     pub fn kind(&self) -> String {
         match self {
             ClientError::Unreachable { .. } => "can't connect".to_owned(),
@@ -142,7 +142,7 @@ impl ClientError {
         }
     }
 
-    /// Records which topic a refusal is about. The message does not change.
+    /// Records the topic that an error response refers to. The message does not change.
     pub fn for_topic(mut self, name: Option<&str>) -> ClientError {
         if let ClientError::Refused { topic, .. } = &mut self {
             *topic = name.map(str::to_owned);
@@ -182,7 +182,7 @@ pub fn check_topic(code: i16, topic: &str, message: Option<&str>) -> Result<(), 
     check(code, || format!("topic {topic}"), message).map_err(|error| error.for_topic(Some(topic)))
 }
 
-/// Describes an error code; common ones in plain words.
+/// Describes an error code. Common codes get a plain-language message.
 fn refusal(code: i16, message: Option<&str>) -> String {
     match (code, message) {
         (UNKNOWN_TOPIC_OR_PARTITION, _) => ": there is no such topic or partition".to_owned(),

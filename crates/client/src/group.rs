@@ -71,7 +71,7 @@ pub struct Member {
 /// State of a membership, as seen in the coordinator's last response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {
-    /// Its assignment is valid.
+    /// The member's assignment is valid.
     Stable,
     /// A rebalance has begun: the member must join again.
     Rebalancing,
@@ -299,7 +299,7 @@ impl Member {
         check_commit(&self.group, &response.await?)
     }
 
-    /// Derives the member's state from a response; retriable errors leave it as it is.
+    /// Derives the member's state from a response. Retriable errors leave the state unchanged.
     fn state_after(
         &mut self,
         outcome: Result<(), ClientError>,

@@ -244,7 +244,7 @@ pub async fn stable_offsets(
 /// Identifies the group member that commits offsets.
 #[derive(Clone, Debug)]
 pub struct Committer {
-    /// -1: not a member. Coordinators accept that while the group is empty.
+    /// The group generation, or -1 for a non-member, which may commit only to an empty group.
     pub generation: i32,
     pub(super) member: StrBytes,
 }

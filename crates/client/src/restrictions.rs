@@ -7,10 +7,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Smaller responses are not counted, so that they never wait behind records.
 const UNCOUNTED_BYTES: usize = 64 << 10;
-/// The memory of a decoded response, per integer in it.
+/// Estimated memory of a decoded response for each integer that it contains.
 const DECODED_BYTES_PER_INTEGER: usize = 32;
 
-/// The addresses and the memory that some clients may use together.
+/// An address filter and a response memory budget, shared by several clients.
 pub struct Restrictions {
     /// Checks every `HOST:PORT`, including those that the cluster advertises.
     pub(super) check_address: Box<CheckAddress>,

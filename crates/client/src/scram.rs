@@ -86,7 +86,7 @@ impl<'a> Exchange<'a> {
         password: &'a str,
         by_token: bool,
     ) -> (Exchange<'a>, String) {
-        // Kafka's extension.
+        // `tokenauth` is Kafka's SCRAM extension for delegation tokens.
         let extension = if by_token { ",tokenauth=true" } else { "" };
         Exchange::with_nonce(hash, (user, password), random_text(), extension)
     }

@@ -181,7 +181,7 @@ impl Security {
     }
 }
 
-/// Converts a handshake error, and names the client settings for the most common one.
+/// Converts a TLS handshake error. For an untrusted CA, the message names the truststore settings.
 pub(super) fn handshake_failed(address: &str, error: &std::io::Error) -> ClientError {
     let tls = TlsFault::of(error);
     let settings = "ssl.truststore.location or ssl.ca.location; verification cannot be turned off";

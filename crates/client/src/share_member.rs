@@ -30,7 +30,7 @@ pub struct ShareMember {
     coordinator: GroupCoordinator,
     group: String,
     topic: String,
-    /// Nil before there is an assignment.
+    /// The nil UUID until the member has an assignment.
     topic_id: Uuid,
     id: StrBytes,
     epoch: i32,
@@ -38,7 +38,7 @@ pub struct ShareMember {
 }
 
 impl ShareMember {
-    /// Whether the cluster has share groups.
+    /// Whether the cluster supports share groups.
     pub async fn are_supported(cluster: &Cluster) -> Result<bool, ClientError> {
         let broker = cluster.any().await?;
         Ok(broker.has::<ShareFetchRequest>() && broker.feature(SHARE_VERSION) > 0)

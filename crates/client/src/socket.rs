@@ -284,7 +284,7 @@ mod tests {
         }
     }
 
-    /// With the small buffer, the writer blocks too.
+    /// With the 1-byte socket buffer, the writer task blocks as well as the reader task.
     #[tokio::test]
     async fn a_peer_that_never_responds_leaks_no_task_or_socket() {
         for buffer in [1, 4096] {

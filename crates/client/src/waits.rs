@@ -60,7 +60,7 @@ struct Table {
     waits: BTreeMap<u64, (Instant, WaitReason)>,
 }
 
-/// One wait; ends when dropped.
+/// A registered wait, which is removed when this value is dropped.
 pub(super) struct Wait {
     waits: Arc<Waits>,
     id: u64,

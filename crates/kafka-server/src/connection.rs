@@ -45,10 +45,9 @@ const LOGIN_MAX: Duration = Duration::from_secs(20);
 /// Time limit for sending the last bytes when a connection closes.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
-/// Number of connections so far.
 static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 
-/// A client's connection as the handlers of its requests see it.
+/// The connection state that request handlers can access.
 #[derive(Debug)]
 pub struct Connection {
     /// Address of the client.
@@ -281,7 +280,7 @@ struct Worker<W> {
     writer: W,
     received: mpsc::Receiver<Received>,
     input_ended: bool,
-    /// Taken from `received`, but can't start before requests in flight are complete.
+    /// The next request from `received`. It cannot start until the in-flight requests complete.
     next: Option<Received>,
     /// In request order, which is the order of the responses.
     in_flight: VecDeque<InFlight>,
@@ -291,7 +290,7 @@ struct Worker<W> {
 }
 
 enum Event {
-    /// The newest request's batches are queued.
+    /// The batches of the newest request have been queued on their partitions.
     Prepared,
     Completed(Outcome),
     Written(io::Result<usize>),
@@ -356,7 +355,7 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
         }
     }
 
-    /// Takes responses that are ready before it writes, so that one write sends them all.
+    /// Waits for the next event. Collects ready responses before it writes, so they share a write.
     async fn event(&mut self) -> Event {
         let in_flight = &mut self.in_flight;
         let may_receive = self.next.is_none()

@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 #[derive(Debug)]
 pub(crate) struct ConnectionQuotas {
-    /// Open connections; an address without any has no entry.
+    /// Open connections per address. An address without connections has no entry.
     open: Mutex<HashMap<IpAddr, usize>>,
     /// Permits for all connections together.
     in_total: Arc<Semaphore>,
@@ -36,7 +36,7 @@ impl ConnectionQuotas {
         })
     }
 
-    /// `None` when there are too many connections, or when the address has `per_address_max`.
+    /// Returns `None` if the total limit or the address's `per_address_max` limit is reached.
     pub(crate) fn try_acquire(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionPermit> {
         // An IPv4 client of an IPv6 socket has a mapped address.
         let address = address.to_canonical();

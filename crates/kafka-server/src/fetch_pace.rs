@@ -19,8 +19,8 @@ pub struct FetchPace(Mutex<Last>);
 #[derive(Clone, Copy, Debug, Default)]
 struct Last {
     at: Option<Instant>,
-    /// The first partition that the limit has left out. A topic's name would keep its request in
-    /// memory, so this is a hash.
+    /// Hash of the first partition that was skipped because of the limit. Storing the topic name
+    /// would keep the whole request in memory.
     skipped: Option<u64>,
 }
 
@@ -29,7 +29,7 @@ fn hash_of(partition: impl Hash) -> u64 {
 }
 
 impl FetchPace {
-    /// The bytes that a request that arrives at `now` should read from disk.
+    /// Returns the disk read limit in bytes for a request that arrives at `now`.
     pub fn disk_bytes(&self, now: Instant) -> usize {
         let since = now - self.0.lock().unpoisoned().at.unwrap_or(now);
         let ms = usize::try_from(since.as_millis()).unwrap_or(usize::MAX);

@@ -87,7 +87,7 @@ pub(crate) enum FrameError {
 }
 
 impl FrameError {
-    /// Groups errors for the log's rate limit.
+    /// Returns the key under which log messages for this error are rate-limited.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             FrameError::Closed => "closed",
@@ -214,8 +214,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         };
         let mut charged = bytes.min(self.scratch.len().max(FRAME_CHARGE_BYTES_MIN));
         let share = self.share.as_ref().filter(|_| !is_unknown);
-        // Charge the principal's share first and in full, so that a request that waits for it holds
-        // no bytes that other requests wait for.
+        // Charge the whole request to the principal's share first. A request that waits for its
+        // share then holds no bytes of the global pool.
         let own = match share {
             Some(share) => Some(share.charge(bytes.min(share.bytes_max)).await),
             None => None,

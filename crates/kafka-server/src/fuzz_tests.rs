@@ -66,8 +66,8 @@ fn tls_and_http_clients_are_recognised() {
     }
 }
 
-/// The budget fits one frame of this length, and memory a few. Bytes that never arrive must consume
-/// neither.
+/// One frame of this length would exhaust the budget, and a few would exhaust the memory. Bytes
+/// that never arrive must not be charged or allocated.
 #[test]
 fn a_length_prefix_alone_allocates_and_charges_nothing() {
     let bytes_max = i32::MAX as usize;

@@ -41,7 +41,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Starts the clocks for a request of `bytes`.
+    /// Starts both deadlines for a request of `bytes`.
     pub(crate) fn begin(pace: Pace, bytes: usize) -> Self {
         let now = Instant::now();
         let for_size = Duration::from_millis((bytes / FRAME_BYTES_PER_MS_MIN) as u64);

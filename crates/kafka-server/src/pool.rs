@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 #[derive(Debug, Clone)]
 pub struct Pool {
     pub bytes_max: usize,
-    /// Its permits are free bytes.
+    /// One permit for each free byte.
     bytes: Arc<Semaphore>,
     /// One permit, for the request that overdraws the pool.
     overdraft: Arc<Semaphore>,
@@ -53,7 +53,7 @@ impl Pool {
         }
     }
 
-    /// Waits for `bytes` more for a request, or for its turn to overdraw the pool.
+    /// Charges `bytes` more to a request. Waits for free bytes, or for permission to overdraw.
     pub(crate) async fn charge_more(&self, charge: &mut Charge, bytes: usize) {
         if charge.overdraft.is_some() {
             return;

@@ -11,7 +11,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::Response;
 
-/// Bytes of responses that wait for the sockets of all clients; clones share the count.
+/// Total size of the unsent responses of all connections. Clones share the count.
 #[derive(Debug, Clone)]
 pub(crate) struct UnsentBytes {
     bytes: Arc<AtomicUsize>,
@@ -32,7 +32,7 @@ impl UnsentBytes {
     }
 }
 
-/// Responses that wait for one client's socket.
+/// The unsent responses of one connection.
 #[derive(Debug)]
 pub(crate) struct ResponseQueue {
     chunks: VecDeque<Bytes>,

@@ -15,7 +15,7 @@ use crate::limits::HOST_BYTES_MAX;
 pub struct HostPort {
     /// Name or address; an IPv6 address without brackets.
     pub host: String,
-    /// Port. 0 only for a listener, which then gets any free one.
+    /// The port. 0 is valid only for a listener, which then binds any free port.
     pub port: u16,
 }
 

@@ -2,10 +2,9 @@
 
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// Returns the CRC-32C of the bytes whose checksum is `crc`, followed by `bytes`. The checksum of
-/// no bytes is 0.
+/// Extends the CRC-32C `crc` with `bytes`. The checksum of an empty input is 0.
 ///
-/// Cheap for small inputs too: a [`Digest`] copies constants, and builds no table.
+/// This is cheap even for small inputs: a [`Digest`] copies constants, and builds no table.
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     // A checksum is the inverted state of its digest.
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!crc));

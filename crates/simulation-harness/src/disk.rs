@@ -57,7 +57,7 @@ impl Breakage {
     }
 }
 
-/// The speed of a disk. It outlives a crash.
+/// The speed of a disk. It is preserved across crashes.
 #[derive(Clone, Copy, Debug)]
 pub struct Speed {
     /// The range from which each sync draws its latency, both ends included.
@@ -87,7 +87,7 @@ struct Queue {
     is_uncached: bool,
 }
 
-/// One node's disk; clones are the same disk. A crash replaces it.
+/// One node's disk. Clones share the state. A crash replaces the disk with a new instance.
 #[derive(Clone)]
 pub struct Disk {
     node: usize,
@@ -160,7 +160,7 @@ impl Disk {
         self.queue.lock().unwrap()
     }
 
-    /// From now on no entry is in the tail cache, as with a large backlog.
+    /// Disables the tail cache, so that all reads go to disk, as they do with a large backlog.
     pub fn disable_cache(&self) {
         self.queue().is_uncached = true;
     }
@@ -173,7 +173,7 @@ impl Disk {
         self.memory.unsynced_count()
     }
 
-    /// The disk as the next process finds it; see [`MemoryDisk::power_cut`].
+    /// Returns the state of the disk after a crash; see [`MemoryDisk::power_cut`].
     pub fn after_crash(&self, kept: usize) -> Disk {
         Disk {
             memory: self.memory.power_cut(kept),

@@ -44,7 +44,7 @@ pub struct Faults {
     rng: StdRng,
     next_ms: u64,
     until_ms: u64,
-    /// Links with a fault, by their lower and higher node, and when it ends.
+    /// Faulty links by node pair, lower index first, each with its fault and the fault's end time.
     links: BTreeMap<(usize, usize), (Cut, u64)>,
     /// Nodes that are down, and when they start again.
     down: BTreeMap<usize, u64>,
@@ -257,7 +257,7 @@ impl Faults {
         self.nodes.node(node).stop.notify_waiters();
     }
 
-    /// Kills the process. The next process finds the first `kept` of the unsynced writes.
+    /// Kills the process. Only the first `kept` unsynced writes survive.
     fn kill(&mut self, sim: &mut Sim<'_>, node: usize, kept: usize) {
         self.resume(node);
         sim.crash(name(node));

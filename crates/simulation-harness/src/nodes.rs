@@ -41,7 +41,7 @@ impl Shape {
     }
 }
 
-/// State that outlives the processes.
+/// Cluster state that survives process restarts.
 pub struct Nodes {
     pub shape: Shape,
     pub addresses: OnceLock<Vec<IpAddr>>,

@@ -17,7 +17,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 static NOW_MS: AtomicU64 = AtomicU64::new(0);
 static HASHED: Mutex<Option<DefaultHasher>> = Mutex::new(None);
 
-/// Log lines of the trace, unless others are selected.
+/// The default filter for the log lines of the trace.
 const DEFAULT_FILTER: &str = "error,simulation=info";
 
 pub fn now_ms() -> u64 {
@@ -28,7 +28,7 @@ pub fn set_now_ms(ms: u64) {
     NOW_MS.store(ms, Ordering::Relaxed);
 }
 
-/// The hash of everything so far.
+/// Returns the hash of all log lines so far.
 pub fn hash() -> u64 {
     let hashed = HASHED.lock().unwrap();
     hashed.as_ref().map_or(0, Hasher::finish)

@@ -24,7 +24,7 @@ thread_local! {
     static CHOOSE: OnceCell<&'static Choose> = const { OnceCell::new() };
 }
 
-/// Makes `choose` select the fault of each request in this thread's simulation, by its service id.
+/// Installs `choose`, which maps a request's service id to a fault, for this thread's simulation.
 pub fn inject(choose: impl Fn(u8) -> Option<Fault> + 'static) {
     // Leaked, because it may own brokers, which cannot be dropped while the thread exits.
     let choose: &'static Choose = Box::leak(Box::new(Box::new(choose) as Choose));

@@ -42,7 +42,7 @@ impl FieldsWriter {
         }
     }
 
-    /// Adds a field that records have from version `since` on.
+    /// Writes a field that was added in version `since`. Records of earlier versions omit it.
     #[must_use]
     pub fn field<T: Serialize>(mut self, since: u8, field: &T) -> FieldsWriter {
         if self.version >= since {
@@ -101,7 +101,7 @@ impl<'a> FieldsReader<'a> {
         self.version
     }
 
-    /// Reads the next field, which records have from version `since` on; `None` in earlier ones.
+    /// Reads the next field, which was added in version `since`. Returns `None` for older records.
     pub fn field<T: Deserialize<'a>>(&mut self, since: u8) -> Result<Option<T>, FormatError> {
         if self.version < since {
             return Ok(None);
@@ -114,7 +114,7 @@ impl<'a> FieldsReader<'a> {
         Ok(Some(field))
     }
 
-    /// Reads a field that all versions have.
+    /// Reads a field that exists in all versions.
     pub fn first<T: Deserialize<'a>>(&mut self) -> Result<T, FormatError> {
         let field = self.field(0)?;
         Ok(field.expect("a field of version 0 is present in every version"))

@@ -1,4 +1,4 @@
-//! [`DiskMeter`]: measures the local disk by the completions of appends and votes.
+//! [`DiskMeter`]: measures the local disk's latency from completed appends and vote writes.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::limits::UNLOADED_BYTES_MAX;
 
 /// A lower sample replaces a peak after this time.
 const PEAK_HOLD: Duration = Duration::from_secs(1);
-/// The latency of the last write stops counting after this time.
+/// The latency of the last write is ignored after this time.
 const LATENCY_EXPIRY: Duration = Duration::from_secs(5);
 
 /// The recent behaviour of a disk.
@@ -18,7 +18,7 @@ const LATENCY_EXPIRY: Duration = Duration::from_secs(5);
 pub(crate) struct DiskTimes {
     /// How long the current sync has taken; zero if no write is queued.
     pub(crate) waiting: Duration,
-    /// The longest of the current sync and the last ones.
+    /// The maximum duration of the current sync and the recent syncs.
     pub(crate) sync: Duration,
     /// The highest recent latency of a write, including its time in the queue.
     pub(crate) latency: Duration,
@@ -113,7 +113,7 @@ pub(crate) struct MeteredWrite {
     meter: Arc<DiskMeter>,
     pub(crate) began: Instant,
     bytes: u64,
-    /// The meter's count when the write began.
+    /// The meter's `completed_bytes` when the write began.
     completed_bytes: u64,
 }
 

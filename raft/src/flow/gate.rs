@@ -49,7 +49,7 @@ pub(crate) struct Route {
     pub(crate) group: GroupId,
     pub(crate) target: ReplicaId,
     pub(crate) voters: Arc<Voters>,
-    /// Whether the log holds records. All appends of other groups are of the control class.
+    /// Whether the log holds records. If not, all its appends use the control class.
     pub(crate) has_records: bool,
 }
 
@@ -58,13 +58,13 @@ impl Route {
         !self.voters.load().contains(&self.target)
     }
 
-    /// The class of entries that are committed, and that the follower lacks.
+    /// Returns the traffic class for committed entries that the follower lacks.
     pub(crate) fn backlog_class(&self) -> Class {
         if !self.has_records {
             return Class::Control;
         }
         let voters = self.voters.load();
-        // Another voter on the follower's broker belongs to a lost disk.
+        // Another voter on the follower's broker is a replica whose disk was lost.
         let others = voters.iter().filter(|it| it.broker != self.target.broker);
         let healthy = others.filter(|it| self.flow.is_healthy(it.broker)).count();
         if voters.contains(&self.target) && healthy <= voters.len() / 2 {
@@ -90,7 +90,7 @@ pub(crate) struct Read<'a> {
 }
 
 impl Read<'_> {
-    /// The size of the append and whether it has commands, if its entries are in memory.
+    /// Returns the append's size and whether it contains commands, if its entries are cached.
     fn peek(&self, bytes_max: usize) -> Option<(usize, bool)> {
         let entries = self.log.read_tail(self.from, self.to, bytes_max)?;
         let has_commands = entries.iter().any(|entry| entry.tag >= COMMAND_TAG_MIN);
@@ -120,7 +120,7 @@ struct State {
 
 pub(crate) struct Gate {
     route: Arc<Route>,
-    /// The follower may have the entries before this index, so they are not read.
+    /// Entries before this index are not read, because the follower may already have them.
     skips_before: u64,
     state: Mutex<State>,
 }

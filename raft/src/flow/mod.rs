@@ -59,7 +59,7 @@ pub(crate) struct Flow {
     broker: u32,
     pub(crate) started: Instant,
     budget_bytes: AtomicUsize,
-    /// The budget's share for each window.
+    /// Each window's share of the memory budget.
     window_bytes: AtomicUsize,
     /// Whether records were proposed since the last tick.
     has_proposed: AtomicBool,
@@ -112,7 +112,7 @@ impl Flow {
         })
     }
 
-    /// Waits until the local disk can take a proposal with records.
+    /// Waits until the local disk has capacity for a proposal with records.
     pub(crate) async fn admit_proposal(&self, bytes: usize) -> Credit {
         if !self.has_proposed.load(Ordering::Relaxed) {
             self.has_proposed.store(true, Ordering::Relaxed);
@@ -120,7 +120,7 @@ impl Flow {
         self.proposals.acquire(Some(bytes)).await
     }
 
-    /// Runs a blocking read of a group's log, in turn with those of the other groups.
+    /// Runs a blocking log read, subject to the node's limit on concurrent reads.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         log: &SharedLog,
@@ -192,7 +192,7 @@ impl Flow {
             stalled.extend((state.detector.is_stalled() || own.is_hung()).then_some(self.broker));
         }
         let mode = if state.detector.is_outlier() {
-            // The followers commit without this disk.
+            // The followers can commit without this slow disk, so it must not limit proposals.
             Mode::Open
         } else if has_backlog {
             Mode::Target(2 * own.unloaded + QUEUEING_WITH_BACKLOG)
@@ -228,7 +228,7 @@ impl Flow {
         (broker == self.broker || self.peer(broker).is_alive()) && !self.is_stalled(broker)
     }
 
-    /// The disk of a live broker, if that broker reports it.
+    /// Returns the disk latencies of a live broker, if that broker reports them.
     fn disk_of(&self, broker: u32) -> Option<DiskTimes> {
         if broker == self.broker {
             return Some(self.disk.times());
@@ -245,7 +245,7 @@ impl Flow {
         self.is_healthy(broker) && self.disk_of(slow).is_some_and(is_faster)
     }
 
-    /// The unloaded round trip from this node to the farthest member of the nearest majority.
+    /// Returns the unloaded round-trip time from this node to the nearest majority of `voters`.
     pub(crate) fn majority_round_trip(&self, voters: &[ReplicaId]) -> Duration {
         let peers = self.peers.read().unpoisoned();
         let round_trip = |voter: &ReplicaId| match peers.get(&voter.broker) {

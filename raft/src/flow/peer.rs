@@ -15,7 +15,7 @@ const ROUND_TRIP_SAMPLES: usize = 5;
 /// The unloaded latency that is assumed for a peer that sends no reports.
 const UNREPORTED_LATENCY: Duration = Duration::from_millis(200);
 
-/// The class of an append. Each class yields to those before it.
+/// The traffic class of an append, in descending order of priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     /// Raft's own entries, and the short logs of the metadata and the coordinators.
@@ -38,7 +38,7 @@ impl Class {
     /// The classes whose windows count against the memory budget.
     pub(crate) const LIMITED: usize = Class::ALL.len() - 1;
 
-    /// Whether the appends are small and evenly spaced, which producers notice less.
+    /// Whether appends are small and evenly spaced, to reduce their impact on producer latency.
     pub(crate) fn is_paced(self) -> bool {
         self == Class::Reassignment
     }
@@ -58,7 +58,7 @@ impl Class {
         }
     }
 
-    /// The mode of the class's window, if an append takes `unloaded` without a queue.
+    /// Returns the window mode for this class. `unloaded` is an append's latency without queueing.
     fn mode(self, unloaded: Duration) -> Mode {
         let queueing = match self {
             Class::Control => return Mode::Open,

@@ -23,7 +23,7 @@ const FLAG_PRODUCERS: u8 = 2;
 pub(crate) struct Report {
     /// The sender's clock: the time since it started.
     pub(crate) sent: Duration,
-    /// `sent` of the receiver's last report, plus the time since it arrived; zero without one.
+    /// `sent` of the receiver's last report plus that report's age, or zero before any report.
     pub(crate) echo: Duration,
     /// The bytes that the sender grants to each of the receiver's windows.
     pub(crate) window_bytes: usize,

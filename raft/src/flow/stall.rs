@@ -32,7 +32,7 @@ impl DiskTimes {
     }
 }
 
-/// Counts time in steps, so that a pause of the process does not count against its disk.
+/// Advances time in explicit steps, so that a process pause is not mistaken for a slow disk.
 #[derive(Debug, Default)]
 pub(crate) struct StallDetector {
     /// Length of the current period of outliers.
@@ -43,7 +43,7 @@ pub(crate) struct StallDetector {
 }
 
 impl StallDetector {
-    /// `peers` has the disk of each live peer, or `None` if that peer does not report it.
+    /// `peers` holds the disk latencies of each live peer, or `None` if a peer reports none.
     pub(crate) fn step(&mut self, step: Duration, own: &DiskTimes, peers: &[Option<DiskTimes>]) {
         let reported = peers.iter().flatten();
         let faster = reported.filter(|peer| peer.is_much_faster_than(own));

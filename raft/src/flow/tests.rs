@@ -121,7 +121,7 @@ fn equally_slow_disks_or_a_single_slow_sync_cause_no_stall() {
     assert!(!run(detector, [20; 3], 3_000));
 }
 
-/// A node whose peer 2 has sent this report.
+/// Returns a node that has received `report` from peer 2.
 fn node_with(report: &[u8]) -> Arc<Flow> {
     let flow = Flow::new(1);
     flow.on_report(2, 7, report);

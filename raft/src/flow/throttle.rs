@@ -130,7 +130,7 @@ impl Throttles {
     }
 }
 
-/// The advance payment for one append.
+/// Tokens that were taken in advance for one append.
 pub(crate) struct Tokens {
     buckets: Vec<Arc<Bucket>>,
     pub(crate) bytes: usize,
@@ -151,7 +151,7 @@ impl Tokens {
         Tokens { buckets, bytes }
     }
 
-    /// Corrects the payment to the size of the append.
+    /// Adjusts the tokens taken to the actual size of the append.
     pub(crate) fn settle(self, bytes: usize) {
         for bucket in &self.buckets {
             let mut paid_at = bucket.paid_at.lock().unpoisoned();

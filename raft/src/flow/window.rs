@@ -19,11 +19,11 @@ use tokio::time::{Instant, sleep_until};
 use crate::limits::{APPEND_BYTES_MAX, APPEND_BYTES_MIN};
 use crate::planted_bugs;
 
-/// A paced window is sent within this share of a round trip, so that the pace is not its limit.
+/// Pacing spreads a window over this fraction of a round trip, so that it never limits throughput.
 const PACE_SHARE: f64 = 0.85;
 /// The timer's resolution.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
-/// Each round trip adds this fraction of the minimum, so that competing windows become equal.
+/// Each round trip grows the limit by `bytes_min` divided by this, so competing windows converge.
 const GROWTH_DIVISOR: f64 = 8.0;
 
 /// The fixed parameters of a window.
@@ -33,7 +33,7 @@ pub(crate) struct Shape {
     pub(crate) bytes_min: usize,
     /// The initial limit. A window grows back to it even if it is not full.
     pub(crate) bytes_initial: usize,
-    /// Credits that may be in flight whatever their size.
+    /// This many credits may be in flight even if they exceed the byte limit.
     pub(crate) credits_min: usize,
     /// This many appends fill the window, so that the link and the disk work at the same time.
     pub(crate) appends: usize,
@@ -42,7 +42,7 @@ pub(crate) struct Shape {
 /// How a window admits writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Admits writes up to the limit at which they have this latency.
+    /// Adapts the byte limit so that writes have this latency.
     Target(Duration),
     /// Admits writes up to the memory bound.
     Open,
@@ -63,7 +63,7 @@ struct State {
     credits: usize,
     /// Size of the last append if one entry exceeded the suggested size, else 0.
     oversize_bytes: usize,
-    /// The smoothed latency of writes, up to the target.
+    /// The smoothed write latency, capped at the target.
     latency: Duration,
     /// When the next paced write is due.
     paced_until: Instant,
@@ -96,8 +96,8 @@ impl State {
         self.append_bytes().max(self.oversize_bytes)
     }
 
-    /// Adapts the limit to a write that is still counted. One round trip of such writes scales the
-    /// limit by about `target / latency`, and at most doubles it.
+    /// Adapts the limit to the latency of a write whose credit is not returned yet. The writes of
+    /// one round trip scale the limit by about `target / latency`, and at most double it.
     fn adapt(&mut self, bytes: usize, latency: Duration) {
         let Mode::Target(target) = self.mode else {
             return;
@@ -165,7 +165,7 @@ impl Window {
         state.bytes.min(state.limit()) <= state.shape.bytes_min / 2 * 3
     }
 
-    /// Takes a credit if no waiting is needed. Without `bytes`, it has the size of an append.
+    /// Takes a credit without waiting, if possible. `bytes` defaults to the expected append size.
     pub(crate) fn try_acquire(self: &Arc<Self>, bytes: Option<usize>) -> Option<Credit> {
         let mut state = self.lock();
         let bytes = bytes.unwrap_or_else(|| state.expected_bytes());
@@ -209,7 +209,7 @@ impl Window {
             state.clock = finish;
             admitted.push((waiter, self.issue(&mut state, bytes)));
         }
-        // The credit of a cancelled waiter is dropped, which takes the lock.
+        // Unlock first, because dropping the credit of a cancelled waiter takes the lock.
         drop(state);
         for (waiter, credit) in admitted {
             drop(waiter.send(credit));

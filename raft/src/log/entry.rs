@@ -68,7 +68,7 @@ impl LogEntry {
         }
     }
 
-    /// Bytes that the entry counts towards limits.
+    /// Returns the entry's size as counted against byte limits.
     pub(crate) fn weight(&self) -> usize {
         self.stored.weight()
     }
@@ -156,7 +156,7 @@ impl RaftEntry for LogEntry {
     }
 }
 
-/// Entry that makes `voters` the only members of a group.
+/// Builds a membership entry that makes `voters` the only members of a group.
 pub(crate) fn membership_entry(
     index: u64,
     term: u64,

@@ -14,27 +14,27 @@ use crate::types::ReplicaId;
 pub(super) struct Head {
     /// Index after the last entry that is known to be committed.
     pub(super) committed_end: u64,
-    /// Index after the last entry that openraft knows to be committed since this process began,
-    /// which includes its checkpoint.
+    /// Index after the last entry that openraft has seen committed since this process started.
+    /// Entries in the initial checkpoint count too.
     pub(super) applied_end: u64,
     /// Index and term of the last purged entry.
     pub(super) purged: Option<(u64, u64)>,
     /// Index and term of the last entry.
     pub(super) last: Option<(u64, u64)>,
     pub(super) vote: Option<RaftVote>,
-    /// Whether a vote waits for its sync.
+    /// Whether a vote is written but not synced yet.
     pub(super) is_voting: bool,
     /// When the last vote became durable.
     pub(super) voted_at: Option<Instant>,
     /// Bytes that were appended since the log was opened.
     pub(super) appended_bytes: u64,
     pub(super) term_history: TermHistory,
-    /// Until the group is open, the memberships after its newest checkpoint, unless one is corrupt.
+    /// Membership entries after the newest checkpoint. `None` once open, or if one is corrupt.
     pub(super) memberships: Option<Vec<Entry>>,
 }
 
 impl Head {
-    /// Returns entries with only their ids and memberships. openraft needs no more to open a group.
+    /// Returns stub entries with only log ids and memberships, which suffice to open a group.
     pub(super) fn outline(&self, from: u64, to: u64) -> Option<Vec<LogEntry>> {
         let memberships = self.memberships.as_ref()?;
         let outline = |index| {
@@ -55,7 +55,7 @@ impl Head {
         end < self.committed_end && end != self.applied_end
     }
 
-    /// The ids of the entries, if the vote names `replica` as the leader.
+    /// Returns the log ids of the entries, if the stored vote shows that `replica` is the leader.
     pub(super) fn leader_outline(&self, replica: ReplicaId) -> Option<LeaderOutline> {
         let is_own = |vote: &RaftVote| vote.committed && vote.leader_id.voted_for == replica;
         let (vote, (last, term)) = (self.vote.filter(is_own)?, self.last?);
@@ -72,7 +72,7 @@ impl Head {
     }
 }
 
-/// The ids of a leader's entries.
+/// The log ids of a leader's entries.
 pub(crate) struct LeaderOutline {
     pub(crate) vote: RaftVote,
     /// From the last purged entry to the last entry that a follower may have.

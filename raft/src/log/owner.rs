@@ -12,7 +12,7 @@ use crate::codec;
 use crate::log::error::LogError;
 use crate::types::ReplicaId;
 
-/// Key of the replica, in the key space that the log shares with its state machine. Persisted.
+/// Key of the owner's replica id, in the key space shared with the state machine. Persisted.
 const KEY: &[u8] = b"raft/replica";
 const VERSION: u8 = 1;
 

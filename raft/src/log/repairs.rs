@@ -43,8 +43,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How often an entry that no peer has is reported.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
-/// How long an opening group waits for the repair of an entry that it needs. Its owner then
-/// retries.
+/// How long a group that is opening waits for the repair of an entry that it needs. After the
+/// timeout, the caller retries the open.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,8 +93,8 @@ impl Lifecycle {
         self.phase.send_replace(Phase::Open);
     }
 
-    /// Blocks the replica until an unreadable table should be read again. The store tracks the
-    /// table, and the node's owner escalates it. Fails unless the group is open.
+    /// Marks the replica as blocked until the read of an unreadable table should be retried. The
+    /// store tracks the table, and the broker escalates the error. Fails unless the group is open.
     pub(crate) async fn wait_to_reread(&self, error: StorageError) -> io::Result<()> {
         if *self.phase.borrow() != Phase::Open {
             return Err(io::Error::other(error));
@@ -233,7 +233,7 @@ impl Repairs {
         indexes.collect()
     }
 
-    /// Starts to repair the entry that an error names, unless a repair of its group is running.
+    /// Starts to repair the entry in `corruption`, unless a repair of its group is running.
     pub(crate) fn start(self: &Arc<Self>, corruption: &StorageError) {
         drop(self.join(corruption));
     }
@@ -332,8 +332,8 @@ impl Repairs {
         }
     }
 
-    /// Serves a peer's request for entries to repair its log. Drops the reply if it has none to
-    /// send.
+    /// Serves a peer's repair request. Drops the reply if this node cannot provide any of the
+    /// requested entries.
     pub(crate) async fn serve(self: Arc<Self>, message: Message, reply: ReplySender) {
         let request = match messages::decode_entries_request(&message) {
             Ok(request) => request,

@@ -117,8 +117,8 @@ impl LogStorage {
         Arc::strong_count(&self.unsynced.0) > 1
     }
 
-    /// Whether `vote` is the stored vote, and no other one is being stored. Without a stored vote,
-    /// openraft's is in term 0.
+    /// Whether `vote` is the stored vote, and no other vote is being stored. If no vote is stored,
+    /// any vote in term 0 matches.
     pub(crate) fn has_vote(&self, vote: &RaftVote) -> bool {
         let head = self.head();
         !head.is_voting && head.vote.map_or(vote.leader_id.term == 0, |it| it == *vote)
@@ -138,7 +138,7 @@ impl LogStorage {
         self.flow.read(&self.log, read).await
     }
 
-    /// The leadership in the stored vote.
+    /// Returns the leader and term in the stored vote.
     pub(crate) fn stored_leadership(&self) -> Option<Leadership> {
         let vote = self.head().vote.filter(|vote| vote.committed)?;
         Some(Leadership {
@@ -147,13 +147,13 @@ impl LogStorage {
         })
     }
 
-    /// When this replica last took part in an election: now, if its vote is not durable yet.
+    /// Returns when this replica last voted, or the current time if the vote is not durable yet.
     pub(crate) fn voted_at(&self) -> Option<Instant> {
         let head = self.head();
         head.is_voting.then(Instant::now).or(head.voted_at)
     }
 
-    /// The ids of the entries, if the vote names `replica` as the leader.
+    /// Returns the log ids of the entries, if the stored vote shows that `replica` is the leader.
     pub(crate) fn leader_outline(&self, replica: ReplicaId) -> Option<LeaderOutline> {
         self.head().leader_outline(replica)
     }
@@ -193,8 +193,8 @@ impl RaftLogStorage<Types> for LogStorage {
         assert!(!is_older, "{}: the vote's term decreased", self.group);
         let write = Write::Vote(messages::encode_vote(vote));
         if stored == Some(vote.leader_id) {
-            // The term and the candidate are durable, and only the outcome is new. Raft does not
-            // need it after a crash, and the store writes it before any entry of that leader.
+            // The term and candidate are already durable; only the election result is new. Raft
+            // does not need it after a crash, and the store writes it before that leader's entries.
             blocking::submit(&self.log, write, None).await?;
         } else {
             self.head().is_voting = true;

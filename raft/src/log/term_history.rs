@@ -160,7 +160,7 @@ impl TermHistory {
 mod tests {
     use super::*;
 
-    /// A log with these terms from `first` on.
+    /// Builds the history of a log whose entries, starting at index `first`, have these terms.
     fn log(first: u64, terms: &[u64]) -> TermHistory {
         let mut log = TermHistory {
             first,

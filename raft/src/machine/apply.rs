@@ -45,7 +45,7 @@ pub(crate) struct Progress {
     /// Notified when an internal Raft entry is applied, such as a new leader's first entry.
     raft_entry: Notify,
     pub(crate) checkpoints: Checkpoints,
-    /// Shared by the appends in openraft, and exclusive to the installation of a snapshot.
+    /// Appends in openraft hold the read lock. A snapshot installation holds the write lock.
     pub(crate) install_gate: RwLock<()>,
     /// Whether openraft is loading the state of a parked replica.
     is_waking: AtomicBool,
@@ -95,12 +95,12 @@ pub(crate) struct PurgeDue {
 pub(crate) struct CheckpointPolicy {
     pub(crate) bytes: u64,
     pub(crate) purge_behind: Option<u32>,
-    /// Held by each open group of the node, and once more by the node.
+    /// Counts the open groups: each group holds one reference, and the node holds one more.
     pub(crate) open_groups: Arc<()>,
 }
 
 impl CheckpointPolicy {
-    /// Bytes of entries between two restart checkpoints that each take `checkpoint_bytes`.
+    /// Returns the log bytes between restart checkpoints, given the size of one checkpoint.
     fn restart_bytes(&self, checkpoint_bytes: u64) -> u64 {
         let groups = Arc::strong_count(&self.open_groups) as u64;
         let share = (RESTART_BYTES_OF_ALL / groups).max(RESTART_BYTES_MIN);
@@ -114,7 +114,7 @@ impl CheckpointPolicy {
 const RESTART_CHECKPOINTS: u64 = 16;
 /// Bytes of entries that a node with many groups reapplies after a crash, divided among the groups.
 const RESTART_BYTES_OF_ALL: u64 = 512 << 20;
-/// The minimum share of each group in that total.
+/// Lower bound on each group's share of `RESTART_BYTES_OF_ALL`.
 const RESTART_BYTES_MIN: u64 = 64 << 10;
 /// Minimum bytes of entries between two restart checkpoints, per byte of a checkpoint.
 const RESTART_BYTES_RATIO: u64 = 16;
@@ -410,7 +410,7 @@ impl RaftStateMachine<Types> for OwnedMutexGuard<Driver> {
             None => self.whole_checkpoint().map(Ok),
             Some(index) => match read_checkpoint(&self.log, index).await {
                 Ok(Some(stored)) => Some(Ok(stored)),
-                // The whole state replaces the log, unless the log is the data.
+                // Without that checkpoint, use the current state, unless the log holds records.
                 Ok(None) if self.policy.purge_behind.is_some() => self.whole_checkpoint().map(Ok),
                 Ok(None) => Some(Err(io::Error::other(
                     "the checkpoint at the purge boundary is missing",

@@ -49,7 +49,7 @@ struct WholeRecord<'a> {
     state: &'a [u8],
 }
 
-/// By default serde writes a slice element by element. The format is the same.
+/// Serializes bytes in bulk. serde's default writes the same format, but element by element.
 fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }

@@ -28,7 +28,7 @@ struct Inner {
     /// Ascending by index.
     held: Vec<Held>,
     boundary: Option<u64>,
-    /// Number of checkpoints that have left the newest [`CHECKPOINTS_RECENT_MAX`].
+    /// Number of checkpoints that are no longer among the newest [`CHECKPOINTS_RECENT_MAX`].
     aged: usize,
 }
 
@@ -61,8 +61,8 @@ impl Inner {
             .map(|held| held.index)
     }
 
-    /// Drops the restart checkpoint, if there is one, for a new one at `index`. Returns `false` if
-    /// there is one at `index` already.
+    /// Drops the restart checkpoint, if any, before a checkpoint is added at `index`. Returns
+    /// `false` if a checkpoint at `index` already exists.
     fn drop_restart_checkpoint(&mut self, index: u64) -> bool {
         let is_new = self.held.last().is_none_or(|last| last.index != index);
         if is_new {
@@ -71,7 +71,7 @@ impl Inner {
         is_new
     }
 
-    /// Adds a checkpoint, and returns the indexes of those before it.
+    /// Adds a checkpoint, and returns the indexes of the earlier checkpoints.
     fn push(&mut self, index: u64, retained: bool) -> Vec<u64> {
         let last = self.held.last().map(|held| held.index);
         assert!(last < Some(index), "checkpoint {index} follows a newer one");
@@ -108,8 +108,8 @@ impl Checkpoints {
         inner.boundary = purged.and(first);
     }
 
-    /// Adds a restart checkpoint that is about to be stored, and returns those to keep beside it;
-    /// `None` if there is one at `index` already.
+    /// Adds a restart checkpoint that is about to be stored. Returns the other checkpoints to keep,
+    /// or `None` if a checkpoint at `index` already exists.
     pub(crate) fn add_for_restart(&self, index: u64) -> Option<Vec<u64>> {
         let mut inner = self.lock();
         inner
@@ -139,14 +139,14 @@ impl Checkpoints {
         Some(inner.push(index, true))
     }
 
-    /// Adds a retained checkpoint of an earlier state that is about to be stored. Returns `false`
-    /// if it is of no use: the boundary has reached it, or there is one at `index` already.
+    /// Adds a retained checkpoint of an earlier state before it is stored. Returns `false` if the
+    /// purge boundary has reached `index`, or a checkpoint at `index` already exists.
     pub(crate) fn insert(&self, index: u64) -> bool {
         let mut inner = self.lock();
         if inner.boundary >= Some(index) || inner.get_mut(index).is_some_and(|held| held.retained) {
             return false;
         }
-        // Only the newest one may be a restart checkpoint.
+        // Only the newest checkpoint may be a restart checkpoint.
         (inner.held).pop_if(|last| !last.retained && last.index <= index);
         let place = inner.count_before(index);
         let held = Held {

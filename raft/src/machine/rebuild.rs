@@ -77,7 +77,7 @@ pub(crate) async fn store(
     }
     let write = Write::Checkpoint {
         checkpoint,
-        // The purge deletes the earlier ones. Until then one of them is the group's snapshot.
+        // The purge deletes the earlier checkpoints. Until then, one of them is the snapshot.
         keep: log.state().checkpoints.to_vec(),
         keys: Vec::new(),
     };

@@ -79,8 +79,8 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
-    /// Replaces the state by a checkpoint of this or another replica. `index` is that of the last
-    /// entry in it.
+    /// Replaces the state with a checkpoint from this or another replica. `index` is the last entry
+    /// that the checkpoint covers.
     fn restore(&mut self, index: u64, bytes: &[u8]) -> Result<(), FormatError>;
 
     /// As [`StateMachine::restore`], from all parts that were stored and not deleted since.
@@ -94,7 +94,7 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 }
 
-/// Reply of any machine: openraft is compiled once for all of them.
+/// A type-erased reply, so that openraft is compiled once for all state machines.
 pub(crate) type AnyReply = Box<dyn Any + Send + Sync>;
 
 /// A type-erased state machine.
@@ -113,7 +113,7 @@ pub(crate) trait AnyMachine: Send + Sync {
     fn restore_parts(&mut self, index: u64, parts: Vec<(Bytes, Bytes)>) -> Result<(), FormatError>;
 }
 
-/// Hides the types of a machine; [`crate::Group`] knows them.
+/// Erases the type of a state machine. [`crate::Group`] keeps the concrete type.
 pub(crate) struct Erased<M>(pub(crate) M);
 
 impl<M: StateMachine> AnyMachine for Erased<M> {

@@ -24,7 +24,7 @@ use crate::types::ReplicaId;
 /// Sends all leaderships to brokers that may have missed some, and resumes the groups when a broker
 /// comes up. Runs for as long as the node does.
 pub(crate) async fn run_resyncs(node: Arc<NodeInner>) {
-    // Thousands of confirmations must not delay the leaderships for the next broker.
+    // Thousands of quorum checks must not delay the announcements to the next broker.
     let (mut confirmations, turns) = (JoinSet::new(), WakeTurns::default());
     loop {
         let (broker, came) = node.resyncs.next().await;
@@ -47,7 +47,7 @@ pub(crate) async fn run_announcements(node: Arc<NodeInner>) {
                 node.send_leaderships(peer.broker, process, &groups).await;
             }
         }
-        // Leaderships are won in bursts: collect the next ones.
+        // Elections are won in bursts, so wait briefly to announce several at once.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -18,7 +18,7 @@ use crate::node::state::NodeInner;
 use crate::replication::messages::AppendReply;
 use crate::types::ReplicaId;
 
-/// A parked leader repeats a commit notice that has no response after this time.
+/// A parked leader resends a commit notice if it gets no response within this time.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends the commit indexes that are due. Each call also repeats the unacknowledged requests,
@@ -62,10 +62,10 @@ pub(crate) async fn resend_commits(node: &Arc<NodeInner>) {
     }
 }
 
-/// Calls `notify` for each follower, until many have not responded. Returns the remaining ones.
+/// Calls `notify` for each follower until too many calls fail. Returns the skipped followers.
 ///
-/// A starting broker opens first the groups that it gets requests for. Notices for all idle groups
-/// would hide the active ones.
+/// A starting broker first opens the groups that peers request. Notices for all idle groups would
+/// keep it from prioritizing the active groups.
 async fn notify_until_unresponsive<T: Copy, F: Future<Output = bool>>(
     mut followers: Vec<T>,
     notify: impl Fn(T) -> F,

@@ -18,8 +18,8 @@ use crate::types::ReplicaId;
 pub enum DiskState {
     /// The broker accepts producers.
     Available,
-    /// The broker accepts producers, but refused them recently. It keeps its leaderships and gets
-    /// no more.
+    /// The broker accepts produce requests, but rejected them recently. It keeps its leaderships,
+    /// but receives no new ones.
     Recovering,
     /// The broker refuses producers.
     Full,
@@ -51,8 +51,8 @@ impl DiskStates {
         self.of(broker).is_some_and(|it| it != DiskState::Available)
     }
 
-    /// The voters that may take over from a leader with a full disk: none unless a majority has
-    /// space. A broker without a state runs an older version, and would transfer leadership back.
+    /// Returns the voters that may succeed a leader with a full disk, if a majority has space. A
+    /// broker with no reported state runs an older version, and would transfer leadership back.
     pub(crate) fn successors(&self, voters: &[ReplicaId]) -> Vec<ReplicaId> {
         let mut with_space = voters.to_vec();
         with_space.retain(|voter| self.of(voter.broker) == Some(DiskState::Available));

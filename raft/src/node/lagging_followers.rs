@@ -105,7 +105,7 @@ struct Marks {
     applied: Option<u64>,
 }
 
-/// Interrupts the streams for which openraft postpones a purge. A live follower has one round to
+/// Interrupts the replication streams that block a purge. A live follower first gets one round to
 /// fetch the entries.
 fn unblock_purge(node: &NodeInner, group: &ReplicaInner, last: Option<Marks>) -> Marks {
     let (purge, ends) = (group.raft.postponed_purge(), group.raft.follower_ends());

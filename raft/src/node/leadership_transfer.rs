@@ -33,9 +33,9 @@ const BALANCE_LAG_ENTRIES: u64 = 16;
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a stopping node checks whether there still is a voter to take over.
 const SUCCESSOR_POLL: Duration = Duration::from_millis(50);
-/// How long one voter has to take over, in addition to the measured latencies.
+/// Time limit for one transfer attempt, in addition to the measured latencies.
 pub(crate) const ATTEMPT: Duration = Duration::from_millis(500);
-/// Transfer attempts to a successor that has proved that it keeps up, before another one is tried.
+/// Transfer attempts to a successor that is known to keep up, before another voter is tried.
 const PROVEN_ATTEMPTS: u32 = 4;
 /// The name of a failing transfer in the broker's health.
 const TASK: &str = "leadership transfer";
@@ -86,7 +86,7 @@ pub(crate) async fn transfer_all(node: &Arc<NodeInner>) {
 /// As [`transfer_leadership`], but this replica continues to lead if `to` does not keep up.
 async fn offer(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to: ReplicaId) {
     let term = group.leadership.ready_term();
-    // A slow successor extends its own deadline.
+    // `keeps_up` is not enough, because its timeout grows with the successor's latency.
     let is_slow = || node.flow.is_much_faster(node.replica.broker, to.broker);
     if keeps_up(&group, to).await && !is_slow() && group.leadership.ready_term() == term {
         transfer(&node, &group, to, true, group.step(Event::Transfer(to))).await;
@@ -114,7 +114,7 @@ async fn transfer(
     is_proven: bool,
     mut actions: Vec<Action>,
 ) {
-    // A woken leader would accept writes again.
+    // Prevent parking: a leader that was parked and woken would accept writes again.
     let _instance = group.raft.instance.wake().await;
     let mut attempts_left = if is_proven { PROVEN_ATTEMPTS } else { 1 };
     while let Some(attempt) = actions.into_iter().find(is_attempt) {
@@ -162,7 +162,7 @@ pub(crate) async fn stepped_down(group: &ReplicaInner) {
 }
 
 /// Whether a broker should not lead a group because its disk is stalled or full. A full disk
-/// affects only groups with records, which their owner purges. Other groups still accept writes.
+/// affects only groups with records; the other groups still accept writes.
 pub(crate) fn is_avoided(node: &NodeInner, group: &ReplicaInner, broker: u32) -> bool {
     node.flow.is_stalled(broker) || (group.purged_by_owner && node.disk_states.lacks_space(broker))
 }

@@ -55,7 +55,7 @@ pub struct GroupSpec {
     /// and stand for election in this order until [`crate::Replica::set_placement`] changes it.
     /// Empty on every other replica, which waits until the leader adds it.
     pub voters: Vec<ReplicaId>,
-    /// A new group's leaders have higher terms than this. Usually 0.
+    /// Leaders of a new group have terms above this value, which is usually 0.
     pub first_term: u64,
     /// Bytes of log between two retained checkpoints. Restart checkpoints are stored in between.
     pub checkpoint_bytes: u64,

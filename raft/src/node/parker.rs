@@ -22,10 +22,10 @@ use crate::replica::instance::Metrics;
 
 /// Time between two rounds, unless replicas are parked sooner than that.
 const ROUND: Duration = Duration::from_millis(250);
-/// With more running replicas than this, some rounds skip the visit.
+/// With more running replicas than this, the parker scans them only in some rounds.
 const VISITS_PER_ROUND: usize = 2_000;
-/// While memory is short, a replica that has had commands is parked after this time. Parking it
-/// between the writes of a slow producer would cost more CPU time than the writes.
+/// Idle time after which a replica with writes is parked under memory pressure. Parking it between
+/// the writes of a slow producer would cost more CPU time than the writes.
 const WRITTEN_IDLE_MIN: Duration = Duration::from_secs(5);
 /// A leader that is woken for a follower runs for at least this long.
 const RESPONSE_WAIT: Duration = Duration::from_millis(500);
@@ -37,19 +37,19 @@ struct Running {
     used_at: Instant,
     has_commands: bool,
     bytes: usize,
-    /// The log end of the slowest follower that lags, and the first round that found it there.
+    /// The log end of the slowest lagging follower, and since when it has been unchanged.
     lag: Option<(u64, Instant)>,
 }
 
 impl Running {
-    /// Whether a follower stores nothing, for example because its disk is full.
+    /// Whether a lagging follower makes no progress, for example because its disk is full.
     fn has_stuck_follower(&self, policy: ParkingPolicy, now: Instant) -> bool {
         (self.lag).is_some_and(|(_, since)| now - since >= policy.catch_up_turn)
     }
 }
 
-/// Chooses the replicas to park, among those that `is_quiet` accepts: all that have been idle for
-/// long, and the least recently used of the others while they exceed the budget.
+/// Chooses the replicas to park among those that pass `is_quiet`: all replicas past the idle
+/// timeout, and then the least recently used ones while the memory budget is exceeded.
 fn choose(
     running: &BTreeMap<GroupId, Running>,
     policy: ParkingPolicy,
@@ -165,7 +165,7 @@ impl Parker {
             if let Some(group) = node.group(id).filter(|it| it.raft.instance.is_parked()) {
                 self.catching_up.insert(id, now);
                 tokio::spawn(async move {
-                    // The response to this heartbeat may be a higher term.
+                    // Keep running until the heartbeat response, which may have a higher term.
                     let _instance = group.raft.instance.wake().await;
                     group.raft.resend_commit().await;
                     sleep(RESPONSE_WAIT).await;
@@ -175,12 +175,12 @@ impl Parker {
     }
 }
 
-/// The visit budget that has accumulated since the last visit.
+/// The number of replicas that may be scanned, accumulated since the last scan.
 #[derive(Default)]
 struct Visits(usize);
 
 impl Visits {
-    /// Counts a round, and returns whether it visits the `running` replicas.
+    /// Adds one round's budget, and returns whether it suffices to scan the `running` replicas.
     fn are_due(&mut self, running: usize) -> bool {
         self.0 += VISITS_PER_ROUND;
         let are_due = self.0 >= running;
@@ -216,7 +216,7 @@ pub(crate) async fn run_parker(node: Arc<NodeInner>) {
 mod tests {
     use super::*;
 
-    /// Replicas of 100 bytes each, given as idle seconds and whether they have had commands.
+    /// Runs `choose` on replicas of 100 bytes each, given as `(idle seconds, has commands)`.
     fn chosen(replicas: &[(u64, bool)], budget_bytes: usize, busy: u64) -> Vec<u64> {
         let now = Instant::now() + Duration::from_secs(3_600);
         let running = (1..).zip(replicas).map(|(id, &(idle, has_commands))| {

@@ -15,8 +15,8 @@ use crate::limits::{BACKGROUND_WAKES_MAX, INSTANCE_BYTES_MIN};
 pub struct ParkingPolicy {
     /// A replica that was not used for this long is parked.
     pub idle: Duration,
-    /// While the running replicas take more memory, the least recently used are parked earlier.
-    /// Replicas in use are never parked, so they can exceed it.
+    /// Memory budget of the running replicas. Above it, the least recently used replicas are parked
+    /// early. Replicas in use are never parked, so they can exceed the budget.
     pub budget_bytes: usize,
     /// After this time, a leader's unfinished catch-up no longer delays other parked leaders. The
     /// leader may be parked again if its slowest follower has not advanced for this long.
@@ -44,7 +44,7 @@ struct State {
     wanted: BTreeSet<GroupId>,
     /// The group that was last taken from `wanted`.
     last_wanted: Option<GroupId>,
-    /// The last time that [`Parking::next_background_write`] has returned.
+    /// The time slot most recently returned by [`Parking::next_background_write`].
     background_write: Option<Instant>,
 }
 
@@ -86,7 +86,7 @@ impl Parking {
         std::mem::take(&mut self.lock().started)
     }
 
-    /// Sets the memory of all instances but those that [`Parking::take_started`] has yet to return.
+    /// Sets the memory of all instances except those still queued for [`Parking::take_started`].
     pub(crate) fn set_bytes(&self, bytes: usize) {
         let mut state = self.lock();
         state.bytes = bytes + state.started.len() * INSTANCE_BYTES_MIN;

@@ -205,7 +205,7 @@ impl RaftNode {
         }
     }
 
-    /// Opens a replica and starts it. Returns the open one if there is one.
+    /// Opens and starts a replica, or returns the replica if it is already open.
     pub async fn open_group<M: StateMachine>(
         &self,
         spec: GroupSpec,
@@ -251,14 +251,14 @@ impl RaftNode {
         self.inner.group(group).map(|inner| Replica { inner })
     }
 
-    /// As [`RaftNode::group`], for a group whose state machine is an `M`. Panics if it is another
-    /// one.
+    /// As [`RaftNode::group`], for a group whose state machine is an `M`. Panics if the state
+    /// machine has another type.
     pub fn group_of<M: StateMachine>(&self, group: GroupId) -> Option<Group<M>> {
         self.group(group).map(Group::of)
     }
 
-    /// Starts to repair the entry that a [`StorageError::Corrupt`] names from another replica. Does
-    /// nothing for other errors, for a closed group, or while the group's previous repair runs.
+    /// Starts to repair the entry in a [`StorageError::Corrupt`] from another replica. Does nothing
+    /// for other errors, for a closed group, or while the group's previous repair runs.
     pub fn repair(&self, corrupt: &StorageError) {
         self.inner.repairs.start(corrupt);
     }
@@ -289,8 +289,8 @@ impl RaftNode {
         self.inner.leaders.won()
     }
 
-    /// Increases after [`Replica::ready_term`] of any replica has ceased to return a term. Fetch
-    /// sessions rely on this instead of checking each of their partitions.
+    /// A counter that increases whenever [`Replica::ready_term`] of any replica stops returning a
+    /// term. Fetch sessions check the counter instead of each of their partitions.
     pub fn leaderships_lost(&self) -> u64 {
         let lost = &self.inner.leaders.lost;
         lost.load(std::sync::atomic::Ordering::Acquire)
@@ -352,7 +352,7 @@ impl RaftNode {
         self.inner.transport.queued_bytes()
     }
 
-    /// Connections with each of the other brokers that are not secured, from both sides.
+    /// Returns the number of plaintext connections to and from each other broker.
     pub fn plaintext_connections(&self) -> Vec<(u32, usize)> {
         self.inner.transport.plaintext_connections()
     }
@@ -421,8 +421,8 @@ impl RaftNode {
         std::future::pending().await
     }
 
-    /// Waits until a peer reports an incarnation of this data directory that the directory does not
-    /// have. The directory was then restored from a backup, or a copy of it is in use.
+    /// Waits until a peer reports an incarnation of this data directory that is unknown locally.
+    /// This means that the directory was restored from a backup, or that a copy of it is in use.
     pub async fn outdated(&self) {
         let mut outdated = self.inner.transport.watch_outdated();
         if outdated.wait_for(|outdated| *outdated).await.is_err() {
@@ -450,8 +450,8 @@ impl RaftNode {
         self.inner.transport.store_registrations(nodes).await;
     }
 
-    /// Sets which brokers have disk space for producers, this one included. Leadership of groups
-    /// with records avoids those that have none.
+    /// Sets the disk state of each broker, including this one. Leadership of groups with records is
+    /// kept off brokers that lack disk space.
     pub fn set_disk_states(&self, states: BTreeMap<u32, DiskState>) {
         (self.inner.disk_states).set(self.inner.replica.broker, states);
     }
@@ -464,12 +464,12 @@ impl RaftNode {
         }
     }
 
-    /// Sets how fast replicas that catch up get entries from the groups that are led here.
+    /// Sets the replication throttle for catching-up replicas of the groups that this node leads.
     pub fn set_throttle(&self, throttle: Throttle) {
         self.inner.flow.throttles.set(throttle);
     }
 
-    /// Bounds the bytes of records that are in flight to this node's disk, and those to its peers.
+    /// Bounds the record bytes in flight to this node's disk and to its peers.
     pub fn set_flow_budget(&self, bytes: usize) {
         self.inner.flow.set_budget(bytes);
     }
@@ -589,8 +589,8 @@ impl RaftNode {
         group.raft.leading_term().is_none()
     }
 
-    /// Transfers all leaderships of this node to live voters, and waits for a few seconds until
-    /// they lead.
+    /// Transfers all leaderships of this node to live voters, and waits up to a few seconds for the
+    /// new leaders.
     pub fn transfer_leaderships(&self) -> BoxFuture<'_, ()> {
         Box::pin(transfer_all(&self.inner))
     }

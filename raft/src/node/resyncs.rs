@@ -12,7 +12,7 @@ use crate::types::ReplicaId;
 /// Brokers that may have missed announcements.
 #[derive(Default)]
 pub(crate) struct Resyncs {
-    /// Brokers to send all leaderships to, with their replica if they have just come up.
+    /// Brokers that need all leaderships, each with its replica id if it has just come up.
     due: Mutex<BTreeMap<u32, Option<ReplicaId>>>,
     /// Brokers that were sent all leaderships, but not yet the commit indexes.
     resynced: Mutex<BTreeSet<u32>>,
@@ -40,7 +40,7 @@ impl Resyncs {
         self.wake.notify_one();
     }
 
-    /// Brokers to send the commit indexes to; the caller takes them out.
+    /// Brokers that still need the commit indexes. The caller removes them from the set.
     pub(crate) fn resynced(&self) -> MutexGuard<'_, BTreeSet<u32>> {
         self.resynced.lock().unpoisoned()
     }

@@ -39,7 +39,7 @@ pub(crate) async fn run_stalled_disks(node: Arc<NodeInner>, store: PathBuf) {
             }
         }
         if stalled.is_empty() {
-            // The node owns the sender.
+            // This cannot fail, because the node owns the sender.
             drop(changes.changed().await);
         } else {
             relieve(&node, &before);
@@ -49,7 +49,7 @@ pub(crate) async fn run_stalled_disks(node: Arc<NodeInner>, store: PathBuf) {
     }
 }
 
-/// Transfers the groups that this node is unfit to lead, and checks those led by `overdue` brokers.
+/// Transfers leaderships off this node's stalled disk, and checks groups with `overdue` leaders.
 fn relieve(node: &Arc<NodeInner>, overdue: &BTreeSet<u32>) {
     for group in node.groups_running_first() {
         let raft = group.raft.view();
@@ -57,7 +57,7 @@ fn relieve(node: &Arc<NodeInner>, overdue: &BTreeSet<u32>) {
         let mut leaders = raft.leader.iter().chain(&announced);
         if raft.leads && node.flow.is_stalled(node.replica.broker) {
             group.step(Event::Changed);
-            // A woken leader could not be parked again. The other voters elect its successor.
+            // Skip a parked leader, which could not be parked again. The others elect a successor.
             if group.is_unfit(group.replica, &raft.voters)
                 && !group.raft.instance.is_parked()
                 && let Some(to) = successor(node, &group)

@@ -72,7 +72,7 @@ impl NodeInner {
         self.groups.read().unpoisoned().values().cloned().collect()
     }
 
-    /// The open groups, the parked replicas last: clients are less likely to wait for those.
+    /// Returns the open groups, with parked replicas last because clients rarely wait for them.
     pub(crate) fn groups_running_first(&self) -> Vec<Arc<ReplicaInner>> {
         let mut groups = self.open_groups();
         groups.sort_by_cached_key(|group| (group.raft.instance.is_parked(), group.id));
@@ -102,8 +102,8 @@ impl NodeInner {
         leaders.cloned().collect()
     }
 
-    /// The leader of a group as reported to clients, which may reach a leader that this node
-    /// cannot.
+    /// Returns the group's leader as reported to clients. Clients may be able to reach a leader
+    /// that this node cannot reach.
     pub(crate) fn leadership(&self, group: GroupId) -> Option<Leadership> {
         let open = self.group(group);
         let published = open.as_ref().map(|open| open.leadership.lock().published());

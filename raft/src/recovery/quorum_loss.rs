@@ -33,7 +33,7 @@ pub struct Orphan {
     pub voters: Vec<ReplicaId>,
     /// Index of the last entry on this replica.
     pub last_index: u64,
-    /// When a command was last proposed, in ms since 1970; 0 if the last entries have none.
+    /// Time of the last command, in ms since 1970, or 0 if the last entries contain no command.
     pub last_ms: i64,
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn membership(
     Ok(membership)
 }
 
-/// When the last command was proposed, in ms since 1970; 0 if the last entries have none.
+/// Returns the time of the last command in ms since 1970, or 0 if the last entries contain none.
 pub(crate) fn last_ms(log: &SharedLog, state: &GroupState) -> Result<i64, LogError> {
     let end = state.next_index();
     for index in (state.first_index()..end).rev().take(LAST_ENTRIES) {
@@ -108,8 +108,8 @@ pub(crate) fn last_ms(log: &SharedLog, state: &GroupState) -> Result<i64, LogErr
     Ok(0)
 }
 
-/// Makes `replica` the only voter of a group, durably. It adds the other replicas again once it
-/// leads.
+/// Durably makes `replica` the only voter of a group. The other replicas are added again once
+/// `replica` is the leader.
 pub fn make_only_voter(
     store: &SharedStore,
     group: GroupId,

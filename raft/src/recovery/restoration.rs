@@ -31,7 +31,7 @@ pub struct StoredReplica {
     pub committed_end: u64,
     /// Voters of the group.
     pub voters: Vec<ReplicaId>,
-    /// When a command was last proposed, in ms since 1970; 0 if the last entries have none.
+    /// Time of the last command, in ms since 1970, or 0 if the last entries contain no command.
     pub last_ms: i64,
 }
 
@@ -46,7 +46,7 @@ pub enum Adapted {
     Emptied,
 }
 
-/// Reads a replica; `None` if the store has none of the group.
+/// Reads a replica. Returns `None` if the store has no replica of the group.
 pub fn read(store: &SharedStore, group: GroupId) -> Result<Option<StoredReplica>, LogError> {
     let log = store.log(group)?;
     let state = log.state();

@@ -62,14 +62,14 @@ impl<M: StateMachine> Group<M> {
         self.replica.inner.tasks.spawn(task);
     }
 
-    /// The time that a commit spends on the links, without queues and disks.
+    /// Returns the network round-trip time of a commit, excluding queueing and disk latency.
     pub fn commit_round_trip(&self) -> Duration {
         let network = &self.replica.inner.network;
         network.flow.majority_round_trip(&network.voters.load())
     }
 
-    /// Waits until this node's disk can take about `bytes` of records. Fails if the leadership
-    /// changes meanwhile.
+    /// Waits for credit to write about `bytes` of records to this node's disk. Fails if the
+    /// leadership changes meanwhile.
     pub async fn admit(&self, bytes: usize) -> Result<Credit, ProposeError> {
         let inner = &self.replica.inner;
         let term = self.ready_term();
@@ -135,7 +135,7 @@ impl<M: StateMachine> Group<M> {
                 return Err(inner.not_leader());
             }
             if actions.contains(&Action::CheckQuorum) {
-                // Other groups must not wait for this quorum.
+                // Release the credit, so that other groups do not wait for this quorum check.
                 credit = None;
                 inner.confirm_quorum().await?;
             }

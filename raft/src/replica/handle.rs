@@ -32,8 +32,8 @@ pub struct GroupStatus {
     pub voters: Vec<ReplicaId>,
     /// The new voters during a change that is not finished.
     pub next_voters: Option<Vec<ReplicaId>>,
-    /// Whether this replica has applied the effective membership, so that no later leader can have
-    /// an earlier one.
+    /// Whether this replica has applied the effective membership. If so, no later leader can revert
+    /// to an earlier membership.
     pub members_committed: bool,
     /// Learners of the effective membership.
     pub learners: Vec<ReplicaId>,
@@ -105,14 +105,14 @@ impl Replica {
         self.inner.raft.instance.is_parked()
     }
 
-    /// Records that a client waits for the group's leader or for its followers to catch up. A
-    /// parked replica then no longer waits for other parked replicas.
+    /// Records that a client waits for a leader or for followers to catch up. A parked replica is
+    /// then woken ahead of other parked replicas.
     pub fn prioritize(&self) {
         self.inner.prioritize();
     }
 
-    /// Waits until a job that no client waits for may propose a command. Such jobs can concern all
-    /// replicas at once, so they wake parked replicas at a limited rate.
+    /// Waits until a background job may propose a command. Background jobs can affect all replicas
+    /// at once, so they wake parked replicas at a limited rate.
     pub async fn background_turn(&self) {
         self.inner.raft.instance.background_turn().await;
     }
@@ -142,7 +142,7 @@ impl Replica {
         confirmed.unwrap_or(Err(ProposeError::Unknown))
     }
 
-    /// The live followers that a purge on this leader has overtaken, until they have caught up.
+    /// Returns the live followers that fell behind this leader's purge and have not caught up yet.
     pub fn overtaken_followers(&self) -> Vec<ReplicaId> {
         self.inner.overtaken.lock().unpoisoned().clone()
     }
@@ -212,8 +212,8 @@ impl Replica {
         (moved || pending.is_some()) && inner.raft.purge().await
     }
 
-    /// Whether this replica refuses its leader's entries for lack of disk space. That leader has
-    /// every entry that was committed here.
+    /// Whether this replica refuses its leader's entries for lack of disk space. Returns `true`
+    /// only after the divergence check has shown that the leader has all locally committed entries.
     pub fn refuses_entries(&self) -> bool {
         self.inner.lacks_space.load(Ordering::Relaxed) && self.inner.history.is_compared()
     }

@@ -40,10 +40,10 @@ pub(crate) struct ReplicaInner {
     pub(crate) id: GroupId,
     pub(crate) replica: ReplicaId,
     pub(crate) raft: OpenraftGroup,
-    /// Runs the feeds of appends, and openraft if the log is the data.
+    /// Runs the tasks that forward appends, and also openraft's tasks if the group holds records.
     pub(crate) tasks: Tasks,
     pub(crate) leadership: LeadershipCell,
-    /// Whether this replica was the only voter on its broker at the last step.
+    /// Whether this replica was the only voter on its broker at the last leadership event.
     pub(crate) is_sole_voter_here: AtomicBool,
     /// Index of the last uncommitted entry that was refused for lack of disk space, and since when.
     pub(crate) refused: std::sync::Mutex<Option<(u64, tokio::time::Instant)>>,
@@ -58,8 +58,8 @@ pub(crate) struct ReplicaInner {
     pub(crate) machine: TypeId,
     /// Provides the timestamps of proposals.
     pub(crate) clock: Arc<Clock>,
-    /// The log is the data, and only [`crate::Replica::purge_before`] purges it. Other groups purge
-    /// behind their checkpoints.
+    /// Whether the log holds records, so that only [`crate::Replica::purge_before`] purges it.
+    /// Other groups purge their logs after checkpoints.
     pub(crate) purged_by_owner: bool,
     pub(crate) log: SharedLog,
     pub(crate) history: ReplicaHistory,
@@ -94,7 +94,7 @@ impl ReplicaInner {
         actions
     }
 
-    /// The group as openraft and the other nodes see it now.
+    /// Builds the current view of the group from openraft's state and the peers' announcements.
     fn view(&self, placement: &[ReplicaId]) -> GroupView {
         let mut raft = self.raft.view();
         let announced = self.leaders.get(self.id);
@@ -109,7 +109,7 @@ impl ReplicaInner {
         let announced =
             announced.filter(|announced| self.transport.is_process_alive(announced.leader));
         let announced = announced.map(|announced| {
-            // The announcement names the leader's node, whose replica id differs between groups.
+            // The announcement identifies the leader's node. Map it to this group's replica id.
             let mut members = raft.voters.iter().chain(placement);
             let leader = members.find(|member| member.is_on(announced.leader.replica));
             Leadership {
@@ -177,7 +177,7 @@ impl ReplicaInner {
         None
     }
 
-    /// Called under the lock of the record, so that the last leadership published is the record's.
+    /// Executes an action under the record's lock, so that leaderships are published in order.
     fn act(&self, action: Action) {
         match action {
             Action::Publish(known) => self.leadership.publish(known),
@@ -219,7 +219,7 @@ impl ReplicaInner {
                 if is_parked {
                     self.step(Event::LeaderStalled);
                 }
-                // A woken replica keeps its backoff, but its check may still be queued as parked.
+                // A woken replica keeps its backoff, but its check may still be low-priority.
                 self.elections.check_soon(self.id);
             }
         } else if is_parked && (self.raft.slowest_follower(|it| self.can_store(it))).is_some() {

@@ -77,7 +77,7 @@ impl Instance {
         self.has_commands.store(true, Ordering::Relaxed);
     }
 
-    /// Waits until openraft has published its first metrics, and has taken all earlier calls.
+    /// Waits until openraft has published its first metrics and dequeued all earlier calls.
     async fn round_trip(&self) -> Result<(), Fatal<Types>> {
         self.core.with_raft_state(|_| ()).await
     }
@@ -166,8 +166,8 @@ impl Parts {
         if network.has_records {
             self.tasks.scope(async { core.run() }).await;
         } else {
-            // The state replaces the log, and can be large. Encoding it must not block the Raft
-            // core, so each of openraft's tasks gets a set of its own.
+            // Checkpoints of such a group can be large. Encoding one must not block the Raft core,
+            // so each of openraft's tasks runs in its own task set.
             core.run();
         }
         let instance = Instance {
@@ -247,7 +247,7 @@ impl InstanceCell {
         }
     }
 
-    /// As [`InstanceCell::metrics`]. openraft updates these first.
+    /// As [`InstanceCell::metrics`], for the server metrics, which openraft updates first.
     pub(crate) fn server_metrics<T>(&self, read: impl FnOnce(&ServerMetrics) -> T) -> T {
         match &*self.slot.borrow() {
             Slot::Running(instance) => read(&instance.server.borrow_watched()),
@@ -353,7 +353,7 @@ impl InstanceCell {
         }
         let network = &self.parts.network;
         let is_parked = self.slot.send_if_modified(|slot| {
-            // The slot and this function hold the instance. All others take it from the slot.
+            // The slot and this function hold two references. Any other is cloned from the slot.
             let is_unused =
                 Arc::strong_count(&instance) == 2 && !instance.is_used.load(Ordering::Relaxed);
             let parked = Parked::of(&instance);

@@ -115,8 +115,8 @@ impl LeaderTerm {
         changed.unwrap_or(Err(ProposeError::Unknown))
     }
 
-    /// Repeats a change that openraft has refused or left half done because the new voters had not
-    /// responded yet.
+    /// Retries a membership change that openraft refused or left incomplete because the new voters
+    /// had not responded yet.
     fn change_with_retry(
         &self,
         change: Change,

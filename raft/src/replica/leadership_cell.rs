@@ -65,7 +65,7 @@ impl LeadershipCell {
         self.published.send_replace(known);
     }
 
-    /// The published leadership. It names this replica only while it may serve.
+    /// The published leader and term. This replica is published only while it may serve.
     pub(crate) fn published(&self) -> Option<Leadership> {
         *self.published.borrow()
     }

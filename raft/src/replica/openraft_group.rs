@@ -20,7 +20,6 @@ use crate::replica::leadership::RaftView;
 use crate::replication::messages::RaftVote;
 use crate::types::ReplicaId;
 
-/// One replica, as openraft runs it.
 pub(crate) struct OpenraftGroup {
     replica: ReplicaId,
     /// Handles entries, membership changes and peer requests.
@@ -113,8 +112,8 @@ impl OpenraftGroup {
         .await;
     }
 
-    /// Responds to a pre-vote as openraft would without its lease. Returns `None` if it has
-    /// stopped.
+    /// Responds to a pre-vote as openraft would, but ignores openraft's lease. Returns `None` if
+    /// openraft has stopped.
     pub(crate) async fn pre_vote(
         &self,
         request: VoteRequest<Types>,
@@ -221,7 +220,7 @@ impl OpenraftGroup {
     }
 
     /// Makes the checkpoint at the purge boundary the group's snapshot, and purges up to it.
-    /// Returns whether openraft has taken the request.
+    /// Returns whether openraft accepted the request.
     pub(crate) async fn purge(&self) -> bool {
         self.request(async |core| core.trigger().snapshot().await)
             .await
@@ -231,12 +230,12 @@ impl OpenraftGroup {
     /// when the snapshot advances. After it has stepped down, it does not resume a purge that it
     /// postponed as the leader.
     pub(crate) async fn resume_purge(&self, boundary: u64) {
-        // openraft ignores an index that is scheduled, and limits a later one to the snapshot.
+        // openraft ignores an index that it has already scheduled, and caps others at the snapshot.
         self.request(async |core| core.trigger().purge_log(boundary + 1).await)
             .await;
     }
 
-    /// Wakes the replica and makes a call. Returns whether openraft has taken it.
+    /// Wakes the replica and sends a request to openraft. Returns whether openraft accepted it.
     async fn request(
         &self,
         call: impl AsyncFnOnce(Arc<Instance>) -> Result<(), Fatal<Types>>,
@@ -249,7 +248,7 @@ impl OpenraftGroup {
             .is_ok()
     }
 
-    /// The voter with the longest log among the other live ones; of several, the first in `order`.
+    /// Returns the other live voter with the longest log. `order` breaks ties.
     pub(crate) fn successor(
         &self,
         order: &[ReplicaId],

@@ -16,8 +16,8 @@ use crate::machine::{checkpoint, rebuild};
 use crate::replica::handle::Replica;
 
 impl Replica {
-    /// Whether a corrupt entry that could not be repaired lies between the purge boundary and the
-    /// entry at `index`. A new replica would need it.
+    /// Whether an unrepairable corrupt entry lies between the purge boundary and the entry at
+    /// `index`. A new replica would need that entry.
     pub fn has_lost_entry_before(&self, index: u64) -> bool {
         let mut lost = self.inner.repairs.unrepaired(self.id()).into_iter();
         lost.any(|lost| self.purge_boundary() < Some(lost) && lost < index)

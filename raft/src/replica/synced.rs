@@ -53,8 +53,8 @@ impl Replica {
         }
     }
 
-    /// Followers that are not known to have the log as it was when this replica was elected: they
-    /// have not acknowledged an entry of its term. In a new group no follower can lack anything.
+    /// Returns the followers that have not acknowledged an entry of this leader's term, and so may
+    /// lack entries from before the election. The list is empty for a new group.
     pub fn followers_behind_election(&self) -> Vec<ReplicaId> {
         self.inner.raft.instance.metrics(|metrics| {
             if metrics.last_log_index <= Some(FIRST_LEADER_INDEX) {
@@ -74,8 +74,8 @@ impl Replica {
         self.inner.progress.applied_term()
     }
 
-    /// Index of the first entry that fewer than `count` voters can have had when this replica was
-    /// elected for `term`, if there is one. A voter that did not vote is assumed to have had every
+    /// Returns the first index that was certainly on fewer than `count` voters when this replica
+    /// was elected for `term`, if any. A voter that did not vote is assumed to have had every
     /// entry.
     pub fn first_underreplicated_index(&self, term: u64, count: usize) -> Option<u64> {
         let voters = self.voters().into_iter();

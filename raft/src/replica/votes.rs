@@ -1,4 +1,4 @@
-//! [`Votes`]: where the log of each voter ended when it voted for this replica.
+//! [`Votes`]: the log end of each voter at the time that it voted for this replica.
 
 use std::sync::{Mutex, MutexGuard};
 

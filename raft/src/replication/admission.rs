@@ -38,7 +38,7 @@ pub(super) fn admits(
     if !has_space {
         debug!(%from, group = %group.id, "append refused, the disk is full");
         if !group.history.is_compared() {
-            // `Replica::refuses_entries` waits for the comparison.
+            // `Replica::refuses_entries` stays false until the divergence check has run.
             let (group, vote) = (group.clone(), append.vote);
             tokio::spawn(async move { is_shared(&group, from, &vote).await });
         }

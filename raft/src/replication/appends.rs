@@ -52,8 +52,8 @@ fn stopped(reason: &'static str) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::from_string(reason))
 }
 
-/// The responses to the appends that `sent` queues, in order. Unlike `StreamExt::buffered`, it
-/// polls only the oldest append, and allocates nothing for each.
+/// Returns the responses to the appends in `sent`, in order. Unlike `StreamExt::buffered`, this
+/// polls only the oldest append, and needs no allocation per append.
 fn responses<F>(sent: impl Stream<Item = F>) -> impl Stream<Item = Reply>
 where
     F: Future<Output = Reply> + Unpin,
@@ -132,7 +132,7 @@ impl Client {
         }
         for attempt in 1.. {
             if !transport.is_replica_alive(target) {
-                // The transport owns the sender.
+                // This cannot fail, because the transport owns the sender.
                 drop(peers.changed().await);
                 self.follower.lock().unpoisoned().failures = 0;
             } else if transport.is_connected(target.broker) {
@@ -143,8 +143,8 @@ impl Client {
         }
     }
 
-    /// Responds to openraft's probe with the end of the follower's log. A follower that lacks
-    /// entries needs two calls: the first reports the conflict, and the second the entry before it.
+    /// Responds to openraft's probe with the follower's log end. A lagging follower needs two
+    /// calls: the first returns the conflict, and the second returns the last matching entry.
     async fn search(&self) -> Reply {
         let outline = self.network.log.leader_outline(self.network.replica);
         let outline = outline.ok_or_else(|| stopped("this replica no longer leads"))?;

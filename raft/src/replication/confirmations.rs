@@ -11,14 +11,14 @@ use tokio::sync::watch;
 
 use crate::types::ReplicaId;
 
-/// A leader's term, and the number of barriers that had begun.
+/// A leader's term, and the number of read barriers that had begun at some point in that term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Round {
     term: u64,
     barriers: u64,
 }
 
-/// The confirmations of one replica's leaderships.
+/// Tracks the latest round that each follower has confirmed to this replica.
 #[derive(Default)]
 pub(crate) struct Confirmations {
     barriers: AtomicU64,
@@ -52,7 +52,7 @@ impl Confirmations {
             let counts = |it: &&ReplicaId| **it == leader || accepted.get(it).is_some_and(confirms);
             (sets.iter()).all(|voters| voters.iter().filter(counts).count() > voters.len() / 2)
         });
-        // `self` owns the sender.
+        // This cannot fail, because `self` owns the sender.
         drop(confirmed.await);
     }
 }

@@ -86,7 +86,7 @@ pub(crate) struct Committed {
     /// Index after the last entry that is known to be committed.
     pub(crate) end: u64,
     pub(crate) term_history: TermHistory,
-    /// The last command, if it is among the last entries.
+    /// The last committed command, if the backward search has found one.
     pub(crate) command: Option<Fingerprint>,
 }
 
@@ -118,7 +118,7 @@ impl Committed {
     }
 }
 
-/// The last command of a log before `end`, if it is among the last entries and can be read. Blocks.
+/// Returns the last readable command among the `LAST_ENTRIES` entries before `end`. Blocks.
 fn last_command(log: &SharedLog, end: u64) -> Option<Entry> {
     let first = end
         .saturating_sub(LAST_ENTRIES)

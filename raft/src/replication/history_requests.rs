@@ -23,7 +23,7 @@ use crate::replication::messages::{RaftVote, concat_payload, kind};
 use crate::transport::{Message, TransportError};
 use crate::types::ReplicaId;
 
-/// Id of the service that returns committed histories. Users of this crate have higher ids.
+/// Id of the service that returns committed histories. Other crates' services have higher ids.
 pub(crate) const HISTORY_SERVICE: u8 = 0;
 const VERSION: u8 = 1;
 /// The request is retried if the leader does not respond within this time.

@@ -222,9 +222,9 @@ fn join_entries(
 /// openraft's append.
 pub(crate) type Append = openraft::raft::AppendEntriesRequest<Types>;
 
-/// Removes a commit index of a later term than the append's. openraft lets a closing stream read
-/// the commit index of its replica's next leadership. The follower would then apply entries of the
-/// old term that the log has since replaced.
+/// Removes the commit index if it is from a later term than the append. In openraft, a closing
+/// stream can read the commit index from the same replica's next term as leader. The follower would
+/// then apply entries of the old term that the leader has since replaced.
 pub(crate) fn drop_foreign_commit(append: &mut Append) {
     let term = append.vote.leader_id.term;
     (append.leader_commit).take_if(|commit| commit.committed_leader_id().term > term);
@@ -387,8 +387,8 @@ pub(crate) struct SnapshotHeader {
     pub(crate) membership: Vec<u8>,
 }
 
-/// Groups that a process leads, and their terms. Sent by the process itself, or by a peer of it to
-/// a broker that can't reach it.
+/// The groups that a process leads, with their terms. A process sends its own list, and peers
+/// forward the list to brokers that cannot reach that process.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Leaderships {
     pub(crate) leader: ReplicaId,

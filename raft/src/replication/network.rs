@@ -120,7 +120,7 @@ pub(super) enum Purpose {
     Snapshot,
 }
 
-/// A client's knowledge of its follower.
+/// The state that a client tracks for its follower.
 pub(super) struct Follower {
     /// The index after the last matching entry, as found by the search.
     pub(super) end: Option<u64>,
@@ -316,7 +316,7 @@ impl NetSnapshot<Types> for Client {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let replay = self.network.replay.of(self.route.target);
         if replay.is_some() && replay >= snapshot.meta.last_log_id {
-            // A woken leader without entries has nothing else to probe with.
+            // A woken leader with a fully purged log probes with a snapshot, so replay the reply.
             return Ok(SnapshotResponse { vote });
         }
         if !self.network.transport.is_replica_alive(self.route.target) {
@@ -358,7 +358,7 @@ impl NetTransferLeader<Types> for Client {
         request: TransferLeaderRequest<Types>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        // The successor does not wait for the last entry, which a blocked leader may not send.
+        // A blocked leader may never send its last entry, so the successor must not wait for it.
         let last = request.last_log_id().copied();
         let last: Option<EntryId> = last.filter(|_| !self.network.lifecycle.is_blocked());
         let header = messages::TransferHeader {
@@ -385,7 +385,7 @@ impl NetTransferLeader<Types> for Client {
 impl NetBackoff<Types> for Client {
     fn backoff(&self) -> Option<Backoff> {
         Some(match self.purpose {
-            // A replication stream waits before it reads.
+            // No backoff here, because a replication stream applies its own before it reads.
             Purpose::Log | Purpose::Heartbeats => Backoff::new(std::iter::repeat(Duration::ZERO)),
             Purpose::Snapshot => Backoff::new((1..u32::MAX).map(backoff_after)),
         })

@@ -48,9 +48,9 @@ fn deadline(epoch: Instant, now: Instant, wait: Duration) -> Instant {
     now + wait - Duration::from_nanos(past_tick_ns as u64)
 }
 
-/// Passes appends on in order. One without entries is sent within `wait` or at the end of the
-/// stream, unless the next one replaces it. openraft does not count replies: an acknowledgement
-/// covers everything that was sent before. `epoch` is the same for all streams of a node.
+/// Forwards appends in order. An empty append is sent within `wait` or at the end of the stream,
+/// unless the next append replaces it. This is safe because openraft's acknowledgements are
+/// cumulative. `epoch` is the same for all streams of a node.
 pub(crate) fn coalesced(
     appends: impl Stream<Item = Append> + Unpin + Send,
     epoch: Instant,
@@ -58,7 +58,7 @@ pub(crate) fn coalesced(
 ) -> impl Stream<Item = Append> + Send {
     let mut appends = appends.fuse();
     let mut held: Option<Append> = None;
-    // An append that arrived while a notice that it does not replace was delayed.
+    // An append that arrived during a notice's delay and cannot replace that notice.
     let mut next: Option<Append> = None;
     // Moving a timer to a later time takes no lock, unlike starting and cancelling one.
     let mut timer = Box::pin(sleep_until(epoch));

@@ -75,7 +75,7 @@ impl Receiver {
             Ok(_) => return debug!(%from, "append for another replica refused"),
             Err(reason) => return warn!(%from, group = %group.id, %reason, "append refused"),
         };
-        // Earlier versions send such a commit index.
+        // Older versions may send a commit index from a later term.
         messages::drop_foreign_commit(&mut append);
         if !append.entries.is_empty() && !admission::admits(node, group, from, &append) {
             return;
@@ -158,7 +158,7 @@ async fn next_or_end(
     }
 }
 
-/// A stream of appends into openraft. It is reused, because each one costs a task and channels.
+/// A stream of appends into openraft. It is reused, because a new stream needs a task and channels.
 struct Pipeline {
     /// Weak, so that an idle pipeline does not keep the replica from being parked.
     instance: Weak<Instance>,
@@ -249,7 +249,7 @@ async fn on_vote(group: Arc<ReplicaInner>, message: Message, reply: ReplySender)
         return;
     }
     if message.kind == kind::PRE_VOTE && group.network.flow.disk.times().is_hung() {
-        // The vote itself could not be stored.
+        // Ignore the pre-vote, because the hung disk could not store the vote that follows.
         return;
     }
     let last = header.last.map(messages::id_from);
@@ -438,7 +438,7 @@ impl Inbound for Receiver {
             }
             kind::SNAPSHOT_PIECE => {
                 let id = group.id;
-                // Weak, because an incomplete transfer waits for minutes, and the node owns it.
+                // Use weak references: the node owns the transfer, which can wait for minutes.
                 let (node, group) = (self.node.clone(), Arc::downgrade(&group));
                 let install = move |snapshot, reply| async move {
                     if let Some((node, group)) = node.upgrade().zip(group.upgrade()) {

@@ -39,7 +39,7 @@ impl Command for Payload {
     }
 }
 
-/// A machine without a state.
+/// A no-op state machine.
 pub(super) struct Nothing;
 
 impl StateMachine for Nothing {
@@ -248,7 +248,7 @@ async fn a_redundant_snapshot_is_acknowledged_only_when_durable() {
     }
 }
 
-/// In openraft's queue, the probes wait for the first snapshot, and the second snapshot for them.
+/// openraft queues the probes behind the first snapshot, and the second snapshot behind the probes.
 #[tokio::test]
 async fn an_apply_does_not_overtake_a_queued_snapshot() {
     let disk = MemoryDisk::new(Sync::Manual);
@@ -309,7 +309,7 @@ async fn an_incomplete_snapshot_does_not_keep_the_store_of_a_stopped_node_open()
     }
 }
 
-/// A majority of such responses would confirm a deposed leader's read barrier.
+/// If a majority accepted the heartbeat, a deposed leader would pass its read barrier.
 #[tokio::test]
 async fn a_parked_follower_refuses_the_heartbeat_of_an_earlier_term() {
     let disk = MemoryDisk::new(Sync::Manual);

@@ -50,7 +50,7 @@ impl Search {
         }
     }
 
-    /// The last index that matches, and the index after it if that was tested.
+    /// Returns the last matching index, and the first conflicting index if one was probed.
     pub(crate) fn result(&self) -> (Option<u64>, Option<u64>) {
         (self.matching, self.conflicting)
     }
@@ -60,7 +60,7 @@ impl Search {
 mod tests {
     use super::*;
 
-    /// Searches a follower whose log matches before `end`. Also returns the round trips.
+    /// Searches a follower whose log matches before `end`. Also returns the number of round trips.
     fn run(indexes: RangeInclusive<u64>, end: u64) -> ((Option<u64>, Option<u64>), usize) {
         let (mut search, mut round_trips) = (Search::new(indexes.clone()), 0);
         while let Some(index) = search.next_index() {

@@ -75,7 +75,7 @@ enum PieceError {
 /// The pieces of one snapshot that have arrived.
 struct Assembly {
     whole: Whole,
-    /// Grows as bytes arrive, never by the announced size.
+    /// The received bytes. The buffer is never preallocated from the announced size.
     state: Vec<u8>,
     checksum: u32,
 }
@@ -148,7 +148,7 @@ impl Transfers {
     }
 }
 
-/// Acknowledges all pieces but the last. Returns the snapshot with the reply to the last one.
+/// Acknowledges all pieces but the last. Returns the snapshot and the last piece's reply sender.
 async fn collect(
     (group, from): Source,
     mut assembly: Assembly,

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 
 use tokio::task::coop;
 
-/// The same number as in tokio's budget.
+/// Operations per turn, the same number as in tokio's budget.
 const OPERATIONS: u32 = 128;
 
 thread_local! {

@@ -74,7 +74,7 @@ impl AsyncRuntime for Runtime {
         T::Output: OptionalSend + 'static,
     {
         let (sender, receiver) = oneshot::channel();
-        // Unlike an async block, `map` stores the future once. It drops the future before it sends.
+        // Unlike an async block, `map` stores the future once, and drops it before sending.
         let task = AssertUnwindSafe(future).catch_unwind().map(|result| {
             drop(sender.send(result.map_err(|_| JoinError::Panicked)));
         });

@@ -15,7 +15,7 @@ use openraft_rt::{MpscReceiver, MpscSender, MpscWeakSender, SendError, TryRecvEr
 
 use super::budget;
 
-/// An empty channel frees a buffer with more slots than this.
+/// The buffer is freed when the channel becomes empty, if it has more slots than this.
 const IDLE_SLOTS_MAX: usize = 8;
 
 pub(crate) struct Mpsc;
@@ -79,7 +79,7 @@ impl<T> State<T> {
                 self.messages = VecDeque::new();
             }
         }
-        // Wakes all, because any of them may have been cancelled.
+        // Wake all waiting senders, because any of them may have been cancelled.
         self.waiting_senders.drain(..).for_each(Waker::wake);
         Ok(message)
     }

@@ -58,7 +58,7 @@ struct Queue {
 }
 
 impl Queue {
-    /// Makes the owner of a queued job a driver. The caller wakes it after it has unlocked.
+    /// Promotes the owner of a queued job to driver. The caller wakes the owner after unlocking.
     fn recruit(&mut self, now: Instant) -> Option<Arc<Job>> {
         let is_free = |job: &&Arc<Job>| job.is_free.load(Ordering::Relaxed);
         let job = self.jobs.iter().find(is_free)?;
@@ -121,7 +121,7 @@ impl Job {
     }
 }
 
-/// Drops a job with its owner, and finds a successor for a driver.
+/// A guard that drops the job with its owner task. If the owner was a driver, it is replaced.
 struct Owner(Arc<Job>);
 
 impl Drop for Owner {
@@ -145,7 +145,7 @@ fn unlock_with_driver(mut queue: MutexGuard<'_, Queue>, needs_more: bool) {
     }
     let recruit = queue.recruit(Instant::now());
     if queue.drivers == 0 {
-        // These jobs have no owners.
+        // No driver could be recruited, so the owners of all queued jobs are gone.
         queue.jobs.clear();
     }
     drop(queue);

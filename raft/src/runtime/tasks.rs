@@ -21,7 +21,7 @@ use futures_util::task::AtomicWaker;
 use super::budget;
 use super::scheduler::{Kind, Scheduler};
 
-/// The low bits of [`Shared::ready`] mark woken slots. Slots share a bit if there are more.
+/// The low bits of [`Shared::ready`] mark woken slots. With more slots than this, bits are shared.
 const SLOT_BITS: usize = 62;
 /// The inbox has new futures.
 const SPAWNED: u64 = 1 << SLOT_BITS;
@@ -153,8 +153,8 @@ impl Runner {
         bits
     }
 
-    /// Polls the slots of `bits`. They share one budget, so the slot after the one that has
-    /// exhausted the budget is first in later passes. Returns whether any budget is left.
+    /// Polls the slots in `bits`, which share one budget. If a slot exhausts the budget, later
+    /// passes start at the next slot. Returns whether any budget is left.
     fn poll_slots(&mut self, bits: u64) -> bool {
         let mut has_budget = true;
         for at in (self.first..self.slots.len()).chain(0..self.first) {

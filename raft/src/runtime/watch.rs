@@ -163,7 +163,7 @@ impl<T> Receiver<T> {
         Poll::Ready(has_changed.then_some(()).ok_or(RecvError(())))
     }
 
-    /// Arranges a wake-up at the next change. Returns `false` if that change has happened.
+    /// Registers a wake-up for the next change. Returns `false` if the value has already changed.
     fn register(&mut self, waker: &Waker) -> bool {
         let current = (self.registration.as_ref()).filter(|it| it.state == self.seen);
         if current.is_some_and(|current| current.waker.will_wake(waker)) {

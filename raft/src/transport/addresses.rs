@@ -2,7 +2,7 @@
 
 use drave_primitives::HostPort;
 
-/// Dials to the preferred address before the others are tried.
+/// Number of attempts at the preferred address before the other addresses are tried.
 const DIALS_FIRST: u32 = 2;
 
 /// Known addresses of a peer, by their source.
@@ -18,8 +18,7 @@ pub(crate) struct Addresses {
 
 impl Addresses {
     /// Returns the address to dial after this many consecutive failures, and whether it is the
-    /// preferred one. A refused connection means that the peer has exited only at the preferred
-    /// address.
+    /// preferred address. Only a refusal at the preferred address shows that the peer has exited.
     pub(crate) fn next(&self, failures: u32) -> Option<(HostPort, bool)> {
         let mut known: Vec<&HostPort> = Vec::new();
         for address in [&self.proven, &self.registered, &self.configured] {

@@ -131,7 +131,7 @@ async fn run_outgoing_split(
         outbox: Outbox::default(),
         pending: Pending::new(),
     });
-    // The other side attaches the connection with the first heartbeat.
+    // The peer attaches the connection when it receives the first heartbeat.
     link.outbox
         .push_heartbeat(shared.heartbeat_to(peer.broker, shared.reached()));
     let epoch = peer.attach_outgoing(&link, shared.now_ms());

@@ -25,8 +25,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const LASTING_CONNECTION: Duration = Duration::from_millis(500);
 /// The same failure is logged again only after this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// This long after several liveness timeouts, peers know that this node's previous process is dead.
-/// Any other process with the same directory id must then be running on a copy.
+/// After several liveness timeouts plus this time, peers know that this node's previous process is
+/// dead. Any other process with the same directory id must then be running on a copy.
 const PREDECESSOR_GONE: Duration = Duration::from_secs(5);
 
 /// Starts a dialer for every peer, including peers discovered later. The transport owns these
@@ -100,9 +100,8 @@ async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
     }
 }
 
-/// Records the meaning of a refusal: the cluster may reject this node, or know a newer incarnation
-/// of its data directory. `in_use` tracks since when the peer has reported another process with its
-/// id.
+/// Classifies a handshake refusal: the cluster may reject this node, or know a newer incarnation of
+/// its data directory. `in_use` records when the peer first reported that this node's id is in use.
 fn note_refusal(
     shared: &Shared,
     peer: &Peer,

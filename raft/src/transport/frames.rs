@@ -77,7 +77,7 @@ pub(crate) struct Heartbeat {
     pub(crate) report: Bytes,
 }
 
-/// Why the bytes of a peer are refused.
+/// Why the bytes from a peer are rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
     #[error("frame of {0} bytes is shorter than the fixed frame header")]

@@ -40,7 +40,7 @@ mod field {
     pub(super) const ADDRESS: u8 = 1;
     /// The incarnations of the sender's directory before this one, oldest first, u64 each.
     pub(super) const PREDECESSORS: u8 = 2;
-    /// Lowest and highest feature level that the sender supports, u16 each. Absent: only the first.
+    /// Lowest and highest supported feature level, u16 each. If absent, only the first level.
     pub(super) const LEVELS: u8 = 3;
 }
 /// Timeout for the response to a guest; see [`crate::guest`].
@@ -242,7 +242,7 @@ impl Hello {
     }
 
     /// Whether the peer is authenticated for the identity that it claims. A peer without a cluster
-    /// id will join the cluster `here`.
+    /// id is checked against `here`, the cluster that it will join.
     fn is_permitted(&self, channel: &Channel, here: Option<u128>) -> bool {
         channel.permits(self.identity.replica.broker, self.cluster_id.or(here))
     }

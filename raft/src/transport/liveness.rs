@@ -24,7 +24,7 @@ use super::peer::{LivenessState, Peer};
 use super::{PeerEvent, Shared};
 use crate::node::clock::wall_clock_us;
 
-/// This node was stalled if the task wakes this much too late.
+/// This node counts as stalled if the liveness task wakes at least this late.
 const STALL_MIN: Duration = Duration::from_millis(300);
 /// A peer that sends traffic but cannot be reached is reported as up after this time.
 const UNREACHED_MS_MAX: u64 = 300;
@@ -102,7 +102,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Returns how a peer has changed since its process `before` was reported to be up.
+/// Returns the peer's status change, if any. `before` is the process last reported as up.
 fn detect_change(
     shared: &Shared,
     peer: &Peer,
@@ -210,8 +210,8 @@ impl Shared {
         }
     }
 
-    /// Combines what this node and its live peers reach. Returns whether the presence of any broker
-    /// has changed.
+    /// Updates each broker's presence from the reachability reports of this node and its live
+    /// peers. Returns whether any presence has changed.
     fn update_presence(&self) -> bool {
         let peers = self.peers.load();
         let alive = peers.values().filter(|peer| peer.is_alive());
@@ -232,7 +232,7 @@ impl Shared {
         changed
     }
 
-    /// Pairs of live peers, of which the first does not reach the second.
+    /// Returns the pairs of live peers in which the first peer cannot reach the second.
     pub(super) fn disconnected_pairs(&self) -> Vec<(u32, Identity)> {
         let peers = self.peers.load();
         let alive = || peers.values().filter(|peer| peer.is_alive());

@@ -112,8 +112,8 @@ pub trait Inbound: Send + Sync + 'static {
     fn on_request(&self, from: ReplicaId, message: Message, reply: ReplySender);
     /// Handles a change of a peer.
     fn on_peer(&self, event: PeerEvent);
-    /// A broker may have missed announcements: it has a new connection, or can't reach a third
-    /// broker that this node reaches.
+    /// Called if a broker may have missed announcements: it has a new connection, or cannot reach a
+    /// third broker that this node reaches.
     fn on_resync_needed(&self, broker: u32);
     /// Called before each round of heartbeats, with their interval.
     fn on_tick(&self, _interval: Duration) {}
@@ -125,7 +125,7 @@ pub trait Inbound: Send + Sync + 'static {
     fn on_report(&self, _broker: u32, _incarnation: u64, _report: &[u8]) {}
 }
 
-/// A change of a peer. Each is reported once, and in order.
+/// A change of a peer's status. Each change is reported once, and in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerEvent {
     /// The peer has come up, for the first time or again.
@@ -334,7 +334,7 @@ impl Transport {
         peers.values().map(queued).collect()
     }
 
-    /// Connections with each of the other brokers that are not secured, from both sides.
+    /// Returns the number of plaintext connections to and from each other broker.
     pub fn plaintext_connections(&self) -> Vec<(u32, usize)> {
         let peers = self.shared.peers.load();
         let plaintext = |peer: &Arc<Peer>| (peer.broker, peer.plaintext_connections());
@@ -411,7 +411,7 @@ impl Transport {
         }
     }
 
-    /// Pairs of live peers, of which the first does not reach the second.
+    /// Returns the pairs of live peers in which the first peer cannot reach the second.
     pub(crate) fn disconnected_pairs(&self) -> Vec<(u32, Identity)> {
         self.shared.disconnected_pairs()
     }
@@ -461,7 +461,7 @@ impl Transport {
         *lock(&self.shared.cluster_id)
     }
 
-    /// Sets the id of the cluster when it is formed. Peers of any other are refused from now on.
+    /// Sets the cluster id once the cluster is formed. Peers of other clusters are then refused.
     pub fn set_cluster_id(&self, cluster_id: u128) {
         *lock(&self.shared.cluster_id) = Some(cluster_id);
         for peer in self.shared.peers.load().values() {
@@ -532,8 +532,8 @@ impl Shared {
         self.started.elapsed().as_millis() as u64 + 1
     }
 
-    /// Closes connections to other clusters whose handshake took place before this node knew its
-    /// own. Called when it learns the id, and for every new connection.
+    /// Closes connections to other clusters that were accepted before this node knew its cluster
+    /// id. Called when the node learns the id, and for every new connection.
     fn recheck_cluster(&self, peer: &Peer) {
         let cluster_id = *lock(&self.cluster_id);
         if let Some(cluster_id) = cluster_id {

@@ -97,12 +97,12 @@ impl Outbox {
         }
     }
 
-    /// Bytes that are queued and not taken by the socket yet.
+    /// Returns the queued bytes that have not been written to the socket yet.
     pub(crate) fn bytes(&self) -> usize {
         lock(&self.queues).bytes
     }
 
-    /// Returns whether the socket has taken everything, or the connection is closed.
+    /// Whether all frames have been written to the socket, or the connection is closed.
     pub(crate) fn is_drained(&self) -> bool {
         let queues = lock(&self.queues);
         queues.closed || queues.bytes == 0
@@ -172,7 +172,7 @@ impl Outbox {
     fn written(&self, bytes: usize) {
         let is_awaited = {
             let mut queues = lock(&self.queues);
-            // A closed queue counts nothing, but its last batch may still have been written.
+            // Closing resets the byte count, but the last batch may still complete afterwards.
             let is_counted = queues.closed || queues.bytes >= bytes;
             assert!(is_counted, "more bytes were written than queued");
             queues.bytes = queues.bytes.saturating_sub(bytes);
@@ -300,7 +300,7 @@ mod tests {
         }
     }
 
-    /// Wakes `replicas` at once, which send one frame each. Returns the frames of the first write.
+    /// Wakes `replicas` jobs that each send a frame. Returns the frame count of the first write.
     async fn first_write(replicas: usize) -> usize {
         let (scheduler, outbox) = (Scheduler::new(), Arc::new(Outbox::default()));
         let ((sizes, mut writes), writer) = (mpsc::channel(1_000), outbox.clone());

@@ -41,8 +41,8 @@ pub struct PeerStatus {
     pub replica: Option<ReplicaId>,
     /// Whether this node has received traffic from the broker within the liveness timeout.
     pub alive: bool,
-    /// Whether this node or a live peer reaches it. A broker that is only cut off from this node is
-    /// not dead.
+    /// Whether this node or a live peer reaches the broker. A broker that is partitioned only from
+    /// this node is still present.
     pub present: bool,
     /// Incarnation of its process; changes with every start.
     pub incarnation: u64,
@@ -82,7 +82,7 @@ pub(crate) struct Peer {
     beats_on_both: AtomicBool,
     /// The processes that the peer reports as reachable.
     reaches: ArcSwap<Arc<[Identity]>>,
-    /// Process of the broker that is reached from here or from a live peer.
+    /// The broker's current process, if this node or a live peer reaches it.
     present: ArcSwapOption<Identity>,
 }
 
@@ -222,7 +222,7 @@ impl Peer {
         Arc::clone(&**self.reaches.load())
     }
 
-    /// Process of the broker, if it is reached from here or from a live peer.
+    /// Returns the broker's current process, if this node or a live peer reaches it.
     pub(crate) fn present(&self) -> Option<Identity> {
         self.present.load().as_deref().copied()
     }
@@ -349,7 +349,7 @@ impl Peer {
     }
 
     /// Closes each connection on which nothing has arrived since `since_ms`, so that it is dialed
-    /// again. Returns whether there was one.
+    /// again. Returns whether any connection was closed.
     pub(crate) fn close_silent_links(&self, since_ms: u64) -> bool {
         let is_silent = |received_ms: &AtomicU64| received_ms.load(Ordering::Relaxed) < since_ms;
         let expects_beats = self.beats_on_both.load(Ordering::Relaxed);

@@ -35,7 +35,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 if self.shared.len() >= LENGTH_BYTES + length {
                     self.shared.advance(LENGTH_BYTES);
                     let frame = self.shared.split_to(length).freeze();
-                    // A large frame that happens to be complete still holds only the shared buffer.
+                    // A complete frame is sliced from the shared buffer even if it is large.
                     return Frame::decode(frame).map(Some);
                 }
                 if length > SHARED_FRAME_BYTES_MAX {

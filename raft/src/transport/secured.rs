@@ -163,7 +163,7 @@ async fn dial_tcp(address: &HostPort) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// A plaintext-only peer does not recognise a hello in the bytes, and closes the connection.
+/// Whether the peer closed the connection, as a plaintext-only peer does on a secured handshake.
 fn is_closed(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -288,7 +288,7 @@ impl Cluster {
         self.nodes.iter().flatten()
     }
 
-    /// Proposes at whichever node leads, until it is committed.
+    /// Proposes a payload to the current leader, and retries until it is committed.
     pub(crate) async fn write(&self, group: u64, payload: &str) {
         let deadline = Instant::now() + LONG;
         loop {

@@ -84,7 +84,7 @@ async fn a_follower_that_opens_an_idle_group_late_learns_its_commit_index() {
     drop(logs);
     cluster.stop_node(follower).await;
     cluster.restart_node(follower).await;
-    // The leader resends the commit index within 2 s, to a node that drops it.
+    // The leader resends the commit index within 2 s. The node drops it: the group is not open.
     sleep(Duration::from_secs(3)).await;
     cluster.open(follower, 7, None).await;
     cluster.expect(follower, &["one".into()]).await;
@@ -195,7 +195,7 @@ async fn an_empty_replica_that_is_not_an_initial_voter_waits_to_be_added() {
     assert_eq!((status.last_index, status.leadership), (None, None));
     assert_eq!(status.voters, []);
 
-    // The empty replica does not give one of the three voters a majority either.
+    // The empty replica does not help a single voter out of three to reach a majority either.
     cluster.restart_node(1).await;
     cluster.open(1, 7, None).await;
     sleep(Duration::from_secs(4)).await;

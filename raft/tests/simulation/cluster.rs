@@ -37,7 +37,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const CHECKPOINT_BYTES: u64 = 32 * 1024;
 /// Entries that the owner of a group keeps when it purges.
 const RETAINED_ENTRIES: u64 = 40;
-/// A group with a placement has one of these numbers of replicas.
+/// Possible replication factors of a group with a placement.
 const PLACED_REPLICAS: [usize; 4] = [1, 1, 2, 3];
 
 /// The groups of a cluster, chosen by the seed.
@@ -71,7 +71,7 @@ pub(crate) fn choose_shape(rng: &mut StdRng) -> (Shape, Groups) {
         parking: ParkingPolicy {
             // Mostly short enough to park replicas between two writes.
             idle: Duration::from_millis(one_of(&[3, 3, 15, 30_000])),
-            // Without memory, replicas are parked when they are opened.
+            // With a budget of 0, replicas are parked as soon as they are opened.
             budget_bytes: one_of(&[0, 1 << 30]) as usize,
             ..ParkingPolicy::default()
         },
@@ -91,7 +91,7 @@ pub(crate) fn choose_shape(rng: &mut StdRng) -> (Shape, Groups) {
     (shape, groups)
 }
 
-/// State that outlives the processes of the nodes.
+/// Cluster state that survives process restarts.
 pub(crate) struct Cluster {
     pub(crate) nodes: Arc<Nodes>,
     pub(crate) groups: Groups,
@@ -100,7 +100,7 @@ pub(crate) struct Cluster {
     /// Whether groups change their voters, and reassigned replicas are throttled.
     pub(crate) moving: AtomicBool,
     pub(crate) placements: Placements,
-    /// Entries of the placements that each node has seen.
+    /// The number of placement log entries that each node has seen.
     pub(crate) seen_placements: Vec<AtomicUsize>,
     /// The open replicas.
     replicas: Mutex<BTreeMap<(usize, u64), Group<Machine>>>,
@@ -184,7 +184,7 @@ impl Cluster {
         replicas.insert((node, open.id().0), open);
     }
 
-    /// The first voters of a group without a placement, as a node opens it.
+    /// Returns the initial voters with which `node` opens a group that has no placement.
     fn first_voters(&self, node: usize, group: u64) -> Vec<ReplicaId> {
         let mut voters: Vec<_> = (0..self.shape.nodes).map(replica).collect();
         voters.rotate_left(group as usize % self.shape.nodes);

@@ -27,7 +27,7 @@ use self::seeds::{Ended, assert_all_pass, assert_deterministic, run_here, run_un
 
 /// Seeds of an ordinary run. `SIM_SEEDS` sets their number, and `SIM_FIRST` the first seed.
 const SEEDS: u64 = 200;
-/// Bounds the search for a seed that catches a broken build. About 1% of seeds catch the rarest.
+/// Maximum seeds tried to detect a planted bug. About 1% of seeds detect the rarest bug.
 const BROKEN_SEEDS: u64 = 1_000;
 
 #[test]
@@ -40,7 +40,7 @@ fn the_same_seed_gives_the_same_trace() {
     assert_deterministic(1..=4);
 }
 
-/// Other checks may detect a broken build first, so `words` identify the oracle's own messages.
+/// Asserts that the oracle detects `breakage`. `words` identify the oracle's own messages.
 fn assert_caught(breakage: Breakage, words: &[&str]) {
     let caught = |ended: &Ended| words.iter().any(|word| ended.violation().contains(word));
     let (passed, caught) = run_until(1, BROKEN_SEEDS, breakage, caught);

@@ -31,7 +31,7 @@ struct Replica {
     commands: Vec<(u64, CommandId)>,
 }
 
-/// Everything that was reported, and the first violation.
+/// All reported events, and the first violation.
 #[derive(Default)]
 pub(crate) struct Oracle {
     groups: BTreeMap<u64, History>,
@@ -56,12 +56,12 @@ impl Oracle {
         self.violation.as_deref()
     }
 
-    /// A process has opened its replica of a group, without a state yet.
+    /// Records that a process has opened its replica of a group, whose state is still empty.
     pub(crate) fn opened(&mut self, node: usize, group: u64) {
         self.replicas.insert((node, group), Replica::default());
     }
 
-    /// A node has applied an entry.
+    /// Records that a node has applied an entry.
     pub(crate) fn applied(
         &mut self,
         node: usize,
@@ -99,7 +99,7 @@ impl Oracle {
         }
     }
 
-    /// A node has replaced its state by a checkpoint that ends at `index`.
+    /// Records that a node has restored a checkpoint that ends at `index`.
     pub(crate) fn restored(
         &mut self,
         node: usize,

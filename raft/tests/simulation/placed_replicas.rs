@@ -196,7 +196,7 @@ async fn lead(
         let Ok(leader_term) = group.leader_term() else {
             continue;
         };
-        // Earlier leaders may have acted on any of these placements.
+        // Catch up first: earlier leaders may have acted on any existing placement.
         let before = cluster.placements.end();
         if images.wait_for(|it| it.entries >= before).await.is_err() {
             return;

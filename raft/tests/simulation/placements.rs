@@ -20,7 +20,7 @@ const FIRST_MOVE_MS: u64 = 600;
 const MOVE_PAUSE_MS: std::ops::RangeInclusive<u64> = 200..=800;
 /// One in this many reassignments is replaced by another before it completes.
 const REPLACED: u32 = 12;
-/// Delay from the start of a replica's return to a former node until a node of its group is killed.
+/// Delay between reassigning a replica back to a former node and killing a node of its group.
 const KILLED_AFTER_MS: std::ops::RangeInclusive<u64> = 100..=800;
 /// Downtime of the killed node. Leases may or may not expire meanwhile.
 const KILLED_MS: std::ops::RangeInclusive<u64> = 100..=2_500;
@@ -47,12 +47,12 @@ impl Placement {
         self.holders().find(|held| held.is_on(replica(node)))
     }
 
-    /// Brokers of the first replicas.
+    /// Returns the broker ids of the group's initial replicas.
     pub(crate) fn homes(&self) -> impl Iterator<Item = u32> + use<> {
         1..=self.replicas.len() as u32
     }
 
-    /// The first voters, if `replica` opens the group without a log.
+    /// Returns the initial voters with which `replica` opens the group if it has no log.
     pub(crate) fn first_voters(&self, replica: ReplicaId) -> Vec<ReplicaId> {
         if self.initial_voters.contains(&replica) {
             self.initial_voters.clone()
@@ -69,7 +69,7 @@ pub(crate) struct Placements {
 }
 
 impl Placements {
-    /// Places each group on the first of its nodes.
+    /// Creates the log with each group placed on its initial voters.
     pub(crate) fn new(initial_voters: Vec<(u64, Vec<usize>)>, breakage: Breakage) -> Placements {
         let placed = |(group, nodes): (u64, Vec<usize>)| {
             let replicas: Vec<_> = nodes.into_iter().map(replica).collect();

@@ -17,9 +17,9 @@ use super::trace;
 
 /// Faults end at this time.
 const FAULTS_UNTIL_MS: u64 = 8_000;
-/// Every group takes writes again this long after the last fault has ended.
+/// Every group must accept writes again within this time after the last fault has ended.
 const PROGRESS_MS_MAX: u64 = 6_000;
-/// Every replica has applied everything this long after the last write.
+/// Every replica must have applied all entries within this time after the last write.
 const CATCH_UP_MS_MAX: u64 = 10_000;
 
 #[derive(Debug)]

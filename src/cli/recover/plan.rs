@@ -29,7 +29,7 @@ pub(super) struct GroupPlan {
     pub(super) name: String,
     /// The broker whose copy is kept.
     pub(super) leader: u32,
-    /// Index and term of its last entry.
+    /// Index and term of the kept copy's last entry.
     pub(super) last: (u64, u64),
     /// When that copy was last written, in ms since 1970; 0 if unknown.
     pub(super) last_ms: i64,
@@ -46,7 +46,7 @@ pub(super) struct GroupPlan {
 pub(super) struct Loss {
     /// Brokers that have the data or a prefix of it. The first broker has all of it.
     pub(super) brokers: Vec<u32>,
-    /// Committed entries.
+    /// Number of lost committed entries.
     pub(super) entries: u64,
     /// Records in those entries; `None` if the group is not a partition, or they can't be counted.
     pub(super) records: Option<i64>,
@@ -177,18 +177,18 @@ fn fork_of(copy: &ReplicaReport, other: &ReplicaReport) -> Option<u64> {
         .min()
 }
 
-/// Committed entries of `copy` that `other` lacks.
+/// Returns the number of committed entries in `copy` that `other` lacks.
 fn surplus(copy: &ReplicaReport, other: &ReplicaReport) -> u64 {
     // If the logs do not overlap, `other` lacks at least the entries after its end.
     let fork = fork_of(copy, other);
     (copy.committed_end).saturating_sub(fork.unwrap_or(other.term_history.end()))
 }
 
-/// The broker whose copy is kept.
+/// Returns the broker whose copy is kept.
 ///
-/// Each copy narrows the candidates to those that can replace it, unless none can. The preferred
-/// copy goes first, then the copies with the most committed entries. Raft's election rule chooses
-/// among the remaining candidates.
+/// Each copy in turn narrows the candidates to the copies that can replace it, if there are any.
+/// The preferred copy goes first, then the copies with the most committed entries. Raft's election
+/// rule chooses among the remaining candidates.
 fn furthest(copies: &BTreeMap<u32, &ReplicaReport>, prefer: Option<u32>) -> u32 {
     let reach = |id: &u32| {
         copies[id]

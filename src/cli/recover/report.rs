@@ -32,10 +32,10 @@ pub(super) struct Report {
     pub(super) met: Vec<(u32, Uuid, u64)>,
     /// Ids of all groups in the broker's metadata.
     pub(super) known: Vec<u64>,
-    /// Topic id of each partition in its metadata, by group id.
+    /// Topic id of each partition in the broker's metadata, by group id.
     #[serde(default)]
     pub(super) topics: BTreeMap<u64, Uuid>,
-    /// Brokers on which its metadata places each group, by group id.
+    /// The brokers that host each group according to this broker's metadata, by group id.
     #[serde(default)]
     pub(super) placed: BTreeMap<u64, Vec<u32>>,
     pub(super) replicas: Vec<ReplicaReport>,

@@ -43,7 +43,7 @@ impl Proxies {
             }
         };
         let mut exempt = first(&["NO_PROXY", "no_proxy"]).unwrap_or_default().1;
-        // The matcher applies `*` only to names.
+        // The matcher applies `*` only to host names, not to IP addresses.
         if exempt.split(',').any(|it| it.trim() == "*") {
             exempt += ",0.0.0.0/0,::/0";
         }
@@ -77,7 +77,7 @@ pub(super) fn host(url: &Uri) -> &str {
     url.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-/// Whether the host is this machine or its credential service, which a proxy cannot reach for it.
+/// Whether the host is this machine or its credential service. A proxy cannot reach either one.
 fn is_local(host: &str) -> bool {
     let is_of_ec2 = |it: Ipv6Addr| it.segments().starts_with(&[0xfd00, 0xec2]);
     match host.parse() {

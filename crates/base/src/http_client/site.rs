@@ -1,4 +1,4 @@
-//! Small requests to the servers that a configuration names, each on a new connection.
+//! Sends small requests to configured servers, each request on a new connection.
 
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ impl Site {
     }
 }
 
-/// Sends one request on a new connection, without a time limit. Reads only a successful body.
+/// Sends one request on a new connection, without a timeout. Reads the body only on success.
 pub async fn exchange(
     transport: &Transport,
     request: Request<Body>,
@@ -104,7 +104,7 @@ mod tests {
 
     use super::*;
 
-    /// Reads from a server that sends this response.
+    /// Fetches from a test server that sends `response`.
     async fn read(response: String) -> anyhow::Result<Vec<u8>> {
         let mut ca = CertificateParams::default();
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

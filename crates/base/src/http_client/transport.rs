@@ -59,7 +59,7 @@ impl Transport {
         Transport { resolver, ..self }
     }
 
-    /// The credentials for a request that a proxy forwards. A tunnelled request must not have them.
+    /// Returns the proxy credentials for a forwarded request. A tunnelled request must omit them.
     pub(super) fn proxy_authorization(&self, url: &Uri) -> Option<HeaderValue> {
         let proxy = self.proxies.for_url(url).filter(|_| is_plain(url))?;
         proxy.basic_auth().cloned()
@@ -144,7 +144,7 @@ impl<T: Read + Write + Send> Stream for T {}
 /// An open connection.
 pub struct Socket {
     stream: Pin<Box<dyn Stream>>,
-    /// Whether a proxy reads the requests.
+    /// Whether requests go to a forwarding proxy, which can read them.
     is_forwarded: bool,
 }
 

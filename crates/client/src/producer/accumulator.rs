@@ -21,12 +21,12 @@ pub(super) struct Accumulator {
     pub(super) full: VecDeque<Open>,
     /// Batches to send again, by [`Batch::order`].
     pub(super) retry: BTreeMap<u64, Batch>,
-    /// [`Batch::order`] after the last batch that was ever sent again.
+    /// One past the highest [`Batch::order`] that was ever retried.
     retried_end: u64,
     pub(super) retry_at: Option<Instant>,
     /// Batches in flight, by order.
     pub(super) in_flight: BTreeSet<u64>,
-    /// Orders of the last [`DUPLICATES_KNOWN`] new batches.
+    /// The `order` values of the last [`DUPLICATES_KNOWN`] batches that were sent, without retries.
     last_sent: VecDeque<u64>,
     pub(super) in_flight_to: i32,
     /// Whether the leader has acknowledged a batch of this producer. Until then only one batch is
@@ -165,7 +165,7 @@ impl Accumulator {
         }
     }
 
-    /// Records that a new batch is sent.
+    /// Records that a batch is sent for the first time.
     pub(super) fn begin(&mut self, order: u64) {
         self.in_flight.insert(order);
         if self.last_sent.len() == DUPLICATES_KNOWN {
@@ -212,7 +212,7 @@ mod tests {
         }
     }
 
-    /// One full batch is ready to be sent; the first three records were sent before.
+    /// Returns an accumulator that has sent three records and has one full batch ready.
     fn accumulator(now: Instant) -> Accumulator {
         let mut accumulator = Accumulator::new(1);
         accumulator.known_to_leader = true;

@@ -136,7 +136,7 @@ struct Shared {
 
 struct State {
     partitions: Vec<Accumulator>,
-    /// Size of all records that are not reported yet.
+    /// Total size of the records whose result has not been reported yet.
     buffered: usize,
     failed: Option<ClientError>,
     /// Number of batches that were sent again, by [`ClientError::kind`].
@@ -303,7 +303,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Waits until every record that was sent is reported, without lingering.
+    /// Sends buffered records without lingering, and waits until all results are reported.
     pub async fn flush(&self) -> Result<(), ClientError> {
         self.shared.flushing.store(true, Ordering::Release);
         self.shared.work.notify_one();

@@ -340,8 +340,8 @@ impl Sender {
             }
             Err(error) => error,
         };
-        // The broker refused it because an earlier batch is missing, and that one will be sent
-        // again.
+        // The broker rejected this batch because an earlier batch is missing. The earlier batch
+        // will be retried.
         let follows = error.code() == Some(OUT_OF_ORDER_SEQUENCE)
             && accumulator.follows_unacknowledged(batch.order);
         let age = batch.appended_at[0].elapsed();
@@ -367,7 +367,7 @@ impl Sender {
         self.report(batch, Err(error));
     }
 
-    /// Reports first, then releases the buffer: `flush` returns only after every report.
+    /// Reports the result before it frees buffer space, so that `flush` waits for every report.
     fn report(&self, batch: Batch, outcome: Result<i64, ClientError>) {
         let buffered = batch.buffered;
         (self.report)(into_report(batch, outcome));

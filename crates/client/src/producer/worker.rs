@@ -128,8 +128,8 @@ impl Worker {
             chunks.push(batch.bytes.clone());
             head.put_u8(0); // tagged fields of the partition
         }
-        head.put_u8(0); // of the topic
-        head.put_u8(0); // of the request
+        head.put_u8(0); // tagged fields of the topic
+        head.put_u8(0); // tagged fields of the request
         chunks.push(head.freeze());
         chunks
     }

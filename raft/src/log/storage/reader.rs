@@ -35,7 +35,7 @@ impl LogStorage {
         Ok(read.map(|entries| entries.into_iter().map(LogEntry::from).collect()))
     }
 
-    /// Waits until a read that has failed may be repeated.
+    /// Waits until a failed read may be retried.
     async fn recover(&self, error: StorageError) -> io::Result<()> {
         match error {
             StorageError::Corrupt { .. } => {
@@ -56,7 +56,7 @@ impl LogStorage {
         }
     }
 
-    /// As [`LogStorage::read`], with credit from the follower behind `gate`.
+    /// As [`LogStorage::read`], but first waits at `gate` for the follower's flow control credit.
     async fn read_through(&self, gate: &Gate, from: u64, to: u64) -> io::Result<Vec<LogEntry>> {
         loop {
             let read = {

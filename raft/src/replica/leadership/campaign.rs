@@ -7,9 +7,9 @@ use tokio::time::Instant;
 use super::{Action, GroupView, Record};
 use crate::types::Leadership;
 
-/// Delay between one replica's campaign and that of the next one in the order.
+/// Delay between the campaigns of consecutive replicas in the election order.
 pub(super) const RANK_DELAY: Duration = Duration::from_millis(150);
-/// How long a replica waits for the outcome of its campaign before the next one.
+/// How long a replica waits for the outcome of its campaign before it campaigns again.
 pub(super) const CAMPAIGN_RETRY: Duration = Duration::from_millis(300);
 /// Campaigns before the backoff starts to double. Most failures have cleared by then.
 const QUICK_CAMPAIGNS: u32 = 3;
@@ -17,7 +17,7 @@ const QUICK_CAMPAIGNS: u32 = 3;
 const PAUSE_DOUBLINGS_MAX: u32 = 3;
 /// How long a newly opened replica waits for its leader's announcement.
 pub(super) const OPEN_GRACE: Duration = Duration::from_millis(300);
-/// How long the other initial voters leave a group's first election to the preferred leader.
+/// Head start of the preferred leader over the other initial voters in a group's first election.
 const FIRST_ELECTION_GRACE: Duration = Duration::from_secs(2);
 /// Time between two checks while too few voters can be reached.
 const NO_QUORUM_RETRY: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ impl Record {
         Action::CheckAt(match is_new {
             true if self.placement.first() == Some(&self.replica) => now,
             true => now + FIRST_ELECTION_GRACE + rank_delay,
-            // No other replica could announce a leader. Voters added since would deny the pre-vote.
+            // No other replica could be the leader. Any voter added since would deny the pre-vote.
             false if is_only_voter => now,
             false => now + OPEN_GRACE + rank_delay,
         })
@@ -100,8 +100,8 @@ impl Record {
         (is_alive && !view.unfit.contains(&newest.leader)).then_some(newest)
     }
 
-    /// Number of live replicas that stand for election before this one, in the order of the
-    /// placement, or of the voters if that is not known.
+    /// Returns the number of live replicas ahead of this one in the election order. That order
+    /// follows the placement, or the voters if the placement is unknown.
     pub(super) fn rank(&self, view: &GroupView) -> u32 {
         let voters = &view.raft.voters;
         let (order, first) = if self.placement.contains(&self.replica) {

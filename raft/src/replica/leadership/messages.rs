@@ -47,7 +47,7 @@ pub(crate) enum Event {
     PreVote(ReplicaId),
     /// This replica has granted another one its vote or pre-vote.
     VoteGranted,
-    /// This replica has refused its vote, because the candidate lacks entries that it has.
+    /// This replica has refused its vote, because the candidate's log is behind its own.
     CandidateLacksEntries,
     /// A write was submitted.
     Write,
@@ -83,7 +83,7 @@ pub(crate) enum Action {
     CheckQuorum,
     /// Refuse the write, because this replica is not the leader.
     RefuseWrite,
-    /// Deny the pre-vote, since this leader is alive.
+    /// Deny the pre-vote, because the given leader is alive.
     DenyPreVote(Leadership),
     /// Deny the pre-vote, since a leader has sent an append within the lease.
     AwaitLease,

@@ -42,10 +42,10 @@ pub(crate) struct Record {
     rotation: usize,
     /// The leadership in the vote that was stored when the replica was opened. It may be stale.
     stored: Option<Leadership>,
-    /// The published leadership. It names this replica only while it may serve.
+    /// The published leader and term. This replica is published only while it may serve.
     published: Option<Leadership>,
-    /// Whether the leader that openraft names may be dead: its node went down or restarted, or only
-    /// the stored vote names it.
+    /// Whether the leader according to openraft may be dead: its node went down or restarted, or it
+    /// is known only from the stored vote.
     suspect: bool,
     /// Term that this replica leads without being able to reach a quorum.
     without_quorum: Option<u64>,
@@ -53,7 +53,7 @@ pub(crate) struct Record {
     transfer_term: Option<u64>,
     /// Campaigns since the group last had a leader or a peer came up.
     campaigns: u32,
-    /// When this replica last supported a candidate, unless a leader is known since.
+    /// When this replica last granted a vote or pre-vote. Cleared once a leader is known.
     granted: Option<Instant>,
 }
 

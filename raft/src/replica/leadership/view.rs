@@ -34,7 +34,7 @@ pub(crate) struct GroupView {
     pub(crate) appended: Option<Instant>,
     /// Live voters that should not lead: their disks are stalled, and a majority has faster ones.
     pub(crate) unfit: Vec<ReplicaId>,
-    /// This replica has a successor, but its stalled disk keeps openraft from stepping down.
+    /// Whether a successor was announced while openraft, stalled or parked, cannot step down.
     pub(crate) is_deposed: bool,
     /// When this replica last voted in an election that has no known winner.
     pub(crate) voted: Option<Instant>,
@@ -48,7 +48,7 @@ impl GroupView {
         self.raft.leads.then_some(self.raft.term)
     }
 
-    /// The leadership according to openraft, which may be this replica before it serves.
+    /// The leader and term according to openraft. The leader may be this replica, not yet serving.
     pub(super) fn leadership(&self) -> Option<Leadership> {
         let term = self.raft.term;
         self.raft.leader.map(|leader| Leadership { term, leader })
@@ -64,7 +64,7 @@ impl GroupView {
         alive.count() > voters.len() / 2
     }
 
-    /// When this replica may vote for another leader than the last one; at least `now`.
+    /// Returns when the last leader's lease expires, or `now` if it has already expired.
     pub(super) fn lease_end(&self, now: Instant) -> Instant {
         let is_void = self.raft.leader.is_some_and(|it| self.unfit.contains(&it));
         let end = self
