@@ -51,7 +51,7 @@ impl Block {
         (&self.entries, self.buffer.as_mut())
     }
 
-    /// Whether the size of the buffer has ended the read before the reader's limit.
+    /// Whether the read stopped because the buffer was full, before it reached the reader's limit.
     pub fn is_partial(&self) -> bool {
         self.is_partial
     }

@@ -72,7 +72,7 @@ const BALLAST: &str = "ballast";
 const STARTUP_RESERVE: &str = "startup-reserve";
 /// The size that is assumed for a file system that reports none.
 const UNKNOWN_DISK_BYTES: u64 = 64 << 30;
-/// Files and buffers are no smaller than on a disk of this size.
+/// A smaller disk is treated as having this size when files and buffers are sized.
 const SIZED_DISK_BYTES_MIN: u64 = 64 << 20;
 const WATERMARK: &str = "synced";
 const DATABASE: &str = "rocksdb";
@@ -148,7 +148,7 @@ impl Parts {
             reason,
         };
         let io = |doing| move |source: io::Error| StorageError::Io { doing, source };
-        // Each file is deleted only if the startup still lacks space.
+        // Each of these files is deleted only if the startup still lacks space.
         let [ballast, startup_reserve] = [BALLAST, STARTUP_RESERVE].map(|name| {
             let (bytes, is_wanted) = (sizes.ballast_bytes, options.keeps_ballast);
             Ballast::open(device.clone(), path.join(name), bytes, is_wanted)

@@ -46,7 +46,7 @@ pub(crate) struct Index {
     flushing: Mutex<()>,
     /// The tables have the changes of all segments before this one.
     flushed_segment: AtomicU32,
-    /// Bytes of the journal since the last flush.
+    /// Bytes written to the journal since the last flush.
     unflushed_bytes: AtomicU64,
     /// Bytes of index changes since the last flush.
     unflushed_changes: AtomicU64,
@@ -116,7 +116,7 @@ impl Index {
         self.flushed_segment.load(Ordering::Acquire)
     }
 
-    /// Bytes that the next flush writes, at most.
+    /// Upper bound on the bytes that the next flush writes.
     pub(crate) fn unflushed_changes(&self) -> u64 {
         self.unflushed_changes.load(Ordering::Relaxed)
     }

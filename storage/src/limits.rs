@@ -25,13 +25,13 @@ pub(crate) const SEGMENT_ALLOCATION_BYTES: u64 = 4 * MIB as u64;
 pub(crate) const RECORD_BYTES_MAX: usize = 32 * MIB;
 /// Bytes after an empty record header that a startup searches for a valid record.
 pub(crate) const RECORD_SEARCH_BYTES: usize = RECORD_BYTES_MAX + WRITE_BATCH_BYTES_MAX;
-/// That search skips records with more bytes of contents and changes than this.
+/// The search for a valid record skips records with more bytes of contents and changes than this.
 pub(crate) const SEARCHED_FRAME_BYTES_MAX: usize = 2 * WRITE_BATCH_BYTES_MAX;
 /// Largest table that a compaction of RocksDB writes.
 pub(crate) const TABLE_BYTES_MAX: u64 = 64 * MIB as u64;
 /// Largest default of the reserve.
 pub(crate) const RESERVE_BYTES_MAX: u64 = 1_024 * MIB as u64;
-/// Small entries from other brokers must leave at most this much of the reserve.
+/// Upper bound on the part of the reserve that small entries from other brokers must leave free.
 pub(crate) const CONTROL_FLOOR_BYTES_MAX: u64 = 4 * MIB as u64;
 /// Largest ballast file.
 pub(crate) const BALLAST_BYTES_MAX: u64 = 64 * MIB as u64;
@@ -43,11 +43,11 @@ pub(crate) const PLACED_BYTES_MIN: usize = 512;
 pub(crate) const PACK_BYTES_MAX: u64 = 128 * KIB as u64;
 /// The lowest weight at which a pack is full, on a small disk.
 pub(crate) const PACK_BYTES_MIN: u64 = 8 * KIB as u64;
-/// The live records of a packed log take at most this many bytes per small piece's weight.
+/// Upper bound on a packed log's index bytes, per `small_piece_bytes` of its entries.
 pub(crate) const PACKED_KEY_BYTES_MAX: u64 = 1 << 10;
 /// Maximum bytes of the journal that are not flushed to the database. A startup replays them.
 pub(crate) const UNFLUSHED_BYTES_MAX: u64 = 256 * MIB as u64;
-/// Bytes that garbage collection moves at a time unless it is urgent: producers wait for them.
+/// Bytes that non-urgent garbage collection moves at a time. Producers wait for each move.
 pub(crate) const MOVED_BYTES: usize = 512 * KIB;
 /// A step of garbage collection punches holes in at most this many bytes of a file.
 pub(crate) const PUNCHED_BYTES_MAX: u32 = 2 * MIB as u32;
@@ -67,9 +67,9 @@ pub(crate) const LAGGING_READ_BYTES_MIN: u64 = MIB as u64;
 pub(crate) const READ_AHEAD_BYTES: usize = MIB;
 /// Lower bound of the adaptive limit on the bytes that are being read from the device.
 pub(crate) const DISK_DEPTH_BYTES_MIN: usize = 256 * KIB;
-/// Upper bound of that limit.
+/// Upper bound of the adaptive limit on device reads.
 pub(crate) const DISK_DEPTH_BYTES_MAX: usize = 8 * MIB;
-/// That limit after a startup.
+/// Initial value of the adaptive limit on device reads.
 pub(crate) const DISK_DEPTH_BYTES_INITIAL: usize = 2 * MIB;
 /// A smaller range is never read with direct I/O.
 pub(crate) const DIRECT_READ_BYTES_MIN: usize = 128 * KIB;
@@ -84,15 +84,15 @@ pub(crate) const UNPROBED_BYTES_MAX: usize = 16 * KIB;
 pub(crate) const DISK_READ_FREE_BYTES_MAX: usize = 16 * MIB;
 /// Maximum number of entries of a log that is cached when its group is opened.
 pub(crate) const SMALL_LOG_ENTRIES_MAX: u64 = 32;
-/// Maximum payload bytes of such a log, including purged ones.
+/// Maximum payload bytes, including purged ones, of a log that is cached when its group is opened.
 pub(crate) const SMALL_LOG_BYTES_MAX: u64 = 4 * KIB as u64;
 /// Maximum number of records read to find the blob file of a corrupt payload.
 pub(crate) const BLOB_RECORDS_SEARCHED_MAX: usize = 200_000;
-/// Corrupt entries that wait for their owner to start a repair.
+/// Maximum number of corrupt entries that wait for their owner to start a repair.
 pub(crate) const CORRUPT_ENTRIES_REPORTED_MAX: usize = 256;
 /// Run records that total at least this many bytes are written as a separate table.
 pub(crate) const RUN_TABLE_BYTES_MIN: usize = MIB;
-/// Bytes of such a table that are synced at a time.
+/// Bytes of a run table that are synced at a time.
 pub(crate) const RUN_TABLE_SYNC_BYTES: usize = 256 * KIB;
 /// One scrub step verifies at most this many bytes, plus the rest of the last record.
 pub(crate) const SCRUB_STEP_BYTES_MAX: u64 = 4 * MIB as u64;

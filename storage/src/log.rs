@@ -177,7 +177,7 @@ pub enum Write {
     Drop,
 }
 
-/// A write that would have had to wait, with its completion.
+/// The write and its completion, returned when submitting them would block.
 pub type WouldBlock = (Write, Option<Completion>);
 
 /// The log of one group, with its state and key-value pairs. All handles of an open group share it,

@@ -43,7 +43,7 @@ struct Inner {
     /// Writes that `volatile` has and `durable` does not, in order.
     unsynced: Vec<Unsynced>,
     synced_at: Option<Instant>,
-    /// Number of drops of each group. A log that was opened before the last one is closed.
+    /// How often each group was dropped. A log handle opened before the last drop is closed.
     drops: BTreeMap<GroupId, u64>,
     powered_off: bool,
 }

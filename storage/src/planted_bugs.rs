@@ -152,7 +152,7 @@ impl PlantedBug {
     /// Crash points need their own process: see `tests/crashes.rs`.
     pub(crate) const fn crash_here(self) {}
 
-    /// Whether this thread has the bug.
+    /// Whether the bug is enabled on this thread.
     pub(crate) fn is_planted(self) -> bool {
         PLANTED.get() == Some(self.0)
     }

@@ -15,7 +15,7 @@ use drave_storage::{Engine, EngineOptions, GroupId, LogStore, ScrubCursor, Stora
 
 const GROUPS: [GroupId; 3] = [GroupId(1), GroupId(2), GroupId(3)];
 
-/// Most entries are small. Some are in the index, and a few are never packed.
+/// The payload size of an entry. Most are small, some are stored inline, a few are never packed.
 fn bytes_of(index: u64) -> usize {
     match index % 500 {
         499 => 150_000,

@@ -35,7 +35,7 @@ pub(crate) fn restrictions(config: &Config) -> Arc<Restrictions> {
     Restrictions::new(bytes_max, Box::new(check))
 }
 
-/// Compares names, without resolving them.
+/// Whether the allowlist matches `address`. Host names are compared without being resolved.
 fn is_allowed(list: Option<&str>, address: &str) -> bool {
     let (Some(list), Ok(address)) = (list, address.trim().to_lowercase().parse::<HostPort>())
     else {
@@ -62,7 +62,7 @@ fn authority(url: &str) -> String {
     }
 }
 
-/// Reads a named secret, which blocks. No error quotes the file's content.
+/// Reads a named secret from its file. Blocks. Errors never include the file's content.
 fn read_secret(directory: Option<&str>, name: &str) -> Result<Properties, Problem> {
     if topic_name_fault(name).is_some() {
         return Err(problems::secret("the name is not a plain file name"));

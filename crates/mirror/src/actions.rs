@@ -21,7 +21,7 @@ use crate::source::Layout;
 use crate::{Mirroring, configs};
 
 impl Mirroring {
-    /// Changes a mirror, and waits until the brokers have the change.
+    /// Applies an action to a mirror, and waits until the brokers have applied the change.
     pub fn act<'a>(&'a self, name: &'a str, action: Action) -> BoxFuture<'a, Result<(), Refusal>> {
         Box::pin(async move {
             self.metadata.wait_for_feature(MIRRORS).await?;
@@ -77,7 +77,7 @@ impl Mirroring {
             .map_err(|it| invalid(it.to_string()))
     }
 
-    /// Discards a copy only if its source can be read now.
+    /// Plans a resync. The local copy is discarded only if the source is currently readable.
     async fn plan_resync(
         &self,
         name: &str,

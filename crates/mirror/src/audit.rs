@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::Mirroring;
 
-/// The audit queue is bounded, so a large change waits for each part.
+/// The audit queue is bounded, so the events of a large change are written in chunks of this size.
 const EVENTS_PER_WRITE: usize = 200;
 
 impl Mirroring {
@@ -46,7 +46,7 @@ impl Mirroring {
         }
         let (metadata, audit) = (self.metadata.clone(), self.audit.clone());
         let name = name.to_owned();
-        // A pause or an update aborts the caller, which must not separate a change from its record.
+        // A pause or an update aborts the caller, so a separate task submits and audits.
         let task = tokio::spawn(async move {
             let outcome = crate::submit(&metadata, &name, id, change).await;
             let result = outcome.as_ref().map_or_else(

@@ -25,8 +25,8 @@ const TIMESTAMP_LIMITS: [&str; 2] = [
     "message.timestamp.before.max.ms",
 ];
 
-/// These decide which records a topic keeps and accepts. They are copied even where the source
-/// topic inherits them from its broker, because this cluster's defaults can differ.
+/// The configs that control which records a topic keeps and accepts. They are copied even if the
+/// source topic inherits them from its broker, because this cluster's defaults can differ.
 const ALWAYS_COPIED: [&str; 8] = [
     "cleanup.policy",
     "delete.retention.ms",
@@ -48,12 +48,12 @@ pub(crate) struct ByLeader<'a> {
 }
 
 impl ByLeader<'_> {
-    /// Fails unless every leader has responded.
+    /// Returns the merged configs. Fails unless every leader has responded.
     pub(crate) fn complete(&self) -> Result<Configs, Problem> {
         self.merge(self.responses.iter().cloned().collect::<Result<_, _>>()?)
     }
 
-    /// Lets a new copy begin while some partitions are offline.
+    /// Merges the responses received, so that mirroring can start while partitions are offline.
     pub(crate) fn available(&self) -> Result<Configs, Problem> {
         let known = Vec::from_iter(self.responses.iter().flatten().cloned());
         if known.is_empty() {
@@ -65,7 +65,7 @@ impl ByLeader<'_> {
 
     /// Where leaders differ, selects the value that keeps or accepts the most records.
     fn merge(&self, all: Vec<Configs>) -> Result<Configs, Problem> {
-        // A negative limit means none.
+        // A negative value means unlimited.
         let limit = |it: &Option<String>| it.as_ref()?.parse().ok().map(i64::cast_unsigned);
         let mut merged = BTreeMap::new();
         for (name, value) in all.into_iter().flatten() {
@@ -193,7 +193,7 @@ fn followed(described: &DescribeConfigsResult) -> Result<Configs, Problem> {
                     "change the config in the source",
                 ));
             }
-            // Such as unclean.leader.election.enable=true.
+            // Skips a value that this cluster rejects, such as unclean.leader.election.enable=true.
             Some(Err(_)) => {}
             _ => configs.push((name.to_owned(), value)),
         }
@@ -202,7 +202,7 @@ fn followed(described: &DescribeConfigsResult) -> Result<Configs, Problem> {
     let unlimited = i64::MAX.to_string();
     if let Some(value) = find(TIMESTAMP_DIFFERENCE).and_then(|it| it.value.as_deref()) {
         for name in TIMESTAMP_LIMITS {
-            // A source with both configs applies the old one unless the new one sets a limit.
+            // A source with both configs uses the deprecated one unless the new one sets a limit.
             let applies = find(name).is_none_or(|it| it.value.as_deref() == Some(&unlimited));
             if applies && check_topic_config(name, value).is_ok() {
                 configs.retain(|it| it.0 != name);

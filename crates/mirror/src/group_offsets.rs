@@ -27,7 +27,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GroupOffsets {
     pub mirror: String,
-    /// The controller's term and its count of copies. A delayed copy must not replace a later one.
+    /// The controller term and a sequence number, so that a late request cannot undo a newer one.
     pub copy: (u64, u64),
     pub group: String,
     pub topics: Vec<TopicCommit>,

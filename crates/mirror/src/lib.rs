@@ -62,7 +62,7 @@ const SECRET_INTERVAL: Duration = Duration::from_secs(5);
 /// A topic name and a partition index.
 type TopicPartition = (String, i32);
 
-/// The mirrors, as one broker runs them.
+/// A broker's mirroring service.
 pub struct Mirroring {
     config: Arc<Config>,
     raft: Arc<RaftNode>,
@@ -235,7 +235,7 @@ async fn submit(
     id: Uuid,
     change: MirrorChange,
 ) -> Result<(), Refusal> {
-    // A deposed controller's view of the source can be arbitrarily old.
+    // A deposed controller's view of the source can be arbitrarily stale.
     let is_decision = matches!(
         change,
         MirrorChange::Decide(..) | MirrorChange::PromoteArmed(_) | MirrorChange::SetAcls(_)

@@ -34,7 +34,7 @@ struct Request {
 }
 
 impl PeerRequest for Request {
-    /// Omits the partitions that the broker does not lead, or cannot read.
+    /// The previews, without the partitions that the broker does not lead or cannot read.
     type Response = BTreeMap<TopicPartition, Preview>;
     const SERVICE: Service = Service::MirrorPreview;
 
@@ -91,7 +91,7 @@ async fn local(broker: &Mirroring, (topic, index): &TopicPartition) -> Option<Pr
     preview.await.ok()
 }
 
-/// Omits the partitions whose leader does not respond.
+/// Collects previews from the partition leaders. Omits partitions whose leader does not respond.
 pub(crate) async fn gather(
     broker: &Mirroring,
     places: Vec<TopicPartition>,

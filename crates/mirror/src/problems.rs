@@ -73,7 +73,7 @@ pub(crate) fn diverged(message: impl Display) -> Problem {
     new(ProblemKind::Diverged, message, START_AGAIN)
 }
 
-/// The stop for a problem after which the source could look like a continuation of the copy.
+/// Returns the `Stop` to persist for a problem that later fetches might no longer detect.
 pub(crate) fn to_stop(problem: &Problem) -> Option<Stop> {
     match problem.kind {
         ProblemKind::Diverged => Some(Stop::Diverged(problem.message.clone())),

@@ -23,9 +23,9 @@ pub(crate) struct SyncReport {
 #[derive(Default)]
 pub(crate) struct Progress {
     pub fetched_bytes: AtomicU64,
-    /// How often this broker has begun to copy the group offsets.
+    /// The number of rounds of group offset copying that this broker has started.
     pub offset_copies: AtomicU64,
-    /// The controller term and number of the newest copy received. Read-locked while one is stored.
+    /// The controller term and sequence number of the newest offsets. Read-locked during a store.
     pub newest_copy: tokio::sync::RwLock<(u64, u64)>,
     /// Notified when a partition stops, or catches up for the first time.
     pub has_events: tokio::sync::Notify,
@@ -33,14 +33,14 @@ pub(crate) struct Progress {
     sync: Mutex<Option<Arc<SyncReport>>>,
 }
 
-/// A source partition.
+/// The observed state of a source partition.
 #[derive(Clone, Default)]
 pub(crate) struct Observed {
     /// The high watermark, and when it was received.
     pub end: Option<(i64, Instant)>,
     pub caught_up_at: Option<Instant>,
     pub problem: Option<Problem>,
-    /// A stop that may not be durable yet, and the end of the local log if it depends on that.
+    /// A stop that may not be durable yet, and the local log end offset if the stop depends on it.
     pub held: Option<(Stop, Option<i64>)>,
 }
 
@@ -53,7 +53,7 @@ impl Progress {
             .unwrap_or_default()
     }
 
-    /// Records the source's high watermark, of which the records before `fetched_end` are here.
+    /// Records the source's high watermark. The records before `fetched_end` have been fetched.
     pub(crate) fn observe(&self, replica: &Partition, source_end: i64, fetched_end: i64) {
         let (mut partitions, now) = (self.partitions.lock().unpoisoned(), Instant::now());
         let observed = partitions.entry(replica.group()).or_default();

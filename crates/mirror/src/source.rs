@@ -1,4 +1,4 @@
-//! Requests about the source's partitions. None is retried here.
+//! Requests to the source cluster about its partitions. This module does not retry them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -80,7 +80,7 @@ impl Mirroring {
 pub(crate) struct Layout {
     pub cluster_id: String,
     pub brokers: Vec<i32>,
-    /// By name, with the partitions in order.
+    /// The topics by name, each with its partitions in index order.
     pub topics: BTreeMap<String, MetadataResponseTopic>,
 }
 
@@ -91,7 +91,7 @@ pub(crate) struct Remote {
     pub topic_id: Uuid,
     pub index: i32,
     pub leader: i32,
-    /// Requests carry it, so that every change of leader causes an error.
+    /// Requests include the leader epoch, so that every leader change causes an error.
     pub leader_epoch: i32,
 }
 
@@ -116,7 +116,7 @@ impl Layout {
         })
     }
 
-    /// Finds a partition of the topic that had `source_id`, and whose copy ends at `end`.
+    /// Looks up a partition of the source topic `source_id`. `end` is the local log end offset.
     pub(crate) fn find(
         &self,
         topic: &str,
@@ -259,7 +259,7 @@ pub(crate) async fn end_of_epoch(
     remote: &Remote,
     epoch: i32,
 ) -> Result<Option<i64>, Problem> {
-    // Earlier versions are for brokers only.
+    // Earlier versions of OffsetForLeaderEpoch are for brokers only.
     if epoch < 0
         || !leader
             .version::<OffsetForLeaderEpochRequest>()
@@ -290,7 +290,7 @@ pub(crate) async fn end_of_epoch(
 
 #[derive(Default)]
 pub(crate) struct Fetched {
-    /// In the order of the request. A throttled response omits partitions.
+    /// The partitions in request order. A throttled response omits partitions.
     pub partitions: Vec<Option<PartitionData>>,
     pub bytes: usize,
     /// How long the source's quota forbids another request.

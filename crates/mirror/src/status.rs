@@ -26,7 +26,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// An older response of the source does not prove that a partition is still caught up.
 const FRESH: Duration = Duration::from_secs(5);
 
-/// One broker's part of a mirror. Sent between brokers.
+/// One broker's share of a mirror's status. Sent between brokers.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct LocalStatus {
     /// Bytes of batches that this process has fetched.
@@ -37,7 +37,7 @@ pub struct LocalStatus {
     pub topics: BTreeMap<String, Vec<Led>>,
 }
 
-/// A partition on its leader. Sent between brokers.
+/// A partition's status as reported by its leader. Sent between brokers.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Led {
     group: u64,
@@ -95,7 +95,7 @@ pub(crate) fn serve(broker: &Arc<Mirroring>) {
 }
 
 impl Mirroring {
-    /// Returns this broker's part of a mirror, without any request.
+    /// Returns this broker's share of a mirror's status, without contacting other brokers.
     pub fn local_status(&self, name: &str) -> LocalStatus {
         let Ok(mirror) = self.mirror(name) else {
             return LocalStatus::default();

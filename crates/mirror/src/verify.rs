@@ -37,7 +37,7 @@ const READ_BYTES: usize = 2 << 20;
 type ReadTier<'a> =
     dyn Fn(Arc<Partition>, ReadRange) -> BoxFuture<'a, Option<io::Result<Records>>> + Sync + 'a;
 
-/// Which records compaction can have removed.
+/// The records that compaction may have removed, in the source and in this cluster.
 #[derive(Clone, Copy)]
 struct Compacted {
     in_source: bool,
@@ -163,7 +163,7 @@ impl Mirroring {
         })
     }
 
-    /// Identifies a source topic without an id: the copy must have its oldest records in `offsets`.
+    /// Identifies a source topic without an id by comparing its oldest records in `offsets`.
     pub(crate) async fn has_common_records(
         &self,
         (leader, remote): (&Connection, &Remote),
@@ -250,7 +250,7 @@ impl Mirroring {
             self.convert(&mut data).await?;
             let theirs = data.records.unwrap_or_default();
             let Some(end) = end_of(&theirs).filter(|end| *end > offset) else {
-                // A source can be loading remote records. An error would discard the progress.
+                // The source may be loading tiered records. An error would discard the progress.
                 if fetched.throttle.is_zero() && offset == verified.start {
                     return Err(problems::no_records(offset, source_end));
                 }

@@ -4,7 +4,7 @@ use crate::threads::THREADS_MAX;
 
 /// Maximum size of a listing page or of a token service's response.
 pub(crate) const PAGE_BYTES_MAX: usize = 16 << 20;
-/// Leaves connections for uploads and deletions while all of a broker's downloads are running.
+/// Large enough for uploads and deletions to run alongside all of a broker's downloads.
 const CONNECTIONS_MAX: usize = 96;
 
 /// The connections or files that stores keep open, in a process that may open `limit` files.

@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::StoreError;
 
-/// Maximum number of threads in one share.
+/// Maximum number of threads in one budget.
 pub(crate) const THREADS_MAX: usize = 16;
 
 /// Only this runtime's blocking pool is used.
@@ -24,7 +24,7 @@ static POOL: LazyLock<Runtime> = LazyLock::new(|| {
 
 static OF_SOURCES: LazyLock<Threads> = LazyLock::new(Threads::new);
 
-/// A share of the threads.
+/// A budget of the pool's threads.
 #[derive(Clone)]
 pub(crate) struct Threads(Arc<Semaphore>);
 
@@ -33,7 +33,7 @@ impl Threads {
         Threads(Arc::new(Semaphore::new(THREADS_MAX)))
     }
 
-    /// All restore sources use one share, so that they cannot starve the cluster's own store.
+    /// All restore sources share one budget, so that they cannot starve the cluster's own store.
     pub(crate) fn of_store(is_own: bool) -> Threads {
         if is_own {
             Threads::new()
@@ -42,7 +42,7 @@ impl Threads {
         }
     }
 
-    /// Work that has started counts against the share until it ends, even if the caller gives up.
+    /// Runs `work`, which counts against the budget until it ends, even if the caller cancels.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -40,7 +40,7 @@ pub struct Bucket {
     pub problems: Problems,
     config: Arc<Config>,
     images: watch::Receiver<Arc<Image>>,
-    /// The result of [`Bucket::settings`], and its input.
+    /// The cached result of [`Bucket::settings`], and the image that it was computed from.
     in_force: Mutex<(Arc<Config>, Arc<Image>)>,
     connector: Connector,
     /// The open stores, by URL.
@@ -118,7 +118,7 @@ impl Bucket {
         .await
     }
 
-    /// The cluster's store, if its marker names this cluster now. Every write and deletion uses it.
+    /// Returns the store if this cluster still owns it. Every write and deletion calls this.
     pub(crate) async fn owned(&self) -> Result<Store, RemoteError> {
         let url = self.url()?.to_owned();
         let store = self.open(&url).await?;
@@ -235,8 +235,8 @@ pub(crate) trait Pages: Sync {
 }
 
 impl Pages for Bucket {
-    /// One failed call must not end a long walk, and neither must the loss of another cluster's
-    /// bucket.
+    /// Retries a failed read once. A failure in another cluster's bucket counts as a missing
+    /// object, so that it does not abort a long walk.
     fn children<'a>(&'a self, page: &'a Node) -> BoxFuture<'a, Result<Vec<Node>, RemoteError>> {
         Box::pin(async move {
             let object = page.extent.object;
@@ -279,7 +279,7 @@ pub(crate) async fn read_marker(store: &Store) -> Result<Option<Marker>, RemoteE
     }
 }
 
-/// As [`read_marker`], for a decision that is not repeated.
+/// As [`read_marker`], but reads until two responses agree, for a one-time decision.
 pub(crate) async fn confirm_owner(store: &Store) -> Result<Option<String>, RemoteError> {
     read_marker(store).await?;
     let marker: Option<Marker> = parse_json(

@@ -14,7 +14,7 @@ pub enum RemoteError {
     /// The broker has no bucket.
     #[error("remote storage is disabled on this broker: set remote.log.storage.url")]
     Disabled,
-    /// A call has failed.
+    /// A call to the object store has failed.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The object with this key does not have the content that was written.
@@ -23,12 +23,12 @@ pub enum RemoteError {
     /// A block or page cannot be read.
     #[error("offsets {} to {} are unreadable: {cause}", .offsets.start, .offsets.end - 1)]
     Unreadable {
-        /// The offsets that it holds.
+        /// The offsets in the block or page.
         offsets: Range<i64>,
         /// The underlying error.
         cause: Box<RemoteError>,
     },
-    /// The manifest breaks its invariant.
+    /// No node of the manifest covers this offset, which violates the manifest's invariant.
     #[error("no object holds offset {0}")]
     Uncovered(i64),
     /// A later release has written an object.
@@ -46,7 +46,7 @@ pub enum RemoteError {
     Foreign {
         /// The bucket.
         url: String,
-        /// The id of its owner.
+        /// The id of the cluster that owns the bucket.
         cluster: String,
     },
     /// The bucket at this URL has no marker, although it should.
@@ -54,7 +54,7 @@ pub enum RemoteError {
         "{0} has no cluster.json: check that the URL is right, and that all brokers reach the same bucket"
     )]
     Unmarked(String),
-    /// No cut has succeeded.
+    /// The backup has no consistent point, because no attempt to read one has succeeded.
     #[error(
         "the backup has no consistent point: bring all partitions online, or raise remote.backup.commit.pause.max.ms"
     )]
@@ -78,7 +78,7 @@ pub enum RemoteError {
     /// Objects were reported lost before this controller's first search.
     #[error("the previous controller has found missing objects, see `drave remote check`")]
     LostEarlier,
-    /// The collector has skipped objects.
+    /// The collector has failed to delete some objects, and has skipped them.
     #[error("{count} deletions have failed, the first for object {key}: {cause}")]
     Undeletable {
         /// The number of skipped objects.

@@ -26,11 +26,11 @@ use crate::read::remote_tier;
 
 /// An object's size is requested again after this time.
 const SIZE_TIME: Duration = Duration::from_secs(10);
-/// An eviction from a nearly full disk does not wait longer for one response.
+/// How long an eviction from a nearly full disk waits for one response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Partitions that are checked at the same time.
+/// Maximum number of partitions that are checked concurrently.
 const LANES: usize = 8;
-/// Nodes that are checked for one eviction.
+/// Maximum number of nodes that are checked for one eviction.
 const CHECKED_MAX: usize = drave_base::scaled!(1024, 16);
 
 #[derive(Default)]
@@ -49,11 +49,11 @@ impl EvictionCheck {
     }
 }
 
-/// Cuts a lost node down to its `evicted` offsets, which are readable again if its object returns.
+/// Trims a lost node to its `evicted` offsets, which become readable if its object is restored.
 pub(crate) fn evicted_part(mut node: Node, evicted: Range<i64>) -> Option<Node> {
     node.offsets.end = evicted.end;
     if node.level > 0 {
-        // Retention by size must not count the rest twice.
+        // Size-based retention must not count the page's remaining records twice.
         node.bytes = 0;
     }
     (node.offsets.start.max(evicted.start) < evicted.end).then_some(node)
@@ -157,7 +157,7 @@ impl Remote {
                         .report_partition(Activity::Read, replica, &error);
                     let end = node.offsets.start;
                     kept.extend(evicted_part(node, manifest.start_offset..local_start));
-                    // The next eviction repeats this if it fails.
+                    // If the rewind fails, the next eviction retries it.
                     drop(replica.rewind_uploads(manifest.last_object, kept).await);
                     return Ok(end);
                 }

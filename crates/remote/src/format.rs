@@ -9,7 +9,7 @@ use drave_raft::codec;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// The version of all formats in the bucket. Catalogs also have a later one.
+/// The version of all formats in the bucket. Catalogs can also use a newer version.
 pub const VERSION: u8 = 1;
 /// The key of the [`Marker`].
 pub const MARKER_KEY: &str = "cluster.json";
@@ -24,7 +24,7 @@ pub(crate) const DATA_HEADER: &[u8] = &[b'D', b'R', b'A', b'V', b'E', b'-', b'D'
 /// The length of the footer of a data object.
 pub(crate) const FOOTER_BYTES: u64 = 12;
 
-/// Names the cluster that may write to a bucket.
+/// The ownership marker, which identifies the cluster that may write to a bucket.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Marker {
     /// The bucket's [`VERSION`].
@@ -139,7 +139,7 @@ pub(crate) fn encode_footer(block_bytes: u32) -> Vec<u8> {
     .concat()
 }
 
-/// Returns `None` for the last bytes of an object without a footer.
+/// Decodes a footer. Returns `None` if the object does not end with one.
 pub(crate) fn decode_footer(bytes: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(*bytes.first_chunk()?)).filter(|it| encode_footer(*it) == bytes)
 }

@@ -66,7 +66,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// How often a broker checks that it can use the bucket.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Remote storage, as one broker runs it.
+/// A broker's remote storage service.
 pub struct Remote {
     /// The cluster's bucket.
     pub bucket: Arc<Bucket>,
@@ -132,7 +132,7 @@ impl Remote {
 
     async fn supervise(self: Arc<Self>) {
         if self.bucket.url().is_err() {
-            // Remote records must still expire, or the local ones after them never do.
+            // Remote records must still expire, or the later local records would never expire.
             let mut images = self.metadata.watch();
             if images
                 .wait_for(|it| it.remote != Arc::default())

@@ -10,7 +10,7 @@ use tracing::{info, warn};
 
 use crate::error::RemoteError;
 
-/// A failure is logged once in this time. The failure of a partition is also forgotten after it.
+/// The minimum interval between logs of a failure. A partition's failure also expires after it.
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// An activity that can fail.
@@ -28,7 +28,7 @@ pub enum Activity {
     Backup,
     /// Deleting unreferenced objects.
     Collection,
-    /// Finding all objects of the existing topics in the bucket.
+    /// Checking that the bucket contains all objects of the existing topics.
     Integrity,
     /// Rewriting sparse objects.
     Repack,

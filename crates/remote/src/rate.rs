@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 /// How often a waiting caller reads the limit again.
 const RECHECK_SECONDS: f64 = 0.25;
 
-/// The last transfer, with its start and the limit at that time. Callers pass in order.
+/// Holds the last transfer's start time, size and rate limit. Callers proceed in FIFO order.
 #[derive(Default)]
 pub(crate) struct RateLimit(Mutex<Option<(Instant, usize, u64)>>);
 

@@ -14,9 +14,9 @@ use tokio::time::timeout;
 
 use crate::Remote;
 
-/// Reads that are in flight, so that monitoring takes little of the consumers' cache.
+/// Maximum number of reads in flight, so that monitoring uses little of the consumers' cache.
 const READS_MAX: usize = 4;
-/// A slower read continues, and serves a later request.
+/// How long a request waits for its reads. A slower read continues, and serves a later request.
 const WAIT_MAX: Duration = Duration::from_millis(300);
 
 /// Limits a broker's reads of timestamps.

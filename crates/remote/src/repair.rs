@@ -27,10 +27,10 @@ use crate::read::remote_tier;
 use crate::upload::Rebuild;
 use crate::{Remote, TICK};
 
-/// Partitions that are checked at the same time.
+/// Maximum number of partitions that are checked concurrently.
 const PARTITIONS_MAX: usize = 8;
 
-/// The offsets among which objects are lost, by group.
+/// A repair request: the offset range that contains lost objects, by Raft group.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Repair(pub BTreeMap<u64, Range<i64>>);
 
@@ -145,7 +145,7 @@ async fn replace(
         .is_ok())
 }
 
-/// The first block or page with some of `offsets` that the bucket has lost.
+/// Returns the first lost block or page that overlaps `offsets`.
 async fn first_lost(
     remote: &Remote,
     roots: &[Node],

@@ -30,9 +30,9 @@ use crate::read::remote_tier;
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// Postponed checks are repeated after this many rounds, and then include retention by time.
 const RETRY_ROUNDS: u64 = 16;
-/// Retention by time begins at most this long after the start.
+/// Maximum delay between startup and the first check of time-based retention.
 const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
-/// The tolerated excess over `retention.bytes`.
+/// A log may exceed `retention.bytes` by 1/N between the periodic checks.
 const EXCESS_FRACTION: u64 = 32;
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
 /// A log is purged in steps of this size, so headroom cannot keep it within a smaller limit.
@@ -42,7 +42,7 @@ const PURGE_STEP_BYTES: i64 = 16 << 20;
 /// next eviction, and for evicted ones that are not purged yet.
 fn kept_bytes(limit: i64, retention_bytes: Option<i64>) -> i64 {
     if retention_bytes == Some(limit) {
-        // The default, with which the whole log stays local.
+        // This is the default local limit, with which the whole log stays local.
         return limit;
     }
     (limit - LOCAL_HEADROOM_BYTES_MAX.min(limit / 2)).max(limit.min(PURGE_STEP_BYTES))
@@ -283,7 +283,7 @@ impl Check {
         end
     }
 
-    /// `None` for a block, and for an unreadable page, which then expires as a whole.
+    /// A page's children. `None` for a block, or an unreadable page, which expires as a whole.
     async fn children(&self, node: &Node) -> Option<Arc<Vec<Node>>> {
         if node.level == 0 {
             return None;
@@ -302,8 +302,8 @@ impl Check {
             .ok()
     }
 
-    /// The end of the oldest blocks without which the log still has `bytes`. A record that is in
-    /// both tiers counts once.
+    /// Returns the offset up to which blocks can be deleted while the log keeps at least `bytes`. A
+    /// record that is in both tiers counts once.
     async fn end_of_excess(&self, manifest: &Manifest, bytes: u64) -> Result<i64, RemoteError> {
         let (log, mut end) = (self.replica.log.clone(), manifest.end(ChainKind::Stable));
         let mut kept = self

@@ -26,7 +26,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// keeps reporting the loss until it has searched the bucket itself.
 pub(crate) const LOST_AT_MS: i64 = -1;
 
-/// Since when this broker has seen backup enabled, but no backup.
+/// The time since which backup has been enabled on this broker without a backup existing.
 pub(crate) struct BackupWait(Mutex<Option<Instant>>);
 
 impl Default for BackupWait {

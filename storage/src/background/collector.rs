@@ -67,7 +67,7 @@ impl Collector {
         self.is_behind
     }
 
-    /// Whether the next step queues a chunk. Another rewrite of its logs would outdate the chunk.
+    /// Whether the next step queues a chunk, which another rewrite of its logs would invalidate.
     pub(crate) fn has_chunk(&self) -> bool {
         matches!(&self.task, Some((_, Task::Evacuate(it))) if it.has_chunk())
     }
@@ -243,7 +243,7 @@ fn confirm(shared: &Shared, mut survey: Survey) -> Result<Option<Task>, StorageE
     Ok(None)
 }
 
-/// Keeps one failing segment from blocking the others.
+/// Pins the segment if `result` is an error, so that it does not block the other segments.
 fn pinned_on_error<T>(
     shared: &Shared,
     segment: u32,

@@ -11,9 +11,9 @@ use crate::fatal::AbortOnPanic;
 use crate::space::ledger::Pressure;
 
 const PAUSE: Duration = Duration::from_millis(8);
-/// Producers that write this much during a pause need the space more than a low latency.
+/// If producers write this much during a pause, freeing space takes priority over their latency.
 const BUSY_BYTES: u64 = 128 << 10;
-/// Steps between two pauses while producers write at that rate.
+/// The number of steps between two pauses while producers exceed `BUSY_BYTES`.
 const BUSY_STEPS: usize = 64;
 
 pub(crate) fn run(shared: &Shared) {

@@ -40,7 +40,7 @@ pub(super) struct Evacuation {
     pressure: Pressure,
     /// Chunks are taken from the end. Under pressure, the payloads are sorted by offset.
     live: Vec<Live>,
-    /// Payloads that cannot be moved before their repair.
+    /// Corrupt payloads, which cannot be moved until they are repaired.
     corrupt: Vec<Live>,
     /// Disk bytes of the payloads in `live` and `corrupt`, including overhead.
     live_bytes: u64,
@@ -94,7 +94,7 @@ impl Evacuation {
         !self.corrupt.is_empty()
     }
 
-    /// The order of the payloads and the choice of the segment depend on the pressure.
+    /// Whether the disk pressure, which determines the segment and payload order, has changed.
     pub(super) fn is_outdated(&self, pressure: Pressure) -> bool {
         matches!(self.phase, Phase::Ready) && self.pressure != pressure
     }
@@ -152,7 +152,7 @@ impl Evacuation {
         Ok(Progress::Worked)
     }
 
-    /// Reads the payloads that the index still has in the segment, in the order of the file.
+    /// Reads, in file order, the payloads that the index still locates in this segment.
     fn read_payloads(
         &mut self,
         shared: &Shared,

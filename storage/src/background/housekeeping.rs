@@ -20,7 +20,7 @@ use crate::space::ledger::Pressure;
 
 /// Pause between rounds under disk pressure.
 const PAUSE_PRESSED: Duration = Duration::from_millis(100);
-/// Time in each round for estimates, while the disk has space.
+/// Time in each round for estimating live bytes, while the disk has space.
 const ESTIMATING: Duration = Duration::from_millis(20);
 /// Garbage collection tries pinned segments again after this time.
 const PINNED: Duration = Duration::from_secs(60);
@@ -70,7 +70,7 @@ impl Shared {
         Ok(true)
     }
 
-    /// A flush that runs out of space would abort the process. Deletes the ballast if necessary.
+    /// Whether a flush fits, deleting the ballast if needed. Running out of space would abort.
     fn has_space_to_flush(&self) -> io::Result<bool> {
         let needed = self.index.unflushed_changes() + self.sizes.ballast_bytes / 8;
         Ok(self.ballast.free_up(needed)? >= needed)

@@ -89,7 +89,7 @@ fn read_log(
     let (reader, group) = (Reader::new(&shared.index), rewrite.group.id);
     let end = rewrite.state.next_index();
     let (mut plan, mut next, mut stop) = (Plan::new(shared.sizes), from, Stop::EndOfLog);
-    // The piece after which the next visit continues, if a corrupt entry ends this one.
+    // The corrupt piece that ends this visit, if any. The next visit continues after it.
     let mut skipped = None;
     let mut iterator = reader.pieces_from(group, from);
     while next < end {

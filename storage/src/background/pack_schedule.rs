@@ -18,7 +18,7 @@ pub(super) struct Packing {
     packer: Packer,
     /// When the next pass begins. `None` while no log has changed.
     pub(super) due_at: Option<Instant>,
-    /// From this time on, the current pass is behind. `None` before the first pass.
+    /// The time after which the current pass counts as late. `None` before the first pass.
     behind_at: Option<Instant>,
     /// The bytes that were written to the journal since the last pass began.
     written_bytes: u64,
@@ -98,8 +98,8 @@ impl Packing {
     }
 }
 
-/// Whether the journal has more dead bytes than the disk has free ones. Packing adds dead bytes,
-/// which garbage collection leaves while they are spread thinly over many segments.
+/// Whether the journal's dead bytes exceed the free disk space. Packing adds dead bytes, and
+/// garbage collection does not free them while they are spread thinly over many segments.
 fn has_too_much_garbage(shared: &Shared) -> bool {
     let (index, flushed) = (&shared.index, shared.index.flushed_segment());
     let (_, dead) = index

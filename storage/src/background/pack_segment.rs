@@ -23,13 +23,13 @@ impl PackSegment {
         self.writer.as_ref().map(PackWriter::segment)
     }
 
-    /// A new segment must not cause the pressure that would seal it at once.
+    /// Whether a segment is open, or a new one would not cause the disk pressure that seals it.
     pub(super) fn has_space(&self, shared: &Shared) -> bool {
         let bytes = 2 * u64::from(shared.sizes.segment_bytes);
         self.writer.is_some() || shared.ledger.pressure_after(bytes) == Pressure::None
     }
 
-    /// Allows garbage collection of the open segment. Returns whether there was one.
+    /// Seals the open segment, so that it can be garbage-collected. Returns whether one was open.
     pub(super) fn seal(&mut self, shared: &Shared) -> bool {
         let Some(writer) = self.writer.take() else {
             return false;

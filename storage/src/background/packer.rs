@@ -67,7 +67,7 @@ pub(crate) struct Packer {
     pass: Pass,
     /// Bytes of work done on the first pending log in its current turn.
     turn_bytes: usize,
-    /// The version of each log whose end was reached.
+    /// The version of each log at the time when the packer reached its end.
     finished: HashMap<GroupId, (Arc<GroupLog>, Version)>,
     /// Whether a log must be visited again although nothing more is written to it.
     needs_pass: bool,
@@ -119,7 +119,7 @@ impl Packer {
         !self.pending.is_empty()
     }
 
-    /// Whether the next step writes a chunk. Another rewrite of its logs would outdate the chunk.
+    /// Whether the next step writes a chunk, which another rewrite of its logs would invalidate.
     pub(crate) fn has_chunk(&self) -> bool {
         matches!(self.phase, Phase::Read(_))
     }

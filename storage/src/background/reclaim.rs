@@ -27,7 +27,7 @@ use crate::limits::PACKED_KEY_BYTES_MAX;
 use crate::planted_bugs::SPARE_FILES_COUNT_AS_FREE;
 use crate::space::ledger::{Ledger, Pressure};
 
-/// Column families, with the length of the prefix whose keys are deleted from the lowest on.
+/// Column families, each with the length of the key prefix within which deletions go in key order.
 const FAMILIES: [(&str, usize); 3] = [(keys::LOG, 8), (keys::STATE, 8), (keys::RUNS, 16)];
 /// Sorts after every key.
 const KEYS_END: [u8; 25] = [u8::MAX; 25];
@@ -69,7 +69,7 @@ pub(crate) struct Reclaimer {
     was_refusing: bool,
     /// Gaps to compact, the largest last.
     plan: Vec<Gap>,
-    /// Whether the plan is for blob files, whose bytes a gap does not show.
+    /// Whether the plan targets blob files, whose bytes are not included in a gap's size.
     is_for_blobs: bool,
 }
 
@@ -238,7 +238,7 @@ fn retain_worthwhile(
     let (bytes_min, fraction) = thresholds(table, pressure);
     gaps.retain(|gap| gap.bytes > 0);
     let dead: u64 = gaps.iter().map(|gap| gap.bytes).sum();
-    // Level 0, the base level, and the tables at both ends of each gap.
+    // A compaction rewrites level 0, the base level, and the tables at both ends of each gap.
     let touched = (dead + (8 + 2 * gaps.len() as u64) * table).min(family_bytes);
     // On a large disk, a small part of every table can be many times the reserve.
     let is_needed = pressure == Pressure::Critical

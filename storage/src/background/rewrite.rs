@@ -29,7 +29,7 @@ pub(super) struct Rewrite {
 }
 
 impl Rewrite {
-    /// Must be called before reading the index. The error is a ticket that must be written first.
+    /// Starts a rewrite; call it before reading the index. The error is a ticket to wait for first.
     pub(super) fn begin(shared: &Shared, group: Arc<GroupLog>) -> Result<Rewrite, u64> {
         let (state, rewrites, ticket) = {
             let inner = group.lock();

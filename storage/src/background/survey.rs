@@ -148,7 +148,7 @@ impl Survey {
         Ok(Outcome::Finished)
     }
 
-    /// The index from which the survey leaves small entries to the packer, which visits open logs.
+    /// The first log index that the packer has not visited; `u64::MAX` if the survey need not wait.
     fn first_unvisited(&self, shared: &Shared, group: GroupId) -> u64 {
         let log = shared.groups.read().unpoisoned().get(&group).cloned();
         let log = log.filter(|_| self.mode == Mode::ListIfPacked);

@@ -33,7 +33,7 @@ pub(crate) struct Identity {
     /// Directories of other brokers, with the most recently seen one last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) met: Vec<PeerDirectory>,
-    /// Another broker knew a later incarnation than this directory has.
+    /// Whether another broker has seen a later incarnation than this directory contains.
     #[serde(default, skip_serializing_if = "is_false")]
     pub(crate) outdated: bool,
     /// The reason why no broker may use the directory until an operator decides.

@@ -17,7 +17,7 @@ use crate::limits::INDEX_DELAY_BYTES_MAX;
 
 /// Maximum time for which appends wait for the indexer.
 const DELAY_MAX: Duration = Duration::from_millis(50);
-/// Appends are indexed once they total 1/N of the writer's queue, in which they still count.
+/// Appends are indexed once they fill 1/N of the writer's queue, whose space they still occupy.
 const DELAYED_QUEUE_FRACTION: usize = 8;
 
 /// The writes of a journal record that is durable, and their changes to the index.

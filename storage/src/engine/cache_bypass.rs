@@ -19,7 +19,7 @@ const SAMPLE_LIFETIME: Duration = Duration::from_secs(10);
 /// Each sample reduces the weight of the earlier ones to this share.
 const SAMPLE_DECAY: f64 = 0.875;
 
-/// Owned by the committer. It sees only the records that are suitable for direct I/O.
+/// The committer's routing state. It sees only the records that are suitable for direct I/O.
 #[derive(Default)]
 pub(super) struct CacheBypass {
     window_start: Option<Instant>,
@@ -40,7 +40,7 @@ impl CacheBypass {
     /// have not found in the tail cache.
     pub(super) fn route(&mut self, now: Instant, read_bytes: u64) -> Route {
         let is_within = |at: Option<Instant>, time| at.is_some_and(|at| now - at < time);
-        // The time of reads before a pause is unknown.
+        // Ignores the reads from before a pause in the writes, because their time is unknown.
         let is_current = is_within(self.window_start, 2 * WINDOW);
         if is_current && read_bytes - self.read_bytes >= LAGGING_READ_BYTES_MIN {
             self.lagged_at = Some(now);

@@ -53,14 +53,14 @@ pub(crate) struct Committer {
     ticket: u64,
     /// No record is written until this ticket is indexed.
     barrier: u64,
-    /// The last ticket of each group that the indexer completes. May include indexed tickets.
+    /// Each group's last ticket that is left to the indexer to complete. It may be indexed already.
     deferred: HashMap<GroupId, u64>,
     /// The last ticket and the bytes of changes of each record. May include indexed records.
     unindexed: VecDeque<(u64, u64)>,
-    /// The sum of those bytes.
+    /// The total bytes of changes in `unindexed`.
     unindexed_bytes: u64,
     bypass: CacheBypass,
-    /// The route of all suitable records, which makes a simulation independent of the clock.
+    /// Forces the route of all suitable records, so that a simulation is independent of the clock.
     pub(crate) fixed_route: Option<Route>,
     /// The bytes and the duration of the last sync, until the probe has seen them.
     last_sync: Option<(usize, Duration)>,

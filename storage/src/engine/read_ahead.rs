@@ -20,8 +20,8 @@ use crate::limits::{DISK_DEPTH_BYTES_MAX, DISK_DEPTH_BYTES_MIN};
 
 /// Requests beyond this number are dropped.
 const REQUESTS_MAX: usize = 128;
-/// A log is read ahead only if it was among this many previous reads. This bounds the prefetched
-/// bytes. A reader of more logs would return too late, after its data may have been evicted.
+/// A log is read ahead only if it was among this many previous reads, which bounds the prefetched
+/// bytes. A reader of more logs would return too late, when the prefetched pages may be evicted.
 const RECENT_READS: usize = 16;
 /// One request loads at most this many pieces.
 const PIECES_MAX: usize = 256;

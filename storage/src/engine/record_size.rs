@@ -12,7 +12,7 @@ pub(super) struct RecordSize {
     pub(super) count: usize,
     /// Bytes that the writes have reserved in the queue.
     pub(super) bytes: usize,
-    /// The part of `bytes` that goes into the index, at most.
+    /// Upper bound on the part of `bytes` that goes into the index.
     index_bytes: usize,
     /// The number of entries and other keys.
     keys: usize,

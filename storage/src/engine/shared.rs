@@ -220,7 +220,7 @@ impl Shared {
             let preread = self.preread(group, &write)?;
             let mut inner = group.lock();
             if inner.dropped {
-                // The write would be deleted with the rest of the log.
+                // The log was dropped, so the write is discarded and only completes.
                 self.writer.push(None, completion, bytes);
                 return Ok(());
             }
@@ -386,7 +386,7 @@ impl Shared {
             let position = self.position(group, from);
             let mut inner = group.lock();
             let first = inner.state.first_index();
-            // Otherwise the entry may have been removed meanwhile.
+            // Retries if a concurrent truncation or purge may have removed the entry.
             if inner.truncations == truncations && from >= first {
                 let (start, _) = position?;
                 if from == first {

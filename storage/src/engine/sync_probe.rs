@@ -12,14 +12,13 @@ use std::time::{Duration, Instant};
 
 /// Faster syncs trigger no probe.
 const SLOW_SYNC: Duration = Duration::from_millis(50);
-/// The sync of a smaller record serves as a measurement itself.
+/// Smaller records trigger no probe, because their own sync already measures the latency.
 const RECORD_BYTES_MIN: usize = 64 << 10;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// The pause after a probe is this many times as long as the probe, within those bounds.
+/// The pause after a probe, as a multiple of its duration, within `PAUSE_MIN` and `PAUSE_MAX`.
 const PAUSE_FACTOR: u32 = 100;
 
-/// Owned by the committer.
 #[derive(Default)]
 pub(crate) struct SyncProbe {
     floor: Duration,
@@ -27,7 +26,7 @@ pub(crate) struct SyncProbe {
 }
 
 impl SyncProbe {
-    /// Takes the last sync of the journal, calls `probe` if necessary, and returns the estimate.
+    /// Returns the estimated latency, given the journal's last sync. Calls `probe` if necessary.
     pub(crate) fn update(
         &mut self,
         (bytes, sync): (usize, Duration),

@@ -17,7 +17,7 @@ struct Slot {
     entry: Entry,
     /// Byte position after the entry.
     end: u64,
-    /// Number of the submission that brought the entry, or [`LOADED`].
+    /// Number of the submission that appended the entry, or [`LOADED`].
     submission: u64,
 }
 

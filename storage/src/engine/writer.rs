@@ -19,7 +19,7 @@ pub(crate) struct Item {
     pub(crate) change: Option<Change>,
     pub(crate) completion: Option<Completion>,
     pub(crate) bytes: usize,
-    /// The journal begins a new segment.
+    /// Whether this item makes the journal begin a new segment.
     pub(crate) rolls: bool,
 }
 

@@ -26,7 +26,7 @@ use crate::planted_bugs::{
 /// An estimate of the garbage that deletions have left in the database's files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Garbage {
-    /// Bytes in tables, at most.
+    /// Upper bound on the garbage bytes in SST files.
     pub(crate) table_bytes: u64,
     /// Bytes of payloads, which are in blob files if a version without a journal wrote them.
     pub(crate) payload_bytes: u64,
@@ -65,7 +65,7 @@ pub(crate) enum PackChange {
 pub(crate) struct Preread {
     pub(crate) rewrites: u64,
     pub(crate) purged: Option<(u64, u64)>,
-    /// Byte position of the end of the log. For a truncation, the position after it.
+    /// Byte position of the end of the log. For a truncation, this is the end after truncating.
     pub(crate) end: u64,
     pub(crate) repairs: Vec<Repair>,
     pub(crate) packs: Vec<PackChange>,
@@ -171,7 +171,7 @@ impl<'a> Families<'a> {
         }
     }
 
-    /// Adds a change to a batch, and its payloads to the record of the journal that has the batch.
+    /// Adds a change to the write batch, and the change's payloads to the batch's journal record.
     pub(crate) fn add<'b>(
         &self,
         batch: &mut WriteBatch,
@@ -300,7 +300,7 @@ impl<'a> Families<'a> {
             index,
             bytes,
         };
-        // `end_of_pack` relies on the order of a pack's two contents.
+        // `end_of_pack` relies on the order of the two `Content` items of a pack.
         match change {
             PackChange::New { pack, displaced } => {
                 let [from, to] = [pack.first, pack.last + 1].map(|it| keys::entry_bound(group, it));

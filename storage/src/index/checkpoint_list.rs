@@ -17,9 +17,9 @@ use crate::index::keys::{self, Kind};
 use crate::index::reader::Reader;
 use crate::planted_bugs::PURGE_BOUNDARY_CHECKPOINT;
 
-/// The checkpoint at the purge point outlives the following ones, so two are compared.
+/// The checkpoint at the purge point outlives later ones, so the two oldest are compared.
 const OLDEST_COMPARED: usize = 2;
-/// A purge of more checkpoints deletes a range. Each range tombstone slows down reads.
+/// A purge of more checkpoints than this uses a range deletion. Range tombstones slow down reads.
 const POINT_DELETIONS_MAX: usize = if cfg!(test) { 1 } else { 64 };
 const KINDS: [Kind; 2] = [Kind::Checkpoint, Kind::CheckpointMarker];
 
@@ -43,7 +43,7 @@ impl Corrections {
     }
 }
 
-/// Deletes checkpoints and their markers. With `purged`, they are all those before that index.
+/// Deletes checkpoints and their markers. If `purged` is set, `indexes` lists all before it.
 pub(crate) fn delete(
     batch: &mut WriteBatch,
     state: &ColumnFamilyRef<'_>,

@@ -111,8 +111,8 @@ pub(crate) struct Listing {
 }
 
 impl Reader<'_> {
-    /// Lists the pieces that hold the entries of `range`, up to a missing index, and until they
-    /// fill `out`. Lists at most `count_max`.
+    /// Lists up to `count_max` pieces that hold the entries of `range`. Stops at a missing index,
+    /// or when the pieces would fill `out`.
     pub(crate) fn list(
         &self,
         group: GroupId,

@@ -236,7 +236,7 @@ pub(crate) fn group_of(key: &[u8]) -> Option<GroupId> {
     u64_at(key, 0).map(GroupId)
 }
 
-/// Key of a pair of the group's owner.
+/// Database key of a key-value pair that belongs to the group's owner.
 pub(crate) fn own(group: GroupId, key: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(9 + key.len());
     bytes.extend_from_slice(&kind_start(group, Kind::Own));

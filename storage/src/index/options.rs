@@ -162,8 +162,8 @@ fn family(cache: &Cache, sizes: &Sizes) -> Options {
     let mut family = Options::default();
     family.set_block_based_table_factory(&table);
     family.set_compression_type(DBCompressionType::None);
-    // These keep every compaction within `Sizes::compaction_bytes`. One from level 0 takes all of
-    // that level, and the base level.
+    // These options keep every compaction within `Sizes::compaction_bytes`. A compaction from level
+    // 0 includes all of level 0 and the base level.
     family.set_target_file_size_base(sizes.table_bytes);
     family.set_max_bytes_for_level_base(4 * sizes.table_bytes);
     family.set_max_compaction_bytes(16 * sizes.table_bytes);

@@ -134,7 +134,7 @@ impl Reader<'_> {
         entries: &[Entry],
     ) -> Vec<Repair> {
         let mut repairs: Vec<Repair> = Vec::new();
-        // Index and end of the entry before the next one, if known.
+        // Index and end position of the previous entry, if known.
         let mut before: Option<(u64, u64)> = None;
         for (place, entry) in entries.iter().enumerate() {
             let is_intact = crc_fast::crc32_iscsi(&entry.payload) == entry.checksum;

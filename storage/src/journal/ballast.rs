@@ -108,7 +108,7 @@ impl Ballast {
         Ok(())
     }
 
-    /// The space that the store has on a full disk: the full size, unless the startup found less.
+    /// The space available on a full disk: the ballast's size, or less if the startup found less.
     pub(crate) fn emergency_bytes(&self) -> u64 {
         match *self.state.lock().unpoisoned() {
             State::Partial(bytes) => self.bytes.min(PART_FRACTION * bytes),

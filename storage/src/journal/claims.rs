@@ -15,7 +15,7 @@ pub(super) struct Claims {
     released: Condvar,
 }
 
-/// Other readers of the range wait until this is dropped.
+/// A claim on a range. Other readers of the range wait until it is dropped.
 pub(super) struct Claim<'a> {
     claims: &'a Claims,
     range: Place,

@@ -21,8 +21,8 @@ pub(crate) enum Content {
     Purged(GroupId, u64),
     /// All entries of a group are deleted.
     Dropped(GroupId),
-    /// A pack or a moved payload in `segment` holds this entry. `bytes` is its size at its last
-    /// entry, and 0 at the first entry of a pack.
+    /// A pack or a moved payload in `segment` holds this entry. `bytes` is the size of the pack or
+    /// payload, or 0 in the item for a pack's first entry.
     Holds {
         segment: u32,
         group: GroupId,
@@ -33,8 +33,8 @@ pub(crate) enum Content {
     Displaced { segment: u32, bytes: u64 },
 }
 
-/// The last index of the pack whose first index is in `contents[at]`. It precedes the first index
-/// if the record itself has the pack, and otherwise follows it.
+/// Returns the last index of the pack whose first index is in `contents[at]`. It is in the previous
+/// item if the record itself contains the pack, and otherwise in the next item.
 pub(super) fn end_of_pack(contents: &[Content], at: usize, is_in_record: bool) -> u64 {
     match contents.get(if is_in_record {
         at.wrapping_sub(1)

@@ -20,7 +20,7 @@ use crate::limits::{
 const WRITES_PRESENT: Duration = Duration::from_millis(200);
 /// Device reads count as active if the last one was at most this long ago.
 const READS_PRESENT: Duration = Duration::from_secs(1);
-/// Records grow beyond this size on average only if writes queue up behind the device.
+/// An average record size above this shows that writes are queuing up behind the device.
 const WRITE_BOUND_RECORD_BYTES: usize = 256 << 10;
 /// Reads resume after this time, however slow the disk is.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -38,7 +38,7 @@ pub(super) struct DiskReads {
 struct State {
     /// Bytes that are being read.
     bytes: usize,
-    /// Turns since the start.
+    /// The number of turns granted since startup.
     turns: u64,
     /// When the last turn ended.
     read: Option<Instant>,
@@ -47,7 +47,6 @@ struct State {
     record_bytes: usize,
     /// The time of the last write.
     written: Option<Instant>,
-    /// Bytes written since the start.
     written_bytes: u64,
     /// Bytes that may be read without a pause.
     free_bytes: usize,
@@ -143,13 +142,12 @@ impl DiskReads {
         state.has_writes(Instant::now()) && state.record_bytes > WRITE_BOUND_RECORD_BYTES
     }
 
-    /// The number of turns since the start.
     #[cfg(test)]
     pub(super) fn turns(&self) -> u64 {
         self.state.lock().unpoisoned().turns
     }
 
-    /// Bytes written since the start.
+    /// Bytes written since startup.
     pub(super) fn written_bytes(&self) -> u64 {
         self.state.lock().unpoisoned().written_bytes
     }
@@ -166,7 +164,7 @@ impl Turn<'_> {
         self.bytes
     }
 
-    /// Adds a request if it fits and no other reader is waiting. Returns the granted bytes.
+    /// Adds a request to this turn if it fits and no other reader waits. Returns the granted bytes.
     pub(super) fn extend(&mut self, wanted: usize) -> Option<usize> {
         let _next = self.reads.next.try_lock().ok()?;
         let mut state = self.reads.state.lock().unpoisoned();

@@ -17,7 +17,7 @@ use crate::planted_bugs::GAP_INCLUDES_END;
 const RECORD_BYTES: usize = 4 * 8;
 /// Ranges are merged up to this distance in entries. The simulation has short logs.
 const DISTANCE_MAX: u64 = if cfg!(test) { 2 } else { 256 };
-/// With this many gaps in a segment, a new payload extends the nearest range of its group.
+/// Maximum gaps per segment. Beyond it, a new payload extends its group's nearest range.
 const GAPS_MAX: usize = 32_768;
 
 /// A range of one group's entries that has payloads in a segment. Both ends are included.

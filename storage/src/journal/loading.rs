@@ -58,8 +58,8 @@ pub(super) struct Loader<'a> {
     requests: Vec<(Arc<dyn DeviceFile>, u64)>,
     /// The ranges that are requested completely.
     claims: Vec<Claim<'a>>,
-    /// Whether a large range has missed. Further large ranges are then not probed, because a probe
-    /// that misses is a device read of its own.
+    /// Whether a large range has missed the page cache. Further large ranges are then not probed,
+    /// because a probe that misses causes a device read.
     is_cold: bool,
 }
 

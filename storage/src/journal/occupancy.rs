@@ -202,7 +202,7 @@ impl Occupancy {
         self.written.contains_key(&segment)
     }
 
-    /// Adds the stored displaced bytes, after the segments.
+    /// Restores the stored displaced bytes. Must be called after the segments are added.
     pub(crate) fn add_displaced(&mut self, stored: &[u8]) {
         for [a, b, c, d, bytes @ ..] in stored.as_chunks::<DISPLACED_BYTES>().0 {
             if let Some(known) = self.segments.get_mut(&u32::from_be_bytes([*a, *b, *c, *d])) {
@@ -317,7 +317,7 @@ impl Occupancy {
         segments.filter(|(number, _)| !self.open_packs.contains(number))
     }
 
-    /// The segments that no startup reads or refers to, if the replay starts in segment `flushed`.
+    /// The segments that a startup no longer needs if its replay starts in segment `flushed`.
     fn flushed(&self, flushed: u32) -> impl Iterator<Item = (&u32, &SegmentSummary)> {
         let segments = self.segments.range(..flushed);
         segments.filter(|(number, _)| !self.unflushed_packs.contains_key(number))
@@ -508,7 +508,7 @@ impl Occupancy {
         }
     }
 
-    /// Notes live bytes that may still include payloads which died after `baseline`.
+    /// Records an upper bound on the live bytes: it may include payloads deleted after `baseline`.
     pub(crate) fn examined_since(&mut self, segment: u32, live: u64, baseline: Baseline) {
         if let Some(known) = self.segments.get_mut(&segment) {
             let (estimate, displaced) = (baseline.estimate.unwrap_or(live), baseline.displaced);

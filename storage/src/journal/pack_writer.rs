@@ -42,7 +42,7 @@ impl PackWriter {
         self.segment.number
     }
 
-    /// Whether `bytes` fit. An empty segment takes any length.
+    /// Whether `bytes` fit. An empty segment accepts any length.
     pub(crate) fn has_capacity(&self, bytes: usize) -> bool {
         self.end == RECORDS_START || self.end as usize + bytes <= self.segment_bytes as usize
     }

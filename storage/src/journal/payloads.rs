@@ -84,7 +84,7 @@ impl Payloads<'_> {
     }
 }
 
-/// The bytes of `place`, out of the `bytes` of a range that includes it.
+/// Returns the bytes of `place`, given the `bytes` of the enclosing `range`.
 fn part(range: Place, bytes: &Bytes, place: Place) -> Bytes {
     let start = (place.offset - range.offset) as usize;
     bytes.slice(start..start + place.bytes as usize)

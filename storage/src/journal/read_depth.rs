@@ -13,12 +13,12 @@ use crate::limits::{DISK_DEPTH_BYTES_INITIAL, DISK_DEPTH_BYTES_MAX, DISK_DEPTH_B
 const READ_TIME: Duration = Duration::from_millis(4);
 /// The pause after a read at each of the lowest levels, as a multiple of the read's duration.
 const PAUSE_RATIOS: [f64; 2] = [3.0, 1.0];
-/// Each level above those doubles the depth.
+/// The highest level. Each level above the pausing levels doubles the depth.
 const LEVEL_MAX: usize =
     PAUSE_RATIOS.len() + (DISK_DEPTH_BYTES_MAX / DISK_DEPTH_BYTES_MIN).ilog2() as usize;
 /// The level changes after this many syncs that overlap reads.
 const SAMPLES: u32 = 32;
-/// The level rises if those syncs took at most this multiple of the usual time.
+/// The level rises if the syncs that overlap reads take at most this multiple of the usual time.
 const SLOWDOWN_MAX: f64 = 1.15;
 
 #[derive(Debug)]

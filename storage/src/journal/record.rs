@@ -117,7 +117,7 @@ impl<'a> Record<'a> {
         place
     }
 
-    /// Adds a content that has no payload in this record.
+    /// Adds a `Content` item that has no payload in this record.
     pub(crate) fn add_content(&mut self, content: Content) {
         self.contents.push(content);
     }

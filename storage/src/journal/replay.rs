@@ -55,8 +55,8 @@ pub(crate) fn replay(
     Ok(Replayed::Until(end))
 }
 
-/// Applies the records of a segment that another one follows, from `end` up to `limit`. Bytes
-/// beyond the limit are the rest of a torn record. A corrupt payload is repaired when it is read.
+/// Applies the records of a segment other than the last, from `end` up to `limit`. Bytes beyond the
+/// limit are the rest of a torn record. A corrupt payload is repaired when it is read.
 fn read_complete(
     segment: &Segment,
     limit: Position,

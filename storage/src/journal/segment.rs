@@ -207,8 +207,8 @@ impl Segment {
         self.file()?.sync()
     }
 
-    /// Makes a range durable exactly as it reads now. A sync alone does not: after a failed
-    /// `fdatasync` Linux keeps the pages in its cache and marks them clean.
+    /// Rewrites and syncs a range. A sync alone is not enough: after a failed `fdatasync`, Linux
+    /// keeps the pages in its cache and marks them clean.
     pub(super) fn persist(&self, range: Range<u32>) -> io::Result<()> {
         if let Some(bytes) = self.read(range.start, range.len())? {
             self.write(range.start, &mut [IoSlice::new(&bytes)])?;

@@ -33,7 +33,7 @@ const FREED_BYTES_PRESSED: u64 = 32 << 20;
 pub(crate) struct Segments {
     device: Arc<dyn Device>,
     folder: PathBuf,
-    /// Longer files are not reused.
+    /// The segment size. Files longer than this are not reused.
     segment_bytes: u32,
     /// This many of the newest segments are kept open.
     open_max: usize,
@@ -229,8 +229,8 @@ impl Segments {
         !self.spare.lock().unpoisoned().being_read.is_empty()
     }
 
-    /// Truncates a surplus spare file by one step, or deletes its rest. Under pressure all spare
-    /// files are surplus, because RocksDB cannot use their space. Returns whether there was one.
+    /// Truncates a surplus spare file by one step, or deletes it. Under pressure all spare files
+    /// are surplus, because RocksDB cannot use their space. Returns whether a surplus file existed.
     pub(crate) fn delete_surplus(&self, pressure: Pressure) -> bool {
         let Some((path, mut size)) = self.take_surplus(pressure) else {
             return false;

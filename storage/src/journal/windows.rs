@@ -13,9 +13,9 @@ use drave_primitives::Unpoisoned;
 use super::Place;
 use crate::limits::{DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN};
 
-/// A window is one request at any limit on device reads.
+/// Small enough that a window is read with one request under any limit on device reads.
 const WINDOW_BYTES: u32 = DISK_DEPTH_BYTES_MIN as u32;
-/// A small read costs a volume with 3,000 IOPS and 125 MB/s as much as 1/6 of a window.
+/// Misses before a whole window is read. At 3,000 IOPS and 125 MB/s, 6 misses cost as much.
 const MISSES_MAX: u8 = 8;
 /// The count starts again after this time without a miss.
 const MISS_LIFETIME: Duration = Duration::from_secs(2);

@@ -45,7 +45,7 @@ impl Plan {
     /// Adds the next piece of the log. It is never rewritten unless `is_valid`.
     pub(crate) fn push(&mut self, piece: Piece, is_valid: bool) {
         let weight = piece.weight();
-        // Blob files are sorted by log already.
+        // Payloads in blob files are not packed, because those files are already sorted by log.
         let is_blob = piece.is_blob();
         let is_small = is_valid && !is_blob && weight < self.sizes.small_piece_bytes();
         let follows =

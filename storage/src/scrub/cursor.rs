@@ -12,7 +12,7 @@ pub struct ScrubCursor {
     /// The next key to read; empty before the first group.
     pub(super) key: Vec<u8>,
     /// The end of the current group's keys when the pass reached the group. Later writes wait for
-    /// the next pass, or a busy group would never be left.
+    /// the next pass, or the pass would never finish a busy group.
     pub(super) group_end: Vec<u8>,
 }
 

@@ -13,7 +13,7 @@ use crate::journal::Place;
 /// Direct I/O needs offsets, lengths and buffers that are aligned to the device's block size.
 const ALIGNMENT: usize = 4096;
 
-/// Opens a file for direct reads. Fails with `InvalidInput` if the file system has none.
+/// Opens a file for direct reads. Fails with `InvalidInput` if the file system lacks direct I/O.
 pub(super) fn open(path: &Path) -> io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::DIRECT;
     Ok(rustix::fs::open(path, flags, Mode::empty())?.into())

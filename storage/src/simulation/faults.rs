@@ -121,7 +121,7 @@ impl World {
         Ok(())
     }
 
-    /// A random piece of a group. Its record is under the watermark.
+    /// Picks a random piece of a group, and advances the watermark past its journal record.
     fn pick_piece(&mut self, group: GroupId) -> Result<Option<Piece>, Violation> {
         let (process, state) = (self.process(), self.oracle.log(group).state());
         let count = state.next_index() - state.first_index();
@@ -258,7 +258,7 @@ impl World {
         let process = self.process();
         match self.random.below(4) {
             0 => process.shut_down()?,
-            // A segment without a record, under the watermark.
+            // Leaves an empty last segment that the watermark covers.
             1 => {
                 process.shared.writer.roll();
                 process.drain()?;
@@ -290,7 +290,7 @@ impl World {
         let segments: Vec<PathBuf> = state.files.keys().filter(is_segment).cloned().collect();
         let (path, offset) = match kind {
             0..3 => (self.random.pick(&segments), self.random.below(40) as usize),
-            // The header of a record that a valid record follows.
+            // Corrupts the header of a record that is followed by a valid record.
             _ => {
                 let (path, offset) = state.records[state.records.len() - 2].clone();
                 (path, offset + self.random.below(16) as usize)

@@ -360,7 +360,7 @@ fn a_block_has_whole_packs_within_its_range() {
 #[test]
 fn packing_starts_after_the_last_blob_of_a_log() {
     const ENTRIES: u64 = 400;
-    // The search takes several steps for the first two.
+    // For the first two positions, the search takes several steps.
     for blob in [0, 10, ENTRIES - 50, ENTRIES - 1] {
         let mut world = World::new(0, 1 << 30).unwrap();
         for index in 0..ENTRIES {

@@ -166,7 +166,7 @@ impl Process {
         })
     }
 
-    /// Gives the packer work. It has none otherwise.
+    /// Begins a pass of the packer, which is otherwise idle.
     pub(super) fn begin_pass(&self) {
         self.shared.housekeeper.start_packing(Duration::ZERO);
         self.packer.lock().unpoisoned().begin_pass(&self.shared);

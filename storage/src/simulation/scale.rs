@@ -27,13 +27,13 @@ const TB: u64 = 1_000_000_000_000;
 const CHECKPOINT_INTERVAL_BYTES: u64 = 128 << 20;
 const CHECKPOINT_BYTES: usize = 2_000;
 const ENTRIES_PER_SEGMENT: u64 = 50;
-/// This is 1/100 of a partition's index keys.
+/// 1% of the index keys of a 1 TB partition.
 const INDEX_KEYS_PER_TB: u64 = 305_000;
 const KEPT: GroupId = GROUPS[0];
 const DROPPED: GroupId = GROUPS[1];
 
 fn cpu_time() -> Duration {
-    // Yielding makes the scheduler update the figure.
+    // Yielding makes the scheduler update the thread's CPU time.
     std::thread::yield_now();
     let figures = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     Duration::from_nanos(figures.split(' ').next().unwrap().parse().unwrap())

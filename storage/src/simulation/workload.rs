@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::journal::simulated_device::Random;
 use crate::log::{Checkpoint, Entry, RunRecord, SharedLog, Write};
 
-/// Payloads are slices of this.
+/// Random bytes from which the payloads are sliced.
 static NOISE: LazyLock<Bytes> = LazyLock::new(|| {
     let mut random = Random(1);
     (0..256 << 10).map(|_| random.below(256) as u8).collect()
@@ -52,7 +52,7 @@ impl Workload {
         Write::Append((next..next + count).map(entry).collect())
     }
 
-    /// Any write. `None` if the chosen kind does not fit the group.
+    /// Generates a random write. Returns `None` if the chosen kind is invalid in the group's state.
     pub(super) fn write(&mut self, random: &mut Random, model: &SharedLog) -> Option<Write> {
         let state = model.state();
         let (first, next) = (state.first_index(), state.next_index());

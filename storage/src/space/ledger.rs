@@ -21,7 +21,7 @@ use crate::space::disk_space::DiskSpace;
 
 /// The default reserve is this fraction of the disk, up to [`RESERVE_BYTES_MAX`].
 const RESERVE_FRACTION: u64 = 20;
-/// Refused producers are served again when this fraction of the reserve is free in addition to it.
+/// Refused producers are accepted again when the reserve plus 1/N of the reserve is free.
 const MARGIN_FRACTION: u64 = 4;
 
 /// The writers that must claim space, other than producers, from the lowest priority to the
@@ -59,7 +59,7 @@ pub struct Ledger {
     total: AtomicU64,
     /// Available bytes at the last measurement.
     measured: AtomicU64,
-    /// Bytes that only [`Priority::Control`] may use in addition: a part of a deleted ballast.
+    /// Extra bytes that only [`Priority::Control`] may use. They are part of a deleted ballast.
     for_control: AtomicU64,
     /// Bytes granted since the last measurement.
     taken: AtomicU64,

@@ -89,9 +89,9 @@ impl Sizes {
         table_bytes.min(TABLES_OF_A_COMPACTION * self.table_bytes)
     }
 
-    /// Bytes of index changes after which the index is flushed. A replay writes them again, so the
-    /// ballast must cover them, and those that arrive until the flush ends. On a small disk, one
-    /// write batch is a good part of the ballast.
+    /// Bytes of index changes that trigger a flush. A replay writes them again, so the ballast must
+    /// cover them and the changes that arrive during the flush. On a small disk, one write batch is
+    /// a large fraction of the ballast.
     pub(crate) fn unflushed_changes_max(&self) -> u64 {
         let quarters = if self.ballast_bytes < BALLAST_BYTES_MAX {
             1

@@ -21,7 +21,7 @@ use crate::problems;
 const ANY_VALUE: i8 = 1;
 
 impl Control<'_> {
-    /// Does nothing once all topics are promoted, so that emptying the source revokes nothing here.
+    /// Copies ACLs until all topics are promoted, so emptying the source revokes nothing here.
     pub(super) async fn copy_acls(&self, report: &mut Report) -> Result<(), Problem> {
         let (broker, name) = (&self.link.broker, &self.link.name);
         let image = broker.metadata.image();
@@ -101,8 +101,8 @@ impl Control<'_> {
             .map_err(problems::local)
     }
 
-    /// Every denial is copied, because a copied prefix or wildcard would otherwise allow more here
-    /// than in the source.
+    /// Whether to copy an ACL. Every DENY ACL is copied, because a copied prefix or wildcard ACL
+    /// would otherwise grant more access here than in the source.
     fn is_copied(&self, acl: &Acl, topics: &BTreeSet<&str>) -> bool {
         let (name, is_prefix) = (&*acl.name, acl.pattern == PatternType::Prefixed);
         let is_general = acl.permission == Permission::Deny || name == ANY;

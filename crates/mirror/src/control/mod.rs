@@ -38,7 +38,7 @@ const PASS_INTERVAL: Duration = Duration::from_secs(3);
 /// Maximum number of problems of a pass that `describe` shows.
 const PROBLEMS_MAX: usize = 100;
 
-/// A mirror during one term of the controller.
+/// The controller's state for one mirror during one term.
 struct Control<'a> {
     link: &'a Link,
     term: u64,
@@ -47,11 +47,11 @@ struct Control<'a> {
     groups: Pattern,
     /// The groups of the previous pass. ListGroups omits those whose coordinator is moving.
     known_groups: BTreeSet<String>,
-    /// By group, the copied offsets that the previous pass has not found in the source.
+    /// The copied offsets that the previous pass did not find in the source, by group.
     obsolete: BTreeMap<String, BTreeSet<Key>>,
-    /// By local topic id, config changes from a source without topic ids, and when they were read.
+    /// Pending config changes from a source without topic ids, and their read time, by local id.
     unconfirmed: BTreeMap<Uuid, (Configs, Instant)>,
-    /// The last stable offsets that transactions hold back, and since when.
+    /// Each last stable offset that an open transaction holds back, and when it was first seen.
     open_since: BTreeMap<TopicPartition, (i64, Instant)>,
     armed: promotion::Quiet,
 }

@@ -52,9 +52,9 @@ struct Targets<'a> {
     by_id: BTreeMap<Uuid, &'a TopicStatus>,
     stored: ByGroup,
     metadata_index: u64,
-    /// The sequence number of this copy on this broker.
+    /// The sequence number of this round of offset copying on this broker.
     number: u64,
-    /// For these topics, an offset in an open transaction is an error.
+    /// The topics being promoted. For these, an offset in an open transaction is an error.
     closing: &'a BTreeSet<String>,
 }
 
@@ -76,7 +76,7 @@ impl Control<'_> {
         if by_id.is_empty() {
             return;
         }
-        // A commit in a promoted topic also shows that a group has moved.
+        // A local commit in a promoted topic also shows that a group has migrated to this cluster.
         let ids = BTreeSet::from_iter(image.mirrors.topics_of(&self.link.name).map(|it| it.1.id));
         let (stored, is_complete) = stored_offsets::gather(&self.link.broker, &ids).await;
         if !is_complete {
@@ -185,8 +185,8 @@ impl Control<'_> {
         }
     }
 
-    /// Kafka's bit field, which is negative if unknown. Without Describe on the cluster, ListGroups
-    /// silently omits the groups that the mirror may not describe.
+    /// Returns the authorized operations on the source cluster, or a negative value if unknown.
+    /// Without Describe, ListGroups silently omits the groups that the mirror may not describe.
     async fn cluster_permissions(&self) -> Result<i32, ClientError> {
         let broker = self.source.any().await?;
         if broker.version::<DescribeClusterRequest>().is_ok() {
@@ -300,7 +300,7 @@ impl Control<'_> {
         } else {
             Ok(None)
         };
-        // A group that has moved here need not exist in the source, nor be visible there.
+        // A group that has migrated to this cluster may be missing or hidden in the source.
         let is_local = |it: &Problem| {
             has_moved && listed.coordinator.is_none() && it.kind == ProblemKind::Authorization
         };
@@ -335,7 +335,7 @@ impl Control<'_> {
         outcome.reconciled = reconcile(&source, stored, |key| {
             targets.copied_end(key).is_some() && !unread.contains(&key.0)
         });
-        // The offsets of a deleted topic disappear too, and by the next pass its copy has stopped.
+        // Deletions wait one pass: if the source topic was deleted, mirroring stops by then.
         let mut obsolete = outcome.reconciled.obsolete.clone();
         obsolete.retain(|key| {
             targets.closing.contains(&targets.by_id[&key.0].name)
@@ -364,7 +364,7 @@ impl Control<'_> {
 }
 
 impl Targets<'_> {
-    /// `None` unless the copy follows its source: after a truncation, offsets name other records.
+    /// Returns the local end offset, or `None` if the partition may have diverged from its source.
     fn copied_end(&self, (id, index): &Key) -> Option<i64> {
         let copy = self
             .by_id

@@ -139,7 +139,7 @@ impl Control<'_> {
     }
 
     /// Looks up the expiry of tiered records in the source's time index. Also returns the source's
-    /// log start offset, which the copy can have followed since `bounds` were read.
+    /// current log start offset, which may have advanced since `bounds` were read.
     async fn complete_preview(
         &self,
         layout: &Layout,
@@ -173,7 +173,7 @@ impl Control<'_> {
         layout.find(topic, source_id.unwrap_or_default(), *index, end)
     }
 
-    /// Has an entry for every partition of the topics.
+    /// Reads the source's offsets. The result has an entry for every partition of `topics`.
     async fn source_bounds(&self, layout: &Layout, topics: &[TopicStatus]) -> SourceBounds {
         let (mut all, mut by_leader) = (SourceBounds::new(), BTreeMap::<i32, Vec<Remote>>::new());
         for topic in topics {

@@ -19,7 +19,7 @@ use super::report::{Report, SourceBounds};
 use crate::TopicPartition;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The most offsets by which markers of open transactions can explain the growth of a partition.
+/// Maximum growth of a partition, in offsets, that is attributed to markers of open transactions.
 const MARKERS_MAX: i64 = 64;
 /// A verdict has at most this many warnings.
 const WARNINGS_MAX: usize = 20;
@@ -34,8 +34,8 @@ pub(super) struct Quiet {
 }
 
 impl Quiet {
-    /// Forgets the topics that are not watched. An unreadable partition counts as a change, because
-    /// its producers may be waiting for it.
+    /// Records the offsets of the watched topics, and forgets the other topics. An unreadable
+    /// partition counts as a change, because its producers may be waiting for it.
     fn observe(&mut self, bounds: &SourceBounds, is_watched: impl Fn(&str) -> bool) {
         self.partitions.retain(|place, _| is_watched(&place.0));
         self.changed
@@ -68,7 +68,7 @@ impl Quiet {
             .is_some_and(|it| *it + Duration::from_millis(quiet_ms.into()) <= at)
     }
 
-    /// Describes a write since the first observation.
+    /// Returns an error message if the source was written to since the first observation.
     fn write(&self, elapsed: Duration) -> Option<String> {
         let ((topic, index), (was, now)) = self.partitions.iter().find(|(_, (was, now))| {
             now.end - was.end > (was.end - was.stable).clamp(0, MARKERS_MAX)
@@ -131,7 +131,7 @@ impl Control<'_> {
             if let Some(reason) = quiet.write(started.elapsed()) {
                 return Some(Verdict::Refused { reason });
             }
-            // The last promotion is also blocked by the source topics that have no copy.
+            // The mirror's final promotion is also blocked by source topics that are not mirrored.
             let is_selected = |it: &str| {
                 topics.contains(it) || (is_last && !report.bounds.contains_key(&(it.to_owned(), 0)))
             };
@@ -161,7 +161,7 @@ impl Control<'_> {
         }
     }
 
-    /// Runs a pass that also closes the armed topics whose source is quiet.
+    /// Runs a pass, and promotes the armed topics that are ready and whose source is quiet.
     pub(super) async fn pass_and_promote_armed(&mut self, mut closing: BTreeSet<String>) -> Report {
         let (link, at) = (self.link, Instant::now());
         let image = link.broker.metadata.image();

@@ -13,11 +13,11 @@ use crate::preview::Preview;
 
 /// The default of Kafka's `transaction.max.timeout.ms`.
 const TRANSACTION_AGE_MAX: Duration = Duration::from_secs(900);
-/// A live transaction can have old timestamps, so they count only after it was open this long.
+/// A live transaction can have old timestamps, so its age is ignored until it was open this long.
 const OBSERVED_MIN: Duration = Duration::from_secs(10);
-/// A first copy that restarts this often is unlikely to finish.
+/// An initial copy that has restarted this many times is unlikely to finish.
 const RESTARTS_MAX: u32 = 5;
-/// A report has this many findings of each kind for a topic, and all open transactions.
+/// Maximum number of findings per kind and topic in a report. Open transactions are exempt.
 const REPORTED_MAX: usize = 5;
 
 /// The offsets of a source partition.
@@ -33,9 +33,9 @@ pub(super) struct Facts<'a> {
     pub source: Result<Bounds, &'a Problem>,
     pub status: Option<&'a PartitionStatus>,
     pub copy: Option<&'a PartitionCopy>,
-    /// Required if [`needs_preview`].
+    /// Must be set if [`needs_preview`] returns `true`.
     pub preview: Option<Preview>,
-    /// Whether every broker has a version that responds to previews.
+    /// Whether every broker runs a version that supports preview requests.
     pub has_previews: bool,
     /// For how long the source's last stable offset has been held back at the same offset.
     pub open_for: Duration,
@@ -71,7 +71,7 @@ pub(super) fn finding(
     }
 }
 
-/// The source hides the groups that the mirror may not describe.
+/// Returns the finding that the source may hide groups, because the mirror lacks Describe.
 pub(super) fn of_hidden_groups(has_pattern: bool) -> Finding {
     let message = "the mirror's principal lacks Describe on the source cluster, so groups can be \
                    missing: grant it, or select the groups with `drave mirror update --groups`";

@@ -8,17 +8,17 @@ use crate::stored_offsets::{Key, Stored};
 pub(super) struct Reconciled {
     /// Copied offsets that the source no longer has.
     pub obsolete: BTreeSet<Key>,
-    /// Where the group resumes here, once all records are copied.
+    /// The offsets at which the group resumes in this cluster, once all records are copied.
     pub positions: BTreeMap<Key, i64>,
 }
 
-/// `is_followed` is false for a partition whose source offsets can refer to other records.
+/// `is_followed` is false for a partition that may have diverged from its source.
 pub(super) fn reconcile(
     source: &BTreeMap<Key, i64>,
     stored: &BTreeMap<Key, Stored>,
     is_followed: impl Fn(&Key) -> bool,
 ) -> Reconciled {
-    // The source expires the offsets of a group that has moved, including those of idle partitions.
+    // The source expires a migrated group's offsets, including those of idle partitions.
     let has_moved = stored.values().any(|it| !it.is_imported);
     let mut result = Reconciled::default();
     for key in source.keys().chain(stored.keys()) {

@@ -62,8 +62,8 @@ impl Control<'_> {
         Ok(())
     }
 
-    /// Without topic ids, changed configs can be those of a recreated topic. They are applied once
-    /// every partition has fetched again without a stop.
+    /// Applies pending config changes once every partition has fetched again without stopping.
+    /// Without topic ids, the changed configs could otherwise belong to a recreated topic.
     pub(super) async fn confirm_configs(
         &mut self,
         topics: &[TopicStatus],
@@ -114,7 +114,7 @@ impl Control<'_> {
             match image.mirrors.topics.get(name) {
                 Some(known) if !known.phase.follows_source() && known.mirror == *mirror => {}
                 Some(known) if Some(known.id) == local_id && known.mirror == *mirror => {
-                    // A stop freezes the topic's configs and its partition count.
+                    // A stopped partition freezes the topic's configs and its partition count.
                     let is_stopped = known.is_stopped();
                     selected.extend(
                         layout

@@ -12,7 +12,7 @@ use drave_protocol::marker::Marker;
 
 use crate::problems;
 
-/// Leaves room for the offsets of producers after a promotion.
+/// The highest offset that is imported. It leaves offsets for producers after a promotion.
 pub(super) const OFFSET_MAX: i64 = i64::MAX / 2;
 /// Size of a record without key, value and headers. Compaction allocates memory by the record
 /// count.
@@ -30,7 +30,7 @@ pub(super) fn split(mut records: &[u8], mut offset: i64) -> (Vec<Batch<'_>>, Opt
         };
         let gap = batch.base_offset() - offset;
         if gap > MIRROR_GAP_MAX || (gap < 0 && !batches.is_empty()) {
-            // The checksum does not cover base offsets, so the previous one may be the wrong one.
+            // The checksum omits base offsets, so the previous batch may be the corrupt one.
             let fault = format!("has the base offset {}", batch.base_offset());
             batches.pop();
             return (batches, Some(problems::invalid_batch(offset, fault)));

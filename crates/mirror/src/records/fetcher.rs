@@ -24,7 +24,7 @@ use crate::source::{self, Bound, Fetched};
 use crate::{TICK, problems};
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A deletion waits this long for the controller, and is repeated with the next response.
+/// How long a trim waits for the controller. After a timeout, the next response retries the trim.
 const TRIM_TIMEOUT: Duration = Duration::from_secs(1);
 /// The minimum time between two requests without records, if the source does not wait.
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);

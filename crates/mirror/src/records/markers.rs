@@ -23,7 +23,7 @@ const CLOCK_MARGIN_MS: i64 = 1_000;
 pub(super) struct Retained {
     /// Markers that were written after this time are retained.
     pub horizon: i64,
-    /// This replica has served the batches from this offset on. Each compacts on its own schedule.
+    /// The first offset that this source replica has served. Replicas compact independently.
     pub served_from: i64,
     pub log_start_offset: i64,
 }
@@ -72,7 +72,7 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Whether the source has a batch of the producer at these offsets.
+/// Whether the source has a batch from this producer within the offset range.
 async fn has_batch(
     (leader, remote): (&Connection, &Remote),
     producer_id: i64,

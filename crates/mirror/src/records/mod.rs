@@ -31,7 +31,7 @@ use crate::{Link, TICK};
 
 /// The source's metadata is requested at least this often.
 const LAYOUT_AGE: Duration = Duration::from_secs(30);
-/// The longest time between two surveys of the local leaders.
+/// Maximum number of ticks between two scans of the partitions that this broker leads.
 const SURVEY_TICKS: u32 = 10;
 
 /// The state that the fetchers of a mirror share.
@@ -82,7 +82,7 @@ pub(crate) async fn run(link: Arc<Link>) {
         } else if backoff.is_over() {
             backoff = Backoff::default();
         }
-        // A survey visits every partition, so a stable mirror repeats it early only after a change.
+        // A scan visits every partition, so it is repeated early only after a change.
         let won = link.broker.raft.leaderships_won();
         for _ in 0..SURVEY_TICKS {
             sleep(TICK).await;
@@ -152,7 +152,7 @@ async fn assign(shared: &Arc<Shared>, led: &Led, fetchers: &mut Fetchers) -> boo
                 remote,
             }),
             Err(problem) => {
-                // Without a topic id, nothing would distinguish a new topic of that name.
+                // Without a topic id, a recreated topic would look like the deleted one.
                 if problem.kind == ProblemKind::SourceDeleted
                     && source_id.is_nil()
                     && !shared.link.is_stopped(&image, &replica)

@@ -35,7 +35,7 @@ impl Budget {
 pub(super) struct RateLimit {
     bytes_per_second: Option<u64>,
     brokers: AtomicUsize,
-    /// When the bytes that were fetched so far are within the rate.
+    /// The time at which the bytes fetched so far no longer exceed the rate limit.
     paid_at: Mutex<Instant>,
 }
 

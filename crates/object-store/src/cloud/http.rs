@@ -175,7 +175,7 @@ impl Http {
         })
     }
 
-    /// Sends a request of the library: for a token, or for a page of a listing.
+    /// Sends a token request or a listing request on behalf of the `object_store` library.
     async fn send_for_library(&self, mut request: HttpRequest) -> Result<Bytes, Failure> {
         let path = request.uri().path();
         // The library copies these responses into its next request, and panics on invalid

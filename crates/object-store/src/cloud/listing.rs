@@ -11,7 +11,7 @@ const FORMATS: [(&str, &str); 2] = [
     ("<ListBucketResult", "<Key>"),
     ("<EnumerationResults", "<Name>"),
 ];
-/// A key that is in no folder.
+/// The replacement for a masked key. It is outside every folder.
 const MASK: &str = "-";
 
 /// Masks the keys of a listing that are not normalized paths. Returns other responses unchanged.

@@ -55,7 +55,7 @@ struct CredentialsFile {
 }
 
 impl Cloud {
-    /// Sends no request. Blocks on local files.
+    /// Opens a bucket without sending a request. Blocks while it reads local files.
     pub(crate) fn open(
         bucket: BucketUrl,
         config: &Config,
@@ -102,7 +102,7 @@ impl Cloud {
 }
 
 impl Shared {
-    /// A rejected file is retried, because a provider can take a while to accept a new key.
+    /// Reloads credentials. Retries a rejected file, because a provider may accept a new key late.
     async fn check_file(self: Arc<Self>, mut file: CredentialsFile) {
         let refusal = self.reload(&mut file).await.err();
         if let Some(error) = refusal.as_ref().filter(|_| refusal != file.refusal) {

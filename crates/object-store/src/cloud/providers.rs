@@ -66,7 +66,7 @@ pub(super) struct Setup<'a> {
 }
 
 impl Setup<'_> {
-    /// Sends no request. Blocks on local files.
+    /// Builds the account without sending a request. Blocks while it reads local files.
     pub(super) fn account(&self) -> Result<Account, StoreError> {
         match self.bucket.provider {
             Provider::S3 => self.s3(),
@@ -91,7 +91,7 @@ impl Setup<'_> {
             "the S3 endpoint",
             custom.unwrap_or(&format!("https://s3.{domain}")),
         )?;
-        // A name with a dot would not match the wildcard certificate.
+        // A bucket name with a dot would not match the wildcard certificate.
         let needs_path = bucket.contains(|it| matches!(it, '.' | '_' | 'A'..='Z'));
         let bucket_url = if self
             .config

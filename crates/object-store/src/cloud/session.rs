@@ -15,7 +15,7 @@ use super::http::{Http, Response};
 use super::providers::{Account, Setup};
 use crate::{Listed, PROBE_KEY, StoreError};
 
-/// Requests per call.
+/// Maximum number of attempts per call.
 const ATTEMPTS_MAX: u32 = 4;
 /// The longest pause before the first retry. It triples for each further retry.
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ struct Attempts {
 }
 
 impl Attempts {
-    /// Waits until the next attempt is due, or returns the error if there is none.
+    /// Waits until the next attempt is due, or returns the error if the call cannot be retried.
     async fn retry(&mut self, failure: Failure) -> Result<(), StoreError> {
         let pause = (BACKOFF * 3u32.pow(self.failed)).mul_f64(rand::random_range(0.5..1.0));
         self.failed += 1;
@@ -174,7 +174,7 @@ impl Session {
 
     /// Checks the permissions to list and read, and optionally those to write and delete.
     pub(super) async fn probe(&self, writes: bool) -> Result<(), StoreError> {
-        // Other brokers use the same key.
+        // Another broker's probe may delete the object concurrently.
         let allowed = |outcome| match outcome {
             Err(StoreError::NotFound(_)) => Ok(()),
             outcome => outcome,
@@ -257,7 +257,7 @@ impl Session {
                 Err(StoreError::NotFound(key.to_owned()).into())
             }
             (404, None) if !is_upload => {
-                // Without a code, as after HEAD, the bucket could be missing or the server wrong.
+                // A 404 without an error code (as for HEAD) may mean a wrong bucket or server.
                 self.page(PROBE_KEY, None).await?;
                 Err(StoreError::NotFound(key.to_owned()).into())
             }

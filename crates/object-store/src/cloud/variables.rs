@@ -112,7 +112,7 @@ impl Variables {
         self.values.get(&simplified(name)).map(String::as_str)
     }
 
-    /// A value that becomes part of a header or URL. The library panics on other characters.
+    /// Returns a value for a header or URL. Accepts only visible ASCII, or the library would panic.
     pub(super) fn word(&self, name: &str) -> Result<Option<&str>, StoreError> {
         match self.get(name) {
             Some(value) if !value.bytes().all(|it| it.is_ascii_graphic()) => Err(self.invalid(

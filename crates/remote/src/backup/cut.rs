@@ -26,7 +26,7 @@ use super::offsets::{CALL_TIMEOUT, Offsets, by_leader};
 use crate::Remote;
 use crate::catalog::{Catalog, Point};
 
-/// Sent to the leader of the coordinator with this Raft group.
+/// A request to pause or resume transaction commits, sent to the leader of a coordinator group.
 #[derive(Serialize, Deserialize)]
 enum Commits {
     Pause(u64, Duration),
@@ -46,7 +46,7 @@ impl PeerRequest for Commits {
 
 #[derive(Serialize, Deserialize)]
 enum Ends {
-    /// Reads and pins the partitions with these Raft groups and least committed offsets.
+    /// Reads and pins partitions. The map has each one's lowest committed offset, by Raft group.
     Pin(BTreeMap<u64, i64>, Duration),
     /// Releases all pins of the broker.
     Release,
@@ -134,7 +134,7 @@ impl Ends {
 }
 
 pub(super) struct Cut {
-    /// The cut has all transactions that were acknowledged before this time, in ms since 1970.
+    /// The cut includes all transactions acknowledged before this time, in ms since 1970.
     pub at_ms: i64,
     pub has_transactional_ids: bool,
     /// Valid only if a quorum later confirms each leader epoch.

@@ -74,8 +74,8 @@ pub(super) fn partition_entries(
     let backup = previous.filter(|it| it.cluster.is_some());
     let backup_ms = backup.map_or(0, |it| it.taken_at_ms);
     let known = previous.and_then(|it| it.topics.get(&topic.id));
-    // A partition that the previous backup lacks has no earlier records, unless it was restored.
-    // After an adoption, its predecessor has those.
+    // A partition that is missing from the previous backup has no earlier records, unless it was
+    // restored. After an adoption, the predecessor's entry covers the earlier records.
     let is_restored = known.is_none()
         && image
             .remote
@@ -95,7 +95,7 @@ pub(super) fn partition_entries(
             });
             (entry.point, entry.complete_at_ms) = (None, entry.complete_at_ms.min(backup_ms));
             if let Some(report) = reports.get(&placement.group) {
-                // Uploads were rewound, to an unknown time.
+                // The uploads were rewound, so the backup's completion time is unknown.
                 if report.manifest.end(ChainKind::Unstable)
                     < entry.manifest.end(ChainKind::Unstable)
                 {

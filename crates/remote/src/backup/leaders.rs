@@ -16,17 +16,17 @@ use tokio::time::{Instant, sleep};
 
 use crate::{Remote, TICK};
 
-/// Partitions in one response.
+/// Maximum number of partitions in one response.
 const PAGE_PARTITIONS: usize = scaled!(128, 4);
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
-/// The time for the markers of a transaction whose offsets are already in the backup.
+/// How long a flush waits for the markers of transactions whose offsets are already in the backup.
 const MARKERS_WAIT: Duration = Duration::from_secs(1);
 
-/// A leader's report. A quorum has confirmed its leadership after the request.
+/// A partition leader's report. A quorum confirmed the leadership after the request was sent.
 pub(crate) struct Report {
     pub manifest: Arc<Manifest>,
-    /// Its high watermark during the flush, if it was the leader then.
+    /// The high watermark during the flush, if this replica was the leader at that time.
     pub high_watermark: Option<i64>,
     pub epoch: i32,
     /// Unknown below feature level 11.
@@ -42,7 +42,7 @@ pub(crate) struct Markers {
     pub imported_end: i64,
 }
 
-/// Uploads the records of all partitions that a broker leads, and waits for that.
+/// A request to upload the records of all partitions that a broker leads, and to wait for them.
 #[derive(Serialize, Deserialize)]
 struct Flush {
     wait: Duration,

@@ -251,7 +251,7 @@ impl Publisher {
         })
     }
 
-    /// The longest delay of a commit, if catalogs have consistent points.
+    /// The maximum pause of transaction commits; `None` if consistent points are disabled.
     fn commit_pause(&self, image: &Image) -> Option<Duration> {
         let ms = self
             .remote
@@ -388,8 +388,8 @@ impl Publisher {
         (reports, unreported)
     }
 
-    /// Adds the deleted topics that have not expired. A restore of one restarts its retention, and
-    /// an adoption restarts that of all.
+    /// Adds the deleted topics that have not expired. Restoring a topic restarts its retention
+    /// period, and an adoption restarts the period of all deleted topics.
     fn keep_deleted(&self, catalog: &mut Catalog, image: &Image, previous: &Catalog) {
         let (now_ms, settings) = (catalog.taken_at_ms, self.remote.bucket.settings());
         let state = self.remote.metadata.image().remote.clone();
@@ -418,7 +418,7 @@ impl Publisher {
 }
 
 impl Previous {
-    /// Takes the base, unless its object is lost. A failed round thus also leads to a full catalog.
+    /// Takes the base catalog if it is intact. A failed round therefore forces a full catalog.
     async fn intact_base(&mut self, store: &Store) -> Option<Base> {
         let base = self.base.take()?;
         let key = Key::Catalog(base.id).to_string();

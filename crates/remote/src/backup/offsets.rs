@@ -17,9 +17,9 @@ use uuid::Uuid;
 use crate::Remote;
 use crate::catalog::{Catalog, GroupOffset, TopicBackup};
 
-/// Offsets in one message. Each can have a long group id and metadata.
+/// Maximum number of offsets in one message. Each can have a long group id and metadata.
 pub(crate) const PAGE_OFFSETS: usize = scaled!(512, 8);
-/// Partitions in one message.
+/// Maximum number of partitions in one message.
 pub(crate) const PAGE_PARTITIONS: usize = scaled!(128, 4);
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -35,7 +35,7 @@ pub(crate) enum Request {
     Committed(u64, Option<Position>),
     /// Reads the share groups of the partitions with these Raft groups.
     Shares(Vec<u64>),
-    /// Stores the offsets that the group lacks.
+    /// Stores offsets for the partitions in which the group has no committed offset.
     Store(String, TopicCommit),
     /// Creates a share group, unless its id is in use.
     CreateShareGroup(String),
@@ -106,7 +106,7 @@ impl Request {
                 }
             }
             Request::CreateShareGroup(group) => {
-                // The request is late, or this broker's metadata is. The controller retries.
+                // Either the request or this broker's metadata is stale. The controller retries.
                 if groups.image().remote.active_restore().is_none() {
                     return Err(ResponseError::CoordinatorLoadInProgress);
                 }
@@ -140,7 +140,7 @@ pub(super) struct Offsets {
     committed: BTreeMap<(Uuid, i32), Vec<GroupOffset>>,
     shares: BTreeMap<u64, Vec<(String, i64)>>,
     coordinators: usize,
-    /// The positions of the coordinators that have not responded.
+    /// The indexes of the coordinators that have not responded.
     unavailable: BTreeSet<usize>,
     pub is_complete: bool,
     /// The beginning of the round, in ms since 1970.
@@ -202,8 +202,8 @@ impl Offsets {
         )
     }
 
-    /// Each partition's least committed offset, by Raft group. Ignores the groups that were already
-    /// out of range in the `previous` catalog.
+    /// Returns each partition's lowest committed offset, by Raft group. Ignores the groups that
+    /// were already out of range in the `previous` catalog.
     pub(super) fn unprocessed(
         &self,
         topics: &[&Arc<Topic>],

@@ -50,7 +50,7 @@ fn before_creation() -> Point {
     }
 }
 
-/// Exempts a mirror's or restore's later transactions, which no local coordinator has committed.
+/// Moves the point past mirrored or restored transactions, so that a restore does not abort them.
 fn include_imports(entry: &mut PartitionBackup, markers: Markers) {
     let end = markers
         .imported_end
@@ -61,8 +61,8 @@ fn include_imports(entry: &mut PartitionBackup, markers: Markers) {
 }
 
 impl Partitions<'_> {
-    /// Sets the point of a catalog whose entries have none. `pending` is the oldest cut that the
-    /// uploads have yet to reach.
+    /// Sets the consistent point of a catalog whose entries have no points yet. `pending` is the
+    /// oldest cut that the uploads have not reached.
     pub(super) fn choose(
         &self,
         catalog: &mut Catalog,
@@ -116,7 +116,7 @@ impl Partitions<'_> {
         }
     }
 
-    /// Whether the cut's log ends are from the true leaders.
+    /// Whether each leader epoch in the cut matches the epoch that a quorum has since confirmed.
     fn confirm(&self, cut: &Cut) -> bool {
         (cut.points.iter())
             .all(|(group, (epoch, _))| self.reports.get(group).is_some_and(|it| it.epoch == *epoch))

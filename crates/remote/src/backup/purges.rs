@@ -15,8 +15,8 @@ use crate::Remote;
 
 const REPEATS_MAX: usize = 2;
 
-/// Flushes again if a partition has deleted records from its offset in `unprocessed` on. Both maps
-/// are by Raft group. The first flush began at `started`.
+/// Flushes again if a partition has deleted records at or after its offset in `unprocessed`. Both
+/// maps are keyed by Raft group. The first flush began at `started`.
 pub(super) async fn flush_output(
     remote: &Remote,
     reports: &mut BTreeMap<u64, Report>,

@@ -12,7 +12,7 @@ use drave_metadata::state::topic_configs::{CORDONED, FILL, broker_values, topic_
 use crate::catalog::{ClusterBackup, Configs, TopicBackup};
 
 const ACLS_PER_COMMAND: usize = scaled!(256, 4);
-/// A restore of a younger backup never extends `retention.ms`.
+/// The minimum age of a backup whose restore extends `retention.ms`.
 const OLD_BACKUP_MS: i64 = 3_600_000;
 /// The topic configs that decide which records are kept, and where.
 const PINNED: [&str; 8] = [
@@ -26,7 +26,7 @@ const PINNED: [&str; 8] = [
     "retention.ms",
 ];
 
-/// Omits the cluster's secret, delegation tokens and mirrors.
+/// Captures the cluster state, without the cluster's secret, delegation tokens and mirrors.
 pub(super) fn capture(image: &Image, offsets_at_ms: i64) -> ClusterBackup {
     let mut brokers = image.broker_configs.clone();
     image.clients.store(&mut brokers);
@@ -51,7 +51,7 @@ pub(crate) fn topic_defaults(image: &Image, config: &Config) -> Configs {
     PINNED.into_iter().map(default).collect()
 }
 
-/// The overrides with which a topic keeps its records under other `defaults`.
+/// Returns the config overrides that preserve a topic's retention under this cluster's `defaults`.
 pub(crate) fn topic_configs(
     topic: &TopicBackup,
     defaults: &Configs,

@@ -24,7 +24,7 @@ const DELTA_MAGIC: &[u8] = b"DRAVE-P";
 const EXTENDED_VERSION: u8 = 2;
 /// Maximum number of deltas per base.
 const DELTAS_MAX: u64 = scaled!(120, 3);
-/// Stands for the catalog's own time, so that the bytes of an idle partition do not change.
+/// A placeholder for the catalog's timestamp, so that an idle partition's encoding never changes.
 const CURRENT_MS: i64 = -1;
 const WINDOW_LOG_MAX: u32 = REMOTE_CATALOG_BYTES_MAX.ilog2() + 1;
 
@@ -35,15 +35,15 @@ type Extended = (Catalog, Transactions, Vec<(Option<Point>, History)>);
 #[derive(Clone)]
 pub(crate) struct Base {
     pub id: CatalogId,
-    /// The size of its object.
+    /// The size of the base catalog's object.
     pub bytes: usize,
     record: Bytes,
-    /// The size of its deltas so far.
+    /// The total size of the deltas written against this base.
     delta_bytes: usize,
 }
 
 impl Base {
-    /// Whether its object still has the right size and checksum.
+    /// Whether `object` has the size and checksum with which this base was written.
     pub(crate) fn is_intact(&self, object: &[u8]) -> bool {
         object.len() == self.bytes && split(object).is_some()
     }
@@ -94,15 +94,15 @@ impl Catalog {
         codec::encode::<Extended>(EXTENDED_VERSION, &(plain, self.transactions, added))
     }
 
-    /// Whether the catalog `id` must stay in the bucket while this one is the newest, and a restore
-    /// reads `restored`.
+    /// Whether the catalog `id` must stay in the bucket, given that `self` is the newest catalog
+    /// and a restore is reading `restored`.
     pub(crate) fn needs(&self, id: CatalogId, restored: Option<CatalogId>) -> bool {
         id.sequence >= self.id.sequence
             || Some(id) == self.base
             || restored.is_some_and(|it| is_near(id, it))
     }
 
-    /// The base of an intact delta.
+    /// Returns the id of the base catalog if `object` is an intact delta.
     pub fn base_of(object: &[u8]) -> Option<CatalogId> {
         split(object)?.0
     }
@@ -182,7 +182,7 @@ fn seal(header: Vec<u8>, record: &[u8], dictionary: &[u8]) -> Bytes {
     let compress = || {
         let mut encoder = zstd::Encoder::with_ref_prefix(header, 1, dictionary)?;
         encoder.set_pledged_src_size(Some(record.len() as u64))?;
-        // Detects a wrong base.
+        // The frame checksum detects decoding with the wrong base.
         encoder.include_checksum(true)?;
         if !dictionary.is_empty() {
             encoder.long_distance_matching(true)?;

@@ -14,7 +14,7 @@ const SLOTS: i64 = 8;
 /// A partition's deleted records.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct History {
-    /// Records that are not in the history were last deleted at this time, in ms since 1970.
+    /// The last deletion time of records that the history no longer covers, in ms since 1970.
     pub(crate) forgotten_at_ms: i64,
     /// When the controller last noticed a round of compaction, in ms since 1970.
     pub(crate) compacted_at_ms: i64,
@@ -76,8 +76,8 @@ impl History {
 }
 
 impl Deletion {
-    /// Returns `false` unless the nodes continue the chain exactly. An overlapping page could refer
-    /// to objects that no catalog has kept.
+    /// Appends the nodes of `part` if they continue the chain exactly, or else returns `false`. An
+    /// overlapping page could refer to objects that no catalog has kept.
     fn extend(&mut self, part: &Manifest, now_ms: i64) -> bool {
         let (end, nodes) = (self.manifest.end(ChainKind::Stable), &part.stable.nodes);
         let added = &nodes[nodes.partition_point(|it| it.offsets.end <= end)..];

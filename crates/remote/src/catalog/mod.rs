@@ -26,7 +26,7 @@ const GRACE_INTERVALS: u64 = 2;
 pub struct Catalog {
     /// The id, which determines the catalog's key.
     pub id: CatalogId,
-    /// The cluster that wrote it.
+    /// The id of the cluster that wrote the catalog.
     pub cluster_id: Uuid,
     /// When the controller began the catalog, in ms since 1970.
     pub taken_at_ms: i64,
@@ -51,10 +51,10 @@ pub struct Catalog {
 /// How a catalog restores transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Transactions {
-    /// The last transactions can be restored in part.
+    /// A restore may include only parts of the last transactions.
     #[default]
     Unknown,
-    /// The cluster has had none.
+    /// The cluster has never had a transaction.
     Unused,
     /// Each partition of an existing topic has a [`Point`] from this time, in ms since 1970.
     ConsistentAt(i64),
@@ -115,7 +115,7 @@ pub struct TopicBackup {
     pub name: String,
     /// The config overrides.
     pub configs: BTreeMap<String, String>,
-    /// The replicas of its first partition.
+    /// The number of replicas of the topic's first partition.
     pub replication_factor: u16,
     /// When the controller found the topic deleted, in ms since 1970.
     pub deleted_at_ms: Option<i64>,
@@ -170,7 +170,7 @@ impl PartitionBackup {
 }
 
 impl TopicBackup {
-    /// Whether a restore up to this time has records that were deleted later.
+    /// Whether a restore to the time `ms` includes records that were deleted after that time.
     pub(crate) fn has_history_since(&self, ms: Option<i64>) -> bool {
         ms.is_some_and(|ms| {
             self.partitions
@@ -197,7 +197,7 @@ impl Catalog {
             .unwrap_or(id)
     }
 
-    /// The time before which it has all group offsets, or 0.
+    /// The time before which the catalog includes all group offsets, or 0.
     pub(crate) fn offsets_at_ms(&self) -> i64 {
         self.cluster.as_ref().map_or(0, |it| it.offsets_at_ms)
     }
@@ -217,8 +217,8 @@ impl Catalog {
         }
     }
 
-    /// The time up to which the records are complete, without the partitions that have been behind
-    /// for so long that nothing waits for them.
+    /// The time up to which all records are uploaded. Ignores partitions whose uploads lag by more
+    /// than the grace period.
     pub(crate) fn caught_up_at_ms(&self) -> i64 {
         let grace_ms = self.interval_ms.saturating_mul(GRACE_INTERVALS);
         let overdue_ms = self.taken_at_ms.saturating_sub_unsigned(grace_ms).max(1);
@@ -234,7 +234,7 @@ impl Catalog {
             .map(|it| it.complete_at_ms)
     }
 
-    /// Gives each partition the state that a restore uses: that of its point, or the newest.
+    /// Sets each partition to its state at the consistent point if `to_point`, else to its newest.
     pub(crate) fn rewind(&mut self, to_point: bool) {
         let at_ms = self.point_at_ms();
         for it in self.topics.values_mut().flat_map(|it| &mut it.partitions) {
@@ -243,7 +243,7 @@ impl Catalog {
                 it.complete_at_ms = it.complete_at_ms.min(at_ms);
                 it.offsets = std::mem::take(&mut point.offsets);
                 it.share_offsets = std::mem::take(&mut point.share_offsets);
-                // After a mere deletion, the restore reads both manifests.
+                // If records were only deleted, not compacted, the restore reads both manifests.
                 let is_compacted = round_of(&it.manifest) > point.round;
                 if let Some(manifest) = point.manifest.take_if(|_| is_compacted) {
                     it.manifest = manifest;

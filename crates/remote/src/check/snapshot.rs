@@ -33,7 +33,7 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    /// Returns the error if it reveals nothing about the object.
+    /// Classifies a read error. Returns it unchanged unless the object is missing or corrupt.
     pub(super) fn of(error: RemoteError) -> Result<Fault, RemoteError> {
         match error {
             RemoteError::Unreadable { cause, .. } => Fault::of(*cause),
@@ -75,7 +75,7 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Each reference is current at some time during this call.
+    /// Collects the references. Each one was current at some time during this call.
     pub(super) async fn take(remote: &Remote) -> Result<Snapshot, RemoteError> {
         let mut snapshot = Snapshot::default();
         let catalog = snapshot.newest_catalog(remote).await?;

@@ -19,7 +19,7 @@ use crate::rate::RateLimit;
 
 /// Maximum number of requests in flight.
 const REQUESTS_MAX: usize = 8;
-/// This many unreadable nodes are rechecked together. As many confirmed ones end the check.
+/// Batch size for rechecking unreadable nodes. The check ends at this many confirmed faults.
 const FAULTS_MAX: usize = 4096;
 
 /// A partition in one snapshot.
@@ -104,7 +104,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Returns `false` if it has stopped at too many faults.
+    /// Walks the snapshot. Returns `false` if the walk stopped early because of too many faults.
     pub(super) async fn run(&mut self, snapshot: &Snapshot) -> Result<bool, RemoteError> {
         let (mut partitions, mut stack) = (snapshot.partitions.iter(), Vec::new());
         loop {
@@ -125,8 +125,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Visits the suspects' offsets in a new snapshot. Other nodes can hold them now, and these
-    /// become the next suspects if they are unreadable.
+    /// Visits the offsets of the suspect nodes in a new snapshot. If other nodes now hold those
+    /// offsets and are unreadable too, they become the next suspects.
     async fn recheck(&mut self) -> Result<(), RemoteError> {
         let (mut failed, mut ranges) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
         for (visit, _) in std::mem::take(&mut self.suspects) {

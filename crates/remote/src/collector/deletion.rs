@@ -16,7 +16,7 @@ const REQUESTS_MAX: usize = 8;
 /// The marker is checked again after this many deletions.
 const DELETIONS_PER_CHECK: usize = 256;
 
-/// The candidates of the last search, each with the time since which every search has found it.
+/// The candidates of the last search, each with the time since which it has been a candidate.
 pub(super) struct Candidates<T>(Vec<(T, Instant)>);
 
 impl<T> Default for Candidates<T> {

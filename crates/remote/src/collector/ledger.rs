@@ -70,13 +70,13 @@ impl Entry {
 
 #[derive(Clone, Copy, Default)]
 struct Segment {
-    /// The number of objects when it was last examined.
+    /// The number of objects in the segment when it was last examined.
     count: usize,
     digest: u64,
     due_at: u32,
     /// The digest of the current listing.
     listed: u64,
-    /// Whether the current listing keeps its objects.
+    /// Whether the current listing keeps this segment's objects in memory.
     is_kept: bool,
 }
 
@@ -144,7 +144,7 @@ impl Default for Ledger {
 }
 
 impl Ledger {
-    /// Begins a listing. If all objects fit, it also keeps those that become due during the search.
+    /// Begins a listing. If all objects fit in memory, keeps them all, since any may become due.
     pub(super) fn begin(&mut self, start: Rank, capacity: usize, now_seconds: u32) -> Window {
         let (listed, capacity) = (
             std::mem::take(&mut self.listed),
@@ -210,7 +210,7 @@ impl Ledger {
         let mut entries = window.entries;
         entries.retain(|it| batch.covers(it.rank));
         entries.sort_unstable_by_key(|it| it.rank);
-        // The second entry of an object would have no references.
+        // A duplicate entry for an object would appear to be unreferenced.
         entries.dedup_by_key(|it| it.rank);
         Batch { entries, ..batch }
     }

@@ -1,5 +1,5 @@
-//! Confirms that the objects which a listing lacks are lost. A listing can be stale, and it lacks
-//! the uploads that have followed it.
+//! Confirms that objects missing from a listing are really lost. A listing can be stale, and does
+//! not include later uploads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -10,23 +10,23 @@ use super::walk::Visit;
 use crate::Remote;
 use crate::error::RemoteError;
 
-/// After this many lost nodes, the listing is trusted. The leaders check again.
+/// After this many confirmed losses, the listing is trusted. The leaders verify each loss anyway.
 const CONFIRMATIONS_MAX: usize = 64;
-/// With more suspect stamps, the next search examines all objects.
+/// Maximum number of suspect stamps. Beyond it, the next search examines all objects.
 const STAMPS_MAX: usize = 4_096;
 
 #[derive(Default)]
 pub(super) struct Losses {
     /// The error of the first lost object.
     pub error: Option<RemoteError>,
-    /// The offsets among which objects are lost, by group.
+    /// The offset range that contains the lost objects, by Raft group.
     pub offsets: BTreeMap<u64, Range<i64>>,
     count: usize,
     stamps: BTreeSet<u32>,
 }
 
 impl Losses {
-    /// Counts the references into a batch, and examines those whose objects it lacks.
+    /// Counts the references into a batch, and checks the nodes whose objects were not listed.
     pub(super) async fn search(
         &mut self,
         remote: &Remote,

@@ -52,9 +52,9 @@ use crate::{Remote, TICK};
 const EARLY_PAUSE: Duration = Duration::from_secs(10);
 /// The memory for each object of a window: its entry, its place among the candidates, and slack.
 const OBJECT_BYTES: usize = drave_base::scaled!(160, 2_048);
-/// Objects in one request to repack.
+/// Maximum number of objects in one repack request.
 const REPACKS_MAX: usize = 16_384;
-/// Footers that are read at the same time.
+/// Maximum number of concurrent footer reads.
 const READS_MAX: usize = 16;
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -78,9 +78,9 @@ struct Collector<'a> {
     doomed: Candidates<Rank>,
     doomed_catalogs: Candidates<CatalogId>,
     sparse: Candidates<Rank>,
-    /// The first failure since the first window.
+    /// The first failure of the current sweep.
     failure: Option<RemoteError>,
-    /// The first lost object since the first window.
+    /// The error for the first lost object of the current sweep.
     loss: Option<RemoteError>,
 }
 
@@ -154,8 +154,8 @@ impl Collector<'_> {
         self.failure.is_none() && self.loss.is_none()
     }
 
-    /// Returns the end of the window. Another window would replace the candidates, so their wait
-    /// ends first.
+    /// Searches one window, and returns its end. The next window would replace the candidates, so
+    /// this first waits until they can be reclaimed.
     async fn search_window(&mut self, start: Rank) -> Result<Rank, RemoteError> {
         let end = self.search(start).await?;
         if (start, end) == (Rank::FIRST, Rank::END)
@@ -396,7 +396,7 @@ async fn has_unused_block(store: &Store, entry: &Entry) -> Result<bool, StoreErr
     }
 }
 
-/// Sends a request to all brokers. The next search repeats one that is lost.
+/// Sends a request to all brokers. If the request is lost, the next search sends it again.
 async fn broadcast(remote: &Remote, request: &(impl PeerRequest + Sync)) {
     let image = remote.metadata.image();
     if image.feature_level >= REMOTE_MAINTENANCE {

@@ -32,7 +32,7 @@ pub(super) struct Versions {
 pub(super) struct References(pub BTreeMap<(Uuid, usize), Versions>);
 
 impl References {
-    /// Makes the objects due that have gained or lost a reference. Reads only changed pages.
+    /// Marks the objects that have gained or lost a reference as due. Reads only changed pages.
     pub(super) async fn touch_changes(
         &self,
         before: &References,

@@ -14,9 +14,9 @@ use futures_util::future::join_all;
 use crate::bucket::Pages;
 use crate::error::RemoteError;
 
-/// Pages that are read at the same time.
+/// Maximum number of concurrent page reads.
 const READS_MAX: usize = 16;
-/// Nodes in one step.
+/// Maximum number of nodes in one step.
 const STEP_NODES: usize = 256;
 
 /// Two sets of manifests of one partition.
@@ -28,7 +28,7 @@ pub(super) struct Visit {
     pub node: Node,
     /// The first offset of the node that each side uses.
     pub starts: [Option<i64>; 2],
-    /// Why the nodes below a page are not visited.
+    /// The error that prevented the walk from visiting this page's children.
     pub corruption: Option<RemoteError>,
 }
 

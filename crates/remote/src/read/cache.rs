@@ -22,9 +22,9 @@ const PIN_TIME: Duration = Duration::from_secs(5);
 const FAILURE_TIME: Duration = Duration::from_secs(1);
 /// A load fails if it has waited this long for memory.
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(30);
-/// Loads that wait for memory or have failed.
+/// Maximum number of loads that wait for memory or have failed.
 const WAITING_MAX: usize = 16_384;
-/// Loads that one request waits for.
+/// Maximum number of loads that one request waits for.
 const REQUEST_LOADS_MAX: usize = 16;
 /// The memory of an entry besides its content.
 const ENTRY_BYTES: usize = 1024;
@@ -54,7 +54,7 @@ impl Loading {
         if self.is_empty() {
             return std::future::pending().await;
         }
-        // A load drops its sender.
+        // A load drops its sender when it ends.
         drop(select_all(self.0.iter_mut().map(|it| Box::pin(it.changed()))).await);
     }
 }
@@ -77,7 +77,7 @@ pub(super) struct Entry<T> {
     finished: Notify,
     /// How many blocks were read ahead when this one was requested.
     pub window: AtomicUsize,
-    /// Whether a reader had to wait for it.
+    /// Whether a reader had to wait for this entry to load.
     pub was_late: AtomicBool,
 }
 
@@ -113,7 +113,7 @@ struct Entries<T> {
 
 pub(super) struct Cache<T> {
     entries: Mutex<Entries<T>>,
-    /// Its permits are the free bytes for pinned entries.
+    /// The semaphore's permits are the bytes that are available for pinned entries.
     memory: Arc<Semaphore>,
     pinned_bytes_max: usize,
 }
@@ -137,7 +137,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
         pinned + self.entries.lock().unpoisoned().unpinned_bytes
     }
 
-    /// The memory for loads that no reader waits for. They leave a quarter free.
+    /// The memory available for read-ahead, which must leave 25% of the pinned memory free.
     pub(super) fn spare_bytes(&self) -> usize {
         self.memory
             .available_permits()

@@ -19,9 +19,9 @@ use super::{Reader, key_of};
 use crate::error::RemoteError;
 use crate::format::Block;
 
-/// Blocks that are read ahead of one consumer.
+/// Maximum number of blocks that are read ahead for one consumer.
 pub(super) const WINDOW_MAX: usize = 64;
-/// Requests of one consumer that are in flight.
+/// Maximum number of requests in flight for one consumer.
 const REQUESTS_MAX: usize = super::DOWNLOADS_MAX / 2;
 /// A run is at most this fraction of the blocks that are read ahead already.
 const RUN_FRACTION: usize = 4;
@@ -49,7 +49,7 @@ impl Reader {
             let (requested, rest) = nodes.split_at(entries.len());
             let run_bytes = (bytes_of(requested) / RUN_FRACTION).min(self.run_bytes_max());
             let run = first_run(rest, run_bytes);
-            // A run is not cut to fit. Otherwise each consumed block would start a run of one.
+            // A run is not shortened to fit, or each consumed block would trigger a one-block run.
             let may_start = entries.len() + run.len() <= window.max(2)
                 && bytes_of(&requested[1..]) < REMOTE_READ_AHEAD_BYTES_MAX
                 && requested.chunk_by(are_adjacent).count() <= REQUESTS_MAX
@@ -84,7 +84,7 @@ impl Reader {
             .remote_log_manager_fetch_max_bytes_per_second
     }
 
-    /// Under a rate limit, a run is a burst of at most a second.
+    /// The maximum size of a run. Under a rate limit, it is at most 1 second's worth of bytes.
     fn run_bytes_max(&self) -> usize {
         self.bytes_per_second().min(REMOTE_RUN_BYTES_MAX as u64) as usize
     }
@@ -138,7 +138,7 @@ fn first_run(nodes: &[Node], bytes_max: usize) -> &[Node] {
     &nodes[..=more.count()]
 }
 
-/// Clients would take the leader epochs of another partition for a truncation of this one.
+/// Clears the original partition's leader epochs, which clients would mistake for a truncation.
 fn without_epochs(batches: &[u8]) -> Bytes {
     let mut patched = Vec::with_capacity(batches.len());
     for batch in Batches::of(batches) {

@@ -31,10 +31,10 @@ use crate::format::Block;
 use crate::problems::Activity;
 use crate::rate::RateLimit;
 
-/// Requests for consumers that are in flight.
+/// Maximum number of downloads in flight for all consumers.
 pub const DOWNLOADS_MAX: usize = 64;
-/// Pages that are loaded together with a missing one. One at a time would limit a consumer to a
-/// page of blocks per round trip.
+/// The number of pages that are prefetched with a missing page. Without prefetching, a consumer
+/// would get only one page of blocks per round trip.
 const PAGES_AHEAD: usize = 3;
 /// Pages get this fraction of the cache.
 const PAGES_FRACTION: usize = 8;
@@ -72,7 +72,7 @@ impl Reader {
     }
 
     /// Reads records that have left the local log, without waiting. Returns `None` if the offset is
-    /// not in the remote tier. Unless it `may_load`, an offset that is not cached gives no records.
+    /// not in the remote tier. If `may_load` is false, a cache miss returns no records.
     pub fn read(
         self: &Arc<Self>,
         replica: &Partition,

@@ -13,7 +13,7 @@ use super::unavailable;
 use crate::Remote;
 use crate::error::RemoteError;
 
-/// Events that are queued at once.
+/// Maximum number of events that are queued at once.
 const EVENTS_MAX: usize = 256;
 
 pub(super) async fn submit(remote: &Remote, commands: &[Command]) -> Result<(), RemoteError> {
@@ -106,7 +106,7 @@ fn config_change(resource: &ConfigResource, key: &str, value: Option<&str>) -> C
     }
 }
 
-/// The earlier event of the operator's request names the principal and the source.
+/// Builds an audit change. The principal and the source are in the restore request's own event.
 fn change(resource_type: &'static str, resource: &str, after: Value) -> Change {
     Change {
         by: Author {

@@ -20,7 +20,7 @@ use crate::backup::state;
 use crate::error::RemoteError;
 use crate::{Remote, TICK};
 
-/// Commands that are in flight, and topics in one command.
+/// Maximum number of commands in flight, and of topics in one command.
 const BATCH_MAX: usize = 32;
 /// Maximum number of gaps in the error message of a cancelled restore.
 const LISTED_GAPS_MAX: usize = 100;

@@ -57,7 +57,7 @@ pub(crate) struct Local {
     catalog: tokio::sync::Mutex<Option<(Uuid, Arc<Catalog>)>>,
     /// The size of each object that a survey has found, by the first 8 bytes of its nonce.
     found_objects: Mutex<BTreeMap<u64, u64>>,
-    /// The last attempt of each partition, and of the controller under the metadata group.
+    /// The last outcome by partition. The controller's outcome uses the metadata group's id.
     outcomes: Mutex<BTreeMap<GroupId, Result<(), RemoteError>>>,
 }
 
@@ -107,7 +107,7 @@ pub(crate) async fn run(remote: Arc<Remote>) {
         remote.restore.found_objects.lock().unpoisoned().clear();
         let work = async {
             if let Some(restore) = image.remote.active_restore() {
-                // Any broker can become a leader later. The steps report a failure.
+                // Preloads the catalog, as any broker can become a leader. Steps report errors.
                 drop(catalog_of(&remote, restore).await);
                 futures_util::future::join(
                     control::run(&remote, restore),
@@ -127,7 +127,7 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     }
 }
 
-/// A single topic joins live topics, which have its newest transactions.
+/// Whether to restore to the consistent point. A single topic is not: it must match live topics.
 fn is_to_point(request: &Request, options: Options) -> bool {
     request.topic.is_none() && !options.latest
 }

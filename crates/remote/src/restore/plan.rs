@@ -31,7 +31,7 @@ use crate::format::{origin_of, split_region};
 
 /// A plan is outdated if a catalog is published before it is committed.
 const ATTEMPTS_MAX: usize = 16;
-/// The shortest time without a catalog after which the original counts as stopped.
+/// Lower bound on the time without a new catalog before the original cluster counts as stopped.
 const SILENCE_MS_MIN: u64 = 3_000;
 
 pub(super) async fn begin(
@@ -242,7 +242,7 @@ async fn locate(
     Ok((source, catalog))
 }
 
-/// Locates the objects of each origin. The locations that existing topics may use never change.
+/// Records the bucket URL of each origin. A URL that existing topics may use is never changed.
 fn add_sources(restore: &mut Restore, image: &Image, catalog: &Catalog) -> Result<(), RemoteError> {
     if restore.source.is_own {
         return Ok(());

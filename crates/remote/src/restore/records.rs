@@ -39,11 +39,11 @@ use crate::format::Block;
 use crate::upload::shape::mergeable;
 use crate::{Remote, TICK};
 
-/// The blocks that a partition downloads at once, while it imports as many and their copies.
+/// Blocks per download window. A partition also holds the previous window while importing it.
 const WINDOW_BLOCKS: usize = 4;
 /// Partitions that are copied at the same time, if the memory budget allows that many.
 const PARTITIONS_MAX: usize = 16;
-/// The offsets of one window. This bounds the memory of its gap batches.
+/// Maximum number of offsets in one window. This bounds the memory of its gap batches.
 const SPAN_MAX: i64 = 64 * MIRROR_GAP_MAX;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest pause between the surveys of a partition with gaps.
@@ -226,7 +226,7 @@ impl Task {
                 for part in parts {
                     match part {
                         Ok(block) => {
-                            // A later attempt would mistake a repaired gap for a skipped one.
+                            // Otherwise a later attempt would treat a repaired gap as skipped.
                             let last = Batches::of(&block.batches).last();
                             let end = last
                                 .map_or(0, |it| it.base_offset().saturating_add(it.offset_count()));
@@ -347,7 +347,7 @@ async fn attachable(
     if chain.first_round != chain.synced.round || !manifest.rebuilt.nodes.is_empty() {
         return Ok(Vec::new());
     }
-    // A running original replaces its newest small blocks.
+    // The original cluster may still be running, and would merge its newest small blocks.
     let mut nodes = chain.nodes[..chain.nodes.len() - mergeable(&chain.nodes).len()].to_vec();
     let overlaps = |it: &Node| it.offsets.end > offsets.start && it.offsets.start < offsets.end;
     nodes.retain(overlaps);

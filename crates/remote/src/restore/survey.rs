@@ -19,10 +19,10 @@ use crate::catalog::{PartitionBackup, round_of};
 use crate::error::RemoteError;
 use crate::format::Key;
 
-/// Objects that one partition checks at the same time.
+/// Maximum number of concurrent object checks for one partition.
 const CHECKS_MAX: usize = 8;
-/// The blocks after the point in time that are searched for earlier batches. Of the other blocks,
-/// only the maximum timestamps are known.
+/// Maximum number of blocks after the target time that are searched for earlier batches. For
+/// further blocks, only the maximum timestamp is known.
 const LATE_BLOCKS_MAX: usize = 16;
 
 pub(super) struct Survey<'a> {
@@ -37,10 +37,10 @@ pub(super) struct Survey<'a> {
 pub(super) struct Subject<'a> {
     pub backup: &'a PartitionBackup,
     pub is_deleted: bool,
-    /// Whether backup was on.
+    /// Whether backup was enabled in the original cluster.
     pub has_backup: bool,
     pub until_ms: Option<i64>,
-    /// The offset up to which earlier attempts have imported it.
+    /// The offset up to which earlier attempts have imported the partition.
     pub imported_end: i64,
     /// The gaps that earlier attempts have found.
     pub recorded: Vec<Gap>,
@@ -87,7 +87,7 @@ impl<'a> Subject<'a> {
         })
     }
 
-    /// The requested records that an intact bucket lacks too.
+    /// Returns the gaps not caused by corruption, such as deleted or never uploaded records.
     fn omissions(&self, Range { start, end }: Range<i64>, until: &Until) -> Vec<Gap> {
         let backup = self.backup;
         let is_after = |at_ms| self.until_ms.is_some_and(|it| at_ms > it);
@@ -159,7 +159,7 @@ async fn check(remote: &Remote, part: Part<Node>) -> Result<Part<Node>, RemoteEr
     Ok(or_gap(&node, find(remote, node.extent).await)?.map(|()| node))
 }
 
-/// Partitions share objects, so the broker remembers those that it has found.
+/// Checks that an object exists. The result is cached, because partitions share objects.
 async fn find(remote: &Remote, extent: Extent) -> Result<(), RemoteError> {
     let (found, object) = (&remote.restore.found_objects, extent.object);
     let (digest, end) = (

@@ -8,13 +8,13 @@ use drave_protocol::record_batch::BatchHeader;
 
 use super::CLOCK_SKEW_MS_MAX;
 
-/// Observes a log from its start. The log ends before its first batch with a later timestamp. A
-/// timestamp that is later than its own upload is wrong, and is ignored if earlier records follow.
+/// Scans a log for the first batch after the target time, where the restored log ends. A timestamp
+/// later than the batch's upload time is implausible, and is ignored if earlier records follow.
 pub(super) struct Until {
     ms: i64,
-    /// Begins at the end of the log, and ends after the last omitted batch that may be earlier.
+    /// From the restored log's end to the last omitted batch that may precede the target time.
     omitted: Option<Range<i64>>,
-    /// Whether a plausible timestamp has ended the log.
+    /// Whether a batch with a plausible timestamp after the target time was found.
     pub is_reached: bool,
 }
 

@@ -10,7 +10,7 @@ use crate::bucket::Bucket;
 use crate::error::RemoteError;
 use crate::format::Key;
 
-/// A block, or offsets that have no readable one.
+/// A block, or a range of offsets without a readable block.
 pub(super) type Part<T> = Result<T, Gap>;
 
 pub(super) struct Walk<'a> {
@@ -102,7 +102,7 @@ impl<'a> Walk<'a> {
         Ok(parts)
     }
 
-    /// The history lacks the records that were written and deleted between 2 catalogs.
+    /// Returns a gap for records that were written and deleted between two catalogs.
     fn deleted_before(&mut self, end: i64) -> Part<Node> {
         let offsets = std::mem::replace(&mut self.offsets.start, end)..end;
         Err(Gap {

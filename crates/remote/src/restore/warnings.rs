@@ -14,7 +14,7 @@ use crate::Remote;
 use crate::backup::state::extended_retention_ms;
 use crate::catalog::{Catalog, Transactions};
 
-/// Deleted topics that are listed by name.
+/// Maximum number of deleted topics that are listed by name.
 const NAMES_MAX: usize = 50;
 
 pub(super) fn add(remote: &Remote, restore: &mut Restore, options: Options, catalog: &Catalog) {
@@ -66,7 +66,7 @@ fn deleted_topics(remote: &Remote, catalog: &Catalog) -> Option<String> {
     ))
 }
 
-/// The original's dynamic config is restored too, and may be the shorter one.
+/// The shorter of this broker's deleted-topic retention and the one that the backup restores.
 fn deleted_retention_ms(remote: &Remote, catalog: &Catalog) -> u64 {
     let configs = catalog.cluster.iter().flat_map(|it| it.brokers.values());
     let restored =

@@ -40,7 +40,7 @@ pub(super) enum Turn {
     Done,
     /// The job needs another turn.
     More,
-    /// The log has changed under the job. A new job continues.
+    /// The log has changed during the job. A new job continues the upload.
     Outdated,
 }
 
@@ -109,8 +109,8 @@ impl Job {
         })
     }
 
-    /// Adds blocks to the object until it is full or they have about `bytes`. Those before an
-    /// error are kept.
+    /// Adds about `bytes` of blocks to the object, or fewer if it becomes full. After an error, the
+    /// blocks that were already added are kept.
     pub(super) fn fill(&mut self, object: &mut Object, bytes: usize) -> Result<Turn, ReadError> {
         let turn = self.add_blocks(object, object.bytes.len() + bytes);
         let edits = std::mem::take(&mut self.edits);
@@ -159,7 +159,7 @@ impl Job {
                 return Ok(Turn::More);
             }
             if let Some(intact) = self.intact.take() {
-                // The tombstones of compacted values may be in the lost part only.
+                // The tombstones of compacted values may exist only in the lost objects.
                 let compacted_end = self.replica.log.prefix().end.base_offset.0;
                 if intact
                     .last()
@@ -200,7 +200,7 @@ impl Job {
         }
     }
 
-    /// Keeps the blocks so far, and folds the chain's old nodes into pages.
+    /// Seals the blocks added so far, and folds the chain's old nodes into pages.
     fn fold(&mut self, object: &mut Object, kind: ChainKind) {
         object.seal();
         while let Some(children) = shape::next_page(&self.manifest.chain(kind).nodes) {
@@ -230,8 +230,8 @@ impl Job {
         self.fold(object, Stable);
     }
 
-    /// A copy that ends within the compacted prefix lacks the keys that were overwritten after its
-    /// end. The prefix is therefore copied into the rebuilt chain, which a restore does not read.
+    /// The end of the compacted prefix. A copy that ends earlier lacks keys that were overwritten
+    /// later, so the prefix is copied into the rebuilt chain, which a restore does not read.
     fn consistent_from(&self) -> i64 {
         let compaction = self.topic.settings.compaction;
         compaction.map_or(0, |_| self.replica.log.prefix().end.base_offset.0)
@@ -294,7 +294,7 @@ impl Job {
         )
     }
 
-    /// Whether the stable chain may have kept compacted records for as long as it is allowed to.
+    /// Whether the erasure deadline has passed for compacted records in the stable chain.
     fn is_erasure_due(&self, round: u64) -> bool {
         let (stable, begun) = (&self.manifest.stable, self.manifest.copy_begun());
         let is_abandoned = begun.round != stable.first_round;
@@ -303,7 +303,7 @@ impl Job {
             && (is_abandoned || self.now_ms.abs_diff(begun.at_ms) >= self.erasure_ms)
     }
 
-    /// Whether compaction has made a new copy worthwhile. A tiered topic needs an exact one.
+    /// Whether compaction justifies uploading the log again. A tiered topic needs an exact copy.
     fn is_superseded(&self, round: u64) -> Result<bool, ReadError> {
         let (stable, start) = (&self.manifest.stable, self.manifest.start_offset);
         if stable.nodes.is_empty() || stable.first_round >= round {
@@ -313,7 +313,7 @@ impl Job {
             || stable.bytes_from(start) > 2 * self.replica.log.bytes_from(start)?)
     }
 
-    /// Returns `false` if the log has changed under the job.
+    /// Adds one block to the object. Returns `false` if the log has changed during the job.
     fn add_block(
         &mut self,
         object: &mut Object,

@@ -46,8 +46,8 @@ impl Lifetime {
         }
     }
 
-    /// Whether these blocks may join an object with `bytes` of shorter-lived blocks. Storing those
-    /// for longer must cost less than another request.
+    /// Whether blocks with this lifetime may join an object that has `bytes` of shorter-lived
+    /// blocks. Storing those bytes for longer must cost less than another request.
     pub(super) fn may_keep(self, bytes: usize) -> bool {
         match self {
             Lifetime::Unlimited => bytes < REMOTE_BLOCK_BYTES_MAX / 16,

@@ -39,7 +39,7 @@ pub(super) struct Moves {
     pub blocks: Vec<Node>,
     /// The moved pages with their children. Each follows the pages below it.
     pages: Vec<(Node, Vec<Node>)>,
-    /// The roots above all moves.
+    /// The root nodes of the trees that contain moved nodes.
     pub roots: Vec<Node>,
     /// The size of the copies, and the memory for their nodes.
     pub bytes: usize,
@@ -54,7 +54,7 @@ pub(super) struct Search<'a> {
     pub sources: &'a Sources,
     /// The nodes that end at or before this offset are deleted, or were searched already.
     pub from: i64,
-    /// The last block and its pages can exceed this.
+    /// The size limit of the moves. The last block and its pages can exceed it.
     pub bytes_max: usize,
 }
 

@@ -23,7 +23,7 @@ pub(super) struct Object {
     pub bytes: Vec<u8>,
     /// The commits that follow the upload.
     pub uploads: Uploads,
-    /// Its pages with their children.
+    /// The object's pages, each with its children.
     pub pages: Vec<(Node, Vec<Node>)>,
     /// The CRC-32C of the sealed content.
     digest: Digest,
@@ -56,8 +56,8 @@ impl Object {
         }
     }
 
-    /// Returns the CRC-32C of the content so far, which must no longer be truncated. A call after
-    /// each block finds that block in the CPU cache.
+    /// Returns the CRC-32C of the content so far, which must no longer be truncated. Calling this
+    /// after each block computes the CRC while the block is in the CPU cache.
     pub(super) fn seal(&mut self) -> u32 {
         let sealed = self.digest.get_amount() as usize;
         self.digest.update(&self.bytes[sealed..]);

@@ -32,7 +32,7 @@ use crate::rate::RateLimit;
 /// does not delay the backup of other partitions.
 const PASS_TIME: Duration = Duration::from_secs(3);
 const STALL_PAUSE: Duration = Duration::from_secs(10);
-/// Partitions that prepare or commit at the same time.
+/// Maximum number of partitions that prepare or commit concurrently.
 const PROPOSALS_MAX: usize = 128;
 
 fn object_bytes(config: &Config) -> usize {
@@ -55,13 +55,13 @@ pub(super) struct Pipeline {
     pub bytes_full: usize,
     /// The size of the next object. It shrinks while uploads time out, as on a slow link.
     bytes_max: usize,
-    /// The memory of uploaded objects.
+    /// The buffers of uploaded objects, for reuse.
     buffers: Vec<Vec<u8>>,
     /// The partitions that the current pass has not completed.
     unfinished: BTreeSet<GroupId>,
     /// The partitions in which a proposal of the current pass has failed.
     failed: BTreeSet<GroupId>,
-    /// When a proposal timed out. Such a partition is left out for a while, because it delays all.
+    /// When each partition's proposal timed out. It is skipped for a while, so others do not wait.
     stalled: BTreeMap<GroupId, Instant>,
     has_put_failed: bool,
     /// The last partition that has committed. The next pass begins after it.
@@ -172,7 +172,7 @@ impl Pipeline {
         Ok(std::mem::take(&mut self.failed))
     }
 
-    /// The size of the next object. Under a rate limit, an object is a burst of at most a second.
+    /// The size of the next object. Under a rate limit, it is at most 1 second's worth of bytes.
     pub(super) fn next_bytes(&self) -> usize {
         self.bytes_per_second()
             .clamp(REMOTE_BLOCK_BYTES_MAX as u64, self.bytes_max as u64) as usize

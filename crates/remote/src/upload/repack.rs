@@ -30,7 +30,7 @@ use crate::problems::Activity;
 use crate::waste::erasure_step_ms;
 use crate::{Remote, TICK};
 
-/// Blocks that are downloaded at the same time.
+/// Maximum number of concurrent block downloads.
 const READS_MAX: usize = 8;
 
 /// The objects to vacate.
@@ -91,7 +91,7 @@ impl<'a> Sweep<'a> {
     fn new(remote: &'a Remote, objects: Vec<ObjectId>) -> Sweep<'a> {
         let (settings, image) = (remote.bucket.settings(), remote.metadata.image());
         let mut led = remote.partitions.registry().led(&Selection::All);
-        // No catalog has the prepared uploads of such a topic.
+        // Skips topics that are being restored, because no catalog lists their prepared uploads.
         led.retain(|(it, _)| !image.remote.is_restoring(&it.topic.name, it.topic.id));
         let mut waiting = Vec::from_iter(led.into_iter().map(|(topic, replica)| Waiting {
             class: (

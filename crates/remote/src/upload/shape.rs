@@ -39,8 +39,8 @@ pub(crate) fn mergeable(nodes: &[Node]) -> &[Node] {
     &nodes[nodes.len() - small.count()..]
 }
 
-/// The offset from which the next block repeats the newest small blocks of a quiet partition. They
-/// must begin at `offset_min` or later, and have records from `time_min` or later.
+/// Returns the offset from which the newest small blocks are merged into the next block. They must
+/// begin at `offset_min` or later, and have records from `time_min` or later.
 pub(super) fn merge_start(nodes: &[Node], offset_min: i64, time_min: i64) -> Option<i64> {
     let small = mergeable(nodes);
     let mut suffixes = (0..small.len()).map(|first| &small[first..]);
