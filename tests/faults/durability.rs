@@ -22,9 +22,9 @@ const FRANZ_TOPIC: &str = "kept-by-franz";
 const PARTITIONS: i32 = 12;
 /// Kills per broker, unless `DRAVE_TEST_KILL_ROUNDS` is set.
 const ROUNDS: i32 = 2;
-/// Median time without writes after a kill.
+/// Limit on the median time without writes after a kill.
 const MEDIAN_GAP_MAX: Duration = Duration::from_millis(1_500);
-/// Longest time without writes after a kill of one broker.
+/// Limit on the longest time without writes after one broker is killed.
 const GAP_MAX: Duration = Duration::from_secs(15);
 /// Batches per partition between a broker's return and the next kill.
 const CALM_BATCHES: usize = 50;
@@ -60,7 +60,7 @@ fn acknowledged_records_keep_their_offsets_after_broker_kills() {
             let led = partitions_led_by(&kafka, id);
             let at = Instant::now();
             cluster.node_mut(id).kill();
-            // Other brokers must take over its partitions while it is down.
+            // Other brokers must take over the killed broker's partitions while it is down.
             writers.wait_acked(1);
             cluster.node_mut(id).start();
             cluster.wait_ready();

@@ -46,7 +46,7 @@ fn get(node: &Node, user: u8, path: &str) -> (String, Duration) {
     (body.to_owned(), began.elapsed())
 }
 
-/// CPU cores that the busiest broker uses while `work` runs.
+/// Returns the number of CPU cores that the busiest broker uses while `work` runs.
 fn cores(cluster: &Cluster, work: impl FnOnce()) -> f64 {
     let used = || [1, 2, 3].map(|id| cluster.node(id).cpu_seconds());
     let (began, before) = (Instant::now(), used());

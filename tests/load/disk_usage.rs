@@ -63,7 +63,7 @@ fn quiet_topics_do_not_pin_the_disk_space_of_busy_topics() {
     let used = || {
         let brokers = (1..=3).map(|id| {
             let data = cluster.node(id).data();
-            // The ballast is reserved space of a fixed size, whatever the topics hold.
+            // The ballast file reserves a fixed amount of space, regardless of the topics' data.
             let ballast = data.join("store/ballast").metadata();
             disk_bytes(&data) - ballast.map_or(0, |file| file.len())
         });

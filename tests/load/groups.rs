@@ -18,11 +18,11 @@ const PARTITIONS: usize = 200;
 const MEMBERS: usize = 50;
 /// Duration of a storm, unless `DRAVE_STORM_SECONDS` is set.
 const SECONDS: usize = 15;
-/// The minimum that brokers allow for classic groups.
+/// The shortest session timeout that brokers allow for classic groups.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 /// Size of a group with stable members, unless `DRAVE_CROWD_MEMBERS` is set.
 const CROWD: usize = 2_000;
-/// Kafka's default.
+/// Kafka's default session timeout.
 const CROWD_SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[test]

@@ -134,7 +134,7 @@ fn grow_and_shrink(kills: bool) {
         "{share:?}"
     );
     check("grown to five", began);
-    // The 2 new brokers get 2/5 of the 3 replicas.
+    // At least 2/5 of all replica data (3 copies) must move to the 2 new brokers.
     let least = kept as f64 * 3.0 * 2.0 / 5.0;
     let ratio = moved["bytes"].as_f64().expect("bytes") / least;
     print_line(&format!("growth: {ratio:.2} times the least was moved"));

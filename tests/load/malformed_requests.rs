@@ -25,8 +25,8 @@ const ATTACKERS: usize = 2;
 const RESPONSE_WAIT: Duration = Duration::from_millis(20);
 /// Interval of the valid producer's writes.
 const PAUSE: Duration = Duration::from_millis(2);
-/// Maximum ratio of the p99 among malformed requests to that among valid ones. `P99_SLACK` allows
-/// for noise in short latencies.
+/// Maximum ratio of the producer's p99 latency during malformed requests to its p99 during valid
+/// requests. `P99_SLACK` allows for noise in short latencies.
 const P99_RATIO_MAX: u32 = 2;
 const P99_SLACK: Duration = Duration::from_millis(20);
 /// Limit on memory growth. A leak in each of 10,000 requests of 28 APIs would exceed it.
@@ -51,7 +51,7 @@ fn malformed_requests_do_not_slow_down_other_clients() {
 
     let address = cluster.address(1);
     // The first run also warms up buffers and threads. Most malformed requests need a new
-    // connection, so most of these use one too.
+    // connection, so most of the well-formed requests use a new connection too.
     let calm = storm(&kafka, &address, |_| well_formed(), REQUESTS_PER_API * 4);
     let before = cluster.node(1).resident_bytes();
     let requests = REQUESTS_PER_API * apis.len();

@@ -93,7 +93,7 @@ fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
     wait_in_sync(&cluster.addresses(), &[TOPIC]);
 }
 
-/// The replicas of a partition on one side, with the preferred leaders spread evenly.
+/// Returns a partition's replicas on the brokers `side`, with preferred leaders spread evenly.
 fn replicas(partition: i32, mut side: [i32; 3]) -> [i32; 3] {
     side.rotate_left(partition as usize % 3);
     side
@@ -158,8 +158,8 @@ fn cancel_in_the_middle(kafka: &Kafka) -> usize {
     is_cancelled.into_values().filter(|it| *it).count()
 }
 
-/// Checks each partition's replicas, and waits until one of them leads, because a late cancellation
-/// has to be rolled back.
+/// Checks each partition's replicas, and waits until the leader is one of them. The wait is needed
+/// because a reassignment that is cancelled late has to be rolled back.
 fn check_placed(kafka: &Kafka, on: impl Fn(i32) -> [i32; 3]) {
     let deadline = Instant::now() + MOVED_MAX;
     loop {

@@ -74,7 +74,7 @@ fn retention_frees_space_as_fast_as_records_are_written() {
     let began = Instant::now();
     let total = BYTES_PER_SECOND * seconds;
     for second in 1.. {
-        // Three phases: with all brokers, without one, and with it again.
+        // The run has three phases: all brokers up, one broker down, and all brokers up again.
         let is_running = cluster.node_mut(DOWN).is_running();
         match written.load(Ordering::Relaxed) * 3 / total {
             0 => {}
@@ -236,7 +236,7 @@ fn assert_record(partition: i32, record: &batch::Record) {
     );
 }
 
-/// Checks all retained records: from each leader, then from the broker that was down, as leader.
+/// Checks all retained records on the current leaders, and then on the restarted broker.
 fn check_everything(cluster: &mut Cluster) {
     let all: Vec<i32> = (0..PARTITIONS).collect();
     check(&cluster.kafka(), &all);
@@ -290,10 +290,10 @@ pub(crate) fn disk_bytes(folder: &Path) -> u64 {
         return 0;
     };
     let size = |entry: std::fs::DirEntry| match entry.path() {
-        // Reserved space of a fixed size, whatever the topics hold.
+        // This file reserves a fixed amount of space, regardless of the topics' data.
         path if path.ends_with("startup-reserve") => 0,
         path if path.is_dir() => disk_bytes(&path),
-        // The file may have been deleted since.
+        // The file may have been deleted since it was listed.
         path => path.metadata().map_or(0, |metadata| {
             std::os::unix::fs::MetadataExt::blocks(&metadata) * 512
         }),

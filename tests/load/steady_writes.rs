@@ -101,7 +101,7 @@ fn write_amplification_is_at_most_1_5_with_retention_and_a_250_mb_index() {
         before.write(MIB);
         after.write(MIB);
     }
-    // Returns the bytes of all values.
+    // The closure returns the number of value bytes that it wrote.
     let mut write_steadily = |seconds: u64| {
         let values = |fillers: [&Filler; 3]| fillers.map(Filler::bytes).iter().sum::<u64>();
         let (began, values_before) = (Instant::now(), values([&before, &busy, &after]));

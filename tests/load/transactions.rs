@@ -14,8 +14,8 @@ use crate::cluster::kafka::{Kafka, code, produce, topic_name};
 use crate::print_line;
 
 const TOPIC: &str = "transactions";
-/// Number of aborted transactions, unless `DRAVE_SCALE_TRANSACTIONS` is set. The open transactions
-/// are 1% of this number, and the idle transactional ids 50%.
+/// Number of aborted transactions, unless `DRAVE_SCALE_TRANSACTIONS` is set. The test also creates
+/// 1% as many open transactions, and 50% as many idle transactional ids.
 const ABORTED: usize = 2_000;
 /// Number of non-transactional records.
 const PLAIN: usize = 20_000;
@@ -153,7 +153,7 @@ async fn leave_open(brokers: &Brokers, number: usize) -> Result<(), ClientError>
     write(&manager, &producer).await
 }
 
-/// Writes until the partition accepts it; returns the time since `from`.
+/// Retries a write until the partition accepts it. Returns the time since `from`.
 fn time_to_write(kafka: &Kafka, from: Instant) -> Duration {
     loop {
         let batch = Batch::of(&[("k", "v")]).encode();

@@ -71,7 +71,7 @@ fn end_at(cluster: &mut Cluster, id: i32, step: &str) {
     cluster.wait_ready();
 }
 
-/// Reads the result of the last round for each partition from a stopped broker.
+/// Reads each partition's latest compaction output from a stopped broker's data directory.
 fn left(data: &Path) -> Partitions {
     let store = Engine::open(&data.join("store"), EngineOptions::default()).expect("the store");
     let mut partitions = Partitions::new();
@@ -98,7 +98,7 @@ fn a_crash_at_any_compaction_step_keeps_the_latest_record_of_each_key() {
         let addresses = cluster.bootstrap();
         let kafka = || Kafka::new(&addresses);
         let mut writers = KeyedWriter::all(step, PARTITIONS, kafka);
-        // These records are too large for a single write.
+        // These records make the compaction output too large for a single write.
         for number in 0..2 {
             writers[0].write(format!("large{number}"), Some(noise(number, 600_000)));
         }

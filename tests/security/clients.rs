@@ -175,7 +175,7 @@ fn real_clients_authenticate_or_report_the_cause_of_the_failure() {
             ("LOGIN_USER", "alice"),
             ("LOGIN_PASSWORD", password),
         ];
-        // A client that is given a token uses it.
+        // A client uses any token that it is given, so pass one only for OAUTHBEARER.
         let token = (mechanism == "OAUTHBEARER").then_some(("LOGIN_TOKEN", &*token));
         common.into_iter().chain(token).collect::<Vec<_>>()
     };

@@ -174,8 +174,8 @@ impl Admin {
         Ok(response)
     }
 
-    /// Retries a request until it gets a response whose `error` is not retriable. Also returns that
-    /// error.
+    /// Retries a request until `error` extracts a non-retriable code from the response. Returns the
+    /// response and that code.
     pub(crate) fn retry<R: Request>(
         &mut self,
         version: i16,
@@ -252,7 +252,7 @@ impl Admin {
         }
     }
 
-    /// Creates credentials for users, with the SCRAM mechanism of this code.
+    /// Creates SCRAM credentials for users. `mechanism` is Kafka's code for the mechanism.
     pub(crate) fn add_users_by(&mut self, mechanism: i8, users: &[String]) {
         let hash = match mechanism {
             SHA_256 => ScramHash::Sha256,
@@ -289,7 +289,7 @@ impl Admin {
         assert!([code::NONE, 91].contains(&error), "{user}: error {error}");
     }
 
-    /// Adds an ACL for a topic, or for all: `*`.
+    /// Adds an ACL for a topic. The name `*` matches all topics.
     pub(crate) fn add_acl(&mut self, user: &str, topic: &str, operation: i8, permission: i8) {
         self.add_acl_on((TOPIC, topic), user, operation, permission);
     }

@@ -11,7 +11,7 @@ use crate::cluster::wire::frame;
 use crate::fixture::Site;
 use crate::{alone, print_line};
 
-/// Total duration for all ports.
+/// Total fuzzing time across all ports.
 const DURATION: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 4;
 const GROWTH_MAX: u64 = 128 << 20;

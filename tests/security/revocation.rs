@@ -60,7 +60,7 @@ fn may_read(wire: &mut Wire) -> io::Result<bool> {
     Ok(error != TOPIC_AUTHORIZATION_FAILED)
 }
 
-/// Connects to a broker as soon as it knows the user and the ACL.
+/// Connects to a broker as soon as the broker has loaded the user and the ACL.
 fn reader(address: &str, user: &str, from: usize) -> Wire {
     let deadline = Instant::now() + GIVE_UP;
     // Failed attempts are delayed per address, so each attempt uses a new address.

@@ -129,7 +129,7 @@ fn t(one: &[f64], other: &[f64]) -> f64 {
     (mean - other_mean) / (error + other_error).sqrt()
 }
 
-/// The largest t of all crops, and the difference of the medians in microseconds.
+/// Returns the largest Welch's t over all crops, and the difference of the medians in µs.
 fn compare(seen: &[Vec<Seen>; 2], which: usize) -> (f64, f64) {
     let micros = |seen: &Vec<Seen>| -> Vec<f64> {
         let times = seen.iter().map(|it| it.times[which].as_secs_f64() * 1e6);

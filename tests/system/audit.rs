@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::security::{Secured, fails, run, succeeds};
 
-/// Reads the whole audit log with `drave consume`. `None` if connecting timed out.
+/// Reads the whole audit log with `drave consume`. Returns `None` if the connection timed out.
 fn read(cluster: &Secured) -> Option<Vec<Value>> {
     let all = [
         "consume",

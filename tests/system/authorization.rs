@@ -92,7 +92,7 @@ enum Without {
     Error(i16),
     /// The response contains this text, and no error.
     Text(&'static str),
-    /// The response omits names.
+    /// The response omits the unauthorized resources.
     Less,
 }
 
@@ -154,7 +154,7 @@ impl Names {
     }
 
     /// Swaps existing and nonexistent names, which must look the same to a client without the
-    /// permission. Topic ids stay, because a client that knows an id has seen its topic.
+    /// permission. Topic ids are unchanged, because a client that knows an id has seen its topic.
     fn disguised(&self, missing: Need, needs: &[Need]) -> Names {
         let absent = |of: &str| {
             let is_free = needs.iter().all(|need| need.on != of);
@@ -177,7 +177,7 @@ impl Names {
     }
 }
 
-/// The operations on a resource type, by its name in the table.
+/// Returns the operations on a resource type. `on` is the type's name in the table of rows.
 fn operations(on: &str) -> &'static [&'static str] {
     match on {
         "group" => &["read", "describe", "delete"],
@@ -552,7 +552,7 @@ fn prepare(admin: &mut Wire, cases: &mut [Case<'_>]) {
         });
     }
     for (case, prepare) in prepared {
-        // Members of share groups get their partitions later.
+        // A share group member gets its partitions only in a later response.
         let is_done =
             |response: &str| errors(response).is_empty() && !response.contains("partitions: []");
         let mut last = prepare(admin, &case.names).unwrap();

@@ -385,7 +385,7 @@ fn undecodable_records_are_rejected_with_every_codec() {
     let (mut wrong, mut end) = (Vec::new(), 0);
     for packing in PACKINGS {
         for (what, expected, make) in PACKED_CASES {
-            // Kafka returns UNKNOWN_SERVER_ERROR for most of these, and accepts one.
+            // Kafka returns UNKNOWN_SERVER_ERROR for most of these cases, and accepts one batch.
             let kafkas = target.is_given() && *expected == code::INVALID_RECORD;
             if kafkas && *what == "a record longer than what is left" {
                 continue;

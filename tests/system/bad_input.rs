@@ -274,7 +274,7 @@ fn connections_with_incomplete_frames_do_not_exhaust_memory() {
     }
     let address = target.address();
     let before = resident(target);
-    // Each announces 100 MB. If the broker allocated that at once, it would be 10 GB.
+    // Each connection announces 100 MB. Allocating these frames up front would take 10 GB.
     let idle: Vec<_> = (0..100)
         .map(|_| {
             let mut wire = Wire::connect(&address).expect("the broker accepts");
@@ -306,7 +306,7 @@ fn incomplete_frames_do_not_block_other_requests_and_time_out() {
     kafka.create("bystander", 1, &[]);
     let mut bystander = kafka.leader("bystander", 0).expect("a leader");
     let records = Batch::of(&[("k", &"v".repeat(500_000))]).encode();
-    // Together they announce 100 times `request_bytes_in_flight_max`.
+    // The connections together announce 100 times `request_bytes_in_flight_max`.
     let mut slow: Vec<_> = (0..200)
         .map(|_| {
             let mut wire = Wire::connect(&cluster.address(1)).expect("the broker accepts");
@@ -376,7 +376,7 @@ fn connections_per_ip_address_are_limited() {
         let mut wire = Wire::connect(&cluster.address(1)).expect("the system accepts");
         wire.call(1, &metadata).map(|_| wire)
     };
-    // Connections that waited for the start may still be open.
+    // The connections that waited for the broker to start may still count towards the limit.
     let held: Vec<_> = (0..40).map_while(|_| connect().ok()).collect();
     assert!(
         (10..=20).contains(&held.len()),

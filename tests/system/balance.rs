@@ -98,7 +98,7 @@ fn the_cluster_rebalances_automatically_when_a_broker_joins() {
     eventually("the fourth broker", || {
         (replicas().len() == 4).then_some(())
     });
-    // Longer than the balancer needs to notice the new broker.
+    // Wait longer than the balancer needs to notice the new broker.
     std::thread::sleep(std::time::Duration::from_secs(8));
     assert_eq!(replicas(), [8, 8, 8, 0], "it is paused");
     drave(&["cluster", "balance", "--resume"], "");

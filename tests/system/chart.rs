@@ -10,7 +10,7 @@ use crate::cluster::kafka::eventually;
 use crate::cluster::ports::free_ports;
 use crate::cluster::{Cluster, drave};
 
-/// Has characters that the shell or TOML would interpret, and a Windows line ending.
+/// A password with characters that the shell or TOML would interpret, and a CRLF line ending.
 const PASSWORD_FILE: &str = "a \"b\" \\n $HOME `c`\r\n";
 
 #[derive(Clone, Copy)]
@@ -112,7 +112,7 @@ impl Release {
         self.run(principal, check)
     }
 
-    /// Waits until the check reports `expected`; an empty text stands for success.
+    /// Waits until the upgrade check prints `expected`, or succeeds if `expected` is empty.
     fn await_upgrade_check(&self, replicas: &str, expected: &str) {
         eventually(&format!("the check to report `{expected}`"), || {
             let output = self.upgrade_check(Principal::Admin, replicas);
@@ -121,7 +121,7 @@ impl Release {
         });
     }
 
-    /// The check of a rollback to 3 brokers, with the DNS names of two Services.
+    /// Runs the drain check for a rollback to 3 brokers, given the DNS names of two Services.
     fn rollback_check(&self, principal: Principal, service: &str, removed: &str) -> Output {
         let mut check = script("check-drained.sh");
         check.env("REPLICAS", "3").env("SERVICE", service);

@@ -10,7 +10,7 @@ use crate::cluster::kafka::eventually;
 use crate::cluster::ports::free_ports;
 use crate::cluster::{Cluster, drave};
 
-/// A broker, and the files of its clients.
+/// A broker, with the certificate files of its clients.
 struct Certified {
     cluster: Cluster,
     folder: tempfile::TempDir,

@@ -46,7 +46,7 @@ fn every_client_round_trips_records_with_every_codec() {
     let target = cluster::shared();
     let mut table = BTreeMap::new();
     for (client, toolchain) in CLIENTS {
-        // A total order needs one partition. The sixth round trip spreads records by key.
+        // A total order needs one partition. The sixth round trip distributes records by key.
         let round_trips = COMPRESSIONS
             .iter()
             .map(|compression| (*compression, 1))

@@ -136,7 +136,7 @@ fn a_fourth_broker_joins_becomes_a_voter_and_is_removed_and_unregistered() {
         let (done, printed) = command(cluster, name, id);
         assert!(!done && printed.contains(why), "{name} {id}: {printed}");
     };
-    // Its only peer is a follower, which can't add it but knows the other brokers.
+    // The new broker's only peer is a follower, which can't add it but knows the other brokers.
     let leader = eventually("a controller", || controller(&cluster.kafka()));
     assert_eq!(cluster.add(if leader == 3 { 2 } else { 3 }), 4);
     assert_eq!(
@@ -394,7 +394,7 @@ fn is_healthy(cluster: &Cluster) -> bool {
     health.expect("drave runs").status.success()
 }
 
-/// `/health` is served on the loopback of the broker's own part of the network.
+/// Requests `/health` inside the broker's network namespace, where it listens on loopback.
 fn health_inside(cluster: &Cluster, network: &Network, id: i32, part: u32) -> Option<Value> {
     let listener = cluster.node(id).flag("http-listen");
     let (host, port) = listener.split_once(':')?;

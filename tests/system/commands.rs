@@ -20,7 +20,6 @@ fn unique(name: &str) -> String {
     format!("{name}-{}", batch::now_ms())
 }
 
-/// A client command, ready to run.
 fn drave(arguments: &[&str]) -> Command {
     let mut command = Command::new(cluster::drave());
     command
@@ -243,7 +242,7 @@ fn json_from_consume_round_trips_through_produce_byte_for_byte() {
         written.as_bytes(),
     );
     assert!(copied.contains("\"records\": 5"), "{copied}");
-    // Partitions are read in any order; within one the order is kept.
+    // Partitions are read in any order, but the order within a partition is preserved.
     let sorted = |lines: &str| {
         let mut records: BTreeMap<i64, Vec<Value>> = BTreeMap::new();
         for line in lines.lines() {

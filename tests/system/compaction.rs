@@ -21,7 +21,7 @@ use crate::cluster::{self, Shared, Target};
 
 /// Makes leaders check for due compaction rounds continuously.
 const FLAGS: &[&str] = &["--log-cleaner-backoff-ms=50"];
-/// Makes a round due as soon as there is a new record.
+/// Topic configs that trigger a compaction round as soon as there is a new record.
 const COMPACTED: [(&str, &str); 2] = [
     ("cleanup.policy", "compact"),
     ("max.compaction.lag.ms", "1"),
@@ -156,8 +156,8 @@ fn records_without_a_key_are_rejected_with_their_batch_indexes() {
     assert_eq!(kafka.end(&topic, 0), 0);
 }
 
-/// Creates a topic that keeps offsets 1, 4 and 6 of 7. A record's timestamp is the returned time
-/// plus 1,000 ms per offset.
+/// Creates a topic of 7 records that compacts to offsets 1, 4 and 6. A record's timestamp is the
+/// returned time plus 1,000 ms per offset.
 fn with_holes(kafka: &Kafka) -> (String, i64) {
     let (topic, start) = (unique("holes"), now_ms() - 100_000);
     kafka.create(&topic, 1, &COMPACTED);

@@ -23,7 +23,7 @@ fn listing_the_groups_of_a_topic_fetches_no_offsets_of_other_topics() {
         let arguments: Vec<&str> = line.split(' ').chain(bootstrap).collect();
         succeeds(&run(cluster::drave(), &arguments, ""))
     };
-    // A response that includes this topic is longer than its name.
+    // The name is long, so the response size shows whether a response includes this topic.
     let other = "x".repeat(240);
     for topic in ["orders", other.as_str()] {
         drave(format!("topic create {topic} --partitions 1"));

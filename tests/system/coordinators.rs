@@ -102,7 +102,7 @@ fn resume_all(kafka: &Kafka, topic: &str, members: &[Member]) -> Resumed {
     })
 }
 
-/// A topic with one partition, which the broker leads.
+/// Returns a topic whose only partition is led by `broker`.
 fn topic_at(kafka: &Kafka, broker: i32, round: usize) -> String {
     let names = (0..).map(|number| format!("read-{round}-{number}"));
     let is_there = |name: &String| {
@@ -112,7 +112,7 @@ fn topic_at(kafka: &Kafka, broker: i32, round: usize) -> String {
     names.into_iter().find(is_there).expect("there are enough")
 }
 
-/// A group of this kind whose coordinator is the broker.
+/// Returns the id of a group of this kind whose coordinator is `broker`.
 fn group_at(kafka: &Kafka, kind: Kind, broker: i32, round: usize) -> String {
     let names = (0..).map(|number| format!("{kind:?}-{round}-{number}"));
     let is_there = |name: &String| {

@@ -118,7 +118,7 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
         let kept = tempfile::tempdir().expect("a folder");
         copy(&data, kept.path());
         let bytes = path.metadata().expect("a file").len();
-        // Every second file is truncated, the others get a flipped bit, each at another place.
+        // Alternate between truncation and a flipped bit, at a different position each time.
         let at = (number as u64 * 7_919 + 4_001) % bytes;
         let what = if number % 2 == 0 {
             damage::cut(&path, at);
@@ -145,8 +145,8 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
                 );
                 refused.push(what);
                 check(&kafka);
-                // The broker has served nothing, so the copy may replace its directory. It needs
-                // the newest incarnations, which the other brokers may know.
+                // The broker has served nothing, so the backup may replace its directory. The
+                // backup needs the latest incarnations, because peers may have seen them.
                 if kind != ".json" {
                     let identity = data.join("identity.json");
                     fs::copy(identity, kept.path().join("identity.json")).expect("a copy");
@@ -177,7 +177,7 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
     }
 }
 
-/// Flips a bit near the start of the largest file of a kind; a table has its data there.
+/// Flips a bit near the start of the largest file of a kind, where an SST file has its data.
 fn corrupt_largest(data: &Path, kind: &str) {
     let of_kind = files(data).into_iter().filter(|path| kind_of(path) == kind);
     let largest = of_kind.max_by_key(|path| path.metadata().expect("a file").len());

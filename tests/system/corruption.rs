@@ -38,7 +38,7 @@ fn check(kafka: &Kafka, topic: &str) -> Vec<i16> {
     errors
 }
 
-/// Stops a broker that has been killed and started since its records were written.
+/// Kills a broker, restarts it, and kills it again once it is ready.
 fn stop_after_a_start(cluster: &mut Cluster, id: i32) {
     cluster.node_mut(id).kill();
     cluster.node_mut(id).start();

@@ -143,7 +143,7 @@ fn scram_exchange(wire: &mut Wire, name: &str, password: &str, extension: &str) 
     Ok(proven.session_lifetime_ms)
 }
 
-/// A request for a token, which bob may renew.
+/// Builds a request for a token that bob may renew.
 fn wanted(life_ms: i64) -> CreateDelegationTokenRequest {
     let bob = CreatableRenewers::default()
         .with_principal_type(text("User"))

@@ -22,7 +22,7 @@ const FILE_OPTIONS: [&str; 3] = ["--profile", "--command-config", "--mirror-conf
 /// Commands that need an authorizer, a bucket or a second cluster.
 const SECURE_COMMANDS: [&str; 4] = ["acl", "tenant", "remote", "mirror"];
 
-/// Parses a command after replacing its placeholders, and its client configs by the file `empty`.
+/// Parses a command after replacing its placeholders. Client config files become `empty`.
 fn parse(words: &[String], kind: Kind, empty: &str) -> Result<(), clap::Error> {
     let mut arguments: Vec<&str> = Vec::new();
     for word in words {
@@ -94,7 +94,7 @@ fn the_task_pages_have_the_documented_results() {
     );
 }
 
-/// The examples of `--help` for one of the two clusters, in the order of the plan.
+/// Returns the `--help` examples for the secure or the plain cluster, in the plan's order.
 fn help(secure: bool) -> Vec<Example> {
     let mut examples = extract::help();
     examples.retain(|it| SECURE_COMMANDS.contains(&it.drave_commands()[0][1].as_str()) == secure);

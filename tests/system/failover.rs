@@ -107,7 +107,7 @@ fn writes_succeed_with_two_of_three_brokers_but_not_with_one() {
         };
         wire.set_timeout(Duration::from_secs(3))
             .expect("a time-out");
-        // An error or no response at all: the write must not be acknowledged.
+        // The write must not be acknowledged: it gets an error or no response.
         if let Ok(response) = cluster::kafka::produce(&mut wire, TOPIC, partition, batch()) {
             assert_ne!(
                 response.error_code,

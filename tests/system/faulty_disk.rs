@@ -21,7 +21,7 @@ fn break_leader(cluster: &mut Cluster) -> (i32, PathBuf) {
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 1, &[]);
     for offset in 0..RECORDS {
-        // Payloads this small are stored in tables.
+        // Payloads this small are stored in SST files.
         let marker = if offset == RECORDS / 2 {
             "<bad sector>"
         } else {
@@ -36,7 +36,7 @@ fn break_leader(cluster: &mut Cluster) -> (i32, PathBuf) {
     (leader, fault)
 }
 
-/// Returns the files whose creation causes a bad sector and a hung disk.
+/// Restarts a broker. Returns two paths: creating them injects a bad sector and a hung disk.
 fn restart_with_faults(cluster: &mut Cluster, id: i32) -> [PathBuf; 2] {
     let [library, program, bad, hung] =
         ["faults.so", "faulty", "bad", "hung"].map(|it| cluster.dir().join(it));

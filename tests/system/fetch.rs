@@ -123,7 +123,7 @@ fn responses_are_in_request_order_and_acks_0_gets_none() {
         wire.send(9, &silent).expect("sent");
         sent.push(wire.send(9, request).expect("sent"));
     }
-    // `receive` checks the correlation id, which skips those of requests without a response.
+    // `receive` checks the correlation id, so a response to an acks=0 request would fail here.
     for (expected, correlation_id) in [1, 3, 5, 7].into_iter().zip(sent) {
         let mut response = wire
             .receive::<kafka_protocol::messages::ProduceRequest>(9, correlation_id)

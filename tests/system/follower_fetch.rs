@@ -53,7 +53,7 @@ fn append(cluster: &Cluster) -> i64 {
     appended.base_offset
 }
 
-/// A fetch from the follower's rack that does not wait.
+/// Builds a non-waiting fetch from a consumer in the follower's rack.
 fn request(offset: i64) -> FetchRequest {
     let partition = FetchPartition::default()
         .with_fetch_offset(offset)

@@ -29,8 +29,8 @@ const VALUE_BYTES: usize = 900_000;
 /// More batches than fit on the disk.
 const BATCHES: i64 = 400;
 
-/// Consecutive refusals, 100 ms apart, after which the disk counts as full. Write-ahead logs are
-/// deleted sooner.
+/// Consecutive refusals, 100 ms apart, after which the disk counts as full. This leaves the broker
+/// enough time to delete its write-ahead logs.
 const REFUSALS_MIN: u32 = 25;
 
 /// A cluster with a broker on a small disk.
@@ -122,7 +122,7 @@ fn a_full_disk_refuses_producers_and_serves_all_other_requests() {
         taken_bytes > (DISK_BYTES - RESERVE) * 9 / 10,
         "only {taken} batches fit"
     );
-    // The write-ahead logs are too small for their deletion to admit producers again.
+    // Deleting the write-ahead logs would not free enough space to accept producers again.
     let logs = files(&cluster.node(1).data()).into_iter();
     let logs = logs.filter(|file| file.extension().is_some_and(|it| it == "log"));
     let logs = logs.filter_map(|log| log.metadata().ok());

@@ -101,7 +101,7 @@ fn a_cluster_that_grows_to_three_brokers_survives_the_loss_of_the_first_disk() {
     assert_eq!(shown["voters"], serde_json::json!([1, 2, 3]));
 }
 
-/// The section of the manual, with the addresses of its three machines on loopback.
+/// Returns the manual's section, with loopback addresses in place of its three machines.
 fn manual() -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/DEPLOYING.md");
     let manual = fs::read_to_string(path).expect("the manual");

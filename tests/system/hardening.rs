@@ -10,7 +10,7 @@ use crate::cluster::kafka::{eventually, topic_name};
 use crate::cluster::wire::Wire;
 use crate::cluster::{Cluster, drave};
 
-/// The output, as an error if the command fails.
+/// Runs a command and returns its output, as `Err` if the command fails.
 fn run(cluster: &Cluster, command: &str) -> Result<String, String> {
     let output = Command::new(drave())
         .args(command.split(' '))

@@ -102,7 +102,7 @@ fn succeeds(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// The one line of standard error of a command that must have failed.
+/// Asserts that a command failed, and returns its single line of standard error.
 fn fails(output: &Output) -> String {
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{errors}");
@@ -218,7 +218,7 @@ fn supervised(local: &Local) -> Child {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    // Before this message, the supervisor gives up if a broker exits.
+    // Until the supervisor prints this message, it gives up if a broker exits.
     wait_until("three brokers", || {
         let printed = std::fs::read_to_string(&printed).unwrap();
         printed.contains("Press Ctrl-C to stop")

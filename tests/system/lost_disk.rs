@@ -211,7 +211,7 @@ fn brokers_that_lose_their_disks_in_turn_are_fully_rebuilt() {
         assert_eq!(committed(&kafka, TOPIC, group), expected, "{group}");
     }
 
-    // All start with metadata that still names the former disks.
+    // All brokers restart with metadata that still refers to the lost disks.
     cluster.nodes_mut().iter_mut().for_each(Node::kill);
     cluster.nodes_mut().iter_mut().for_each(Node::start);
     cluster.wait_ready();
@@ -222,8 +222,8 @@ fn brokers_that_lose_their_disks_in_turn_are_fully_rebuilt() {
     }
 }
 
-/// The metadata named another directory of this broker in the meantime. That must not make the
-/// broker erase the replicas on the old disk.
+/// The metadata referred to another directory of this broker while the old disk was detached. That
+/// must not make the broker erase the replicas on the old disk.
 #[test]
 fn a_reattached_old_disk_is_used_with_its_replicas() {
     let mut cluster = Cluster::start();
@@ -311,7 +311,7 @@ fn a_partition_whose_only_replica_is_lost_is_not_recreated_empty() {
         assert_eq!(produce(partition), Some(code::NONE));
     }
 
-    // Topics created while it was down are complete.
+    // A topic that was created while the broker was down accepts writes.
     let produced = kafka.produce("comes", 0, Batch::of(&[("k", "v")]).encode());
     assert_eq!(produced.error_code, code::NONE);
     // Apply the documented remedy.
@@ -373,7 +373,7 @@ fn a_broker_that_lost_synced_data_does_not_start_until_its_directory_is_removed(
     let before = directory_id(&data);
     fs::remove_dir_all(&data).expect("removed");
 
-    // Another broker is down at the same time, so that no group has a majority until it is back.
+    // Another broker is down at the same time, so no Raft group has a majority until it returns.
     cluster.node_mut(3).kill();
     cluster.node_mut(2).start();
     std::thread::sleep(Duration::from_secs(3));

@@ -73,7 +73,7 @@ fn a_record_is_acknowledged_and_read_only_when_all_three_replicas_have_it() {
     assert_eq!(late.error_code, code::NOT_ENOUGH_REPLICAS_AFTER_APPEND);
     let next = produce(&mut leader, TOPIC, 0, record("never")).expect("Produce");
     assert_eq!(next.error_code, code::NOT_ENOUGH_REPLICAS);
-    // As in Kafka, acks=1 does not wait for replicas, but consumers do.
+    // As in Kafka, acks=1 does not wait for the replicas, but visibility to consumers does.
     let request = produce_request(TOPIC, 0, 1, record("c"));
     let mut one = leader.call(9, &request).expect("Produce").responses;
     let one = one.remove(0).partition_responses.remove(0);
@@ -119,7 +119,7 @@ fn a_new_leader_hides_records_above_the_previous_high_watermark() {
     let first = kafka.leaders(TOPIC).expect("metadata")[&0];
     let behind = (1..=3).find(|id| *id != first).expect("a follower");
     cluster.node_mut(behind).kill();
-    // Two replicas have the record, so it is not visible.
+    // Only two replicas have the record, so it is not visible.
     let request = produce_request(TOPIC, 0, 1, record("b"));
     eventually("acks=1 to be taken", || {
         let mut leader = kafka.leader(TOPIC, 0).ok()?;

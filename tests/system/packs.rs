@@ -5,7 +5,7 @@ use crate::cluster::kafka::{code, eventually};
 use crate::cluster::small_disk::{self, FileSystem, MIB};
 use crate::cluster::{Cluster, Node};
 
-/// The tail cache would serve the records otherwise.
+/// The tail cache is small, because it would otherwise serve the records instead of the packs.
 const FLAGS: [&str; 2] = ["--pack-interval-ms=100", "--tail-cache-bytes=65536"];
 
 /// Waits until a broker has written this many bytes of packs since its start.

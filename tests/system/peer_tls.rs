@@ -52,7 +52,7 @@ fn log(cluster: &Cluster, id: i32) -> String {
     fs::read_to_string(cluster.node(id).log()).expect("a log")
 }
 
-/// Waits until both connections between any two brokers are plaintext, or neither is.
+/// Waits until the connections between brokers are all plaintext or all encrypted.
 fn wait_plaintext(cluster: &Cluster, connections: u32) {
     for id in 1..=3 {
         for other in (1..=3).filter(|other| *other != id) {

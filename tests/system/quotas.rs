@@ -83,7 +83,7 @@ fn a_producer_is_throttled_to_its_quota_without_slowing_other_clients() {
         let free = scope.spawn(|| produce_for(time, free, &topic));
         (limited.join().unwrap(), free.join().unwrap())
     });
-    // After 110 batches, each one waits 0.1 s longer than the one before. About 15 more fit in 8 s.
+    // After 110 batches, each batch waits 0.1 s longer than the last. About 15 more fit in 8 s.
     assert!(
         (0.5..1.35).contains(&(limited / window_bytes)),
         "{limited} bytes"

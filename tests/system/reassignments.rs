@@ -149,7 +149,7 @@ fn killing_brokers_during_a_reassignment_loses_no_records() {
     let mut writers = Writers::with_pauses(FILLED, Duration::from_millis(2));
     (0..2).for_each(|partition| writers.follow(&cluster.bootstrap(), partition));
     writers.wait_started();
-    // 8 MB would take 80 s.
+    // At this rate, copying the 8 MB would take 80 s.
     throttle(&kafka, FILLED, 100_000);
     start_move(&kafka, FILLED, 2, &[4, 5, 3]);
     eventually("the new replicas to be created", || {
@@ -202,7 +202,7 @@ fn cancelling_a_reassignment_during_the_copy_keeps_the_original_replicas() {
     start_move(&kafka, FILLED, 2, &[1, 2, 3]);
     wait_moved(&kafka, FILLED);
     (0..2).for_each(|partition| fill(&kafka, partition, 8));
-    // 4 MB would take 40 s.
+    // At this rate, copying the 4 MB would take 40 s.
     throttle(&kafka, FILLED, 100_000);
     start_move(&kafka, FILLED, 2, &[4, 5, 6]);
     eventually("the new replicas to be there", || {

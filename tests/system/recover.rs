@@ -101,7 +101,7 @@ fn one_of_three_brokers_recovers_the_whole_cluster() {
         text(&printed)
     );
     cluster.node_mut(3).start();
-    // Records can be read at once; writes wait for a majority of the placed replicas.
+    // Records are readable immediately, but writes need a majority of the assigned replicas.
     let alone = Kafka::new(&cluster.address(3));
     alone.wait_leaders("all", PARTITIONS as usize);
     assert_eq!(alone.read_all("all", 0).len(), 1);

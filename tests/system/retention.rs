@@ -23,7 +23,7 @@ fn journal_bytes(data: &Path) -> u64 {
     let size = |entry: std::fs::DirEntry| match entry.path() {
         path if path.is_dir() => journal_bytes(&path),
         path if path.extension().is_some_and(|kind| kind == "journal") => {
-            // The file may have been deleted since.
+            // The file may have been deleted since it was listed.
             entry.metadata().map_or(0, |metadata| metadata.len())
         }
         _ => 0,
@@ -83,7 +83,7 @@ fn records_written_after_the_log_was_emptied_survive_a_restart() {
         let produced = kafka.produce(topic, 0, Batch::of(&[("k", value)]).encode());
         assert_eq!(produced.error_code, code::NONE);
     };
-    // The last of these passes the first checkpoint, and the small batches share an index point.
+    // The last large batch passes the first checkpoint. The small batches share an index point.
     let large = noise(1, VALUE_BYTES);
     (0..19).for_each(|_| produce(&large));
     (0..10).for_each(|_| produce("old"));
@@ -190,7 +190,7 @@ fn retention_limits_the_log_size_and_a_replica_that_was_down_catches_up() {
     let start = eventually("old records to go", || {
         let start = kafka.offset(topic, 0, EARLIEST).offset;
         let bytes = (RECORDS - start) as u64 * VALUE_BYTES as u64;
-        // Above this size, retention would move the start again during the reads below.
+        // Above this size, retention would advance the log start offset during the reads below.
         (bytes <= KEPT_BYTES + KEPT_BYTES / 32).then_some(start)
     });
     assert!((RECORDS - start) as u64 * VALUE_BYTES as u64 >= KEPT_BYTES - VALUE_BYTES as u64);

@@ -13,7 +13,7 @@ const TOPIC: &str = "archive";
 const CONTINUOUSLY: &str = "--scrub-interval-ms=1000";
 const UNPACKED: &str = "--pack-interval-ms=0";
 
-/// Writes one record per batch; the value follows from the offset.
+/// Writes one record per batch. Each value is derived from its offset.
 fn fill(cluster: &Cluster, records: u64, bytes: usize) {
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 1, &[]);
@@ -105,7 +105,7 @@ fn corruption_without_another_replica_stays_reported_and_the_broker_stays_up() {
 #[test]
 fn a_broker_with_a_corrupt_table_is_rebuilt_from_the_other_replicas() {
     let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY, UNPACKED]);
-    // Payloads this small are stored in tables.
+    // Payloads this small are stored in SST files.
     fill(&cluster, 150, 300);
     wait_fully_replicated(&cluster, 3);
     let data = cluster.node(3).data();

@@ -54,12 +54,12 @@ fn write(kafka: &Kafka, topic: &str, partition: i32, values: &[String]) {
     });
 }
 
-/// `count` values that begin with `kind`.
+/// Returns `count` values with the prefix `kind`.
 fn values(kind: &str, count: usize) -> Vec<String> {
     (0..count).map(|at| format!("{kind}-{at}")).collect()
 }
 
-/// A topic with one partition and a member of a group that reads it from the beginning.
+/// Creates a topic with one partition, and a group member that reads it from the beginning.
 fn member(kafka: &Kafka, name: &str) -> (String, Caller) {
     let topic = unique(name);
     kafka.create(&topic, 1, &[]);
@@ -72,7 +72,7 @@ fn member(kafka: &Kafka, name: &str) -> (String, Caller) {
 
 /// Adds a member to the group, which is named after its topic.
 fn another(kafka: &Kafka, topic: &str, name: &str) -> Caller {
-    // Kafka prepares a partition before it assigns it.
+    // Kafka initializes a share partition before it assigns the partition.
     eventually("an assignment", || {
         let joined = join(kafka, topic, topic);
         assert_eq!(joined.error, code::NONE);

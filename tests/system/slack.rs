@@ -42,7 +42,7 @@ fn produce(kafka: &Kafka, topic: &str, partition: i32, batch: &[u8]) {
     });
 }
 
-/// No partition reaches its first regular checkpoint, and together they get more than the disk has.
+/// No partition reaches its first regular checkpoint, and the total written exceeds the disk size.
 #[test]
 fn many_small_partitions_do_not_fill_a_disk_with_deleted_records() {
     const PARTITIONS: i32 = 35;

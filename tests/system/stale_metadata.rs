@@ -23,7 +23,7 @@ use crate::topics::configs::alter;
 const COMMIT_PERSISTED: Duration = Duration::from_secs(2);
 /// The ListOffsets timestamp for the log start offset.
 const EARLIEST: i64 = -2;
-/// Time for a broker to act.
+/// How long a test waits for a broker to act.
 const REACTION_TIME: Duration = Duration::from_secs(4);
 
 fn stop(cluster: &mut Cluster, brokers: &[i32]) {
@@ -188,7 +188,7 @@ fn create_on_broker_3(kafka: &Kafka, topic: &str, configs: &[(&str, &str)]) {
     wait_moved(kafka, topic);
 }
 
-/// Waits until retention has run on broker 3 with a controller, by having it delete a new record.
+/// Waits until broker 3 has run retention with a controller, by letting a new record expire.
 fn wait_for_retention(kafka: &Kafka) {
     create_on_broker_3(kafka, "expiring", &[("retention.ms", "1")]);
     let record = Batch::of(&[("k", "v")]).encode();
@@ -238,7 +238,7 @@ fn an_isolated_broker_whose_clock_is_days_ahead_deletes_nothing() {
     let record = Batch::of(&[("k", "v")]).encode();
     assert_eq!(kafka.produce(TOPIC, 0, record).error_code, code::NONE);
 
-    // The others return while a trim that was decided by the wrong clock waits for a controller.
+    // The other brokers return while a trim based on the wrong clock waits for a controller.
     stop(&mut cluster, &[1, 2]);
     sleep(REACTION_TIME);
     start(&mut cluster, &[1, 2]);

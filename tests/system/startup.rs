@@ -77,7 +77,7 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     found
 }
 
-/// One broker's flags on ports of its own, with its data in `dir`.
+/// Returns the flags for a standalone broker on free ports, with its data in `dir`.
 fn alone(dir: &Path) -> Vec<String> {
     let ports = cluster::ports::free_ports(3);
     vec![
@@ -209,7 +209,7 @@ fn a_port_in_use_is_named_in_the_error() {
 fn a_broker_with_the_id_of_a_running_broker_is_refused() {
     let cluster = Cluster::start();
     let dir = tempfile::tempdir().expect("a folder");
-    // For example a replaced machine that is switched on again, or a copied configuration.
+    // This happens if a replaced machine is switched on again, or a configuration is copied.
     let mut args = alone(dir.path());
     args[0] = "--node-id=3".to_owned();
     args.push(format!("--peers={}", cluster.node(3).flag("peers")));

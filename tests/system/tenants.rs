@@ -159,7 +159,7 @@ fn without_an_authorizer_a_tenant_is_not_created_but_can_be_removed() {
     assert!(fails(&drave("add")).contains("nothing was changed"));
     assert!(fails(&drave("remove")).contains("does not exist"));
 
-    // A tenant from the time when the cluster had an authorizer.
+    // Simulate a tenant that was created while the cluster had an authorizer.
     let prefix = AlterableConfig::default()
         .with_name(PREFIX.into())
         .with_value(Some("unenforced.".into()));

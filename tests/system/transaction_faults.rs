@@ -160,7 +160,7 @@ fn a_transaction_accepts_requests_only_from_its_producer() {
             ("lower epoch", producer.later(-1), code::PRODUCER_FENCED),
         ];
         for (who, mut caller, coordinators) in callers {
-            // Partitions and groups return a different error for a wrong epoch.
+            // For a wrong epoch, partition leaders and group coordinators return a different error.
             let others = match coordinators {
                 code::PRODUCER_FENCED => code::INVALID_PRODUCER_EPOCH,
                 error => error,
@@ -210,7 +210,7 @@ fn transactions_are_ended_once_and_only_if_they_are_open() {
             producer.end(end, true),
             code::INVALID_TXN_STATE,
         );
-        // A producer of version 2 can't know whether its transaction is open.
+        // With transaction version 2, a producer can't know whether its transaction is open.
         let aborted = [code::INVALID_TXN_STATE, code::NONE][usize::from(version == "2")];
         check("abort of nothing", producer.end(end, false), aborted);
         for (round, committed) in [true, false].into_iter().enumerate() {
@@ -234,7 +234,7 @@ fn transactions_are_ended_once_and_only_if_they_are_open() {
             check(
                 "the contrary",
                 before.clone().end(end, !committed),
-                // The coordinator cannot tell this commit from one after a timeout.
+                // The coordinator cannot distinguish this commit from a commit after a timeout.
                 if version == "2" && !committed {
                     code::PRODUCER_FENCED
                 } else {
@@ -255,7 +255,7 @@ fn transactions_are_ended_once_and_only_if_they_are_open() {
     assert_settled(&kafka, &topic, &[9]);
 }
 
-/// Two partitions of a topic with one leader, and another partition.
+/// Returns two partitions that have the same leader, and any third partition.
 fn neighbours(kafka: &Kafka, topic: &str) -> [i32; 3] {
     let leaders = kafka.leaders(topic).expect("leaders");
     let pairs = leaders

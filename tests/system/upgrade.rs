@@ -32,7 +32,7 @@ const SHARE_GROUPS: i64 = 5;
 const DEAD_LETTERS: i64 = 6;
 /// The first level with mirrors.
 const MIRRORS: i64 = 9;
-/// The first level whose markers name their transaction. Its first group epoch is 2, not 1.
+/// The first level whose markers identify their transaction. Its groups start at epoch 2, not 1.
 const NAMED_MARKERS: i64 = 11;
 /// A topic and a group with a committed and an open transaction.
 const TRANSACTED: &str = "transacted";
@@ -168,7 +168,7 @@ fn mirror(cluster: &Cluster, arguments: &str) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// Leaves a paused mirror, whose topic has the offsets 1 and 2.
+/// Creates a paused mirror whose topic has records at offsets 1 and 2.
 fn keep_mirror(cluster: &Cluster) {
     let source = Cluster::start_with(1, &[]);
     source
@@ -388,7 +388,7 @@ fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
     assert_eq!(finalized["level"], level(&cluster));
     assert_intact(&kafka);
     check(&kafka, "written", &writers.stop());
-    // The earlier binary can't read the new formats, so the brokers refuse it until it is replaced.
+    // The earlier binary can't read the new formats, so its peers refuse it until it is upgraded.
     cluster.node_mut(3).kill();
     cluster.node_mut(3).set_binary(&earlier);
     cluster.node_mut(3).start();

@@ -40,7 +40,7 @@ fn verify(cluster: &Cluster, arguments: &[&str], expected: i32) -> Value {
     serde_json::from_str(&report).unwrap()
 }
 
-/// Broker, kind, first and last offset of each difference of the only finding.
+/// Returns the broker, kind, and first and last offset of each difference in the only finding.
 fn differences(report: &Value) -> Value {
     assert_eq!(report["findings"].as_array().unwrap().len(), 1, "{report}");
     let differences = report["findings"][0]["differences"].as_array().unwrap();
@@ -82,7 +82,7 @@ fn tamper(cluster: &mut Cluster, id: i32, change: impl FnOnce(&SharedLog)) {
     wait_fully_replicated(cluster, id);
 }
 
-/// Replaces the start of the last occurrence of a record's text by `word`.
+/// Overwrites the start of a record's value in the log with `word`, and updates the checksums.
 fn forge(log: &SharedLog, offset: i64, word: &[u8]) {
     let mut entries = log.read(1, u64::MAX, usize::MAX).unwrap();
     let text = value(offset).into_bytes();

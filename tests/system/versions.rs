@@ -237,7 +237,7 @@ fn every_advertised_version_of_the_cluster_apis_works() {
         if version >= 10 {
             assert_eq!(response.topics[0].topic_id, id, "Metadata {version}");
         }
-        // All topics: an empty array in version 0, a null array later.
+        // To request all topics, version 0 uses an empty array, and later versions a null array.
         let all = if version == 0 { Some(Vec::new()) } else { None };
         let response = kafka
             .any(version, &request.with_topics(all))
@@ -542,7 +542,7 @@ fn every_advertised_version_of_the_group_apis_works() {
     }
 }
 
-/// Joins, syncs, heartbeats and leaves, with each API's newest version up to JoinGroup's.
+/// Joins, syncs, heartbeats and leaves. Each API's version is capped at the JoinGroup version.
 fn join_sync_beat_and_leave(
     advertised: &Advertised,
     wire: &mut Wire,

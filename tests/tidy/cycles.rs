@@ -57,7 +57,7 @@ fn uses(root: &Path, sources: &[(PathBuf, String)]) -> Uses {
     modules.iter().map(of).collect()
 }
 
-/// The path of a file's module; none for tests and the crate's own roots.
+/// Returns the module path of a file, or `None` for tests and crate roots.
 pub(crate) fn module(file: &Path) -> Option<String> {
     let path = file.with_extension("");
     let names: Vec<&str> = path.iter().filter_map(|name| name.to_str()).collect();

@@ -261,7 +261,7 @@ fn no_code_continues_after_a_poisoned_lock() {
     }
 }
 
-/// RocksDB has only text for its errors; `storage/src/error.rs` classifies it.
+/// RocksDB reports its errors only as text, which `storage/src/error.rs` classifies.
 #[test]
 fn raft_and_storage_errors_are_typed() {
     for (path, text) in ["raft/src", "storage/src"].into_iter().flat_map(sources) {
@@ -390,7 +390,7 @@ fn there_are_no_placeholder_macros_or_ignored_tests() {
     }
 }
 
-/// Shared code belongs in a crate, and a module's file is where its name says.
+/// Shared code belongs in a crate, and a module's path must determine its file.
 #[test]
 fn no_module_is_included_by_path() {
     for folder in FOLDERS {

@@ -54,7 +54,7 @@ pub(crate) fn read<T: DeserializeOwned>(
     }
     let mut bytes = Vec::new();
     reader.take(bytes_max).read_to_end(&mut bytes)?;
-    // Only the version has the same place in every format: read it before the rest.
+    // Read the version first, because it is the only field that all formats share.
     let Version { version: found } = serde_json::from_slice(&bytes)?;
     if found != u64::from(version) {
         return Err(ReadError::Version {

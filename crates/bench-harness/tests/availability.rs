@@ -218,7 +218,7 @@ fn a_partition_that_never_recovers_is_reported_as_unrecovered() {
 fn gaps_from_a_low_produce_rate_are_not_interruptions() {
     let mut history = run(1, 20_000);
     for sent in (0..20_000).step_by(500) {
-        // Records acknowledged together count as one for the pace.
+        // Simultaneous acknowledgements count once in the mean acknowledgement interval.
         (0..20).for_each(|_| acknowledge(&mut history, 0, sent, sent + 2));
     }
     fault(&mut history, 5000, 9000);
@@ -247,7 +247,7 @@ fn a_fault_after_the_last_response_has_no_impact() {
 fn latency_is_reported_by_phase() {
     let mut history = run(1, 30_000);
     steady(&mut history, 0, &[(4002, 5000), (15_002, 18_000)]);
-    // The first fault ends after the recovery, the second one before it.
+    // The first fault ends after the partition recovers, and the second fault before it does.
     fault(&mut history, 4000, 6000);
     fault(&mut history, 15_000, 16_000);
     let latency = measured(&history).latency;

@@ -29,8 +29,8 @@ fn log(records: &[(i64, u64)]) -> Vec<Seen> {
     seen.collect()
 }
 
-/// One producer, one partition, one replica. `acked` is the acknowledged offset of each record,
-/// `found` the log.
+/// Builds a history with one producer, one partition and one replica. `acked` has each record's
+/// acknowledged offset, and `found` is the final log.
 fn history(kind: (i16, bool), acked: &[Option<i64>], found: &[(i64, u64)]) -> History {
     let writes = (0..).zip(acked).map(|(sequence, offset)| Write {
         id: id(sequence),
@@ -543,7 +543,7 @@ fn every_planted_defect_is_detected_in_a_complex_history() {
         FindingKind::DeletedWithoutCause,
         FindingKind::Stalled,
         FindingKind::BrokerExited,
-        // `availability.rs` tests these.
+        // `availability.rs` tests the following kinds.
         FindingKind::Unavailable,
         FindingKind::SlowRecovery,
         FindingKind::HighLatency,

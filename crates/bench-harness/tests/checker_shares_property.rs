@@ -16,7 +16,7 @@ const LOCK_US: u64 = 1_000_000;
 /// One-way latency of a request or response.
 const LATENCY_US: u64 = 50;
 
-/// The next event, some time after the previous one.
+/// An event of the simulation.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     /// The member fetches, or acknowledges its records. The number selects the record count and the

@@ -24,8 +24,8 @@ fn seen(sequence: u64) -> Seen {
     }
 }
 
-/// One producer, two partitions, one replica. All four records are in one transaction and
-/// acknowledged; `found` are those in the log.
+/// Builds a history with one producer, two partitions and one replica. Its four acknowledged
+/// records form one transaction. `found` lists the sequences that are in the log.
 fn history(ending: Ending, found: &[u64]) -> History {
     let writes = (0..4).map(|sequence| Write {
         id: id(sequence),

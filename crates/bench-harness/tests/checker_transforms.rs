@@ -12,8 +12,8 @@ use drave_bench::record::RecordId;
 
 /// The producer that writes eight records to partition 0. The first and the fifth are transformed.
 const SOURCE: u32 = 0;
-/// The member that derives a record from each of those two, in two transactions, and writes them to
-/// partition 1.
+/// The member that derives a record from each of the two transformed records, in separate
+/// transactions, and writes the derived records to partition 1.
 const MEMBER: u32 = 1;
 /// A second member, which is idle by default.
 const OTHER: u32 = 2;
@@ -119,7 +119,7 @@ fn committed(asked_us: u64) -> Ending {
     Ending::Committed { asked_us }
 }
 
-/// The history up to the transactions.
+/// Builds the history as it is before the first transaction.
 fn begun() -> History {
     let producers = [SOURCE, MEMBER, OTHER].map(|producer| ProducerKind {
         producer,

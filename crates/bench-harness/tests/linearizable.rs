@@ -57,14 +57,14 @@ impl Model for Name {
     }
 }
 
-/// Whether `next` may come before all of `rest`.
+/// Whether operation `next` may be ordered before all operations in `rest`.
 fn may_be_first<S>(calls: &[Call<S>], rest: &[usize], next: usize) -> bool {
     let called_us = calls[next].called_us;
     let ended_before = |it: &usize| calls[*it].answered_us.is_some_and(|at| at < called_us);
     !rest.iter().any(ended_before)
 }
 
-/// Tries all orders.
+/// Whether a valid order exists, by exhaustive search.
 fn exists<M: Model>(model: &M, calls: &[Call<M::Step>], state: &M::State, rest: &[usize]) -> bool {
     let all_answered = rest.iter().all(|it| calls[*it].answered_us.is_none());
     all_answered
@@ -110,7 +110,7 @@ fn assert_like_brute_force<M: Model<State: std::fmt::Debug>>(model: &M, calls: &
     }
 }
 
-/// Operations with random results, which are linearizable by chance.
+/// Generates operations with random results, so only some histories are linearizable.
 fn any_calls<S: std::fmt::Debug + Clone>(
     step: impl Strategy<Value = S>,
     writes: impl Fn(&S) -> bool + Clone,

@@ -188,7 +188,7 @@ fn a_link_drops_the_configured_fraction_of_packets() {
     let mut received = 0;
     for number in 0..count {
         send(&network, &first, 2, number);
-        // In small groups, so that no buffer overflows.
+        // Send in small bursts, so that no buffer overflows.
         if number % 50 == 49 {
             let deadline = Instant::now() + ARRIVED;
             let mut traffic = network.traffic(1, 2);

@@ -8,8 +8,8 @@ use proptest::prelude::*;
 
 const CLIENTS: usize = 5;
 
-/// An operation of a client: the times from its last operation to the request, to the effect
-/// and to the response; which operation it is; whether the response is lost.
+/// A planned operation of a client: the delays before its request, its effect and its response, the
+/// choice of operation, and whether the response is lost.
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     pause_us: u64,
@@ -117,8 +117,8 @@ fn topic_history(plans: &[Plan]) -> History {
     })
 }
 
-/// Offsets that can't have been current during `fetch`: one that was committed later, one that had
-/// been replaced before, and one that was never committed.
+/// Returns offsets that `fetch` cannot have read: one committed after the fetch, one replaced
+/// before the fetch, and one never committed.
 fn impossible(operations: &[Operation], fetch: &Operation) -> Vec<i64> {
     let before = |earlier: &Operation, later: &Operation| {
         earlier.answer == OperationResult::Done && earlier.answered_us < later.called_us

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// Bytes with a meaning in many formats.
 const SPECIAL_BYTES: [u8; 24] = *b"\x00\x01\x02\x7f\x80\xfe\xff\x10,=:/.*\"\\n{}[$(1\x20";
-/// Cases between two clock reads.
+/// Number of cases to run between two checks of the clock.
 const CASES_AT_ONCE: u64 = 1_000;
 /// A mutated input exceeds the longest valid one by at most this many bytes.
 const LONGER_MAX: usize = 64;

@@ -86,8 +86,8 @@ pub fn lacks_producer_id(batch: &[u8]) -> bool {
     batch.get(43..51).is_some_and(|mut id| id.get_i64() == -1)
 }
 
-/// The base offset of the first batch in `fetched`, if that batch equals `sent` from the checksum
-/// on. The broker sets fields before the checksum.
+/// Returns the base offset of the first batch in `fetched`, if that batch equals `sent` from the
+/// checksum field onwards. The broker may rewrite the fields before the checksum.
 pub fn base_offset_of(sent: &[u8], mut fetched: &[u8]) -> Option<i64> {
     let is_same = fetched.get(17..)?.starts_with(sent.get(17..)?);
     is_same.then(|| fetched.get_i64())

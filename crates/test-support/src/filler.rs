@@ -198,8 +198,8 @@ pub fn fill(fillers: &mut [(&mut Filler, u32)]) {
     }
 }
 
-/// Fills the disk with a kept topic and a topic that gets `deleted` of every `kept + deleted`
-/// batches. Then deletes the second: half of its space must become available to the first.
+/// Fills the disk with two topics in the ratio `kept` to `deleted`, and deletes the second topic.
+/// Half of that topic's space must become available to the first topic.
 pub fn check_deletion_frees_space(cluster: &Cluster, kept: u32, deleted: u32) {
     let mut keeper = Filler::create(cluster, "kept", Shape::LARGE, &[]);
     let mut other = Filler::create(cluster, "deleted", Shape::LARGE, &[]);

@@ -202,8 +202,8 @@ impl Kafka {
         acknowledged.retain(|(name, _), _| name != topic);
     }
 
-    /// Waits until every broker lists `partitions` partitions of the topic, all with leaders.
-    /// Also waits until each serves the partitions that it leads. Returns the topic's id.
+    /// Waits until every broker lists `partitions` partitions of the topic, all with leaders, and
+    /// serves the partitions that it leads. Returns the topic's id.
     pub fn wait_leaders(&self, topic: &str, partitions: usize) -> Uuid {
         let mut id = Uuid::nil();
         for address in &self.bootstrap {
@@ -233,7 +233,7 @@ impl Kafka {
             .collect())
     }
 
-    /// Waits for the broker id of a partition's leader. Metadata has none during a transfer.
+    /// Waits for a partition's leader and returns its id. Metadata shows none during a transfer.
     pub fn wait_leader(&self, topic: &str, partition: i32) -> i32 {
         eventually("a leader", || self.leaders(topic).ok()?.remove(&partition))
     }
@@ -291,7 +291,7 @@ impl Kafka {
             let mut wire = self.leader(topic, partition).ok()?;
             if may_be_committed {
                 match self.find_at_end(topic, partition, batch) {
-                    // Some tests produce the same bytes repeatedly.
+                    // Some tests resend the same bytes, so only a later offset is a match.
                     Ok(Lookup::Found(base_offset, log_start)) if Some(base_offset) > previous => {
                         let response = produce_response::PartitionProduceResponse::default()
                             .with_index(partition)
@@ -303,7 +303,7 @@ impl Kafka {
                         retries += 1;
                         return None;
                     }
-                    // Includes failed lookups, because some tests make reads fail on purpose.
+                    // This arm also covers failed lookups, because some tests make reads fail.
                     _ => {}
                 }
             }

@@ -17,7 +17,7 @@ use super::wire::Wire;
 
 /// Number of records in a batch, of 100 bytes each.
 pub const BATCH_RECORDS: i32 = 10;
-/// The test fails if a partition refuses writes for longer.
+/// The test fails if a partition refuses writes for longer than this.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a replica to catch up.
 const IN_SYNC_MAX: Duration = Duration::from_secs(60);
@@ -37,7 +37,7 @@ pub struct Ledger {
     /// Name of the writer and prefix of its keys.
     pub writer: String,
     pub partition: i32,
-    /// In order of their sequences.
+    /// The acknowledged batches, in sequence order.
     pub acked: Vec<Acked>,
 }
 

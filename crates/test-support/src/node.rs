@@ -37,7 +37,7 @@ pub(super) struct Place {
     pub(super) namespace: Option<String>,
 }
 
-/// Whether the brokers' shared disk is so full that the default limit would block reassignments.
+/// Whether the host's disk is so full that the default disk usage limit blocks reassignments.
 fn is_host_disk_crowded() -> bool {
     let path = std::env::temp_dir();
     let space = DiskSpace::at(&path).expect("the size of the disk");
@@ -227,7 +227,7 @@ impl Node {
         self.clock_ahead = Some(ahead.to_owned());
     }
 
-    /// Plants a bug for the next starts.
+    /// Enables a planted bug from the next start on. `None` disables it.
     pub fn set_planted_bug(&mut self, name: Option<&str>) {
         self.planted_bug = name.map(str::to_owned);
     }

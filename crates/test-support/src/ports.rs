@@ -31,7 +31,7 @@ pub fn free_ports(count: usize) -> Vec<u16> {
         }
         let candidate = FIRST + next;
         next = (next + 1) % COUNT;
-        // Also try to connect: a listener with SO_REUSEADDR may not prevent ours.
+        // Also try to connect, because binding may succeed despite a listener with SO_REUSEADDR.
         if TcpStream::connect(("127.0.0.1", candidate)).is_err()
             && TcpListener::bind(("127.0.0.1", candidate)).is_ok()
         {

@@ -141,8 +141,8 @@ fn run(program: &str, flags: &[&str], paths: &[&Path]) -> std::io::Result<String
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Configures brokers without starting them. Broker `id` has its data on a new file system. Bind
-/// the pair in this order, so that the disk is unmounted before the cluster's folder is deleted.
+/// Configures brokers without starting them. Broker `id` has its data on a new file system.
+/// Destructure the result in order, so that the disk is unmounted before its folder is deleted.
 pub fn prepare(
     count: u16,
     id: i32,

@@ -20,9 +20,9 @@ use super::kafka::{Kafka, code, eventually, produce_request, text, topic_name};
 use super::keyed::{KeyedBatch, Pair};
 use super::wire::Wire;
 
-/// Key type of FindCoordinator.
+/// The FindCoordinator key type for transactional ids.
 const TRANSACTION: i8 = 1;
-/// Batch attribute flag.
+/// The batch attribute bit of transactional batches.
 const TRANSACTIONAL: i16 = 0x10;
 
 /// Version of the transaction protocol.

@@ -1,7 +1,7 @@
 //! A frame-level connection to a broker.
 //!
-//! Messages are encoded by the crate `kafka-protocol`, frames and record batches by the tests. They
-//! share no code with the broker, so that its bugs are not repeated here.
+//! The `kafka-protocol` crate encodes the messages, and the tests encode frames and record batches.
+//! The tests share no encoding code with the broker, so that they do not repeat its bugs.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};

@@ -36,7 +36,7 @@ pub(super) struct Gathering {
     /// How long members join and leave before the membership is stable.
     pub(super) lasts: Duration,
     pub(super) session_timeout: Duration,
-    /// Number of coordinator kills during that time.
+    /// Number of coordinator kills while members join and leave.
     pub(super) kills: u32,
 }
 

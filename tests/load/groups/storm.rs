@@ -24,7 +24,7 @@ pub(super) struct Storm {
     pub(super) group: String,
     pub(super) session_timeout: Duration,
     pub(super) claims: Mutex<Claims>,
-    /// Members that are in the group at this time stay.
+    /// The end of the storm. Members that are in the group at this time stay in it.
     pub(super) ends_at: Instant,
     /// Signals the remaining members to leave.
     pub(super) is_over: watch::Receiver<bool>,
@@ -92,7 +92,7 @@ impl Storm {
             .await
     }
 
-    /// Follows the group's assignments indefinitely.
+    /// Sends heartbeats indefinitely, and rejoins when the assignment changes.
     async fn live(&self, member: &mut AnyMember, id: u64) -> Result<(), ClientError> {
         loop {
             let partitions = match member.join().await {

@@ -43,7 +43,7 @@ impl StreamsMember {
         }
     }
 
-    /// Joins the group, or follows its assignment. Returns the partitions of its tasks.
+    /// Joins the group, or reconciles a new assignment. Returns the partitions of the tasks.
     pub(super) async fn join(&mut self) -> Result<BTreeSet<i32>, ClientError> {
         loop {
             self.owned = self.assigned.clone();

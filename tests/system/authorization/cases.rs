@@ -1,5 +1,5 @@
-//! Kafka's test cases for topics, groups and the cluster that the table lacks. `kafka-cases.tsv`
-//! lists them all.
+//! Kafka's test cases for topics, groups and the cluster that `rows.rs` does not cover.
+//! `kafka-cases.tsv` lists them all.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -183,7 +183,7 @@ const ABSENT: [(i16, [i16; 3]); 18] = [
     (33, [29, 29, 3]),
     (44, [29, 29, 3]),
 ];
-/// A request by topic id has no name to keep secret.
+/// A request by topic id reveals no topic name, so all three users get the same error.
 const BY_ID: [i16; 3] = [code::UNKNOWN_TOPIC_ID; 3];
 
 #[test]

@@ -1,4 +1,4 @@
-//! Kafka's test cases for idempotent and transactional producers that the table lacks.
+//! Kafka's test cases for idempotent and transactional producers that `rows.rs` does not cover.
 
 use std::collections::BTreeSet;
 

@@ -56,9 +56,9 @@ impl Row {
     }
 }
 
-/// All rows. A need is an operation and a resource; `new` is a topic that does not exist. A missing
-/// need that ends in `?` hides names instead of causing an error. Any other causes the
-/// authorization error of its resource, or the error or text after `=`.
+/// Returns all rows. Each required permission is an operation and a resource; `new` is a
+/// nonexistent topic. Without a permission that ends in `?`, the response omits names. Without any
+/// other, it has the resource's authorization error, or the error or text after `=`.
 #[rustfmt::skip] // one case per paragraph
 pub(super) fn rows() -> Vec<Row> {
     vec![

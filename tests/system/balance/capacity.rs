@@ -19,8 +19,8 @@ const RESERVE_FLAG: &str = "--disk-reserve-bytes=41943040";
 const FULL_FREE_BYTES: u64 = 8 * MIB;
 const BATCH_BYTES: usize = 900_000;
 
-/// Starts brokers with a small disk each. Bind the pair in this order, so that the disks are
-/// unmounted first.
+/// Starts brokers with a small disk each. Destructure the result in order, so that the disks are
+/// unmounted before the cluster is dropped.
 fn start(count: u16, flags: &[&str]) -> Option<(Cluster, Vec<SmallDisk>)> {
     let flags = [flags, &["--balancer-disk-max-load=0.8"]].concat();
     let cluster = Cluster::prepared(count, &flags);
@@ -82,7 +82,7 @@ fn replacing_a_lost_brokers_replicas_respects_disk_limits_and_it_is_refilled_lat
         let sizes = (1..=4).flat_map(|id| held_bytes(&cluster.address(id), "orders").into_values());
         sizes.filter(|bytes| *bytes > 10_000_000).count() == 12
     });
-    // The broker counts preallocated files as free space, so use its own figure.
+    // The broker counts preallocated files as free space, so use the value that it reports.
     for (disk, broker) in disks
         .iter()
         .zip(status(&cluster)["brokers"].as_array().unwrap())
@@ -188,8 +188,8 @@ fn leadership_moves_off_a_full_broker_unless_all_brokers_are_full() {
     assert!(before > 0);
     fill(&cluster, &disks, 2);
     fill(&cluster, &disks, 3);
-    // Nothing should happen, so there is no condition to wait for. This is more than one round of
-    // returning leadership to the preferred leaders.
+    // Nothing should happen, so there is no condition to wait for. The sleep covers more than one
+    // round of preferred leader election.
     std::thread::sleep(Duration::from_secs(7));
     assert_eq!(transfers(), before);
 }

@@ -105,7 +105,7 @@ fn a_diverged_replica_is_reported_and_rebuilt() {
         metrics.contains(compacted).then_some(())
     });
     assert!(cluster.node_mut(leader).terminate().success());
-    // The result of the previous round may still exist.
+    // The previous compaction round's output may still exist, so there can be two logs.
     assert!((1..=2).contains(&forget_first_batches(&cluster.node(leader).data())));
     cluster.node_mut(leader).start();
     cluster.wait_ready();
@@ -173,7 +173,7 @@ fn a_follower_of_a_formerly_compacted_topic_catches_up_after_records_are_deleted
     cluster.wait_ready();
     wait_fully_replicated(&cluster, 3);
 
-    // No write is committed without broker 3 now.
+    // From now on, no write can be committed without broker 3.
     cluster.node_mut(2).kill();
     let kafka = Kafka::new(&cluster.bootstrap_without(2));
     eventually("a write without broker 2", || {

@@ -14,7 +14,7 @@ const LANES: u64 = 4;
 const STEPS: usize = 30;
 const KEYS: usize = 9;
 const PRODUCERS: usize = 2;
-/// Written at the end of each history, because Kafka compacts records only when newer ones exist.
+/// Key of the records that end a history. Kafka compacts records only when newer ones exist.
 const END: &str = "end";
 
 /// A seeded random number generator.

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::*;
 use crate::topics::configs::{alter, alter_brokers};
 
-/// Value of a series in `/metrics` of all brokers together.
+/// Returns the values of a series in `/metrics` across all brokers.
 fn metric(cluster: &cluster::Cluster, series: &str) -> Vec<f64> {
     let all = (1..=3).map(|id| cluster.node(id).metrics());
     let lines = all.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>());

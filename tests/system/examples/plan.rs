@@ -148,7 +148,7 @@ pub(super) fn run(shell: &Shell, example: &Example) {
     if is_copy_source {
         write_transactions(shell);
     } else if words.starts_with("drave consume") && !words.contains("--timeout-ms") {
-        // Replaces Ctrl-C.
+        // A timeout ends the command in place of Ctrl-C.
         line = line.replacen("drave consume", "drave consume --timeout-ms 3000", 1);
     } else if words.starts_with("drave txn describe") {
         let kafka = shell.kafka();

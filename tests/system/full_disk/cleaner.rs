@@ -13,7 +13,7 @@ const COMPACTED: [(&str, &str); 3] = [
     ("min.cleanable.dirty.ratio", "0.01"),
     ("segment.ms", "100"),
 ];
-/// The cleaner limits its own CPU use.
+/// Time limit for compaction. It is long because the cleaner limits its own CPU use.
 const CLEANING_LIMIT: Duration = Duration::from_secs(180);
 
 fn restart_with_cleaner(cluster: &mut Cluster, filler: &mut Filler) {
@@ -67,7 +67,7 @@ fn compaction_frees_a_disk_filled_by_a_topic_with_100_keys() {
     check_cleaning_frees_a_full_disk(20_000);
 }
 
-/// 30 MB are live, and the reserve is 12.8 MiB.
+/// The live data is 30 MB, and the reserve is 12.8 MiB.
 #[test]
 fn compaction_frees_a_full_disk_whose_live_data_exceeds_the_reserve() {
     check_cleaning_frees_a_full_disk(300_000);

@@ -82,7 +82,7 @@ fn deleting_a_corrupt_entry_frees_a_full_disk() {
         let batch = Batch::of(&[("k", &super::value(offset))]).encode();
         (kafka.produce("lost", 0, batch).error_code == code::NONE).then_some(())
     };
-    // Less than the distance between two retained checkpoints.
+    // Write less than the distance between two retained checkpoints.
     (1..=60).for_each(|offset| write(offset).unwrap());
     kafka.create("filler", 1, &[]);
     assert!(super::fill(&kafka, "filler", 0, super::BATCHES).1.is_some());

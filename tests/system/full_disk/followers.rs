@@ -16,7 +16,7 @@ use crate::topics::configs::{alter, alter_brokers};
 const DISK: FileSystem = FileSystem::Tmpfs(128 * MIB);
 const TOPIC: &str = "filled";
 const VALUE_BYTES: usize = 100_000;
-/// Includes a round of compaction, which limits its own CPU use.
+/// Time limit for catching up. It allows for a compaction round, whose CPU use is limited.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(180);
 
 fn make_broker_1_the_leader(kafka: &Kafka) {
@@ -189,8 +189,8 @@ fn records_can_be_deleted_when_both_followers_are_full() {
     let produce = || kafka.produce(TOPIC, 0, batch.clone());
     let refused = std::thread::scope(|scope| {
         let (progress, produced) = mpsc::channel();
-        // The free space can shrink while a batch waits for the followers, as when the journal has
-        // allocated ahead. That batch must still fit, or no deletion can be committed.
+        // Free space can shrink while a batch waits for the followers, for example when the journal
+        // preallocates. That batch must still fit, or no deletion can be committed.
         let disks = [&second, &third];
         scope.spawn(move || {
             let wait = || produced.recv_timeout(Duration::from_secs(1));

@@ -14,7 +14,7 @@ fn small_batches_are_refused_before_the_disk_fills_despite_spare_journal_files()
     };
     let mut deleted = Filler::create(&cluster, "deleted", Shape::LARGE, &[]);
     let mut small = Filler::create(&cluster, "small", Shape::SMALL, &[]);
-    // A store keeps spare files in proportion to those in use.
+    // The number of spare journal files is proportional to the number of files in use.
     Filler::create(&cluster, "kept", Shape::LARGE, &[]).write(68 * MIB);
     deleted.write(64 * MIB);
     let metric = |name| cluster.node(1).metric(name) as u64;

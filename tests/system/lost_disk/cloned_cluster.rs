@@ -66,7 +66,7 @@ fn cloned_disks_form_a_separate_cluster() {
     let mut copies = Cluster::start_on_copies(3, &disks);
     assert_undisturbed(&mut copies, EACH);
     wait_fully_replicated(&copies, 1);
-    // Omit the third copy, for which the other copies know only the original's address.
+    // Omit the third copy. The other two know only the original broker's address for it.
     let mut two = Cluster::start_on_copies(2, &disks);
     assert_undisturbed(&mut two, EACH);
     for (cluster, end) in [(&mut copies, 2 * EACH), (&mut two, 2 * EACH)] {

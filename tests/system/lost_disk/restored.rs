@@ -16,8 +16,8 @@ use crate::cluster::{self, Cluster};
 pub(super) const TOPIC: &str = "promised";
 const RECORDS: i64 = 1_000;
 pub(super) const EACH: i64 = 50;
-/// A replica persists its commit index once a second, in the background. The other replicas could
-/// truncate entries after that index.
+/// Time for a replica to persist its commit index, which it does once a second in the background.
+/// The other replicas could truncate entries after the persisted index.
 const COMMIT_INDEX_PERSISTED: Duration = Duration::from_secs(4);
 
 fn value(offset: i64) -> String {
@@ -99,7 +99,7 @@ fn restoring_an_old_copy_of_a_disk_loses_no_acknowledged_record() {
     cluster.node_mut(2).start();
     cluster.node_mut(3).start();
     assert_names(&refusal(&mut cluster, 3), &data);
-    // The restored broker also stays out while the brokers that know its later state are down.
+    // The restored broker still exits when the brokers that saw its later state are down.
     cluster.node_mut(2).kill();
     cluster.node_mut(3).start();
     assert_names(&refusal(&mut cluster, 3), &data);
@@ -218,7 +218,7 @@ fn a_cloned_broker_cannot_run_alongside_the_original() {
     wait_fully_replicated(&cluster, 3);
 
     assert_names(&run_copy(&cluster, 3, &clone), &clone);
-    // A copy made while the broker runs has all its incarnations.
+    // A copy made while the broker runs lists all of the broker's incarnations.
     fs::copy(data.join("identity.json"), second.join("identity.json")).expect("copied");
     assert_names(&run_copy(&cluster, 3, &second), &second);
 

@@ -18,7 +18,7 @@ const TOPIC: &str = "snapshotted";
 const PARTITIONS: i32 = 4;
 /// Records between two snapshots, for each partition.
 const EACH: usize = 30;
-/// A replica persists its commit index once a second, in the background.
+/// Time for a replica to persist its commit index, which it does once a second.
 const COMMIT_INDEX_PERSISTED: Duration = Duration::from_secs(4);
 /// Large enough for the logs to reach periodic checkpoints.
 const PADDING: usize = 20_000;
@@ -43,7 +43,7 @@ impl Records {
     fn wait_replicated(&self, cluster: &Cluster, id: i32) {
         eventually("the broker to have all records", || {
             let held = held_bytes(&cluster.address(id), TOPIC);
-            // The headers of all batches together are smaller than one value.
+            // Sizes suffice, because all batch headers together are smaller than one value.
             let is_complete = |writer: &Writer| {
                 let bytes: usize = writer.values.iter().map(String::len).sum();
                 held.get(&writer.partition) >= Some(&(bytes as i64))
@@ -104,7 +104,7 @@ fn recover(node: &Node, way: &str, more: &[&str]) -> Output {
     done
 }
 
-/// Writes the reports of all brokers, which are stopped.
+/// Saves the `drave recover report` output of each stopped broker. Returns the paths.
 fn reports(cluster: &Cluster) -> Vec<String> {
     let ids = 1..=3;
     let written = ids.map(|id| {
@@ -142,8 +142,8 @@ fn last_line(log: &Path) -> String {
     log.lines().last().expect("a line").to_owned()
 }
 
-/// Restores a cluster from snapshots, of which the last has records that the others lack. The first
-/// two brokers run, and have continued without those records.
+/// Restores a cluster from snapshots. The last snapshot has records that the others lack. The first
+/// two brokers are running, and have continued without those records.
 fn diverged_cluster() -> (Cluster, Kafka, Records) {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
@@ -159,7 +159,7 @@ fn diverged_cluster() -> (Cluster, Kafka, Records) {
     for id in [1, 2] {
         cluster.node_mut(id).start();
     }
-    // Broker 3 could win an election that is still open at its start, and nothing would diverge.
+    // If broker 3 started during an election, it could win, and nothing would diverge.
     eventually("a leader of every partition", || {
         let led = kafka.leaders(TOPIC).ok()?;
         let running = led.values().filter(|leader| [1, 2].contains(*leader));
@@ -235,7 +235,7 @@ fn a_cluster_is_restored_from_the_most_complete_snapshots() {
     records.write(&kafka);
     wait_fully_replicated(&cluster, 1);
     let first = snapshot(&cluster, 1);
-    // The other brokers know a later incarnation than this copy does.
+    // The other brokers have seen a later incarnation than the one in this copy.
     assert!(cluster.node_mut(1).terminate().success());
     cluster.node_mut(1).start();
     cluster.wait_ready();

@@ -28,7 +28,7 @@ fn deleting_or_recreating_a_source_topic_keeps_the_mirrored_topic() {
     theirs.delete("deleted");
     theirs.delete("recreated");
     theirs.create("recreated", 1, &[]);
-    // The second batch would continue the copy without a gap.
+    // The new topic's second batch starts exactly at the mirrored topic's end offset.
     write(&theirs, "recreated", 13);
     write(&theirs, "recreated", 7);
     for (topic, kind) in [
@@ -95,7 +95,7 @@ fn a_corrupt_or_oversized_batch_is_reported_and_not_skipped() {
         .append(13, "value")
         .append(1, &"x".repeat(FETCH_BYTES_MAX))
         .append(1, "value");
-    // Above max.message.bytes, which a source can lower after the write.
+    // This batch exceeds max.message.bytes, which the source may have lowered after the write.
     source.log("large").append(1, &"x".repeat(3 << 20));
     let mirror = Mirror::create(&destination, &source.address(), "");
     for topic in ["corrupt", "oversized"] {

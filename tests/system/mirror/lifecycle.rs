@@ -52,7 +52,7 @@ fn a_paused_mirror_copies_nothing_and_detects_deleted_records_when_it_resumes() 
 #[test]
 fn the_rate_limit_holds_until_it_is_removed() {
     let (source, (destination, _)) = (Mock::start(), start(1));
-    // Ten records per second, for longer than the test's timeout.
+    // The limit allows 10 records per second, so copying would outlast the test's timeout.
     source.log("orders").append(2_000, &"x".repeat(1_000));
     let started = Instant::now();
     let mirror = Mirror::create(&destination, &source.address(), "--rate 10000");

@@ -33,7 +33,7 @@ fn the_procedure_in_the_manual_migrates_topics_and_groups() {
         .lines()
         .filter_map(|it| it.trim().strip_prefix("drave mirror "))
     {
-        // The clients work until the promotion.
+        // The clients keep producing and committing in the source until the promotion.
         if !verbs.contains(&"promote") {
             for topic in topics {
                 commit(&theirs, topic, "billing", write(&theirs, topic, 10), "");

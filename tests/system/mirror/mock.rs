@@ -35,7 +35,7 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{code, text, topic_name};
 
-/// The highest versions. They have no topic ids, as in Kafka 2.7.
+/// The highest API versions that the mock supports. As in Kafka 2.7, they have no topic ids.
 const VERSIONS: [(ApiKey, i16); 8] = [
     (ApiKey::FindCoordinator, 3),
     (ApiKey::OffsetFetch, 7),

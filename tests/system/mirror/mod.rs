@@ -24,7 +24,7 @@ const FLAGS: &[&str] = &[
     "--log-cleaner-backoff-ms=100",
     "--log-retention-check-interval-ms=200",
 ];
-/// Longer than any test.
+/// A transaction timeout that outlasts any test.
 const TRANSACTION_TIMEOUT_MS: i32 = 600_000;
 
 fn start(brokers: u16) -> (Cluster, Kafka) {

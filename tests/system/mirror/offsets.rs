@@ -96,7 +96,7 @@ fn group_offsets_are_clamped_and_follow_the_source_until_the_group_migrates() {
     wait_committed(&ours, "reset", 2);
     wait_committed(&ours, "ahead", 15);
 
-    // The next periodic copy is seconds away, so the promotion has to copy this group.
+    // The next periodic offset sync is seconds away, so the promotion has to copy this group.
     commit_in_source(&theirs, "late", 20);
     assert_mentions(&mirror.run("promote --yes --quiet-period 1"), &["active"]);
     let check = || {

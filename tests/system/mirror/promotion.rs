@@ -112,7 +112,7 @@ fn new_producers_that_reuse_source_producer_ids_lose_no_records() {
     theirs.create("orders", 1, &[]);
     let ids = [(); 3].map(|()| ours.producer_id().unwrap().0);
     let batch = |value, id, epoch| Batch::of(&[("key", value)]).by(id, epoch, 0).encode();
-    // The same epoch would make a new batch a duplicate, and a higher one would fence it.
+    // An equal source epoch could make a new batch a duplicate, and a higher one could fence it.
     for (id, epoch) in ids.into_iter().zip([0, 9, 0]) {
         append(&theirs, "orders", batch("old", id, epoch));
     }
@@ -127,7 +127,7 @@ fn new_producers_that_reuse_source_producer_ids_lose_no_records() {
     produce(&ids[..2]);
     destination.node_mut(1).kill();
     let _destination = destination.start_all();
-    // Two retries, and a third producer.
+    // The first two producers retry their batches, and the third writes for the first time.
     produce(&ids);
     assert_eq!(
         read_committed(&ours, "orders"),
@@ -149,7 +149,7 @@ fn a_promotion_waits_for_a_transaction_and_survives_the_loss_of_the_controller()
     let mirror = Mirror::create(&destination, &source.bootstrap(), "");
     mirror.wait_copied("input", 4);
     mirror.wait_copied("output", 1);
-    // A leader election is another reason to time out.
+    // Retry, because a leader election can also make the promotion time out.
     eventually("a refusal that names the transaction", || {
         let refusal = mirror.fails("promote --yes --quiet-period 1 --wait-timeout 2");
         refusal.find("output-0 has an open transaction")

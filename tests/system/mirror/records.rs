@@ -175,7 +175,7 @@ fn gaps_survive_compaction_retention_a_restart_and_a_replaced_disk() {
             .all(|(it, _)| it.leader_epoch < 57)
     );
 
-    // Only the copy applies compaction.
+    // Only the mirrored topic is compacted, not the source.
     source.log("compacted").configs.extend([
         ("cleanup.policy", "compact"),
         ("max.compaction.lag.ms", "1"),

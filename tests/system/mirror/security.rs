@@ -19,7 +19,7 @@ use crate::cluster::kafka::eventually;
 use crate::cluster::{Cluster, drave};
 use crate::security::{fails, run, succeeds};
 
-/// Every password of these tests contains this one.
+/// Every password in these tests contains this string.
 const SECRET: &str = "correct-horse-battery";
 
 fn login(mechanism: &str, user: &str, password: &str) -> String {

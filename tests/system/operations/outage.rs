@@ -50,7 +50,7 @@ fn drave(bootstrap: &str, arguments: &[&str], input: &str) -> Printed {
     }
 }
 
-/// Lines with their columns separated by one space.
+/// Splits a text into lines, and reduces the space between columns to one character.
 fn squeezed(text: &str) -> Vec<String> {
     let squeeze = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     text.lines()

@@ -9,9 +9,9 @@ use crate::cluster::moves::{
     held, held_bytes, ongoing, partitions, start_move, throttle, wait_moved,
 };
 
-/// Batches of 500 kB, which take about 20 s at [`SLOW`].
+/// Number of 500 kB batches. Copying them takes about 20 s at [`SLOW`].
 const BATCHES: u64 = 20;
-/// Bytes per second.
+/// The replication throttle in bytes per second.
 const SLOW: u64 = 500_000;
 const FAST: u64 = 1 << 40;
 

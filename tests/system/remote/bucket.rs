@@ -124,7 +124,7 @@ impl Bucket {
 /// A data object with its original content.
 pub(super) struct Object {
     pub path: PathBuf,
-    /// The position of the text by which it was found.
+    /// The position of the search text within the object.
     pub position: u64,
     pub content: Vec<u8>,
 }

@@ -16,7 +16,7 @@ use crate::cluster::filler::{Filler, Shape};
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::small_disk::{FileSystem, MIB, SmallDisk};
 
-/// Fetches offset 0 of two topics in a request that would wait longer than its connection.
+/// Fetches offset 0 of two topics, with a maximum wait that exceeds the connection's timeout.
 fn fetch_both(site: &Site, topics: [&Topic; 2]) -> [Log; 2] {
     let request = FetchRequest::default()
         .with_min_bytes(1)
@@ -100,7 +100,7 @@ fn a_changed_or_deleted_object_fails_only_its_own_offsets() {
     flip(&objects[1].path, objects[1].position);
     fs::remove_file(&objects[2].path).unwrap();
     cut(&objects[3].path, objects[3].position);
-    // A valid object of the same size.
+    // Replace the object with another valid object of the same size.
     fs::write(&objects[4].path, &objects[5].content).unwrap();
 
     for offset in 1..5 {
@@ -156,7 +156,7 @@ fn retention_by_size_does_not_count_the_records_of_a_lost_index_page_twice() {
     let site = Site::start(&[NO_BACKUP, NO_COLLECTOR]);
     let topic = site.tiered("orders", &[]);
     let mut written = Vec::new();
-    // Old blocks are not merged. The 80th object has the page of offsets 32 to 63.
+    // Old blocks are not merged. The 80th object has the index page for offsets 32 to 63.
     for offset in 0..80 {
         written.extend(topic.write_with(1, 10_000, now_ms() - DAY_MS));
         topic.wait_uploaded();

@@ -21,9 +21,9 @@ const FLAGS: &[&str] = &[
     "--remote-log-collector-interval-ms=500",
     "--remote-backup-interval-ms=1000",
 ];
-/// A backup uploads all records, whatever the configs of their topic.
+/// Disables the backup, which uploads all records regardless of their topic's configs.
 pub(super) const NO_BACKUP: &str = "--remote-backup-enable=false";
-/// The collector would upload the records of lost objects again.
+/// Postpones the collector, which would upload the records of lost objects again.
 pub(super) const NO_COLLECTOR: &str = "--remote-log-collector-interval-ms=3600000";
 pub(super) const ACLS: &[&str] = &["--authorizer=on", "--super-users=User:ANONYMOUS"];
 pub(super) const URL_FLAG: &str = "remote-log-storage-url";
@@ -47,7 +47,7 @@ impl Site {
         Site::of(Cluster::prepared(brokers, &[]), flags)
     }
 
-    /// Gives a cluster an empty bucket from its next start on.
+    /// Configures a cluster with an empty bucket, effective from its next start.
     pub(super) fn of(cluster: Cluster, flags: &[&str]) -> Site {
         let bucket = Bucket::create(cluster.dir());
         let mut site = Site {
@@ -93,14 +93,13 @@ impl Site {
         wait_for_level(&self.cluster, super::levels::REMOTE_STORAGE);
     }
 
-    /// Changes the bucket in one step, from the view of broker 1.
+    /// Pauses broker 1 while `change` runs, so that the broker sees the change as atomic.
     pub(super) fn change_bucket(&self, change: impl FnOnce(&Bucket)) {
         signal("STOP", self.cluster.node(1).pid());
         change(&self.bucket);
         signal("CONT", self.cluster.node(1).pid());
     }
 
-    /// An existing topic.
     pub(super) fn topic(&self, name: &'static str) -> Topic {
         Topic::of(&self.cluster, name)
     }

@@ -19,10 +19,10 @@ use crate::upgrade::{newest_level, unpack};
 
 /// The first level with remote storage.
 pub(crate) const REMOTE_STORAGE: i16 = 10;
-/// Enough for an index page.
+/// Enough blocks to fill an index page.
 const BLOCKS: i64 = 50;
 
-/// Gives a broker the folder `bucket`, with every kind of object that a later release must read.
+/// Fills the broker's folder `bucket` with every kind of object that a later release must read.
 pub(crate) fn keep_bucket(cluster: Cluster) -> Cluster {
     let mut site = Site::of(cluster, ACLS);
     site.restart();

@@ -27,7 +27,7 @@ fn wait_problem(site: &Site, activity: &str, value: f64) {
     eventually(&series, || metric(site, &series).filter(|it| *it == value));
 }
 
-/// Leaves an object with 20 kB of a remote topic, and `bytes` of a deleted record `<busy@0>`.
+/// Creates an object with 20 kB of a remote topic and `bytes` of a deleted record `<busy@0>`.
 fn share_object(site: &Site, bytes: usize) -> (Topic, Log) {
     let (slow, busy) = (site.tiered("slow", &[]), site.tiered("busy", &[]));
     site.wait_round();
@@ -66,7 +66,7 @@ fn a_sparse_object_is_reported_and_repacked_even_on_a_nearly_full_disk() {
     assert!(site.run("remote check --quick").contains("1 sparse object"));
 
     if let Some(disk) = &disk {
-        // Less than the reserve.
+        // Leave less free space than the reserve.
         disk.leave_free(12 * MIB);
     }
     site.set("remote.log.repack.enable", "true");
@@ -138,7 +138,7 @@ fn an_upload_that_outlasts_the_tombstone_retention_completes() {
                 is_complete.load(Ordering::Relaxed).then_some(())
             });
         });
-        // The first backup claims the time at which it began.
+        // The first completed backup reports the time at which it began, so wait for a second one.
         site.wait_backup();
         site.wait_backup();
         is_complete.store(true, Ordering::Relaxed);

@@ -17,5 +17,5 @@ mod tools;
 mod topic;
 
 const DAY_MS: i64 = 86_400_000;
-/// Longer than any test.
+/// A transaction timeout that outlasts any test.
 const TRANSACTION_TIMEOUT_MS: i32 = 900_000;

@@ -105,7 +105,7 @@ fn read_committed_skips_aborted_transactions_across_blocks_and_tiers() {
     let (topic, kafka) = (site.tiered("orders", &[]), site.cluster.kafka());
     let mut first = Producer::start(&kafka, Protocol::One, "first", TRANSACTION_TIMEOUT_MS);
     let mut second = Producer::start(&kafka, Protocol::Two, "second", TRANSACTION_TIMEOUT_MS);
-    // A value is its record's offset.
+    // Each record's value is its offset.
     let send = |producer: &mut Producer<'_>, offset: i64| {
         topic.wait_offset(LATEST, offset);
         assert_eq!(
@@ -260,7 +260,7 @@ fn list_offsets_and_delete_records_cover_both_tiers() {
         [MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED].map(|it| topic.offset(it)),
         [-1, 0, -1]
     );
-    // The greatest timestamp is remote, and a local record equals the second greatest.
+    // The maximum timestamp is in the remote tier. The second highest is in both tiers.
     let epoch = now_ms() - DAY_MS;
     let mut written = Vec::new();
     for time in [10, 50, 20, 40, 30, 40] {

@@ -25,7 +25,7 @@ fn a_new_replica_copies_only_the_local_tail_and_serves_both_tiers() {
     // A log is purged up to a checkpoint, and there is one every 16 MiB.
     let mut written = topic.write_batches(22, 900_000);
     topic.evict();
-    // A log without local records reports the size 0 before it is purged.
+    // Add a local record, because an empty local log reports size 0 even before its purge.
     written.extend(topic.write(1));
     let is_small = |broker| held_bytes(&site.cluster.address(broker), topic.name)[&0] < 8 << 20;
     eventually("the evicted records to leave the disk", || {
@@ -75,7 +75,7 @@ fn a_mirror_reads_a_tiered_source_and_its_copy_can_be_tiered() {
     copy.set("remote.storage.enable", "true");
     copy.evict();
 
-    // The mirror resumes without a local record to compare.
+    // The mirror resumes although it has no local record to compare with the source.
     destination.restart();
     written.extend(original.write(1));
     mirror.wait_copied(original.name, 5);

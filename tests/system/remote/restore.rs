@@ -120,7 +120,7 @@ fn a_restore_aborts_open_transactions_and_keeps_the_outcomes_of_the_others() {
     };
     let [mut first, mut open] = ["first", "open"]
         .map(|id| Producer::start(&source.kafka, Protocol::Two, id, TRANSACTION_TIMEOUT_MS));
-    // The attached part has an aborted transaction, whose producer id the new cluster can reuse.
+    // The part that stays remote has an aborted transaction whose producer id can be reused.
     send(&mut first, &"a".repeat(LARGE_BYTES));
     assert_eq!(first.end(false), code::NONE);
     source.topic("tiered").evict_to(2);
@@ -467,7 +467,7 @@ fn a_transaction_is_restored_with_its_offsets_or_not_at_all() {
             source.bucket.url()
         ));
         assert_eq!(report.contains("not a consistent point"), !flags.is_empty());
-        // Either the first or the second transaction, and the plain record.
+        // Two records are readable: the plain record, and that of the first or second transaction.
         assert_eq!(site.topic(names[0]).offset(EARLIEST), start);
         assert_eq!(
             read_committed_from(&site.kafka, names[0], start, 1).len(),

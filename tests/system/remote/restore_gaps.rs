@@ -1,4 +1,4 @@
-//! A restore that lacks records fails and lists them, unless the operator accepts that.
+//! A restore with missing records fails and lists them, unless the operator accepts the loss.
 
 use std::fs;
 use std::ops::Range;
@@ -38,7 +38,7 @@ fn restore_until(name: &str, ms: i64) -> String {
     format!("remote restore --topic orders --as {name} --until {time}")
 }
 
-/// A whole second that is later than all earlier calls, and earlier than all later ones.
+/// Waits until the next whole second has passed, and returns its timestamp in milliseconds.
 fn pass_a_second() -> i64 {
     let ms = (now_ms() / 1000 + 1) * 1000;
     eventually("a later time", || (now_ms() > ms).then_some(ms))

@@ -45,7 +45,7 @@ fn a_topic_is_restored_to_a_point_in_time_under_another_name() {
     });
     assert_eq!(topic.log(), written);
 
-    // The copies outlive the original's records.
+    // The restored topics keep their records when the original's records are deleted.
     site.kafka.delete_before(topic.name, -1);
     site.bucket.wait_collection();
     for (expected, copy) in copies {

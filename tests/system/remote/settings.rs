@@ -123,10 +123,10 @@ fn uploads_and_downloads_respect_their_rate_limits() {
 
     topic.write(1);
     let started = Instant::now();
-    // One block is not delayed either, and local reads never are.
+    // The first remote block is not throttled either, and local reads are never throttled.
     site.kafka.fetch(topic.name, 0, 0);
     assert!(topic.fetch(4, 1).is_ok());
-    // A raised limit cancels the debt, so only the last two blocks wait, for 1 s each.
+    // Raising the limit resets the throttle, so only the last two blocks wait, for 1 s each.
     site.set("remote.log.manager.fetch.max.bytes.per.second", "600000");
     assert_eq!(topic.log()[..4], written);
     assert!(started.elapsed() > Duration::from_millis(1_500));

@@ -22,7 +22,7 @@ pub(super) const EARLIEST_LOCAL: i64 = -4;
 pub(super) const LATEST_TIERED: i64 = -5;
 pub(super) const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// Nearly a full block.
+/// A value size that nearly fills a block.
 pub(super) const LARGE_BYTES: usize = 800_000;
 
 /// The offsets of each batch, and the checksum of its bytes after the leader epoch.
@@ -113,7 +113,7 @@ impl Topic {
             .with_topics(vec![topic]);
         eventually(&format!("offset {timestamp} of {}", self.name), || {
             let mut wire = self.kafka.leader(self.name, 0).ok()?;
-            // The library ends at version 10, which has the same fields.
+            // kafka-protocol supports only up to version 10, which has the same fields.
             let mut body = Vec::new();
             kafka_protocol::protocol::Encodable::encode(&request, &mut body, 10).unwrap();
             wire.send_bytes(&crate::cluster::wire::frame(2, 11, 1, &body))
@@ -124,7 +124,7 @@ impl Topic {
         })
     }
 
-    /// Waits until an offset has reached `offset`, and returns it.
+    /// Waits until ListOffsets for `timestamp` returns at least `offset`. Returns the result.
     pub(super) fn wait_at_least(&self, timestamp: i64, offset: i64) -> i64 {
         eventually(
             &format!("offset {timestamp} of {} to reach {offset}", self.name),
@@ -132,7 +132,7 @@ impl Topic {
         )
     }
 
-    /// Waits until an offset has reached `offset`, and asserts that it has not passed it.
+    /// Waits until ListOffsets for `timestamp` reaches `offset`, and asserts that it is equal.
     #[track_caller]
     pub(super) fn wait_offset(&self, timestamp: i64, offset: i64) {
         assert_eq!(
@@ -153,7 +153,7 @@ impl Topic {
         self.evict_to(self.offset(LATEST));
     }
 
-    /// As [`Topic::evict`], if only the records before `offset` can be uploaded.
+    /// Like [`Topic::evict`], for a log in which only records before `offset` can be uploaded.
     #[track_caller]
     pub(super) fn evict_to(&self, offset: i64) {
         self.set("local.retention.bytes", "0");

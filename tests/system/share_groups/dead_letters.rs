@@ -62,7 +62,7 @@ fn letters(kafka: &Kafka, topic: &str) -> Vec<Letter> {
 /// Creates a topic, and a member of a share group with the same name that reads it from the
 /// beginning. Dead letters go to `queue`.
 fn member(kafka: &Kafka, topic: &str, queue: &str, copies: bool) -> Caller {
-    // Set the configs before creating the topic, so that its leader is sure to know them.
+    // Set the configs before creating the topic, so that its leader has them from the start.
     for (name, value) in [
         ("share.auto.offset.reset", "earliest"),
         (TOPIC, queue),
@@ -82,7 +82,7 @@ fn assert_progress(kafka: &Kafka, member: &mut Caller, next: i64) {
         assert_eq!(member.acquire(5_000), [(next, next, 1)]);
         assert_eq!(member.acknowledge(&[(next, next, &[ACCEPT])]), code::NONE);
     }
-    // With each acknowledgement, Kafka stores the start offset from before it.
+    // On each acknowledgement, Kafka stores the start offset from before that acknowledgement.
     eventually("the start offset behind the first of them", || {
         (start_offset(kafka, &topic, &topic) > next).then_some(())
     });
@@ -253,13 +253,13 @@ fn dead_letters_survive_a_queue_outage_and_a_leader_kill() {
     write(&kafka, topic, 0, &values("a", 10));
     assert_eq!(first.acquire(5_000), [(0, 9, 1)]);
     assert_eq!(first.acknowledge(&[(0, 9, &[REJECT])]), code::NONE);
-    // No consumer waits for the queue.
+    // The unavailable dead-letter queue does not block consumers.
     write(&kafka, topic, 0, &values("b", 1));
     assert_eq!(first.acquire(5_000), [(10, 10, 1)]);
     assert_eq!(first.acknowledge(&[(10, 10, &[ACCEPT])]), code::NONE);
 
     cluster.node_mut(leader).kill();
-    // The other brokers don't know this broker's lower size limit, which is below 10 records.
+    // Only this broker knows its lower size limit, which is too small for a batch of 10 records.
     let keeper = cluster.node_mut(keeper);
     keeper.set_flag("message-max-bytes", "1024");
     keeper.start();
@@ -321,7 +321,7 @@ fn resetting_or_deleting_a_group_waits_for_its_pending_dead_letters() {
     assert_eq!(offsets, [0, 1, 2]);
 }
 
-/// Leaves a record that waits for its dead-letter queue.
+/// Leaves one rejected record pending for its dead-letter queue.
 pub(crate) fn leave_one(cluster: &mut Cluster) {
     leave(cluster, "left", "dlq.left", 1);
     assert_eq!(cluster.kafka().end("dlq.left", 0), 0);

@@ -15,7 +15,7 @@ use crate::cluster::{self, Cluster, drave};
 fn a_poison_record_causes_no_other_record_to_be_archived() {
     const RECORDS: usize = 6;
     const POISON: (i32, i64) = (0, 3);
-    // One broker, so that a response has records of both partitions.
+    // Use one broker, so that a response has records of both partitions.
     let cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     wait_for_feature(&kafka, "share.version");

@@ -117,7 +117,7 @@ fn describe(kafka: &Kafka, topic: &str, name: &str) -> Option<String> {
     config.value.as_ref().map(ToString::to_string)
 }
 
-/// Types of broker configs in DescribeConfigs of Kafka 4.4.0, by number.
+/// The broker configs of each type code, as DescribeConfigs of Kafka 4.4.0 reports them.
 const KAFKA_TYPES: &[(i8, &str)] = &[
     (
         1,
@@ -209,7 +209,7 @@ fn broker_configs_are_described_with_kafkas_names_and_types() {
         value("advertised.listeners"),
         Some(format!("PLAINTEXT://{address}"))
     );
-    // Kafka's controller has its own listener.
+    // On Kafka, `listeners` also includes the controller listener, so the values can differ.
     assert!(value("listeners") >= value("advertised.listeners"));
     assert_eq!(value("delete.topic.enable").as_deref(), Some("true"));
     let longest = value("group.max.session.timeout.ms");

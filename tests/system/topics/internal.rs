@@ -152,7 +152,7 @@ fn coordinators_are_reassigned_and_elected_like_partitions() {
         let replicas = shown[&partition].replica_nodes.iter();
         replicas.map(|broker| broker.0).collect()
     };
-    // As kafka-reassign-partitions does with --throttle.
+    // Set a throttle, as kafka-reassign-partitions does with --throttle.
     throttle(&kafka, OFFSETS, 10_000_000);
     for to in [[4, 2, 3], [1, 4, 2], [1, 2, 3]] {
         let codes = try_move(&kafka, OFFSETS, &[(partition, Some(&to))]);

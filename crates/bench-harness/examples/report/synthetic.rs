@@ -361,7 +361,7 @@ fn finals(plan: &Plan, logs: &[Vec<RecordId>]) -> Vec<FinalRead> {
 }
 
 impl Plan {
-    /// When `partition` next accepts a record.
+    /// Returns the earliest time at which `partition` accepts a record sent at `sent_us`.
     fn free_us(&self, sent_us: u64, partition: u32) -> u64 {
         let hits = self.blows.iter().filter(|injected| {
             injected

@@ -191,7 +191,7 @@ fn the_overview_shows_each_scenario_with_its_result() {
     let rows = overview
         .descendants()
         .filter(|node| node.has_tag_name("tr"));
-    // Each row without the header: name and both verdicts.
+    // The scenario name and both verdicts of each row, without the header row.
     let rows: Vec<Vec<String>> = rows
         .skip(2)
         .map(|row| row.children().filter(Node::is_element).map(text).collect())
@@ -281,7 +281,7 @@ fn all_text_is_escaped() {
         "sample",
         "reason",
     ] {
-        // Unchanged, except for characters that XML does not allow.
+        // The text is unchanged, except for characters that XML does not allow.
         let shown = evil(what).replace(['\u{1b}', '\0'], "\u{fffd}");
         assert!(all.contains(&shown), "{what}");
     }

@@ -71,7 +71,7 @@ fn partition_impact(
     let outage_us = |gap: &Gap| gap.until_us - gap.from_us.max(fault.from_us);
     let open = gaps[first..].partition_point(|gap| gap.from_us <= end_us);
     let open = &gaps[first..first + open];
-    // `max_by_key` returns the last of equal elements; this needs the first.
+    // `max_by_key` returns the last maximum, so iterate in reverse to get the first.
     let gap = *open.iter().rev().max_by_key(|gap| outage_us(gap))?;
     let outage_us = outage_us(&gap);
     let interrupted = outage_us > interruption_us;

@@ -22,7 +22,7 @@ pub(super) fn by_phase(history: &History, faults: &[FaultImpact]) -> LatencyByPh
     let fault_periods = fault_periods(faults);
     let [mut before, mut during, mut between, mut after] = [const { Vec::new() }; 4];
     for write in acknowledged(history) {
-        // The first period with faults that did not end before the record was sent.
+        // Find the first fault period that had not ended when the record was sent.
         let next = fault_periods.partition_point(|(_, until_us)| *until_us < write.sent_us);
         let phase = match fault_periods.get(next) {
             Some((from_us, _)) if *from_us <= write.answered_us => &mut during,

@@ -97,7 +97,7 @@ fn reversed(readers: &Readers) -> Readers {
     writers
 }
 
-/// Transactions that depend on this one, directly or not.
+/// Returns the transactions that depend on `start`, directly or indirectly.
 fn reached(readers: &Readers, start: u32) -> BTreeSet<u32> {
     let mut reached = BTreeSet::new();
     let mut next = vec![start];

@@ -62,7 +62,7 @@ pub(super) fn operation(operation: &Operation) -> String {
     )
 }
 
-/// Describes where the longest possible order ends.
+/// Describes the operation that blocks the longest sequential order that was found.
 pub(super) fn stuck<T: State, S>(
     object: &Object,
     stuck: &Stuck<T>,

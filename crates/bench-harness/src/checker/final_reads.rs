@@ -48,7 +48,7 @@ impl<'a> Checker<'a> {
     }
 
     fn check_log(&mut self, partition: u32, log: &Log<'a>, read: u32) {
-        // For each producer, sequence and offset of its latest record so far.
+        // The sequence and offset of each producer's latest record so far.
         let mut latest: Vec<Option<(u64, i64)>> = vec![None; self.index.producers()];
         for seen in log.seen.iter() {
             let reader = || log.from.to_owned();

@@ -19,7 +19,7 @@ pub(super) struct Index<'a> {
 pub(super) struct SentRecord {
     /// Position in the history's `writes`.
     pub(super) position: usize,
-    /// Position of its producer in the index.
+    /// Position of the record's producer in the index.
     pub(super) slot: usize,
 }
 
@@ -52,7 +52,7 @@ impl<'a> Index<'a> {
                 findings.violation(FindingKind::BrokenHistory, || {
                     format!("producer {producer} wrote, but is not listed")
                 });
-                // Assume the strictest guarantees.
+                // Assume the strictest guarantees for an unlisted producer.
                 index.insert(ProducerKind {
                     producer,
                     acks: -1,

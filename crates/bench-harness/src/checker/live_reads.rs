@@ -125,8 +125,8 @@ impl Cursor {
         }
     }
 
-    /// Whether the record is at its offset in the log of any replica. Assumed if the bytes
-    /// there are corrupted or no replica can be read.
+    /// Whether any replica has the record at its offset. Also true if the bytes at that offset are
+    /// corrupted, or if no replica is readable.
     fn is_in_log(&self, logs: &[Log<'_>], seen: &Seen) -> bool {
         let Some((first, others)) = logs.split_first() else {
             return true;

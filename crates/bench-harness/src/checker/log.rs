@@ -40,8 +40,8 @@ impl<'a> Log<'a> {
         Self { from, seen }
     }
 
-    /// Position of an offset, or where it would be inserted. Fast if that is `near` or the next
-    /// position.
+    /// Returns the position of `offset`, or its insertion point. The positions `near` and `near +
+    /// 1` are tried first.
     pub(super) fn position(&self, offset: i64, near: usize) -> Result<usize, usize> {
         for position in near..=near.saturating_add(1) {
             if self
@@ -61,7 +61,7 @@ impl<'a> Log<'a> {
             .map(|position| &self.seen[position])
     }
 
-    /// Whether the log has this record at its offset, or corrupted bytes.
+    /// Whether the log has this record, or corrupted bytes, at the record's offset.
     pub(super) fn has(&self, seen: &Seen) -> bool {
         self.at(seen.offset).is_some_and(|it| is_same(it, seen))
     }
@@ -82,7 +82,7 @@ impl<'a> Log<'a> {
     }
 }
 
-/// Whether a logged record is the one that was read. Assumed if its bytes are corrupted.
+/// Whether a logged record is the one that was read. Corrupted bytes count as a match.
 pub(super) fn is_same(logged: &Seen, seen: &Seen) -> bool {
     logged.offset == seen.offset && (logged.record == seen.record || logged.record.is_err())
 }

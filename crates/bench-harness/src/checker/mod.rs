@@ -211,7 +211,7 @@ impl Checker<'_> {
         let id = match record {
             Ok(id) => *id,
             Err(why) => {
-                // The final reads come first, so an existing entry is kept.
+                // The final reads are checked first, so an existing entry takes precedence.
                 let at = (partition, offset);
                 self.corrupted.entry(at).or_insert_with(|| Corrupted {
                     reader: reader(),
@@ -265,7 +265,7 @@ impl Checker<'_> {
                 .find(write.id)
                 .filter(|it| it.position == position)
             else {
-                // The history has a duplicate, which is already reported.
+                // The history lists this record twice, which has already been reported.
                 continue;
             };
             let state = self.write_states[position];

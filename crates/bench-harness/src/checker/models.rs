@@ -183,7 +183,7 @@ pub(super) fn simplify_commits<T>(calls: &mut Vec<(T, Call<OffsetStep>)>) {
     });
 }
 
-/// An offset that is committed by two operations.
+/// Finds an offset that two operations commit.
 pub(super) fn committed_twice<'a>(
     operations: impl IntoIterator<Item = &'a Operation>,
 ) -> Option<i64> {

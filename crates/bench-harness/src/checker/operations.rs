@@ -57,8 +57,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Converts operations for the check. `None`: one of them has a result that is impossible
-    /// for its type, which is reported.
+    /// Converts operations to calls of the model. If a result is impossible for its operation type,
+    /// reports the operation and returns `None`.
     fn calls<'a, S>(
         &mut self,
         operations: &[&'a Operation],

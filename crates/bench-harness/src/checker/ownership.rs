@@ -36,7 +36,7 @@ impl Checker<'_> {
     /// Reports offsets accepted from a member after another member joined a later generation.
     fn check_revoked(&mut self) {
         let transforms = &self.history.transforms;
-        // Ascending times, each with the highest generation so far.
+        // Join times in ascending order, each with the highest generation up to that time.
         let mut generations: Vec<(u64, i32)> = Vec::new();
         for assignment in &transforms.assignments {
             let before = generations.last().map_or(i32::MIN, |(_, highest)| *highest);

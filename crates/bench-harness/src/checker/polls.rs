@@ -12,9 +12,9 @@ use crate::history::{Ending, Poll};
 /// Offsets that a group may have committed for one partition.
 #[derive(Default)]
 struct Committed {
-    /// Time at which a commit was requested, and the highest offset until then.
+    /// The time of each commit request, with the highest offset requested up to that time.
     requested: Vec<(u64, i64)>,
-    /// Time at which a commit was confirmed, and the highest offset until then.
+    /// The time of each commit confirmation, with the highest offset confirmed up to that time.
     confirmed: Vec<(u64, i64)>,
     /// Offsets of aborted transactions.
     aborted: HashSet<i64>,
@@ -46,11 +46,11 @@ impl Checker<'_> {
         let committed = self.committed();
         let mut joined_us: HashMap<(u32, i32), u64> = HashMap::new();
         for it in &history.transforms.assignments {
-            // A member may join again in the same generation: the first time counts.
+            // A member may rejoin in the same generation. Keep its first join time.
             let joined_us = joined_us.entry((it.member, it.generation));
             joined_us.or_insert(it.joined_us);
         }
-        // Where the last committed poll of each member ended, in a generation and partition.
+        // End offset of the last committed poll, by member, generation and partition.
         let mut ended: HashMap<(u32, i32, u32), i64> = HashMap::new();
         let logs = std::mem::take(&mut self.logs);
         for poll in &history.transforms.polls {
@@ -136,8 +136,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks that a member polled from a position between `committed.start`, which the group had
-    /// certainly committed, and `committed.end`, which it had possibly committed.
+    /// Checks that a member polled from a position between `committed.start`, the highest offset
+    /// known to be committed, and `committed.end`, the highest that may be committed.
     fn check_position(
         &mut self,
         poll: &Poll,

@@ -209,8 +209,8 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// The time of the record's last delivery, or else the time when it was produced. Its delivery
-    /// count then includes all earlier lost deliveries.
+    /// Returns the time of the record's last delivery, or its produce time if it was never
+    /// delivered. The last delivery's count already includes all earlier lost deliveries.
     fn last_us<'g, 'd: 'g>(
         &self,
         at: RecordAt,

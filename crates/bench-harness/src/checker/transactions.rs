@@ -114,7 +114,7 @@ pub(super) enum Presence {
 struct RecordCounts {
     there: u64,
     missing: u64,
-    /// Position of the first record of each kind in the history's `writes`.
+    /// Positions in the history's `writes` of the first present and the first missing record.
     first_there: Option<usize>,
     first_missing: Option<usize>,
 }
@@ -215,15 +215,15 @@ impl Checker<'_> {
         }
     }
 
-    /// Whether an acknowledged record is in the log. `None`: it was not acknowledged, or that
-    /// can't be determined.
+    /// Whether an acknowledged record is in the log. Returns `None` if the record was not
+    /// acknowledged, or if its presence can't be determined.
     fn is_in_log(&self, position: usize, write: &Write) -> Option<bool> {
         let Outcome::Acknowledged { offset } = write.outcome else {
             return None;
         };
         let readable = self.logs.get(write.partition as usize);
         let readable = readable.is_some_and(|logs| !logs.is_empty());
-        // `false` for a duplicate in the history.
+        // `indexed` is false if this write is a duplicate entry in the history.
         let indexed = self
             .index
             .find(write.id)

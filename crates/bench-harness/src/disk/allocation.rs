@@ -13,7 +13,7 @@ pub(super) struct Allocation {
     current: Extents,
     /// The pages as of the last sync; `None` if nothing has changed since.
     synced: Option<Extents>,
-    /// Pages that were freed by holes which are not durable yet.
+    /// Pages freed by hole punches that are not durable yet.
     punched: Extents,
     /// Sum of the pages that these holes freed; a page that was freed twice counts twice.
     punched_pages: u64,
@@ -44,7 +44,7 @@ impl Allocation {
         &mut self.current
     }
 
-    /// Adds pages for which the caller has taken space.
+    /// Adds pages whose space the caller has already allocated.
     pub(super) fn insert(&mut self, start: u64, end: u64) {
         if self.current.missing(start, end) > 0 {
             self.change().insert(start, end);

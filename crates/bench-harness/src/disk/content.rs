@@ -97,7 +97,7 @@ impl Content {
         Ok(data.len())
     }
 
-    /// Allocates space for `offset..end`. Returns the end of what could be allocated.
+    /// Allocates space for `offset..end`. Returns the end of the range that fits.
     fn allocate_for_write(&mut self, offset: u64, end: u64, space: &Space) -> io::Result<u64> {
         let (first, last) = (offset / PAGE_BYTES, page_up(end));
         let wanted = self.allocated.current().missing(first, last);
@@ -203,7 +203,7 @@ impl Content {
         self.discard_old_pages(&committed, &shared.images);
     }
 
-    /// Makes zeros the durable content of these pages.
+    /// Sets the durable content of these pages to zeros.
     fn discard_old_pages(&mut self, pages: &Extents, images: &Images) {
         for page in pages.iter() {
             if let Some(before) = self.before.get_mut(&page) {
@@ -212,8 +212,8 @@ impl Content {
         }
     }
 
-    /// The first offset from `offset` on that is in a hole, or in an allocated page if
-    /// `finds_data`, as lseek(2) returns it. The end of the file counts as a hole.
+    /// Like lseek(2), returns the first offset at or after `offset` that is in a hole, or in an
+    /// allocated page if `finds_data` is set. The end of the file counts as a hole.
     pub(super) fn seek(&self, offset: u64, finds_data: bool) -> io::Result<u64> {
         let page = offset / PAGE_BYTES;
         let allocated = self.allocated.current().within(page, page_up(self.size));

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
 
-/// Directory, name, and the node that it pointed to at the last sync.
+/// A directory id, an entry name, and the node that the entry pointed to at the last sync.
 type ChangedEntry = (u64, OsString, Option<u64>);
 
 impl Tree {

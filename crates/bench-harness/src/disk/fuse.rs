@@ -35,7 +35,7 @@ const BACKGROUND_MAX: u16 = 64;
 /// `whence` of lseek(2). The kernel forwards only this and `SEEK_HOLE`.
 const SEEK_DATA: i32 = 3;
 
-/// Constant, because node ids are not reused.
+/// The inode generation is constant, because node ids are not reused.
 const GENERATION: Generation = Generation(0);
 
 #[derive(Debug)]
@@ -444,7 +444,7 @@ impl Filesystem for FuseHandler {
         whence: i32,
         reply: ReplyLseek,
     ) {
-        // A negative offset becomes one beyond the end, for which the error is the same.
+        // A negative offset wraps around to beyond the end, which causes the same error.
         match (self.file_system).seek(ino.0, offset as u64, whence == SEEK_DATA) {
             Ok(found) => reply.offset(found as i64),
             Err(error) => reply.error(error.into()),

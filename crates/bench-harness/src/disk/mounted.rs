@@ -245,7 +245,7 @@ fn invalid_input(path: &Path, what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, text)
 }
 
-/// Whether the error is that of a mount point whose process was killed.
+/// Whether the error means that the process that served the mount point was killed.
 fn is_abandoned(error: &io::Error) -> bool {
     error.raw_os_error() == Some(Errno::NOTCONN.raw_os_error())
 }

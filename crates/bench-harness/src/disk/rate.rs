@@ -12,7 +12,7 @@ pub(super) struct Device {
 }
 
 impl Device {
-    /// Adds work, and returns how long the device is busy.
+    /// Queues work, and returns the time until the device is idle again.
     fn add(&mut self, now: Instant, work: impl Fn(Rate) -> f64) -> Duration {
         let Some(rate) = self.rate else {
             return Duration::ZERO;

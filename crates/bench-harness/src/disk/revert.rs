@@ -36,9 +36,9 @@ impl Content {
         Ok(revert.bytes)
     }
 
-    /// The pages that are allocated after [`Content::revert`]. A page whose allocation changed
-    /// since the last sync is allocated if it has data. If it has none, a torn file loses it,
-    /// and any other file gets its synced state back.
+    /// Returns the pages that are allocated after [`Content::revert`]. Without torn writes, these
+    /// are the pages as of the last sync. With torn writes, a page whose allocation has changed
+    /// since the last sync is allocated only if it contains nonzero bytes.
     pub(super) fn allocated_after_revert(&self, file: &File, torn: Torn) -> io::Result<Extents> {
         let (current, synced) = (self.allocated.current(), self.allocated.synced());
         let mut left = synced.clone();

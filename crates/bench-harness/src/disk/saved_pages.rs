@@ -13,7 +13,7 @@ pub(super) const PAGE_BYTES: u64 = 4096;
 
 pub(super) type Page = [u8; PAGE_BYTES as usize];
 
-/// The file is truncated when it is empty and had more slots than this.
+/// The file is truncated when all slots are free, if it has more slots than this.
 const SLOTS_KEPT: u64 = 1024;
 
 /// Content of a page at the last sync.

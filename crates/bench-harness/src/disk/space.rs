@@ -81,8 +81,8 @@ impl Space {
         usage.commits
     }
 
-    /// Records that a sync made holes durable, which were punched when [`Space::commits`] was
-    /// `punched_in`.
+    /// Records that a sync made holes durable. `punched_in` is the value of [`Space::commits`] when
+    /// the holes were punched.
     pub(super) fn commit(&self, pages: u64, punched_in: u64) {
         let mut usage = self.usage.lock().unpoisoned();
         if usage.commits == punched_in {
@@ -95,7 +95,7 @@ impl Space {
         self.usage.lock().unpoisoned().commits
     }
 
-    /// Saves the pages that a power cut leaves of a backing file.
+    /// Saves which pages of a backing file remain allocated after a power cut.
     pub(super) fn save(&self, file: &Metadata, pages: Extents) {
         self.saved.lock().unpoisoned().insert(version(file), pages);
     }

@@ -44,7 +44,7 @@ pub(super) struct Node {
     pub(super) names: BTreeSet<(u64, OsString)>,
     /// Number of open handles.
     opens: u64,
-    /// Number of entries that pointed to this node at the last sync and don't now.
+    /// Number of entries that pointed to this node at the last sync, but no longer do.
     pub(super) remembered: u64,
 }
 
@@ -335,8 +335,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Removes an entry. If it was the last one of the node, the node moves to the hidden
-    /// directory.
+    /// Removes an entry. If the node has no other entry, it moves to the hidden directory.
     pub(super) fn take_name(&mut self, folder: u64, name: &OsStr, id: u64) -> io::Result<()> {
         let from = self.path(folder).join(name);
         if self.node(id)?.names.len() > 1 {
@@ -383,7 +382,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Releases a reference to a node from the state of the last sync.
+    /// Releases a reference that the last synced state held to a node.
     pub(super) fn release_reference(&mut self, id: u64) -> io::Result<()> {
         self.node_mut(id)?.remembered -= 1;
         self.delete_unused(id)

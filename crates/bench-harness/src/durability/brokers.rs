@@ -44,8 +44,8 @@ pub(super) struct Brokers {
 /// Parts of the environment in which a scenario injects faults, besides the processes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FaultInjection {
-    /// Runs each broker in a network namespace with links that drop and delay packets. Holds the
-    /// seed for dropped packets.
+    /// If set, each broker runs in a network namespace whose links can drop and delay packets. The
+    /// value is the seed for packet loss.
     pub(super) links: Option<u64>,
     /// The initial properties of the links, so that TCP never measures a shorter round trip.
     pub(super) initial_link: Link,
@@ -57,7 +57,7 @@ pub(super) struct FaultInjection {
     pub(super) without_holes: Option<u32>,
     /// Gives each broker a wall clock that can jump.
     pub(super) clocks: bool,
-    /// Puts a proxy between clients and each broker. Holds the seed for request faults.
+    /// If set, a proxy sits between clients and each broker. The value seeds request faults.
     pub(super) requests: Option<u64>,
     /// Makes brokers check for logs to compact and for expired records at short intervals.
     pub(super) cleaning: bool,
@@ -68,8 +68,8 @@ pub(super) struct FaultInjection {
 }
 
 impl Brokers {
-    /// Starts the brokers with empty data directories below `folder` and waits until each
-    /// knows all of them.
+    /// Starts the brokers with empty data directories below `folder`, and waits until every broker
+    /// lists all brokers.
     pub(super) async fn start(
         implementation: &Implementation,
         folder: &Path,
@@ -328,7 +328,7 @@ impl Brokers {
         Ok(Some(String::from_utf8_lossy(&outputs).into_owned()))
     }
 
-    /// Waits until every broker runs and knows all brokers.
+    /// Waits until every broker is running and lists all brokers.
     pub(super) async fn wait_ready(&mut self) -> anyhow::Result<()> {
         let seconds = self.implementation.start_seconds();
         let deadline = Instant::now() + Duration::from_secs(seconds);

@@ -1,4 +1,4 @@
-//! A second topic with large records, which saturates disks or gives a rebuild its volume. Its
+//! A second topic with large records, which saturates disks or provides the data for a rebuild. Its
 //! records are not part of the history.
 
 use std::time::Duration;

@@ -33,10 +33,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// high watermark from its followers.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for consumers to reach the log end after the load stops. It exceeds the checker's
-/// limit.
+/// time limit for a record to become readable.
 const READ_TO_END_TIMEOUT: Duration = Duration::from_micros(READABLE_US_MAX + 5_000_000);
 
-/// End of a partition.
 #[derive(Clone, Copy, Default)]
 struct End {
     end: i64,
@@ -129,7 +128,7 @@ pub(super) fn seen(fetched: &Record) -> Seen {
     }
 }
 
-/// Passes records from `position` on to `add`, and advances `position`.
+/// Calls `add` for each record at or after `position`, and advances `position`.
 pub(super) fn collect(fetched: &Fetched, position: &mut i64, mut add: impl FnMut(Seen)) {
     for batch in &fetched.batches {
         let next = batch.last_offset + 1;
@@ -223,7 +222,7 @@ pub(super) async fn read_back(
     join_all(reads).await
 }
 
-/// Waits until the partitions have their expected ends and no open transactions.
+/// Waits until the partitions reach their expected end offsets and have no open transactions.
 async fn ends(cluster: &Cluster, topic: &str, expected: &[i64]) -> Result<Vec<End>, String> {
     let deadline = Instant::now() + END_TIMEOUT;
     loop {

@@ -11,7 +11,7 @@ use anyhow::{Context, ensure};
 const HEAP: &str = "1g";
 /// `log.cleaner.backoff.ms` for scenarios with a compacted topic.
 const CLEANER_BACKOFF_MS: u32 = 50;
-/// `log.retention.check.interval.ms` in the same scenarios.
+/// `log.retention.check.interval.ms` for scenarios with a compacted topic.
 const RETENTION_CHECK_MS: u32 = 500;
 /// Flags of a broker with remote storage. A fetch waits long for remote records, so that empty
 /// responses indicate a defect, as they do for local records.
@@ -22,7 +22,7 @@ const REMOTE_FLAGS: [&str; 5] = [
     "--remote-deleted-topic-retention-ms=10000",
     "--remote-fetch-max-wait-ms=8000",
 ];
-/// Any 16 bytes in Kafka's base64 format; the clusters exist only during a scenario.
+/// An arbitrary 16-byte id in Kafka's base64 format. Each cluster exists for only one scenario.
 const KAFKA_CLUSTER_ID: &str = "ZHJhdmUtZHVyYWJsZS1iZQ";
 
 /// A Kafka implementation that scenarios can start.
@@ -55,7 +55,7 @@ pub(super) struct BrokerConfig {
     pub(super) peer: String,
     /// Listener for `/metrics`, `HOST:PORT`.
     pub(super) http: String,
-    /// Holds configuration and log; disk faults don't affect it.
+    /// Folder for the broker's configuration and log output. Disk faults don't affect it.
     pub(super) folder: PathBuf,
     /// Data directory.
     pub(super) data: PathBuf,

@@ -129,8 +129,8 @@ impl OperationClient {
     }
 }
 
-/// Converts an error to the result of the operation. After a retriable error it is unknown: a
-/// broker that loses its leadership while a change is being committed returns one too.
+/// Converts an error to an operation result. A retriable error leaves the result unknown, because a
+/// broker also returns one if it loses its leadership while committing the change.
 fn result_of_error(error: &ClientError) -> OperationResult {
     let refused = error.code().is_some_and(|code| {
         code != ResponseError::UnknownServerError.code() && !error.is_retriable()

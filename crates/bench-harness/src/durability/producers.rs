@@ -27,7 +27,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(65);
 /// Pause before a failed producer is replaced.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
-/// Totals of all producers of a scenario, for the progress display, and unique numbers.
+/// Progress counters and id allocators that all clients of a scenario share.
 #[derive(Debug)]
 pub(super) struct Counters {
     /// Acknowledged records.
@@ -87,7 +87,7 @@ pub(super) struct ProducerTask {
 }
 
 impl ProducerTask {
-    /// Takes a new producer number.
+    /// Allocates a new producer number.
     pub(super) fn next_producer(&self) -> ProducerKind {
         ProducerKind {
             producer: self.counters.next_producer.fetch_add(1, Ordering::Relaxed),
@@ -97,7 +97,7 @@ impl ProducerTask {
     }
 }
 
-/// Records of a producer and of those that replaced it after errors.
+/// The records of a producer and of its replacements after errors.
 #[derive(Default)]
 pub(super) struct ProducerHistory {
     /// One entry for each producer.
@@ -142,7 +142,7 @@ impl ProducerHistory {
     }
 }
 
-/// Records of a running producer, shared with the client's reports.
+/// The records of a running producer, shared with the client's batch report callback.
 pub(super) struct RecordedWrites {
     writes: Vec<Write>,
     /// For each partition, the positions in `writes` of its records in order of sending.
@@ -292,7 +292,7 @@ pub(super) async fn flush(producer: &Producer) -> Result<(), String> {
     }
 }
 
-/// Records and sends a record. Returns `false` if the client's buffer is full.
+/// Adds a record to the history and sends it. Returns `false` if the client's buffer is full.
 pub(super) fn send_record(
     task: &ProducerTask,
     recorded: &Mutex<RecordedWrites>,
@@ -345,7 +345,7 @@ pub(super) fn reporter(
         let mut recorded = recorded.lock().unpoisoned();
         for n in 0..records {
             let position = recorded.sent[partition][report.first as usize + n];
-            // A producer that was dropped may still report, after its writes were taken.
+            // A dropped producer may still report a batch after its writes moved to the history.
             let Some(write) = recorded.writes.get_mut(position) else {
                 continue;
             };

@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// A cluster under load, in which a scenario injects faults.
 pub(super) struct Testbed<'a> {
     pub(super) brokers: &'a mut Brokers,
-    /// Connections that no other client uses.
+    /// A client whose connections are not shared with other clients.
     pub(super) cluster: Cluster,
     pub(super) topic: &'a str,
     pub(super) clock: Clock,
@@ -54,7 +54,7 @@ pub(super) struct FlippedBit {
     file: PathBuf,
     /// Position of the changed byte.
     at: usize,
-    /// Length of the broker's log at that time.
+    /// Length of the broker's log file when the bit was flipped.
     log_bytes: usize,
 }
 

@@ -12,12 +12,12 @@ const FOLDERS: [&str; 4] = [
     "/usr/local/lib/faketime",
     "/usr/lib",
 ];
-/// Variant for programs with threads.
+/// The thread-safe variant of libfaketime.
 const LIBRARY: &str = "libfaketimeMT.so.1";
 
 /// Finds the library.
 pub(super) fn library() -> anyhow::Result<PathBuf> {
-    // On Debian the folder is below one named after the architecture.
+    // Debian installs the library in an architecture-specific subfolder of `/usr/lib`.
     let of_machines = std::fs::read_dir("/usr/lib").into_iter().flatten();
     let of_machines = of_machines.flatten().map(|it| it.path().join("faketime"));
     FOLDERS

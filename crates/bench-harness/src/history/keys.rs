@@ -35,7 +35,7 @@ impl Key {
         })
     }
 
-    /// The key's tombstone: its last record if the key's number is even, and otherwise its second.
+    /// Returns the key's tombstone: the last record of an even key, or the second of an odd key.
     pub fn deletion(self) -> RecordId {
         let nth = if self.number.is_multiple_of(2) {
             RECORDS - 1

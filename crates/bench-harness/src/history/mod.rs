@@ -74,8 +74,8 @@ pub struct History {
 /// Settings of a compacted topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compaction {
-    /// `delete.retention.ms`: how long a tombstone is retained. 0 if the brokers' clocks jump,
-    /// because those clocks measure it.
+    /// `delete.retention.ms`: how long a tombstone is retained. It is 0 if the brokers' clocks
+    /// jump, because a jump can expire tombstones early.
     pub delete_retention_ms: u64,
 }
 

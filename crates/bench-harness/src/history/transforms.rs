@@ -72,7 +72,7 @@ pub struct Assignment {
 pub struct Poll {
     /// Number of the member.
     pub member: u32,
-    /// Generation of its assignment.
+    /// Group generation of the member's assignment.
     pub generation: i32,
     /// Number of the transaction.
     pub transaction: u32,

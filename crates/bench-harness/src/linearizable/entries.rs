@@ -82,7 +82,7 @@ impl Entries {
         (first != self.end()).then_some(first)
     }
 
-    /// Next entry in the list. A call always has one, because its return follows.
+    /// Returns the next entry. Every call has a next entry, because its return follows it.
     pub(super) fn after(&self, position: Position) -> Position {
         self.next[position]
     }

@@ -47,8 +47,8 @@ pub struct Call<S> {
 /// Result of a check. Operations are numbered by their position in the calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckResult<T> {
-    /// This order explains all results. Contains those operations without a result that took
-    /// effect.
+    /// An order that explains all results. It includes an operation without a result only if that
+    /// operation took effect.
     Linearizable(Vec<usize>),
     /// No order explains all results.
     NotLinearizable(Stuck<T>),
@@ -59,7 +59,7 @@ pub enum CheckResult<T> {
 /// Longest order that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stuck<T> {
-    /// The operations in this order, whose results it explains.
+    /// The operations of this order. The order explains their results.
     pub order: Vec<usize>,
     /// State after these operations.
     pub state: T,

@@ -11,7 +11,7 @@ pub(super) struct Search<'a, M: Model> {
     calls: &'a [Call<M::Step>],
     /// Completed operations that are not placed yet.
     left: Entries,
-    /// One bit for each completed operation in order of calls: whether it is placed.
+    /// A bitmap of the completed operations in call order. A bit is set if its operation is placed.
     placed: Vec<u64>,
     /// Bit number of each operation.
     bits: Vec<usize>,
@@ -26,7 +26,7 @@ pub(super) struct Search<'a, M: Model> {
     seen: HashSet<Configuration<M::State>>,
     /// Largest number of completed operations that were placed, with their order.
     deepest: Option<(usize, Stuck<M::State>)>,
-    /// Length of the common prefix of that order and the stack.
+    /// Length of the common prefix of the `deepest` order and the stack.
     shared: usize,
 }
 
@@ -53,7 +53,8 @@ struct Configuration<T> {
 
 /// The next attempt of the search.
 enum Next {
-    /// Place the completed operation whose call is at this position. A return ends the candidates.
+    /// Place the completed operation whose call is at this position. If the entry is a return, no
+    /// candidates remain.
     At(Position),
     /// Place an operation without a result from this group. After the last group, backtrack.
     Alike(usize),

@@ -29,7 +29,7 @@ pub struct ConsumeLoad {
     pub pids: Vec<u32>,
 }
 
-/// Reads from the log start to the log end as it is when the measurement begins.
+/// Reads from the log start offset to the log end offset as of the start of the measurement.
 pub fn consume<'a>(
     cluster: &'a Cluster,
     load: &'a ConsumeLoad,

@@ -12,7 +12,7 @@ use super::{Measurement, Progress, ProgressReporter, RandomValues, Usage, histog
 use crate::poison::Unpoisoned;
 use drave_client::{BatchReport, ClientError, Cluster, NewRecord, Producer, ProducerConfig};
 
-/// Records sent before other tasks of the thread may run.
+/// Number of records to send before yielding to the thread's other tasks.
 const RECORDS_PER_TURN: u64 = 64;
 
 /// Settings of the measurement.

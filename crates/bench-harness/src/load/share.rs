@@ -79,7 +79,7 @@ async fn share_records(
     Ok(measured)
 }
 
-/// Joins the members, and waits until together they have all partitions.
+/// Adds the members to the group, and waits until all partitions are assigned.
 async fn join(
     cluster: &Cluster,
     group: &str,
@@ -92,7 +92,7 @@ async fn join(
     loop {
         let before: Vec<BTreeSet<i32>> = assignments(&members);
         for member in &mut members {
-            // Apache Kafka has no coordinators before the first group.
+            // Apache Kafka creates its coordinators only when the first group needs one.
             member.heartbeat().await.or_else(|error| {
                 if error.is_retriable() {
                     Ok(())

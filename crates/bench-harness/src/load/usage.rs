@@ -37,7 +37,7 @@ impl Usage {
                 sum.cpu_seconds += value.unwrap_or(0.0) / ticks;
             }
             sum.resident_bytes += number_after(&read("status")?, "VmRSS:") * 1024;
-            // Only the process owner may read it; the other values are still useful.
+            // Only the process owner may read `io`. The other values are useful without it.
             let io = read("io").unwrap_or_default();
             sum.written_bytes += number_after(&io, "\nwrite_bytes:");
         }
@@ -48,7 +48,7 @@ impl Usage {
 impl Sub for Usage {
     type Output = Usage;
 
-    /// Usage between two measurements; memory is that of the later one.
+    /// Returns the usage between two samples, with the resident memory of the later sample.
     fn sub(self, earlier: Usage) -> Usage {
         Usage {
             cpu_seconds: self.cpu_seconds - earlier.cpu_seconds,

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// Maximum number of packets in flight in one direction; further packets are dropped. Enough for 80
 /// MB/s in packets of 1500 bytes with a delay of 70 ms.
 const IN_FLIGHT_MAX: usize = 4096;
-/// Longest wait of a packet for a link of limited bandwidth.
+/// Maximum queueing delay of a packet on a bandwidth-limited link.
 const QUEUE_MAX: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,7 +175,7 @@ impl DirectionState {
         false
     }
 
-    /// When the last byte of a packet has left; `None` if it would wait too long.
+    /// Returns when the packet is completely sent, or `None` if its queueing delay is too long.
     fn sent_at(&mut self, bytes: usize, now: Instant) -> Option<Instant> {
         let Some(rate) = self.link.bytes_per_second else {
             return Some(now);

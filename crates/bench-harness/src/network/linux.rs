@@ -58,14 +58,14 @@ impl Network {
         self.set_where(link, |_| true);
     }
 
-    /// Drops all packets from and to a broker's peers.
+    /// Drops all packets between this broker and its peers.
     pub fn cut(&self, id: u32) {
         self.set_where(Link::CUT, |direction| {
             direction.from == id || direction.to == id
         });
     }
 
-    /// Delivers all packets from and to a broker's peers.
+    /// Delivers all packets between this broker and its peers again.
     pub fn heal(&self, id: u32) {
         self.set_where(Link::default(), |direction| {
             direction.from == id || direction.to == id

@@ -27,7 +27,7 @@ pub(super) struct Switch {
 }
 
 impl Switch {
-    /// `devices` are those of brokers 1, 2 and so on, in non-blocking mode.
+    /// Starts the thread. `devices` are the non-blocking TUN devices, in order of broker id.
     pub(super) fn start(devices: Vec<SyncDevice>, links: Links) -> io::Result<Switch> {
         let links = Arc::new(Mutex::new(links));
         let stop = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);

@@ -43,12 +43,12 @@ impl Network {
         match self.0 {}
     }
 
-    /// Drops all packets from and to a broker's peers.
+    /// Drops all packets between this broker and its peers.
     pub fn cut(&self, _id: u32) {
         match self.0 {}
     }
 
-    /// Delivers all packets from and to a broker's peers.
+    /// Delivers all packets between this broker and its peers again.
     pub fn heal(&self, _id: u32) {
         match self.0 {}
     }

@@ -26,7 +26,7 @@ pub(super) struct TimeAxis {
 }
 
 impl TimeAxis {
-    /// Position of a time. Later times than `end_us` are at the right end.
+    /// Returns the x coordinate of a time. Times after `end_us` are clamped to the right end.
     pub(super) fn at(self, us: u64) -> f64 {
         let end_us = self.end_us.max(1);
         LEFT + (RIGHT - LEFT) * (us.min(end_us) as f64 / end_us as f64)

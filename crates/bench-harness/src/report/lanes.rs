@@ -9,7 +9,7 @@ use crate::availability::{Availability, PartitionAvailability};
 use crate::history::Fault;
 use crate::units;
 
-/// Maximum number of partitions in a plot. Those with the longest gaps are shown.
+/// Maximum number of partitions in a plot. The partitions with the longest gaps are shown.
 const LANES_MAX: usize = 24;
 /// Height of a partition's bar with its margins.
 const LANE: f64 = 20.0;

@@ -6,7 +6,7 @@ use super::mark::{class, sign, verdict};
 use super::summary::{self, Row};
 use super::{Report, ScenarioReport, scenario};
 
-/// Forbids all external resources. Has to come first.
+/// The start of the page's head, which forbids all external resources. It must come first.
 const HEAD: &str = r#"<meta charset="utf-8"/>
 <meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'"/>
 <meta name="viewport" content="width=device-width, initial-scale=1"/>
@@ -49,7 +49,7 @@ fn id(number: usize) -> String {
     format!("scenario-{number}")
 }
 
-/// One sentence for each target.
+/// Renders a one-sentence summary for each target.
 fn headlines(report: &Report) -> Markup {
     html! {
         ul class="headlines" {

@@ -330,7 +330,7 @@ mod tests {
             svg.contains(">1 kill -9 of") && svg.contains(">2 kill -9 of"),
             "{svg}"
         );
-        // Too close for names: only some numbers are shown.
+        // The faults are too close for names, so only some of their numbers are shown.
         let close: Vec<Fault> = (0..200).map(|number| fault(number * 50_000)).collect();
         let svg = names(time, &close[..]).into_string();
         let shown = svg.matches("<text").count();

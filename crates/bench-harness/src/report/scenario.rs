@@ -47,8 +47,8 @@ pub(super) fn section(report: &Report, row: &Row<'_>, id: &str) -> Markup {
     }
 }
 
-/// All results of a target in a scenario. Plots come first, so that those of all targets are
-/// side by side.
+/// Renders a target's results for a scenario. The plots come first, so that they line up across
+/// targets.
 fn details(run: &ScenarioReport, scale: &Scale) -> Markup {
     html! {
         (plots(run, scale))

@@ -42,7 +42,7 @@ impl ScenarioReport {
         }
     }
 
-    /// Whether the scenario has results besides the reason why it was not run.
+    /// Whether the scenario ran: it was not skipped, and its cluster started.
     pub(super) fn was_run(&self) -> bool {
         !matches!(
             self.result(),
@@ -90,7 +90,7 @@ impl Report {
     }
 }
 
-/// One scenario of all targets.
+/// The results of one scenario on all targets.
 pub(super) struct Row<'a> {
     /// Name of the scenario.
     pub(super) name: &'a str,
@@ -98,8 +98,8 @@ pub(super) struct Row<'a> {
     pub(super) runs: Vec<Option<&'a ScenarioReport>>,
 }
 
-/// All scenarios in order of their first appearance. If a target ran several with the same
-/// name, each has its own row.
+/// Returns a row for each scenario, in order of first appearance. If a target ran several scenarios
+/// with the same name, each gets its own row.
 pub(super) fn rows(report: &Report) -> Vec<Row<'_>> {
     let mut rows: Vec<Row<'_>> = Vec::new();
     let mut places = HashMap::new();
@@ -170,7 +170,7 @@ pub(super) fn failover(run: &ScenarioReport) -> String {
     }
 }
 
-/// Duration of a gap. If the producers stopped before it ended, it might have become longer.
+/// Formats a gap's duration, as a lower bound if the producers stopped before the gap ended.
 fn length(gap: Gap) -> String {
     let over = if gap.recovered { "" } else { "over " };
     format!("{over}{}", units::duration(gap.length_us()))
@@ -307,7 +307,7 @@ mod tests {
     use crate::availability::{Availability, FaultImpact, PartitionAvailability, PartitionImpact};
     use crate::checker::{Counts, Finding, Verdict};
 
-    /// A scenario with an outage for each partition: its duration, and whether it ended.
+    /// Builds a scenario report. `outages_ms` has each partition's outage, and whether it ended.
     fn scenario(name: &str, acknowledged: u64, outages_ms: &[(u64, bool)]) -> ScenarioReport {
         let gap = |(ms, recovered): (u64, bool)| Gap {
             from_us: 1_000_000,

@@ -50,7 +50,7 @@ fn synced_holes_and_preallocated_pages_survive_power_cuts() {
     fallocate(&file, FallocateFlags::empty(), 10 * PAGE, 20 * PAGE).expect("space");
     fallocate(&file, FallocateFlags::KEEP_SIZE, 30 * PAGE, 5 * PAGE).expect("space");
     file.sync_data().expect("a sync");
-    // The power cut reverts these.
+    // The power cut reverts the next three changes.
     file.write_all_at(&filled(2), 0).expect("a write");
     fallocate(&file, PUNCH, 6 * PAGE, 10 * PAGE).expect("a hole");
     fallocate(&file, FallocateFlags::KEEP_SIZE, 35 * PAGE, 50 * PAGE).expect("space");

@@ -204,7 +204,7 @@ impl Model {
         }
     }
 
-    /// Compares names, sizes and, with `same`, the content.
+    /// Compares the file names with the model, and calls `same` to compare each file's content.
     fn compare(&mut self, rig: &Rig, mut same: impl FnMut(&mut Bytes, Vec<u8>)) {
         let names: Vec<&str> = self.names.keys().map(|name| NAMES[*name]).collect();
         assert_eq!(rig.names(""), names);

@@ -320,7 +320,7 @@ fn neighbours(history: &History) -> Vec<(u32, i64, i64)> {
     all.collect()
 }
 
-/// The failed records of producer 0 that are in the log if `written`, or else those that are not.
+/// Returns the failed records of producer 0 whose presence in the log equals `written`.
 fn given_up(history: &History, written: bool) -> Vec<(u32, RecordId)> {
     let given_up = history.writes.iter().filter(|write| {
         let there = logs(history, write.partition).iter();
@@ -373,7 +373,7 @@ fn two_replicas(history: &mut History) {
     }
 }
 
-/// A consumer that has read at least three records.
+/// Picks or adds a consumer that has read at least three records.
 fn consumer(history: &mut History, pick: usize) -> (u32, &mut Vec<(u64, Seen)>) {
     let ample = |it: &LiveRead| it.seen.len() >= 3;
     let ample: Vec<_> = (0..history.live.len())

@@ -179,7 +179,7 @@ fn logs(history: &History, partition: u32) -> &[Seen] {
     found.expect("a replica").seen.as_ref().expect("readable")
 }
 
-/// An offset after all records that were read.
+/// Returns the offset after the last record of the partition's log.
 fn end(history: &History, partition: u32) -> i64 {
     logs(history, partition).last().map_or(0, |it| it.offset) + 1
 }
@@ -204,7 +204,7 @@ fn edit_all(history: &mut History, partition: u32, edit: impl Fn(&mut Vec<Seen>)
     }
 }
 
-/// A consumer that has read a whole partition.
+/// Adds a consumer that has read the whole partition.
 fn whole(history: &mut History, partition: u32) -> &mut LiveRead {
     let seen = logs(history, partition).to_vec();
     history.live.push(LiveRead {

@@ -41,7 +41,7 @@ pub(super) fn plant(defect: Defect, history: &mut History, pick: usize) {
         Defect::UnlistedTransaction => {
             let one = choose(transactions(history, committed), pick);
             history.transactions.retain(|it| *it != one);
-            // Visits each record; one is enough.
+            // Keep only the first record in the unlisted transaction.
             let mut kept = false;
             for write in &mut history.writes {
                 if write.transaction == Some(one.number) && std::mem::replace(&mut kept, true) {
@@ -89,8 +89,8 @@ fn transactions(history: &History, ending: impl Fn(&Ending) -> bool) -> Vec<Tran
     all.copied().collect()
 }
 
-/// Partition, offset and id of a record in a matching transaction, selected by whether it is in the
-/// log.
+/// Picks a record from a transaction with a matching ending. `there` selects whether the record is
+/// in the log.
 fn record(
     history: &History,
     ending: impl Fn(&Ending) -> bool,

@@ -57,7 +57,7 @@ pub(super) struct Sent {
     shape: Shape,
     first_sequence: u64,
     at_us: u64,
-    /// Sum of the bytes that were sent earlier.
+    /// Total bytes sent before this batch.
     bytes_before: u64,
 }
 
@@ -79,7 +79,8 @@ impl Batch {
     }
 }
 
-/// Configs that may have been in effect from their request until the next change was acknowledged.
+/// The period in which configs may have been in effect: from their request until the next config
+/// change was acknowledged.
 #[derive(Clone, Copy, Debug)]
 struct Period {
     cleanup: Cleanup,
@@ -133,7 +134,7 @@ pub(super) struct Ledger {
     deletions: Vec<(u64, i64)>,
     /// Time, broker and offset of each new highest log start offset.
     log_starts: Vec<(u64, i32, i64)>,
-    /// Sequence of the newest record of each key that may be committed.
+    /// For each key, the sequence of its newest record that may be committed.
     newest: HashMap<[u8; 2], u64>,
     /// Records from this sequence on were sent after compaction was turned off.
     compactable_below: u64,

@@ -83,8 +83,8 @@ impl Case {
         kinds(findings)
     }
 
-    /// Number of records that are deleted without cause if the log starts at `start` at that
-    /// `second`.
+    /// Returns the number of records that count as deleted without cause if the log start offset is
+    /// `start` at time `second`.
     fn deleted_without_cause(mut self, start: i64, second: u64) -> u64 {
         let mut findings = Findings::default();
         self.ledger.observe_log_start(1, start, second * SECOND);

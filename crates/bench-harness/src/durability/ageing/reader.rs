@@ -35,7 +35,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const AUDIT_INTERVAL: Duration = Duration::from_millis(400);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// After this many consecutive empty responses before the end of the log, the records count as not
-/// served. A broker may return a single one, for example when its fetch buffers are in use.
+/// served. One empty response is valid, for example when the broker's fetch buffers are in use.
 const EMPTY_RESPONSES_MAX: u32 = 4;
 
 /// A position in one partition.
@@ -280,7 +280,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// The committed records of a response, and the offset after its last batch (-1 without one).
+/// Returns a response's committed records, and the offset after its last batch or else -1.
 fn decode(data: PartitionData) -> anyhow::Result<(Vec<Record>, i64)> {
     let mut fetched = batches(data.records.unwrap_or_default())?;
     let next = fetched.last().map_or(-1, |batch| batch.last_offset + 1);

@@ -19,12 +19,12 @@ pub(super) struct Topic {
     pub(super) ledgers: Vec<Mutex<Ledger>>,
 }
 
-/// Results so far. Lock a ledger before this.
+/// Results so far. If both locks are needed, lock the ledger first.
 #[derive(Debug, Default)]
 pub(super) struct Results {
     pub(super) findings: Findings,
     pub(super) counts: Counts,
-    /// Records of the topic that shows the availability.
+    /// Writes to the topic from which availability is measured.
     pub(super) steady_writes: Vec<Write>,
     /// All topics, including the deleted ones.
     pub(super) topics: Vec<Arc<Topic>>,

@@ -61,7 +61,7 @@ impl Cleanup {
     }
 }
 
-/// The local retention of a tiered topic, which never excuses a missing record.
+/// The local retention of a tiered topic. Records beyond it must still be readable.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LocalRetention {
     ms: u64,

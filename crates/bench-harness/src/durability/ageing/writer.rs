@@ -44,7 +44,6 @@ const BURST_SHAPE: Shape = Shape {
 /// Time in which the cleaner reaches the end of an idle log.
 const SETTLING_TIME: Duration = Duration::from_secs(4);
 
-/// A producer with the reports of its batches.
 struct Session {
     producer: Producer,
     reports: Arc<Mutex<Vec<BatchReport>>>,
@@ -63,9 +62,9 @@ pub(super) struct Writer {
     session: Option<Session>,
     /// Bytes sent so far.
     bytes: u64,
-    /// Value of `bytes` at which records or the topic are deleted next.
+    /// Value of `bytes` that triggers the next DeleteRecords or topic deletion.
     deletion_at_bytes: u64,
-    /// When the configs change next, or the writer pauses.
+    /// Time of the next config change or pause.
     event_at: Instant,
 }
 
@@ -156,8 +155,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes large batches at full speed, because brokers free a log only in large steps, and then
-    /// a few of the usual size. Returns how long the large ones would take at the topic's rate.
+    /// Writes large batches at full speed, then a few normal batches. Brokers free log space only
+    /// in large steps. Returns how long the large batches would take at the topic's rate.
     async fn write_burst(&mut self, bytes_max: u64) -> anyhow::Result<Duration> {
         let bytes = self.rng.random_range(bytes_max / 2..=bytes_max);
         for _ in 0..bytes / BURST_SHAPE.bytes() {
@@ -368,7 +367,7 @@ impl Writer {
                 self.configure(cleanup).await?;
             }
             Behaviour::DeletesRecords(_) if is_full => {
-                // The new log start offset is then in the compacted part of the log.
+                // Wait for compaction, so that the new log start offset is in the compacted part.
                 sleep(SETTLING_TIME).await;
                 self.delete_records().await?;
                 sleep(SETTLING_TIME / 2).await;
@@ -428,7 +427,7 @@ impl Writer {
         Ok(())
     }
 
-    /// The new topic has another name, because a paused broker may still serve the old one.
+    /// Replaces the topic under a new name, because a paused broker may still serve the old one.
     async fn replace_topic(&mut self) -> Result<(), ClientError> {
         let old = self.topic();
         let number = self.state.results.lock().unpoisoned().topic_deletions + 1;

@@ -87,7 +87,7 @@ struct Applications {
 }
 
 impl Applications {
-    /// `command` returns program and arguments.
+    /// Starts the instances. `command` returns an instance's program and arguments.
     fn start(
         command: impl Fn(Application) -> Vec<OsString>,
         bootstrap: &str,

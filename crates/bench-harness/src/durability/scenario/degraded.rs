@@ -56,7 +56,7 @@ pub(super) async fn saturated_kill(testbed: &mut Testbed<'_>) -> anyhow::Result<
     restart(testbed, &[leader]).await.and(stopped)
 }
 
-/// Waits until the disks have been busy for most of [`LEAD_TIME`]. Without that, a failover would
+/// Waits until the disks have been busy for most of [`LEAD_TIME`]. A failover on idle disks would
 /// prove nothing.
 async fn wait_saturated(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let disks = testbed.brokers.disks();
@@ -115,7 +115,7 @@ pub(super) async fn hung_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     testbed.bounds.push(failover);
     bound_outage(testbed, stopwatch, HUNG_DISK_LIMIT).await;
     testbed.brokers.disk(leader)?.set_hung(false);
-    // A broker may exit because of its disk, which completes only when its requests return.
+    // A broker that is exiting because of the hang can finish only after its disk requests return.
     sleep(Duration::from_secs(1)).await;
     restart_exited_brokers(testbed, &[leader])?;
     restart(testbed, &[]).await
@@ -135,7 +135,7 @@ pub(super) async fn stalled_connection(testbed: &mut Testbed<'_>) -> anyhow::Res
     let is_replacement = |it: &Connection| {
         it.client.broker == client.broker && it.server == server && !before.contains_key(it)
     };
-    // A new connection alone could have another purpose.
+    // Also require the stalled connection to close, because a new one could have another purpose.
     let is_done = async || {
         network.connections().keys().any(is_replacement)
             && matches!(network.is_established(stalled), Ok(false))

@@ -12,7 +12,7 @@ use super::processes::{join_ids, restart};
 use crate::durability::brokers::BROKERS;
 use crate::durability::testbed::Testbed;
 
-/// Size of a full disk: less than any broker has written by then.
+/// Capacity that makes a disk full: every broker has already written more than this.
 const FULL_BYTES: u64 = 1 << 20;
 /// Additional duration of each sync on a slow disk.
 pub(super) const SLOWER: Duration = Duration::from_millis(200);

@@ -56,7 +56,7 @@ pub(super) async fn bridge(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let mut others = testbed.shuffled();
     others.retain(|id| *id != controller);
     let leaders = testbed.leaders().await?;
-    // Partition leaders first; with one partition, the controller may be the only one.
+    // Sort partition leaders first. With one partition, only the controller may be a leader.
     others.sort_by_key(|id| !leaders.contains(id));
     let cuts = [
         (controller, others[0]),
@@ -123,7 +123,7 @@ async fn degrade(testbed: &mut Testbed<'_>, name: String, link: Link) -> anyhow:
     testbed.end_fault().await
 }
 
-/// Cuts these directions (from, to) for some seconds.
+/// Cuts the links in these (from, to) directions for a few seconds.
 async fn cut(testbed: &mut Testbed<'_>, name: String, lost: &[(u32, u32)]) -> anyhow::Result<()> {
     testbed.begin_fault(name);
     set(testbed, lost, Link::CUT)?;

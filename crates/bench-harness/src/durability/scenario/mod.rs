@@ -127,7 +127,7 @@ impl Scenario {
             .unwrap_or_default()
     }
 
-    /// Simulated parts that the scenario needs.
+    /// Returns the simulated components that the scenario needs.
     pub(super) fn fault_injection(self, disk: Options) -> FaultInjection {
         let links = matches!(
             self,

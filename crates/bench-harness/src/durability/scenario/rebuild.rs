@@ -41,7 +41,7 @@ pub(super) async fn distant_rebuild(testbed: &mut Testbed<'_>) -> anyhow::Result
     let cluster = testbed.cluster.clone();
     create_topic_on(&cluster, bulk::TOPIC, PARTITIONS, SOURCE).await?;
     bulk::fill(&cluster, RECORDS_PER_PARTITION).await?;
-    // Keeps the aftermath of these writes out of the baseline.
+    // Let these writes settle, so that they don't distort the baseline.
     sleep(Duration::from_secs(1)).await;
 
     let network = testbed.brokers.network()?;

@@ -12,7 +12,7 @@ use super::processes::join_ids;
 use crate::durability::testbed::Testbed;
 use crate::history::Rollback;
 
-/// Number of restarts, as by a supervisor, of a broker that has refused to discard its data.
+/// How often a broker that refuses to discard its data is restarted, as a supervisor would.
 const STARTS_AGAIN: u32 = 5;
 /// A broker that has not exited after this time is assumed to have joined the cluster.
 const REFUSAL_MAX: Duration = Duration::from_secs(20);

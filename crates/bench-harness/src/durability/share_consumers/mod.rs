@@ -227,7 +227,7 @@ impl ShareConsumer {
             return Ok(None);
         }
         self.note_activity();
-        // The acquired records are recorded even if this request fails.
+        // The acquired records are recorded even if the request for the leader epochs fails.
         let now = self.epochs(&open.session, partitions).await;
         let before = std::mem::replace(&mut open.epochs, now.unwrap_or_default());
         let mut given = AcquiredRecords {

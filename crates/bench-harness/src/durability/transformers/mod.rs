@@ -269,7 +269,7 @@ impl Transformer {
         }
         let (first, second) = polled.split_at(polled.len() / 2);
         self.derive(number, first, &partitions).await?;
-        // Half of the members that crash do so here, the others when their offsets are pending.
+        // Half of the crashes happen here, and the rest after the offsets were sent.
         match action {
             Action::Crashes if number.is_multiple_of(2) => return Err("crashed".to_owned()),
             Action::Pauses(pause) => sleep(pause).await,
@@ -285,7 +285,7 @@ impl Transformer {
         }
     }
 
-    /// Sends one record for each polled one (partition and offset).
+    /// Sends one derived record for each polled record, given by partition and offset.
     async fn derive(
         &mut self,
         transaction: u32,
