@@ -11,11 +11,11 @@ use crate::dynamic::{Support, TOPIC_CONFIGS};
 pub(crate) enum Classification {
     Setting(&'static Setting),
     TopicDefault,
-    /// `listener.name.NAME.KEY`
+    /// A per-listener setting: `listener.name.NAME.KEY`.
     OfListener,
     /// A Kafka setting, given by name, that is interpreted together with other settings.
     Checked(&'static str),
-    /// Refused if remote storage is enabled, and otherwise irrelevant.
+    /// A tiered storage plugin setting. Refused if remote storage is enabled, otherwise ignored.
     TieringPlugin,
     Irrelevant,
     /// An empty value, which Kafka treats as the default.
@@ -75,7 +75,7 @@ pub(crate) fn has_no_effect(key: &str) -> bool {
     rows.any(|row| canonical(row.broker_name) == key && matches!(row.support, Support::NoEffect(_)))
 }
 
-/// Variables such as `KAFKA_DATA` and `KAFKA_LOG` belong to other programs.
+/// Whether a `KAFKA_*` variable may set this setting. Other programs use names like `KAFKA_LOG`.
 fn is_for_kafka(setting: &Setting) -> bool {
     setting.key.contains('.') || ["node_id", "listeners", "authorizer"].contains(&setting.key)
 }
@@ -113,8 +113,8 @@ fn own_name(found: Match) -> Option<&'static str> {
     }
 }
 
-/// Classifies `listener.name.NAME[.MECHANISM].KEY` for a key that a single listener cannot have.
-/// A listener's name can contain separators, so the longest known ending is the key.
+/// Classifies `listener.name.NAME[.MECHANISM].KEY` for a key that cannot be set per listener. A
+/// listener's name can contain separators, so the longest known suffix is taken as the key.
 fn of_listener(entry: &Entry, rest: &str) -> Classification {
     for key in rest.match_indices('_').map(|(at, _)| &rest[at + 1..]) {
         if let Some(setting) = find(key).filter(|setting| setting.key.contains('.')) {
@@ -145,7 +145,7 @@ fn unknown(entry: &Entry) -> Classification {
     let looks_like_key = entry.key.contains('.') && entry.key.chars().all(is_name);
     let near = nearest(&entry.key);
     if entry.source == Source::Properties && !looks_like_key && near.is_none() {
-        // The line can be the rest of a password or of a private key.
+        // Do not log the line: it may be the continuation of a password or private key.
         return Classification::Warning(format!(
             "{} is ignored: it is not a setting. Check that the line before it ends with a \
              backslash if it continues here",
@@ -166,7 +166,7 @@ fn unknown_key(entry: &Entry, hint: &str) -> Classification {
     }
 }
 
-/// Writes a key in the form of the entry's source.
+/// Formats a key as the entry's source spells it, such as `KAFKA_NUM_PARTITIONS`.
 fn spelled(entry: &Entry, key: &str) -> String {
     let prefix = match entry.source {
         Source::Variable => "DRAVE_",

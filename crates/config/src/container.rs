@@ -55,8 +55,8 @@ impl Container {
         paths.find(|path| path.try_exists().unwrap_or(true))
     }
 
-    /// Defaults to addresses that other containers and published ports can reach, and locates the
-    /// broker's files.
+    /// Applies the container defaults: addresses that are reachable from outside the container, the
+    /// data directory and the TLS stores.
     pub(crate) fn complete(&self, draft: &mut Draft) {
         if !draft.has("listen") && !draft.has("listeners") && !draft.has("advertised.listeners") {
             draft.derive("listen", "0.0.0.0:9092");
@@ -82,7 +82,7 @@ impl Container {
             .collect();
         let default_has_data = draft.has_data(Path::new(DEFAULT_DATA));
         match draft.applied.get("data").cloned() {
-            // Earlier versions read neither of these sources, and used the default directory.
+            // Earlier versions ignored these two sources, so the data is in the default directory.
             Some(entry)
                 if matches!(entry.source, Source::Properties | Source::BitnamiVariable)
                     && draft.config.data != Path::new(DEFAULT_DATA)
@@ -116,8 +116,8 @@ impl Container {
     }
 }
 
-/// The images of Apache and Confluent name the stores, and files with their passwords, relative to
-/// one directory. An explicit location overrides the store together with its passwords.
+/// Derives the keystore and truststore settings from the file names that the Apache and Confluent
+/// images use. If a store's location is set explicitly, its password files are ignored too.
 fn complete_stores(draft: &mut Draft) {
     type Passwords = &'static [(&'static str, &'static str)];
     const STORES: [(&str, &str, Passwords); 2] = [

@@ -1,5 +1,5 @@
-//! A configuration while it is assembled: the values so far, where each came from, and the
-//! findings.
+//! A partially assembled configuration: the values so far, their sources, and the errors and
+//! warnings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -79,7 +79,7 @@ impl Draft {
         }
     }
 
-    /// Keeps the entry with the highest precedence. Entries arrive in ascending order.
+    /// Keeps the entry with the highest precedence. Entries arrive in ascending precedence.
     fn choose(
         &mut self,
         chosen: &mut BTreeMap<&'static str, Entry>,
@@ -89,7 +89,7 @@ impl Draft {
         if let Some(earlier) = chosen.get(key)
             && earlier.source == entry.source
             && earlier.value != entry.value
-            // Earlier versions preferred `log.dir`, so it may have the data.
+            // Earlier versions preferred `log.dir`, so that directory may contain the data.
             && (!is_log_dir(earlier) || self.has_data(Path::new(&earlier.value)))
         {
             let text = format!("contradicts {}: remove one of them", earlier.name());
@@ -126,8 +126,8 @@ impl Draft {
         self.applied.insert(entry.key.clone(), entry);
     }
 
-    /// Within one layer the finest unit wins, as in Kafka. Kafka's images append the variables to
-    /// the file, so both are one layer.
+    /// Applies the topic defaults. Within a precedence layer the finest time unit wins, as in
+    /// Kafka. Kafka's images append variables to the properties file, so the two form one layer.
     fn apply_topic_defaults(&mut self, entries: &[Entry]) {
         let layer = |entry: &Entry| (entry.source.is_kafkas(), entry.source == Source::Toml);
         for entries in entries.chunk_by(|a, b| layer(a) == layer(b)) {
@@ -168,7 +168,7 @@ impl Draft {
         (path.strip_prefix("/")).map_or_else(|_| path.to_owned(), |rest| self.root.join(rest))
     }
 
-    /// Whether a directory has more than the files that a new volume comes with.
+    /// Whether a directory contains files other than those of a freshly formatted volume.
     pub(crate) fn has_data(&self, directory: &Path) -> bool {
         let files = std::fs::read_dir(self.resolve(directory));
         let mut names = files

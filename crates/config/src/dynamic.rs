@@ -98,9 +98,9 @@ impl Kind {
 pub enum Support {
     /// Acts as in Kafka.
     Acts,
-    /// Stored and shown, without effect, for this reason.
+    /// Stored and shown, but has no effect. Holds the reason.
     NoEffect(&'static str),
-    /// Any value but the default is refused, for this reason.
+    /// Any value but the default is refused. Holds the reason.
     OnlyDefault(&'static str),
 }
 
@@ -124,8 +124,8 @@ pub struct TopicConfig {
 /// The topic config that enables tiered storage.
 pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 
-/// Whether this turns on one of the switches of tiered storage. As in Kafka, they have no broker
-/// default, which would bypass the checks of each topic.
+/// Whether the config is a tiered storage flag that is set to `true`. As in Kafka, these flags have
+/// no broker default, because a default would bypass the per-topic checks.
 pub fn sets_tiering_switch(name: &str, value: &str) -> bool {
     let switches = [
         REMOTE_STORAGE_ENABLE,
@@ -158,9 +158,9 @@ const fn row(
 
 /// Whether the controller chooses the voters of the metadata.
 pub const QUORUM_AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
-/// Whether a broker gets no new replicas.
+/// The broker config that keeps new replicas off a broker.
 pub const CORDONED: &str = "cordoned.log.dirs";
-/// Whether the balancer fills a broker or leaves it empty.
+/// The broker config that makes the balancer fill a broker or leave it empty.
 pub const FILL: &str = "balancer.fill";
 /// Lets a topic be the dead-letter queue of share groups.
 pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
@@ -344,7 +344,7 @@ const ONLY_ALTERED: &[TopicConfig] = {
     ]
 };
 
-/// Finds the dynamic config of brokers with this name, which may be the default of a topic config.
+/// Finds a dynamic broker config by name, including the broker defaults of topic configs.
 pub fn by_broker_name(name: &str) -> Option<&'static TopicConfig> {
     (TOPIC_CONFIGS.iter().chain(&*BROKER_CONFIGS)).find(|config| config.broker_name == name)
 }

@@ -3,7 +3,7 @@
 
 use super::Config;
 
-/// The minimum, the broker's own value, and the maximum.
+/// The minimum, the broker's default value, and the maximum.
 pub type Range = [u32; 3];
 
 /// The maximum of an unbounded range: the largest value of a config.

@@ -13,8 +13,8 @@ const BUILT_IN_AUTHORIZERS: [&str; 3] = [
     "kafka.security.auth.SimpleAclAuthorizer",
 ];
 
-/// Settings that show that the operator relies on ACLs. Brokers with one of them enforced ACLs in
-/// earlier versions without `authorizer.class.name`, and an upgrade must not open them up.
+/// Settings that show that the operator relies on ACLs. In earlier versions, any of them enabled
+/// ACLs without `authorizer.class.name`, and an upgrade must not disable enforcement.
 const IMPLY_ACLS: [&str; 4] = [
     "super.users",
     "allow.everyone.if.no.acl.found",

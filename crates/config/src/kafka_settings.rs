@@ -228,7 +228,8 @@ impl Match {
     }
 }
 
-/// SCRAM's options are only the broker's own credentials, which `peer.ssl.*` replaces.
+/// Whether a JAAS config defines no users. SCRAM options hold only the broker's own credentials,
+/// which `peer.ssl.*` replaces.
 fn defines_no_users(jaas: &str) -> bool {
     let modules = drave_base::jaas::parse(jaas);
     modules.is_ok_and(|modules| {
@@ -284,14 +285,13 @@ pub(crate) fn find_image_variable(key: &str) -> Option<Match> {
     search(IMAGE_VARIABLES, key)
 }
 
-/// Explains why this value of an honoured setting is ignored, if it is.
+/// Returns the reason if drave ignores this value of an otherwise supported setting.
 pub(crate) fn ignored_value(key: &str, value: &str) -> Option<&'static str> {
     let mut rows = IGNORED_VALUES.into_iter();
     let found = rows.find(|row| canonical(row.0) == canonical(key) && is_one_of(value, row.1));
     found.map(|(.., reason)| reason)
 }
 
-/// The full names in the table.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     let names = patterns(KAFKA_SETTINGS).map(|it| it.name);
     names.filter(|name| !name.ends_with('*'))

@@ -58,8 +58,8 @@ impl Listener {
 #[error("{0}")]
 pub struct ListenerError(String);
 
-/// Returns the client listeners. The first is the one registered with brokers that support only a
-/// single listener.
+/// Returns the client listeners. Brokers that support only a single listener see only the first one
+/// in this broker's registration.
 pub fn of(config: &Config) -> Result<Vec<Listener>, ListenerError> {
     let mut problems = Vec::new();
     let listeners = collect(config, &mut problems);
@@ -168,7 +168,7 @@ pub(crate) fn of_controller(config: &Config) -> Option<&HostPort> {
     found.map(|(_, address)| address)
 }
 
-/// A controller listener whose protocol is not PLAINTEXT.
+/// Finds a controller listener whose protocol is not PLAINTEXT.
 pub(crate) fn secured_controller(config: &Config) -> Option<(&str, SecurityProtocol)> {
     config.controller_listener_names.0.iter().find_map(|name| {
         let protocol = config.listener_security_protocol_map.of(name).ok()?;
@@ -230,7 +230,7 @@ fn has(listeners: &[Listener], name: &str) -> bool {
         .any(|listener| canonical(&listener.name).eq_ignore_ascii_case(name))
 }
 
-/// Refuses a required setting that is missing, or a setting that no listener uses.
+/// Fails if `key` is unset although a listener needs it, or set although no listener uses it.
 fn check_use(
     listeners: &[Listener],
     needs: fn(SecurityProtocol) -> bool,

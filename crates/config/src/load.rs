@@ -94,7 +94,7 @@ pub(crate) fn assemble(mut entries: Vec<Entry>, overrides: &Overrides) -> Draft 
     draft
 }
 
-/// A broker has one directory for all of its data.
+/// Checks the data directory setting. A broker supports only one data directory.
 fn check_data(draft: &mut Draft) {
     let data = draft.config.data.clone();
     if let Some(entry) = draft.applied.get("data").cloned()

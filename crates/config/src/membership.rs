@@ -69,7 +69,7 @@ fn check_zookeeper(draft: &mut Draft, entry: &Entry, is_single_replica: bool) {
     }
 }
 
-/// Whether a list of controller endpoints has only this broker's.
+/// Whether `servers`, a list of controller endpoints, contains only this broker's endpoint.
 fn is_this_broker(config: &Config, servers: &str) -> bool {
     let Ok(server) = servers.parse::<HostPort>() else {
         return false;
@@ -82,7 +82,7 @@ fn is_this_broker(config: &Config, servers: &str) -> bool {
         && (listeners::addresses(config).any(|it| it.host == server.host) || is_local())
 }
 
-/// No other broker connects to a sole voter, so Kafka accepts `1@0.0.0.0:9093`.
+/// Replaces a sole voter's wildcard address with loopback. Kafka accepts `1@0.0.0.0:9093`.
 pub(crate) fn complete_sole_voter(draft: &mut Draft) {
     if let [(id, address)] = &draft.config.peers.0[..]
         && address.is_unspecified()
@@ -145,7 +145,7 @@ pub(crate) fn check_peer_security(draft: &mut Draft) {
     }
 }
 
-/// The entry that selects a protocol other than PLAINTEXT between brokers.
+/// Finds the setting that selects an inter-broker protocol other than PLAINTEXT.
 fn secured_inter_broker(draft: &Draft) -> Option<(Entry, SecurityProtocol)> {
     let map = &draft.config.listener_security_protocol_map;
     let names = [

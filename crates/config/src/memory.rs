@@ -21,7 +21,7 @@ const LOCAL_CLUSTER_SHARE: u64 = 2;
 const MACHINE_BYTES_ASSUMED: u64 = 4 << 30;
 pub(crate) const BYTES_MIN: u64 = 64 << 20;
 
-/// Memory budgets in bytes, and the limits that follow them. A record in transit from a socket to
+/// Memory budgets in bytes, and the limits derived from them. A record in transit from a socket to
 /// the disk is held once, but counts against several budgets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Memory {
@@ -39,7 +39,7 @@ pub struct Memory {
     pub remote_cache: usize,
     /// Objects that are being built or uploaded; 0 without remote storage.
     pub remote_uploads: usize,
-    /// The collector's part of the listing of the bucket; 0 without remote storage.
+    /// The part of the bucket listing that the collector holds; 0 without remote storage.
     pub remote_collector: usize,
     /// The object that a repack builds; 0 without remote storage.
     pub remote_repack: usize,
@@ -79,7 +79,7 @@ impl Memory {
             requests: (set(config.request_bytes_in_flight_max)).unwrap_or(share(4).max(largest)),
             queued: (share(4) - remote_uploads - remote_collector - remote_repack)
                 .max(PARTITION_QUEUED_BYTES_MAX),
-            // `read_ahead` applies to the store's slabs, and to prefetching.
+            // `read_ahead` is subtracted twice: for the store's slabs, and for prefetching.
             fetched: (share(4) - 2 * share(32) - remote_cache).max(FETCH_BYTES_MAX + 1024),
             read_ahead: share(32),
             responses: share(2).max(2 * FETCH_BYTES_MAX),

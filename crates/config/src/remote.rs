@@ -1,5 +1,5 @@
-//! The URL of remote storage, and the checks of its settings. They send no request and read no
-//! file: an unusable store must not keep a broker from starting.
+//! Parses the remote storage URL and validates the remote storage settings. Validation does no I/O,
+//! because an unusable store must not prevent a broker from starting.
 
 use std::path::PathBuf;
 

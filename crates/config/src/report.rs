@@ -1,11 +1,11 @@
-//! The outcome of reading a configuration: every error and warning, so that one start shows all.
+//! The errors and warnings of a configuration, collected so that one startup reports them all.
 
 use std::fmt;
 
 /// Findings about a configuration. None of them contains the value of an unknown or secret setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Problems that stop the start, each with its remedy.
+    /// Problems that prevent startup, each with its remedy.
     pub errors: Vec<String>,
     /// Settings that are ignored, or that act differently than in Kafka.
     pub warnings: Vec<String>,

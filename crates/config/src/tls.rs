@@ -84,7 +84,7 @@ impl ListenerSettings<'_> {
             .map_err(|why| format!("{key}: {why}"))
     }
 
-    /// Refuses settings that suggest that this listener is secured.
+    /// Rejects TLS settings on a listener without TLS, because they suggest that it is secured.
     fn check_unused(&self) -> Result<(), String> {
         let mut keys = [KEYSTORE, KEY, VERSIONS, SUITES].into_iter();
         let has_auth = self.get(CLIENT_AUTH, &ClientAuth::None)? != ClientAuth::None;
@@ -123,7 +123,7 @@ impl ListenerSettings<'_> {
         }
     }
 
-    /// The content decides the format, so the type only rules out stores that are not files.
+    /// Rejects store types that are not file formats. The actual format is detected from content.
     fn check_type(&self, key: &'static str, default: &Option<String>) -> Result<(), String> {
         match self.get(key, default)? {
             Some(kind) if !["JKS", "PKCS12", "PEM"].contains(&&*kind.to_uppercase()) => Err(

@@ -137,7 +137,7 @@ impl Config {
     fn check_limits(&self, problems: &mut Vec<String>) {
         for setting in SETTINGS {
             let text = setting.value(self);
-            // Settings are shown to clients, and are in the doctor's bundle.
+            // Clients can read settings, and the doctor's support bundle includes them.
             if setting.key.ends_with(".url") && has_user(&text) {
                 problems.push(format!(
                     "{} must not contain a user name or password: put credentials in a file",
@@ -190,8 +190,8 @@ impl Config {
         !is_elsewhere(advertised) && self.peers.0.iter().any(|(_, peer)| is_elsewhere(peer))
     }
 
-    /// Advertised and listening peer address, if the broker listens on loopback only and
-    /// advertises another address. With `peer_advertise` a proxy may forward the connections.
+    /// Returns the advertised and the bound peer address if only the latter is a loopback address.
+    /// Returns `None` if `peer_advertise` is set, because a proxy may forward the connections.
     fn unreachable_peer_listener(&self) -> Option<(&HostPort, &HostPort)> {
         let (advertised, listener) = (self.peer_advertised(), &self.peer_listen);
         let is_loopback = |address: &HostPort| address.ip().map(|ip| ip.is_loopback());

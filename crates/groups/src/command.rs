@@ -68,7 +68,7 @@ pub(crate) enum GroupCommand {
     /// Deletes expired offsets of topics that no member of their group subscribes to. From feature
     /// level 8 on.
     ExpireUnsubscribed(ExpireUnsubscribed),
-    /// Stores a classic group over an older record of any protocol. From feature level 11 on.
+    /// Replaces an older record of any protocol with a classic group. From feature level 11 on.
     ReplaceGroup(StoreGroup),
     /// Stores offsets that a group has committed. From feature level 11 on.
     CommitWithOptions(CommitOffsets, CommitOptions),
@@ -87,15 +87,15 @@ pub(crate) struct CommitOptions {
 pub struct CommitOffsets {
     /// Group id.
     pub group: String,
-    /// The state machine refuses the commit if this is 0 or more and below the stored generation.
-    /// Only the logs of earlier releases have such values.
+    /// The state machine refuses the commit if this is non-negative and below the stored
+    /// generation. Only earlier releases wrote non-negative values.
     pub generation: i32,
     /// The offsets, by topic.
     pub topics: Vec<TopicCommit>,
 }
 
 impl CommitOffsets {
-    /// The generation of a commit whose member was checked at its position in the log.
+    /// The `generation` of a commit that the leader validated in log order, so it needs no check.
     pub(crate) const CHECKED: i32 = -1;
 }
 
@@ -174,7 +174,7 @@ pub struct MemberRecord {
 }
 
 impl MemberRecord {
-    /// Bytes of the fields whose length the client chooses.
+    /// Total size of the client-supplied variable-length fields, in bytes.
     pub fn bytes(&self) -> usize {
         let protocols = self.protocols.iter();
         self.id.len()
@@ -214,7 +214,7 @@ pub(crate) struct ExpireUnsubscribed {
     pub groups: Vec<Unsubscribed>,
 }
 
-/// Topics with expired offsets that no member of a group subscribes to.
+/// A group's topics that have expired offsets and that no member subscribes to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Unsubscribed {
     pub group: String,
@@ -249,7 +249,7 @@ pub struct EndPendingOffsets {
     pub group: String,
     /// The producer whose transaction has ended.
     pub producer_id: i64,
-    /// Offsets of a greater epoch belong to a later transaction.
+    /// The transaction's producer epoch. Offsets with a higher epoch belong to a later transaction.
     pub producer_epoch: i16,
     /// The revision at which the outcome was decided. From feature level 11 on.
     #[serde(skip)]

@@ -22,7 +22,7 @@ use super::streams::topology::{InternalTopic, Subtopology, Topology};
 use super::transactions::stored as stored_transactions;
 use super::transactions::{Participants, TransactionRecord};
 
-/// Applies a command that can be decoded.
+/// Decodes and applies a command. Returns `None` if decoding fails.
 fn apply(machine: &mut CoordinatorMachine, tag: u8, payload: &Bytes) -> Option<Outcome> {
     let entry = Applied {
         index: 1,

@@ -19,7 +19,7 @@ pub enum GroupType {
 }
 
 impl GroupType {
-    /// The level that the cluster needs for such groups.
+    /// The feature level that this group type requires.
     pub fn feature_level(self) -> FeatureLevel {
         match self {
             GroupType::Classic => FeatureLevel::default(),

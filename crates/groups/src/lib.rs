@@ -228,8 +228,8 @@ impl Groups {
         i32::try_from(interval_ms).unwrap_or(i32::MAX)
     }
 
-    /// The error for a partition that the image lacks. The partition may still exist if this broker
-    /// has not caught up with the metadata.
+    /// Returns the error for a partition that is not in the image. The partition may still exist if
+    /// this broker has not caught up with the metadata.
     pub fn missing_partition(&self) -> ResponseError {
         if has_caught_up(&self.image(), &self.raft) {
             ResponseError::UnknownTopicOrPartition
@@ -238,7 +238,7 @@ impl Groups {
         }
     }
 
-    /// Waits until this broker's image has the metadata entry at `index`.
+    /// Waits until this broker has applied the metadata entry at `index`.
     pub async fn wait_for_image(&self, index: u64) -> Result<(), ResponseError> {
         let mut image = self.image.clone();
         let applied = image.wait_for(|image| image.applied_index >= index);

@@ -23,7 +23,7 @@ pub(crate) enum Effect<Response, OnStored> {
     Propose(GroupCommand, OnStored),
 }
 
-/// A group while its coordinator leads.
+/// A group's in-memory state machine on the coordinator's leader.
 pub(crate) trait LiveGroup: Send + 'static {
     /// Response to a waiting request.
     type Response: Send;

@@ -59,7 +59,7 @@ pub(crate) struct CoordinatorMachine {
     state: StateView,
     /// Every broker of the cluster can read checkpoints in parts, one for each group.
     may_store_parts: Arc<AtomicBool>,
-    /// Checkpoints are written in parts. Stays set from the first checkpoint that allowed it.
+    /// Checkpoints are written in parts. Set once `may_store_parts` is true, and never cleared.
     stores_parts: bool,
 }
 
@@ -281,7 +281,7 @@ impl State {
     }
 
     fn end_pending(&mut self, end: &EndPendingOffsets, stamp: i64) -> Outcome {
-        // The transaction may have ended already: a marker is retried until it gets a response.
+        // The transaction may have ended already, because markers are retried until acknowledged.
         if let Some(group) = self.groups.get_mut(&end.group) {
             let (added, removed) = group.end_transaction(end, stamp);
             self.resize(added, removed);

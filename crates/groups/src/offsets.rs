@@ -23,7 +23,7 @@ pub struct GroupOffsets {
 pub struct TopicOffsets {
     /// Name of the topic at the last commit.
     pub name: String,
-    /// Newest metadata index at which a commit has found the topic.
+    /// The highest metadata index at which the topic existed, according to the commits.
     pub metadata_index: u64,
     /// Committed offsets by partition index.
     pub partitions: BTreeMap<i32, CommittedOffset>,
@@ -50,7 +50,7 @@ impl CommittedOffset {
     /// meaning here, and a Java consumer waits indefinitely for an epoch that is too high.
     pub const IMPORTED_EPOCH: i32 = i32::MIN;
 
-    /// The leader epoch for clients.
+    /// Returns the leader epoch to report to clients.
     pub fn served_epoch(&self) -> i32 {
         match self.leader_epoch {
             Self::IMPORTED_EPOCH => -1,
@@ -87,7 +87,7 @@ impl GroupOffsets {
         })
     }
 
-    /// Whether a commit only replaces offsets, with metadata that is not longer.
+    /// Whether a commit only overwrites existing offsets, without growing their metadata.
     pub(crate) fn fits_in_place(&self, topics: &[TopicCommit]) -> bool {
         topics.iter().all(|topic| {
             let known = self.topics.get(&topic.id);

@@ -1,8 +1,8 @@
 //! [`OpenTransactions`]: the transaction that a producer's pending offsets in a group belong to.
 //!
-//! A transaction is named by a producer epoch and a revision of its coordinator's record. Pending
-//! offsets have the revision at which they were verified, and a marker has the revision at which
-//! the outcome was decided. A marker whose name is not greater belongs to an earlier transaction.
+//! A transaction is identified by (producer epoch, revision of its coordinator's record). Pending
+//! offsets carry the revision at which they were verified, and a marker the revision at which the
+//! outcome was decided. A marker whose pair is not greater belongs to an earlier transaction.
 //!
 //! Owned by the coordinator's state machine. Commands have no revision below feature level 11.
 
@@ -18,10 +18,10 @@ use crate::tracked_map::TrackedMap;
 pub(crate) const PART_TAG: u8 = 8;
 const PART_VERSION: u8 = 1;
 
-/// Producer epoch and revision.
+/// Identifies a transaction: its producer epoch and revision.
 pub(crate) type Name = (i16, u64);
 
-/// By [`key`].
+/// The open transaction of each producer and group, indexed by [`key`].
 pub(crate) type OpenTransactions = TrackedMap<Name>;
 
 fn key(producer_id: i64, group: &str) -> String {
@@ -29,7 +29,7 @@ fn key(producer_id: i64, group: &str) -> String {
 }
 
 impl OpenTransactions {
-    /// Records the transaction of a commit. Its marker follows even if the commit is refused.
+    /// Records a commit's transaction, even if the commit is refused: a marker still follows.
     pub(crate) fn begin(&mut self, pending: &CommitPendingOffsets) {
         if let Some(revision) = pending.revision {
             let name = self.get_or_default(key(pending.producer_id, &pending.commit.group));

@@ -15,10 +15,9 @@ use super::command::{PartitionCommit, TopicCommit};
 /// Estimated memory of an offset besides its metadata.
 const OFFSET_BYTES: usize = 96;
 
-/// A group's pending offsets. Every listed topic has a partition, and every partition an offset.
+/// A group's pending offsets. Contains no empty topic or partition entries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PendingOffsets {
-    /// By topic id.
     topics: BTreeMap<Uuid, PendingTopic>,
 }
 
@@ -26,7 +25,7 @@ pub struct PendingOffsets {
 struct PendingTopic {
     /// The topic's name at the last commit.
     name: String,
-    /// Newest metadata index at which a commit has found the topic.
+    /// The highest metadata index at which the topic existed, according to the commits.
     metadata_index: u64,
     /// Offsets by partition, in commit order, at most one per producer.
     partitions: BTreeMap<i32, Vec<PendingOffset>>,
@@ -61,7 +60,8 @@ impl PendingOffsets {
         offsets.any(|offset| offset.producer_id == producer_id)
     }
 
-    /// Topic ids, each with the newest metadata index at which a commit has found the topic.
+    /// Iterates over the topic ids, each with the highest metadata index at which the topic
+    /// existed.
     pub fn topics(&self) -> impl Iterator<Item = (&Uuid, u64)> {
         let topics = self.topics.iter();
         topics.map(|(id, topic)| (id, topic.metadata_index))

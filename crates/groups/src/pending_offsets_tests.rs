@@ -70,7 +70,6 @@ impl Group {
         assert_eq!(outcome, Outcome::Done);
     }
 
-    /// The committed offset; `None` if there is none.
     fn committed(&self) -> Option<i64> {
         let state = self.view.read().unwrap();
         let topic = state.groups.get("g")?.offsets.topics.get(&TOPIC)?;

@@ -41,7 +41,7 @@ impl Groups {
                 }
                 continue;
             }
-            // After a restart the image may name a former replica, which must not open its
+            // After a restart, a stale image may list a former replica, which must not open its
             // successor's log.
             let stored = self.raft.stored_log(raft_group(position), replica).await;
             if stored == StoredLog::Foreign && !has_caught_up(image, &self.raft) {

@@ -64,7 +64,7 @@ impl GroupState {
         !self.classic.is_empty() || !self.consumer.members.is_empty()
     }
 
-    /// The minimum generation of a member's commit.
+    /// Returns the lowest generation with which a member's offset commit is accepted.
     pub(crate) fn generation(&self) -> i32 {
         self.classic.generation().max(self.consumer.generation())
     }

@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-/// Serialized as the map alone.
+/// A map with change tracking. Only the entries are serialized.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct TrackedMap<T> {
     entries: BTreeMap<String, T>,

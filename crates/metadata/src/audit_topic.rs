@@ -46,8 +46,8 @@ pub fn check_creation(config: &Config, topic: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses config changes to the audit topic other than of its retention, and a retention that is
-/// too low. `altered` has names and values.
+/// Refuses changes to the audit topic's protected configs, and a retention below the minimum.
+/// `altered` yields the names and new values of the changed configs.
 pub fn check_configs<'a>(
     config: &Config,
     topic: &str,

@@ -253,7 +253,7 @@ async fn three_brokers_form_one_cluster_that_survives_a_controller_failure() {
     let address = peers.iter().find(|(id, _)| *id == controller).unwrap().1;
     let listener = TcpListener::bind(address).await.unwrap();
     let back = Node::start(controller, listener, &peers, store).await;
-    // The restarted broker first has the image from when it stopped.
+    // The restarted broker starts with the image that it had when it stopped.
     let caught_up = |image: &Arc<Image>| !image.topics.contains_key("t-0-0");
     back.sees("the missed changes", caught_up).await;
     back.sees("all brokers", all_registered(3)).await;
@@ -297,7 +297,7 @@ async fn a_catch_up_sees_all_earlier_commits_and_fails_without_a_quorum() {
     last.stop().await;
 }
 
-/// Two new clusters have the same counter, like a cluster and its restored backup.
+/// Two new clusters have the same producer id counter, as do a cluster and its restored backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clusters_with_identical_metadata_allocate_different_producer_ids() {
     let mut ids = Vec::new();

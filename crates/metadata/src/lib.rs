@@ -103,7 +103,7 @@ impl SubmitError {
     }
 }
 
-/// Outcome of a command whose reply has no content.
+/// Converts the outcome of a command that returns no data into success or a refusal.
 pub fn done_or_refusal(outcome: Result<Reply, SubmitError>) -> Result<(), Refusal> {
     match outcome {
         Ok(Reply::Done) => Ok(()),
@@ -120,13 +120,13 @@ pub struct Metadata {
     settings: Settings,
     /// Disk usage of the brokers, as last seen by this broker.
     pub capacity: Capacity,
-    /// Locked by the controller from placing replicas until its image has them, so that the next
-    /// placement counts them.
+    /// Held by the controller from planning replicas until the change is applied, so that the next
+    /// placement includes them in the load.
     placing: tokio::sync::Mutex<Load>,
     deleted: state::deletions::RecentDeletions,
     /// Locked by the controller while it changes the members of the metadata group.
     changing_members: tokio::sync::Mutex<()>,
-    /// Held from the lookup of a request with several steps until its reply is recorded.
+    /// Held during a multi-step request, from the reply cache lookup until its reply is recorded.
     in_steps: tokio::sync::Mutex<()>,
     /// The replies that the state machine has recorded.
     answered: watch::Sender<state::reply_cache::ReplyCache>,
@@ -245,13 +245,13 @@ impl Metadata {
             .map(|leadership| leadership.leader.broker)
     }
 
-    /// Sends a change to the controller and waits until this broker's image has it.
+    /// Sends a change to the controller and waits until this broker has applied it.
     pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
         broker::client::call(self, Request::Submit(command), SUBMIT_TIMEOUT).await
     }
 
-    /// Proposes a decision that this broker has made as the controller. Unlike
-    /// [`Metadata::submit`], it never reaches a later controller.
+    /// Proposes a command that this broker has decided on as the controller. Unlike
+    /// [`Metadata::submit`], the command is never forwarded to a later controller.
     pub async fn submit_as_controller(&self, command: Command) -> Result<Reply, SubmitError> {
         use controller::request::Response;
         let group = self.leading().ok_or(SubmitError::NoController)?;
@@ -340,22 +340,22 @@ impl Metadata {
         self.group().map(|group| group.status()).unwrap_or_default()
     }
 
-    /// Waits until this broker's image has everything that was committed before the call.
+    /// Waits until this broker has applied every entry that was committed before the call.
     pub async fn catch_up(&self, timeout: Duration) -> Result<(), SubmitError> {
         broker::client::call(self, Request::CatchUp, timeout)
             .await
             .map(drop)
     }
 
-    /// Waits until this broker's image has the entry at `index`; false if `deadline` passes first.
+    /// Waits until the entry at `index` is applied. Returns `false` if `deadline` passes first.
     pub(crate) async fn wait_applied(&self, index: u64, deadline: Instant) -> bool {
         let mut image = self.watch();
         let applied = image.wait_for(|image| image.applied_index >= index);
         matches!(timeout_at(deadline, applied).await, Ok(Ok(_)))
     }
 
-    /// Waits until the cluster has `level`, or is known to lack it. The error is retriable: a new
-    /// cluster has no final level yet, and a broker that has just started may not know it.
+    /// Waits until the cluster has reached `level`, or is known to be below it. The error is
+    /// retriable: a new cluster has no final level yet, and a starting broker may not know it.
     pub async fn wait_for_feature(&self, level: FeatureLevel) -> Result<(), Refusal> {
         let mut images = self.watch();
         let known = images.wait_for(|image| {

@@ -64,7 +64,7 @@ pub enum Action {
         /// Partition indexes.
         partitions: Vec<i32>,
     },
-    /// Deletes the mirror with its unpromoted topics, or nothing. Also needs Delete on the topics.
+    /// Atomically deletes the mirror and its unpromoted topics. Also needs Delete on the topics.
     DeleteWithTopics {
         /// The names of all unpromoted topics.
         topics: Vec<String>,
@@ -103,7 +103,7 @@ pub struct Description {
     /// Time since the controller last finished an attempt to copy topics, configs and group
     /// offsets; `None` before the first one with these settings.
     pub synced_ms_ago: Option<u64>,
-    /// The problems of that attempt.
+    /// The problems found in the last attempt to copy topics, configs and group offsets.
     pub problems: Vec<Problem>,
     /// The topics that the mirror has created and that still exist.
     pub topics: Vec<TopicStatus>,
@@ -135,7 +135,7 @@ pub struct Readiness {
 pub struct Finding {
     /// The effect on a promotion.
     pub kind: FindingKind,
-    /// `None` if it concerns every topic. The topic may exist only in the source.
+    /// `None` if the finding applies to all topics. The topic may exist only in the source.
     pub topic: Option<String>,
     /// The evidence and the remedy.
     pub message: String,
@@ -148,7 +148,7 @@ impl Finding {
     }
 }
 
-/// The class of a [`Finding`]. A promotion allows only warnings.
+/// The class of a [`Finding`]. Every class except a warning blocks a promotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingKind {
@@ -173,13 +173,13 @@ pub struct TopicStatus {
     pub phase: Phase,
     /// By partition index; `None` if no leader has responded.
     pub partitions: Vec<Option<PartitionStatus>>,
-    /// Stops, restarts and the armed promotion.
+    /// The stops and restarts of the topic's partitions, and its armed promotion.
     #[serde(default)]
     pub state: std::sync::Arc<TopicState>,
 }
 
 impl TopicStatus {
-    /// The indexes of the partitions that the source's data has stopped.
+    /// Returns the indexes of the partitions whose copying stopped because of the source's data.
     pub fn stopped(&self) -> impl Iterator<Item = i32> {
         (0..).zip(&self.partitions).filter_map(|(index, status)| {
             let problem = status.as_ref().and_then(|it| it.problem.as_ref());
@@ -188,7 +188,7 @@ impl TopicStatus {
         })
     }
 
-    /// Whether an armed promotion waits for the source.
+    /// Whether the topic will be promoted automatically once its source is idle.
     pub fn is_armed(&self) -> bool {
         self.phase == Phase::Mirroring && self.state.armed_quiet_ms.is_some()
     }
@@ -203,12 +203,12 @@ pub struct PartitionStatus {
     pub source_end_offset: Option<i64>,
     /// The last known number of offsets that are not copied.
     pub lag_records: Option<i64>,
-    /// Time since the partition last had all of the source's records, or the age of its newest
-    /// record if that is less; 0 while it has all of them.
+    /// Time since the partition was last caught up with the source, or the age of its newest record
+    /// if that is less; 0 while it is caught up.
     pub lag_ms: Option<u64>,
     /// Time since the source last responded for this partition.
     pub contact_ms_ago: Option<u64>,
-    /// The source's open transactions; after the import has ended, those that were aborted.
+    /// The source's open transactions or, after the import has ended, the aborted ones.
     pub transactions: Vec<OpenTransaction>,
     /// Whether a promotion has ended the import.
     pub import_ended: bool,
@@ -262,7 +262,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    /// Whether the source's data has stopped the partition, so that waiting is unlikely to help.
+    /// Whether the source's data caused the problem, so that retrying is unlikely to help.
     pub fn stops(self) -> bool {
         use ProblemKind::{Diverged, InvalidBatch, RecordsDeleted, SourceDeleted};
         matches!(
@@ -275,11 +275,11 @@ impl ProblemKind {
 /// The result of comparing the offsets `start..next` of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verified {
-    /// The requested offset, or the first one that both sides must have.
+    /// The requested offset, or the first offset that both clusters must still retain.
     pub start: i64,
     /// Where the next query continues.
     pub next: i64,
-    /// The end offset that the copy must reach. A client stops at the first response's value.
+    /// The end offset that the mirror must reach. A client uses the first response's value.
     pub end: i64,
     /// Records that are equal on both sides, without transaction markers.
     pub equal_records: u64,

@@ -87,7 +87,7 @@ pub enum Service {
     MirrorStoredOffsets = 37,
     /// Deletes copied group offsets that the source no longer has.
     MirrorDeletedOffsets = 38,
-    /// Queries what retention would delete after a promotion.
+    /// Queries which records retention would delete after a promotion.
     MirrorPreview = 39,
 }
 

@@ -22,7 +22,7 @@ pub enum Action {
     },
     /// Begins a restore, unless the current or last one has the same request.
     Restore(crate::restore_api::Request),
-    /// As `Restore`, with options. A release that lacks them refuses the action.
+    /// As `Restore`, with options. A release that does not support them refuses the action.
     RestoreWith(crate::restore_api::Request, crate::restore_api::Options),
     /// Cancels the restore that is in progress.
     CancelRestore,
@@ -54,8 +54,8 @@ pub enum Query {
 }
 
 impl Query {
-    /// Whether the query also needs the permissions of an [`Action`]. Every query that reads a
-    /// bucket with the broker's credentials does.
+    /// Whether the query also needs the permissions of an [`Action`]. This applies to every query
+    /// that reads a bucket with the broker's credentials.
     pub fn is_privileged(&self) -> bool {
         !matches!(self, Query::Status { .. })
     }
@@ -79,15 +79,15 @@ pub struct Status {
 pub struct Backup {
     /// Whether a backup has been written.
     pub exists: bool,
-    /// The age of the oldest change that a restore could lose. Without a backup, the time for
-    /// which the broker has been waiting for one.
+    /// The age of the oldest change that a restore could lose. If no backup exists yet, the time
+    /// for which the broker has been waiting for the first backup.
     pub lag_ms: u64,
     /// `remote.backup.interval.ms`
     pub interval_ms: u64,
 }
 
 impl Backup {
-    /// Describes a lag that exceeds the interval by more than an election or a retry explains.
+    /// Returns a warning if the lag exceeds the interval by more than an election or retry takes.
     pub fn overdue(&self) -> Option<String> {
         const TOLERANCE_MS: u64 = 60_000;
         let (lag, interval) = (self.lag_ms / 1000, self.interval_ms);
@@ -119,7 +119,7 @@ pub const INTEGRITY: &str = "integrity";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("remote storage {activity} fails: {message}")]
 pub struct Problem {
-    /// As in the label of `drave_remote_problems`.
+    /// The activity's name, as in the label of `drave_remote_problems`.
     pub activity: String,
     /// The error.
     pub message: String,
@@ -226,7 +226,7 @@ pub struct CheckReport {
     /// The unreferenced bytes within the objects in use.
     #[serde(default)]
     pub wasted_bytes: u64,
-    /// The objects with enough waste for a repack.
+    /// The number of objects with enough unreferenced bytes to be repacked.
     #[serde(default)]
     pub sparse_objects: usize,
     /// The parts that could not be checked.

@@ -9,16 +9,16 @@ pub use crate::state::restore_gaps::{Cause, Gap, Options};
 /// The current or last restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The request that began it.
+    /// The request that started the restore.
     pub request: Request,
-    /// The losses that the operator has accepted.
+    /// The kinds of data loss that the operator has accepted.
     #[serde(default)]
     pub options: Options,
     /// The URL of the source bucket.
     pub url: String,
     /// Whether the source bucket belongs to this cluster, for example by adoption.
     pub owns_source: bool,
-    /// Whether the cluster has adopted the bucket from which it was restored as a whole.
+    /// Whether the cluster has adopted the source bucket of a whole-cluster restore.
     pub has_adopted: bool,
     /// The current step.
     pub step: Step,
@@ -39,8 +39,8 @@ pub struct PartitionProgress {
     pub partition: i32,
     /// The offset after the last record of the backup.
     pub backup_end_offset: i64,
-    /// The restore has the records from before this time, in ms since 1970. `None` if backup was
-    /// off, or if the partition has gaps.
+    /// All records from before this time are restored, in ms since 1970. `None` if backup was off,
+    /// or if the partition has gaps.
     pub complete_at_ms: Option<i64>,
     /// The records that cannot be restored.
     #[serde(default)]
@@ -85,7 +85,7 @@ pub struct Backup {
 /// A topic that can be restored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BackupTopic {
-    /// The name, which deleted topics can share.
+    /// The topic name. Deleted topics in the backup may have the same name.
     pub name: String,
     /// The topic id, as Kafka's tools show it.
     pub id: String,
@@ -95,6 +95,6 @@ pub struct BackupTopic {
     pub bytes: u64,
     /// Whether it can be restored without a download.
     pub is_tiered: bool,
-    /// When it was found deleted, in ms since 1970.
+    /// When the backup detected the topic's deletion, in ms since 1970.
     pub deleted_at_ms: Option<i64>,
 }

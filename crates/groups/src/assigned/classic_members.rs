@@ -18,7 +18,7 @@ use crate::membership::{Identity, Membership};
 pub(crate) const CONSUMER: &str = "consumer";
 
 impl AssignedGroup {
-    /// Translates a JoinGroup request.
+    /// Converts a JoinGroup request into the equivalent heartbeat.
     pub(crate) fn as_heartbeat(&self, join: Join) -> Result<Heartbeat, JoinRefused> {
         if self.settings.migration_policy == MigrationPolicy::Disabled {
             return Err(ResponseError::InconsistentGroupProtocol.into());
@@ -77,7 +77,7 @@ impl AssignedGroup {
         now: Millis,
     ) -> Result<(), ResponseError> {
         self.find_classic(identity, generation)?;
-        // If all members are classic, no other heartbeat computes the target.
+        // If all members are classic, no consumer heartbeat would compute the target assignment.
         self.advance(true, now);
         let member = self.find_classic(identity, generation)?;
         let missing = member.target.without(&member.assigned);
@@ -108,7 +108,7 @@ impl AssignedGroup {
             .as_ref()
             .ok_or(ResponseError::UnknownMemberId)?;
         let protocol = classic.protocols.first().cloned().unwrap_or_default();
-        // The member may have joined the classic group, which can choose any of its protocols.
+        // The member may have joined before the conversion, with any of its protocols selected.
         let is_unknown = |name: &String| !classic.protocols.contains(name);
         if sync.protocol_type.is_some_and(|it| it != CONSUMER)
             || sync.protocol.as_ref().is_some_and(is_unknown)

@@ -1,7 +1,7 @@
 //! [`Membership`] for groups with broker-side assignment.
 //!
-//! A commit can cross the heartbeat response that raises its member's epoch. An older epoch is
-//! therefore valid for each partition that the member has owned ever since (KIP-1251).
+//! An offset commit can race with the heartbeat response that bumps its member's epoch. An older
+//! epoch is therefore valid for each partition that the member has owned since then (KIP-1251).
 
 use kafka_protocol::ResponseError;
 

@@ -26,7 +26,7 @@ const MALFORMED: &str = "the embedded consumer protocol is malformed";
 const CUSTOM_ASSIGNOR: &str = "an unsupported custom assignor is in use. Please refer to the \
     documentation or switch to a default assignor before re-attempting the upgrade";
 
-/// The state of a classic group as a consumer group.
+/// Converts the state of a classic group into that of a consumer group.
 pub(crate) fn upgrade(
     id: &str,
     classic: &ClassicGroup,
@@ -43,7 +43,7 @@ pub(crate) fn upgrade(
     if classic.protocol_type() != CONSUMER {
         return Err(refused(NOT_CONSUMERS));
     }
-    // A client's assignor can name a partition twice.
+    // A client-side assignor may have assigned a partition twice.
     let mut taken = BTreeSet::new();
     let mut take = |named: &[(String, Vec<i32>)]| -> Partitions {
         let partitions = identified(named, image);
@@ -68,7 +68,7 @@ pub(crate) fn upgrade(
         let subscription = subscription.ok_or_else(|| refused(MALFORMED))?;
         // A cooperative member may read its reported partitions until it rejoins without them.
         let mut revoking = take(&subscription.owned);
-        // The image may lag. Such a partition keeps its owner, but the assignor must not see it.
+        // A partition missing from a stale image keeps its owner, but is hidden from the assignor.
         revoking.extend(assigned.iter().filter(|(topic, index)| {
             let topic = image.topic_by_id(topic);
             !topic.is_some_and(|it| it.has_partition(*index))
@@ -106,10 +106,10 @@ pub(crate) fn upgrade(
 }
 
 impl AssignedGroup {
-    /// The record with which the group returns to the classic protocol, if it can do so now.
+    /// Returns the record that downgrades the group to the classic protocol, if that is possible.
     ///
     /// A classic group has one generation and one assignor, and does not record revocations. The
-    /// group remains a consumer group until that describes all of its members.
+    /// downgrade waits until all members share an epoch and an assignor, and none is revoking.
     pub(crate) fn downgrade(&self) -> Option<GroupRecord> {
         let members = &self.state.members;
         let protocol = members

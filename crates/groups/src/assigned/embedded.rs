@@ -1,15 +1,15 @@
 //! The subscriptions and assignments that clients embed in the classic protocol. They refer to
 //! topics by name.
 //!
-//! This module has its own parser, because the kafka-protocol crate allocates by unchecked counts
-//! from the input.
+//! This module has its own parser, because the kafka-protocol crate sizes its allocations by
+//! unchecked counts from the input.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use drave_metadata::state::image::Image;
 
 use super::partitions::Partitions;
 
-/// First version of a subscription that has the member's partitions.
+/// First subscription version that includes the member's owned partitions.
 const OWNED_PARTITIONS: i16 = 1;
 /// First version of a subscription with a rack. It is also the newest version of an assignment,
 /// whose versions all have the same fields.
@@ -71,7 +71,7 @@ pub(crate) fn write_assignment(version: i16, partitions: &Partitions, image: &Im
     bytes.freeze()
 }
 
-/// Writes a subscription that stands in for a member's own until the member rejoins.
+/// Encodes a placeholder subscription, which is used until the member rejoins.
 pub(crate) fn write_subscription(topics: &[String], owned: &Partitions, image: &Image) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(OWNED_PARTITIONS);
@@ -87,7 +87,7 @@ fn write_text(bytes: &mut BytesMut, text: &str) {
     bytes.put_slice(text.as_bytes());
 }
 
-/// Omits topics that were deleted.
+/// Encodes partitions by topic name, omitting deleted topics.
 fn write_partitions(bytes: &mut BytesMut, partitions: &Partitions, image: &Image) {
     let topics = partitions.topics();
     let named = topics.filter_map(|(id, partitions)| {

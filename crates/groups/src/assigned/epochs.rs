@@ -20,8 +20,8 @@ impl AssignedGroup {
         self.needs_target = true;
     }
 
-    /// Whether a change of a member starts a group epoch. A pattern that is new to the group starts
-    /// one only if it changes the target.
+    /// Whether a change to a member bumps the group epoch. A pattern that no member has used yet
+    /// bumps the epoch only if it changes the target assignment.
     pub(super) fn starts_epoch(&self, before: &Member, after: &Member) -> bool {
         if let Some(client) = &after.streams {
             let is_moved = before

@@ -56,8 +56,8 @@ impl AssignedGroup {
         }
     }
 
-    /// Handles the queued heartbeats and stores the changes, unless a write is in flight. `assigns`
-    /// computes a due target assignment even without a heartbeat.
+    /// Handles the queued heartbeats and stores the changes, unless a write is in flight. If
+    /// `assigns` is set, a due target assignment is computed even without a heartbeat.
     pub(super) fn advance(&mut self, mut assigns: bool, now: Millis) {
         if self.is_storing || self.retry_at.is_some() {
             return;

@@ -206,7 +206,7 @@ impl AssignedGroup {
                 .lists
                 .bytes_after(&before.subscription.topics, &after.subscription.topics)
         } else {
-            // The older format has a copy for each member.
+            // The older format stores a separate topic list for each member.
             total(|member| member.subscription.topics.bytes())
         };
         if lists + total(Member::chosen_bytes) > self.settings.bytes_max {

@@ -100,7 +100,7 @@ pub(crate) type Response = Result<Accepted, Refused>;
 pub(crate) type Responses = Vec<(Token, Response)>;
 type Effect = super::live_group::Effect<Response, Responses>;
 
-/// A member's state that only the leader has.
+/// A member's in-memory state on the coordinator's leader. Not persisted.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Session {
     /// Session deadline: the member is removed unless it sends a heartbeat by then.
@@ -125,7 +125,7 @@ pub(crate) struct AssignedGroup {
     /// Permissions of members with a pattern subscription, from their last heartbeats. A new leader
     /// starts without them.
     rights: BTreeMap<String, Permissions>,
-    /// The member that may read a partition.
+    /// The owner of each partition: the only member that may read it.
     owners: BTreeMap<(Uuid, i32), String>,
     /// Used only by streams groups.
     streams: StreamsState,
@@ -133,16 +133,15 @@ pub(crate) struct AssignedGroup {
     image: Arc<Image>,
     /// Members, subscriptions or topics have changed since the last target assignment.
     needs_target: bool,
-    /// See [`epochs`].
     group_epoch: i32,
-    /// The metadata has changed in a way that starts a group epoch.
+    /// The metadata has changed in a way that bumps the group epoch.
     topics_changed: bool,
     /// End of the assignment interval.
     next_target_at: Millis,
     /// Heartbeats that are not handled yet.
     queue: Vec<(Token, Heartbeat)>,
     responses: Responses,
-    /// Ids of members that have changed since changes were proposed.
+    /// Ids of the members that have changed since the last proposal.
     unsaved: BTreeSet<String>,
     /// The subset of `unsaved` that is new or has a changed topic list.
     resubscribed: BTreeSet<String>,
@@ -272,7 +271,7 @@ impl AssignedGroup {
         self.unsaved.insert(id.to_owned());
     }
 
-    /// Partitions that only this member may read.
+    /// Returns the partitions that no other member may read while this member owns them.
     fn exclusive<'a>(&self, member: &'a Member) -> impl Iterator<Item = (Uuid, i32)> + use<'a> {
         let group_type = self.state.kind.group_type();
         member

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::partitions::Partitions;
 use super::stored::Member;
 
-/// Returns the member's state after its next step. `owned` has the partitions that the member
+/// Returns the member's state after its next step. `owned` is the set of partitions that the member
 /// reports as owned. `is_free` returns whether no other member may read a partition.
 pub(super) fn step(
     member: &Member,

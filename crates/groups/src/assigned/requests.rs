@@ -108,7 +108,7 @@ impl Heartbeat {
             && self.streams().is_none_or(StreamsHeartbeat::is_plain)
     }
 
-    /// The subscription after this request.
+    /// Returns the subscription `before` with this heartbeat's changes applied.
     pub(super) fn subscription(&self, before: &Subscription) -> Subscription {
         let topics = self.topics.clone().map(TopicList::new);
         Subscription {

@@ -17,15 +17,15 @@ const MEMBER_BYTES: usize = 512;
 /// A consumer, share or streams group with broker-side assignment. Persisted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StoredAssignedGroup {
-    /// Increases with every change, so that none is applied twice or out of order; 0 if no member
-    /// has ever joined.
+    /// Increases with every change, so that no change is applied twice or out of order; 0 if no
+    /// member has ever joined.
     pub revision: u64,
     /// The assignment epoch: the group epoch for which the target assignment was computed.
     pub epoch: i32,
     /// Metadata index that the target assignment was computed from. An older image that lacks a
     /// topic does not prove that the topic was deleted.
     pub metadata_index: u64,
-    /// By member id. Changed only through `insert` and `remove`, which keep the totals.
+    /// Members by id. Changed only through `insert` and `remove`, which maintain the totals.
     pub members: BTreeMap<String, Member>,
     /// Revision of the last change that removed a member. A commit that was validated earlier may
     /// no longer be valid.
@@ -115,8 +115,8 @@ pub(crate) struct Changes {
     pub metadata_index: u64,
     /// By member id; `None` for a member that has left.
     pub members: BTreeMap<String, Option<Member>>,
-    /// `None`: the group keeps its type. A new group, or one that `is_whole` replaces, is then a
-    /// consumer group. Encoded in the command's tag.
+    /// The new group type, encoded in the command's tag. With `None`, an existing group keeps its
+    /// type, and a new or fully replaced group (`is_whole`) becomes a consumer group.
     #[serde(skip)]
     pub kind: Option<Kind>,
     /// The changes are persisted with [details](super::stored_details).
@@ -198,7 +198,7 @@ impl StoredAssignedGroup {
         true
     }
 
-    /// The minimum generation of a commit that was validated after the last removal of a member.
+    /// Returns the generation of the last member removal. Commits with a lower one are stale.
     pub(crate) fn generation(&self) -> i32 {
         if self.exists() {
             generation(self.removed_at)
@@ -218,13 +218,13 @@ impl StoredAssignedGroup {
     }
 }
 
-/// The generation of a commit that is validated at this revision.
+/// Converts a revision into the generation stored with commits validated at that revision.
 pub(crate) fn generation(revision: u64) -> i32 {
     i32::try_from(revision).unwrap_or(i32::MAX)
 }
 
 impl Member {
-    /// The epoch since which the member may read a partition without interruption.
+    /// Returns the epoch since which the member has continuously owned a partition.
     pub(crate) fn owned_since(&self, topic: Uuid, partition: i32) -> Option<i32> {
         let has = |partitions: &Partitions| partitions.contains(topic, partition);
         if !has(&self.assigned) && !has(&self.revoking) {

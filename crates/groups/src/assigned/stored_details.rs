@@ -1,7 +1,7 @@
 //! The member fields that are persisted from feature level 11 on.
 //!
-//! [`Details`] follows members in their original layout, whose topic lists are then empty. It has
-//! each distinct list once, and omits a list that the member has stored already.
+//! [`Details`] is encoded after the members, which keep their original layout with empty topic
+//! lists. It holds each distinct list once, and omits a list that is already stored for its member.
 
 use std::collections::{BTreeMap, BTreeSet};
 

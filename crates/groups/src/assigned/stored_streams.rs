@@ -11,7 +11,7 @@ use super::stored::{Changes, Member, StoredAssignedGroup};
 use crate::streams::client::StreamsClient;
 use crate::streams::topology::Topology;
 
-/// The streams state that is persisted after a group or its changes.
+/// The streams state that is encoded after a group record or a record of changes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StreamsPart {
     /// Changes include the topology only if it may not be stored yet.

@@ -62,7 +62,7 @@ impl AssignedGroup {
         self.state.kind.topology().is_some() && self.streams.plan.tasks.is_none()
     }
 
-    /// Converts the tasks that a member still owns.
+    /// Converts the heartbeat's owned tasks into partitions, and sets `heartbeat.owned`.
     pub(crate) fn read_tasks(&self, heartbeat: &mut Heartbeat) -> Result<(), Refused> {
         let request = heartbeat.streams();
         let owned = request.and_then(|request| request.owned.as_ref());
@@ -124,7 +124,7 @@ impl AssignedGroup {
         }
     }
 
-    /// Members that are threads of the same process.
+    /// Returns the other members that run in the same process as this member.
     pub(super) fn same_process(&self, id: &str, member: &Member) -> Vec<&Member> {
         let Some(client) = &member.streams else {
             return Vec::new();

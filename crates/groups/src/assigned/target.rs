@@ -14,8 +14,8 @@ use super::assignors::{ASSIGNORS, Assignor, SHARE_ASSIGNOR, Subscriber, Task};
 use super::partitions::Partitions;
 use super::stored::{Member, StoredAssignedGroup, Subscription};
 
-/// Returns the partitions by member id. `rights` covers the members with a pattern subscription
-/// that have sent a heartbeat to this leader.
+/// Computes the target assignment, by member id. `rights` holds the permissions of the pattern
+/// subscribers that have sent a heartbeat to this leader.
 pub(super) fn assign(
     group: &StoredAssignedGroup,
     rights: &BTreeMap<String, Permissions>,
@@ -70,8 +70,8 @@ pub(super) fn assign(
     ids.zip(assigned).collect()
 }
 
-/// Members with equal keys have the same topics. A member whose permissions are not known yet keeps
-/// its current topics.
+/// Returns a key that is equal for members whose subscriptions resolve to the same topics. A member
+/// whose permissions are not known yet gets its own key, and keeps its current topics.
 fn view<'a>(
     id: &'a str,
     member: &'a Member,
@@ -86,13 +86,12 @@ fn view<'a>(
     (subscription, viewer)
 }
 
-/// Id and number of partitions.
 fn size(topic: &Arc<Topic>) -> (Uuid, i32) {
     let partitions = i32::try_from(topic.partitions.len());
     (topic.id, partitions.unwrap_or(i32::MAX))
 }
 
-/// A subscription's topics: the named ones, and the pattern's matches that the member may describe.
+/// Returns the explicitly subscribed topics, and the pattern matches that the member may describe.
 fn subscribed<'a>(
     subscription: &Subscription,
     matched: &BTreeMap<&str, Vec<&'a Arc<Topic>>>,

@@ -110,7 +110,7 @@ impl ClassicGroup {
         self.prepare_rebalance(now);
     }
 
-    /// Updates a member from its request. `waiter` waits for the next generation.
+    /// Updates a member from its JoinGroup. `waiter` is the request that awaits the rebalance.
     fn update_member(&mut self, id: &str, join: Join, waiter: Option<Token>, now: Millis) {
         let session_timeout_ms = join.session_timeout_ms;
         self.members.change(id, |record| {
@@ -176,7 +176,7 @@ impl ClassicGroup {
         self.prepare_rebalance(now);
     }
 
-    /// The response to a member that has joined the current generation.
+    /// Builds the JoinGroup response for a member of the current generation.
     pub(super) fn joined(&self, id: &str) -> Joined {
         let leader = self.leader.clone().unwrap_or_default();
         let members = if leader == id {

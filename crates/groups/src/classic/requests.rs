@@ -33,7 +33,7 @@ pub struct Join {
 }
 
 impl Join {
-    /// Bytes of the fields whose length the client chooses.
+    /// Total size of the client-supplied variable-length fields, in bytes.
     pub fn bytes(&self) -> usize {
         let protocols = self.protocols.iter();
         self.fresh_id.len()

@@ -31,7 +31,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Returns the next session or wait deadline.
+    /// Returns the earliest deadline of a session, an unused member id, or a join or sync phase.
     pub(super) fn next_session_end(&self) -> Option<Millis> {
         let phase = match self.phase {
             Phase::Preparing { deadline, .. } => Some(deadline),
@@ -46,7 +46,7 @@ impl ClassicGroup {
             .min()
     }
 
-    /// Removes the members whose session has expired, and handles expired waits.
+    /// Expires sessions and unused member ids, and handles the join and sync deadlines.
     pub(super) fn expire_sessions(&mut self, now: Millis) {
         let pending = self.pending.len();
         self.pending.retain(|_, deadline| *deadline > now);

@@ -27,7 +27,7 @@ impl StoredGroup {
         is_newer
     }
 
-    /// -1 if no member has ever joined.
+    /// The stored generation, or -1 if no member has ever joined.
     pub(crate) fn generation(&self) -> i32 {
         self.record.as_ref().map_or(-1, |record| record.generation)
     }

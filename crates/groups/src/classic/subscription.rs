@@ -4,8 +4,8 @@ use bytes::{Buf, Bytes};
 
 use crate::command::MemberRecord;
 
-/// Whether a member is subscribed to the topic. A subscription that can't be parsed counts as one
-/// to every topic.
+/// Whether any of the members subscribes to the topic. An unparsable subscription is assumed to
+/// include every topic.
 pub fn subscribes<'a>(members: impl IntoIterator<Item = &'a MemberRecord>, topic: &str) -> bool {
     let mut subscriptions = members.into_iter().flat_map(|member| &member.protocols);
     subscriptions.any(|(_, metadata)| {

@@ -78,7 +78,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Records a member's SyncGroup. `waiter` waits for the assignment.
+    /// Records a member's SyncGroup. `waiter` is the request that awaits the assignment.
     fn record_sync(&mut self, id: &str, waiter: Option<Token>, now: Millis) {
         self.extend_session(id, now);
         let Some(member) = self.members.get_mut(id) else {

@@ -51,7 +51,7 @@ impl Coordinator {
             };
             live.observe(&self.image.borrow());
             live.read_tasks(&mut heartbeat)?;
-            // This only postpones a deadline, so the timer stays as it is.
+            // The heartbeat only postpones a deadline, so the timer needs no update.
             if let Some(accepted) = live.keep_alive(&heartbeat, self.now()) {
                 return Ok(accepted);
             }
@@ -62,7 +62,7 @@ impl Coordinator {
         receive(response).await
     }
 
-    /// Passes a request that waits for its response to a group with broker-side assignment.
+    /// Calls a group with broker-side assignment, and returns the receiver for its response.
     fn request(
         self: &Arc<Self>,
         locked: &mut Locked<'_>,
@@ -77,7 +77,7 @@ impl Coordinator {
         response
     }
 
-    /// Converts a classic group, or creates a group, if the type of the joining member allows that.
+    /// Converts a classic group, or creates a new group, if the joining member's type allows it.
     fn convert_classic(
         self: &Arc<Self>,
         locked: &mut Locked<'_>,

@@ -140,7 +140,7 @@ impl Coordinator {
     ) -> Result<(), ResponseError> {
         let mut locked = self.lock(group)?;
         match locked.group() {
-            // The heartbeat only postpones a deadline, so the timer stays as it is.
+            // The heartbeat only postpones a deadline, so the timer needs no update.
             Group::Classic(classic) => classic.heartbeat(identity, generation, self.now()),
             Group::Assigned(consumer) => {
                 consumer.observe(&self.image.borrow());

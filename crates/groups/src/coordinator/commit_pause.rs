@@ -1,8 +1,8 @@
-//! Pauses the commits of transactions while a backup reads offsets and log ends.
+//! Pauses transaction commits while a backup reads group offsets and log end offsets.
 //!
-//! The pause is only in memory and expires, so a failed controller cannot block producers. Its
-//! result does not depend on time: [`Coordinator::resume_commits`] checks that no transaction has
-//! entered or left `PrepareCommit`, the only state in which commit markers are written.
+//! The pause is only in memory and expires, so a failed controller cannot block producers. Safety
+//! does not depend on time: [`Coordinator::resume_commits`] checks that no transaction has entered
+//! or left `PrepareCommit`, the only state in which commit markers are written.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ impl CommitGate {
         self.0.send_modify(|it| it.paused_until = until);
     }
 
-    /// The number of proposals so far, unless one is in flight.
+    /// Returns the number of proposals so far, or `None` while a proposal is in flight.
     fn proposals(&self) -> Option<u64> {
         let state = self.0.borrow();
         (state.begun == state.ended).then_some(state.begun)
@@ -93,7 +93,7 @@ impl Coordinator {
         }
     }
 
-    /// Ends the pause. Returns whether no transaction has been committing `since` its beginning.
+    /// Ends the pause. Returns `true` if no transaction was committing at any time after `since`.
     pub async fn resume_commits(&self, since: Option<Quiescence>) -> bool {
         let is_unchanged = since.is_some() && self.quiescence() == since;
         self.commit_gate.pause_until(None);
@@ -102,7 +102,7 @@ impl Coordinator {
             && self.group.ready_term() == since.map(|it| it.term)
     }
 
-    /// Whether this replica knows a transactional id.
+    /// Whether this replica stores any transactional id.
     pub fn has_transactional_ids(&self) -> bool {
         !self.state().transactions.is_empty()
     }

@@ -14,7 +14,7 @@ pub struct JoinPause {
 }
 
 impl Coordinator {
-    /// A share group that is empty after this call stays empty on this coordinator.
+    /// Blocks joins, so that an empty share group stays empty on this coordinator.
     pub fn pause_share_joins(self: &Arc<Self>, group: &str) -> JoinPause {
         let mut pauses = self.join_pauses.lock().unpoisoned();
         *pauses.entry(group.to_owned()).or_default() += 1;
@@ -24,7 +24,7 @@ impl Coordinator {
         }
     }
 
-    /// Called under the same lock as the join.
+    /// Fails if joins to the group are paused. Must be called under the same lock as the join.
     pub(super) fn check_join_pause(&self, group: &str) -> Result<(), ResponseError> {
         if self.join_pauses.lock().unpoisoned().contains_key(group) {
             return Err(ResponseError::CoordinatorLoadInProgress);

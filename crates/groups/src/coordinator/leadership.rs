@@ -72,7 +72,7 @@ impl Coordinator {
         Some(self.epoch + Duration::from_millis(at))
     }
 
-    /// Calls every group whose deadline has passed.
+    /// Runs `tick` on every group whose deadline has passed.
     fn tick(self: &Arc<Self>) {
         let now = self.now();
         let next_due = || {
@@ -91,7 +91,6 @@ impl Coordinator {
     }
 }
 
-/// Sleeps forever if there is no deadline.
 async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,

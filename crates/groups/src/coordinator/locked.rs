@@ -37,7 +37,7 @@ impl Locked<'_> {
         !self.entry().is_idle() || self.coordinator.state().groups.contains_key(self.id)
     }
 
-    /// Queues a command behind those of all earlier checks.
+    /// Queues a command after all commands that were validated earlier.
     pub(super) fn write(&mut self, command: GroupCommand) -> Write {
         self.coordinator.enqueue(&mut self.term, command)
     }
@@ -122,7 +122,7 @@ impl Coordinator {
             if let Err(error) = stored {
                 warn!(coordinator = %this.id(), group = id, %error, "cannot store a consumer group");
             }
-            // Not `lock`: the group must learn the outcome even during a brief loss of the quorum.
+            // Bypasses `lock`: the group must learn the outcome even during a brief quorum loss.
             let mut locked = Locked {
                 coordinator: &this,
                 term: this.lock_term(),

@@ -104,7 +104,7 @@ impl Coordinator {
         })
     }
 
-    /// The id of its Raft group.
+    /// The id of the coordinator's Raft group.
     pub fn id(&self) -> drave_raft::GroupId {
         self.group.id()
     }

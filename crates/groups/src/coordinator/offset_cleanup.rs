@@ -131,7 +131,7 @@ impl Coordinator {
         }))
     }
 
-    /// Deletes offsets of topics that the image lacks.
+    /// Deletes the offsets of topics that are no longer in the metadata image.
     async fn drop_deleted_topics(&self, image: &Image) {
         let deleted: BTreeSet<Uuid> = {
             let Ok(_term) = self.serving() else {
@@ -179,7 +179,7 @@ fn due_groups(
     one_command(expired.map(|(id, _)| id.clone()), String::len)
 }
 
-/// Whether the topic is mirrored, or was within the retention period. Its offsets do not expire.
+/// Whether the topic is mirrored, or was within `retention_ms`. If so, its offsets do not expire.
 fn is_mirrored(image: &Image, topic: &str, now: i64, retention_ms: i64) -> bool {
     let mirrored = image.mirrors.topics.get(topic);
     mirrored.is_some_and(|it| {
@@ -187,7 +187,7 @@ fn is_mirrored(image: &Image, topic: &str, now: i64, retention_ms: i64) -> bool 
     })
 }
 
-/// Takes the items for one expiry command, at least one. The next pass finds the rest.
+/// Takes as many items as fit in one expiry command, and at least one. Later passes take the rest.
 ///
 /// A coordinator's state can be larger than the largest command that Raft accepts.
 fn one_command<T>(items: impl Iterator<Item = T>, bytes_of: impl Fn(&T) -> usize) -> Vec<T> {

@@ -77,8 +77,8 @@ impl Coordinator {
         self.outcome(write).await.map(drop)
     }
 
-    /// Stores those offsets of a restored topic that the group lacks. The group may have members,
-    /// which consume other topics.
+    /// Stores the offsets of a restored topic, except where the group already has an offset. The
+    /// group may have members that consume other topics.
     pub async fn restore_offsets(
         &self,
         group: &str,
@@ -104,7 +104,7 @@ impl Coordinator {
         self.outcome(write).await.map(drop)
     }
 
-    /// The next `count` offsets with their metadata, ordered by group, topic id and partition.
+    /// Returns up to `count` offsets after the key `after`, ordered by group, topic and partition.
     pub fn offsets_after(
         &self,
         after: Option<(String, Uuid, i32)>,
@@ -233,8 +233,8 @@ impl Coordinator {
 }
 
 impl Locked<'_> {
-    /// Validates a commit. The result holds for a command that is queued before the lock is
-    /// released.
+    /// Validates an offset commit. The result is valid only if the command is queued before the
+    /// lock is released.
     pub(super) fn check_commit(
         &mut self,
         committer: Committer<'_>,

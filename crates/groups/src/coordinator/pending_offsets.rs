@@ -30,8 +30,8 @@ pub(super) struct Confirmations {
     epochs: Mutex<CoordinatorEpochs>,
 }
 
-/// The highest epoch of a transaction coordinator that has ended each producer's transactions here.
-/// It is not replicated, and covers the most recent producers.
+/// For each recent producer, the highest transaction coordinator epoch seen in its markers. Not
+/// replicated.
 #[derive(Default)]
 struct CoordinatorEpochs {
     recent: BTreeMap<i64, i32>,

@@ -14,7 +14,7 @@ use crate::machine::Outcome;
 
 pub(super) type Submitted = Result<PendingProposal<Outcome>, ProposeError>;
 
-/// A command that has passed its check and is not yet submitted to Raft.
+/// A validated command that has not been submitted to Raft yet.
 pub(super) struct Queued {
     pub command: GroupCommand,
     pub deadline: Instant,
@@ -25,7 +25,7 @@ pub(super) struct Queued {
 pub(super) struct Term {
     /// Raft term; `None` while this replica does not lead.
     pub(super) number: Option<u64>,
-    /// Commands in the order of their checks.
+    /// Commands in the order in which they were validated.
     pub(super) queue: Vec<Queued>,
     groups: HashMap<String, Entry>,
     /// The next deadline of each group that has one.

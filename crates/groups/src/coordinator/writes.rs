@@ -1,7 +1,7 @@
-//! Appends the commands of groups to the log in the order of their checks.
+//! Appends group commands to the log in the order in which they were validated.
 //!
-//! A request checks a live group and queues its command under one hold of the term's lock. One
-//! task submits the queue. A commit that passed its check therefore precedes the record that
+//! A request is validated against the live group and queues its command without releasing the
+//! term's lock. One task submits the queue. A valid commit therefore precedes the record that
 //! fences its member, and the member's successor gets a response only after that record.
 
 use std::sync::Arc;
@@ -61,7 +61,7 @@ impl Coordinator {
                 (term.number, std::mem::take(&mut term.queue))
             };
             for queued in queue {
-                // A check holds only in its term.
+                // A validation applies only to the term in which it was made.
                 if self.group.ready_term() != number {
                     break;
                 }

@@ -58,7 +58,7 @@ impl Work<'_> {
     }
 }
 
-/// A member's copy of a task's state, ordered best first.
+/// The kind of local state that a member has for a task. Better kinds sort first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
     Active,
@@ -152,7 +152,7 @@ impl<'a> Division<'a> {
         for (member, mut tasks) in had.into_iter().enumerate() {
             let spare = shares[member] - self.loads[member];
             if tasks.len() > spare {
-                // The member first releases the tasks whose state other members have.
+                // The member first gives up the tasks for which other members have local state.
                 tasks.sort_by_key(|task| Reverse(self.best_copy(*task)));
                 free.extend(tasks.drain(spare..));
             }

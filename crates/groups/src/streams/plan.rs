@@ -21,7 +21,7 @@ pub struct Plan {
     pub internal: BTreeMap<String, InternalTopic>,
     /// The internal topics that must be created.
     pub missing: Vec<InternalTopic>,
-    /// Why there are no tasks.
+    /// The problem that prevents task assignment, if any.
     pub fault: Option<Status>,
 }
 
@@ -98,7 +98,7 @@ fn sizes(topology: &Topology, existing: impl Fn(&str) -> Option<i32>) -> Result<
     Ok(sizes)
 }
 
-/// Compares the internal topics that are needed with those that exist.
+/// Compares the required internal topics with the existing ones.
 fn compare(
     topology: &Topology,
     sizes: &Sizes<'_>,

@@ -47,7 +47,7 @@ pub(crate) fn has(tasks: &Partitions, (subtopology, partition): Task) -> bool {
     roles.any(|role| tasks.contains(id(*role, subtopology), partition))
 }
 
-/// Reads the tasks of a member. Fails with the id of an unknown subtopology.
+/// Converts a member's tasks from Kafka's format. The error is an unknown subtopology id.
 pub(crate) fn read(
     topology: &Topology,
     tasks: &[(Role, NamedTasks)],
@@ -63,7 +63,7 @@ pub(crate) fn read(
     Ok(read)
 }
 
-/// Names the tasks that a member has in this role.
+/// Converts a member's tasks with this role to Kafka's format.
 pub fn named(topology: &Topology, tasks: &Partitions, role: Role) -> NamedTasks {
     let subtopologies = topology.subtopologies.iter().enumerate();
     let named = subtopologies.filter_map(|(position, subtopology)| {

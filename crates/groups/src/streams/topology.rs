@@ -89,7 +89,7 @@ impl Topology {
 }
 
 impl Subtopology {
-    /// Names of the input topics. A task reads the partition with its index from each.
+    /// Names of the input topics. Task N reads partition N of each.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = &str> {
         let internal = self.repartition_sources.iter();
         let internal = internal.map(|topic| topic.name.as_str());

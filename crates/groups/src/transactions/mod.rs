@@ -208,7 +208,7 @@ pub fn end(
     }))
 }
 
-/// The record of a prepared transaction after every participant has the marker.
+/// Returns the record that completes a prepared transaction once all markers are written.
 pub fn complete(prepared: &TransactionRecord, now: i64) -> TransactionRecord {
     ended(following(prepared, now))
 }
@@ -237,7 +237,7 @@ pub fn expire(
     }
 }
 
-/// Aborts an open transaction with a bumped epoch. Only `previous` may request that epoch.
+/// Aborts an open transaction with a bumped epoch. Only the producer `previous` may resume with it.
 fn fence(stored: &TransactionRecord, previous: Option<Producer>, now: i64) -> TransactionRecord {
     TransactionRecord {
         state: TransactionState::PrepareAbort,

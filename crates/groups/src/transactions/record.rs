@@ -122,7 +122,7 @@ impl Participants {
         self.partitions.is_empty() && self.groups.is_empty()
     }
 
-    /// Whether all of `others` are among these.
+    /// Whether every participant in `others` is also in this set.
     pub fn contains(&self, others: &Participants) -> bool {
         let mut partitions = others.partitions.iter();
         others.groups.is_subset(&self.groups)
@@ -161,7 +161,7 @@ pub struct TransactionRecord {
     pub state: TransactionState,
     /// The current producer. In a prepared transaction, the id and epoch of the markers.
     pub producer: Producer,
-    /// The producer before its last epoch bump, so that it can retry that request.
+    /// The producer id and epoch before the last bump, so that the bump request can be retried.
     pub previous: Option<Producer>,
     /// The producer id after this transaction, if the epochs of the current id are exhausted.
     pub next_producer_id: Option<i64>,
@@ -176,8 +176,8 @@ pub struct TransactionRecord {
 }
 
 impl TransactionRecord {
-    /// The revision as participants see it, if the record was read in `coordinator_epoch`. Recovery
-    /// from a lost majority can restore an older record, but skips 2^16 terms, so the result grows.
+    /// Returns the revision that is sent to participants. It increases even if recovery from a lost
+    /// majority restores an older record, because recovery adds 2^16 to `coordinator_epoch`.
     pub fn public_revision(&self, coordinator_epoch: i32) -> u64 {
         (u64::from(coordinator_epoch.unsigned_abs()) >> 16 << 48) + self.revision
     }

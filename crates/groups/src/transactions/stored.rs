@@ -129,7 +129,7 @@ impl StoredTransactions {
         true
     }
 
-    /// Replaces all records with a checkpoint's. `are_parts` means that they are stored as parts.
+    /// Replaces all records. `are_parts` is whether they come from a checkpoint stored in parts.
     pub(crate) fn restore(
         &mut self,
         records: BTreeMap<String, TransactionRecord>,

@@ -71,8 +71,8 @@ impl PeerRequest for InitialVoterRequest {
     }
 }
 
-/// Returns the initial voters of the metadata group: all brokers if there are up to 2, 3 of up to 4
-/// brokers, and 5 of more.
+/// Returns the initial voters of the metadata group, lowest ids first: all brokers in a cluster of
+/// 1 or 2, 3 voters in a cluster of 3 or 4, and otherwise 5.
 pub(crate) fn initial_voter_ids(peers: impl IntoIterator<Item = u32>) -> Vec<u32> {
     let ids: BTreeSet<u32> = peers.into_iter().collect();
     let count = match ids.len() {
@@ -133,7 +133,7 @@ async fn open_with(
         first_term: 0,
         checkpoint_bytes: METADATA_CHECKPOINT_BYTES,
         purge_behind_checkpoints: Some(1),
-        // Followers serve reads from their own image, so they have to learn of each commit at once.
+        // Followers serve reads from their own image, so they must learn of each commit at once.
         commit_notice_wait: Duration::ZERO,
     };
     let raft = Arc::downgrade(&metadata.raft);
@@ -142,8 +142,8 @@ async fn open_with(
         .sharing(metadata.deleted.clone(), metadata.answered.clone());
     let machine = machine.leaving_behind(move |address| {
         let raft = raft.upgrade();
-        // This broker may be back at its former address. Another broker's address counts as the
-        // original cluster's only until that broker connects.
+        // This broker's own address never belongs to the original cluster. Another broker's address
+        // is assumed to belong to the original cluster until that broker connects.
         *address != own && raft.is_some_and(|raft| raft.is_left_behind(address))
     });
     metadata.raft.open_group(spec, machine).await?;
@@ -217,7 +217,7 @@ async fn wait_for_initial_voters(metadata: &Metadata, initial_voters: &[u32]) ->
     }
 }
 
-/// Passes the cluster id to the transport and persists it, once the image has it.
+/// Once the image contains the cluster id, passes the id to the transport and persists it.
 pub(crate) async fn announce_cluster(
     metadata: Arc<Metadata>,
     persist: PersistClusterId,

@@ -20,8 +20,8 @@ use crate::{Metadata, SubmitError};
 /// Pause between attempts.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(25);
 
-/// Calls the controller, or its successor, until `timeout` has passed. On success, this broker's
-/// image has the change. For a client's request, so have the images of all live brokers.
+/// Calls the controller, or its successor, until `timeout` has passed. On success, this broker has
+/// applied the change. For a client's request, all live brokers have applied it too.
 pub(crate) fn call(
     metadata: &Metadata,
     request: Request,
@@ -53,7 +53,7 @@ async fn call_with_retry(
         };
         let attempt = ATTEMPT_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
         match attempt_once(metadata, sent, attempt).await {
-            // This broker's image was too old for a request id.
+            // The request id came from an outdated image. Catch up, then retry.
             Response::Reply { index, reply } if !uncertain && reply == unknown_outcome() => {
                 metadata.wait_applied(index, deadline).await;
             }
@@ -125,7 +125,7 @@ fn resolve_retry(
             refusal.code == ResponseError::InvalidPartitions.code()
                 && topic.is_some_and(|t| t.partitions.len() == partitions.total as usize)
         }
-        // Otherwise the caller would resolve the name again, and delete the topic's successor.
+        // Otherwise the caller would resolve the name again, and delete a recreated topic.
         (Request::Submit(Command::DeleteTopicOnce { .. }), Reply::Refused(refusal)) => {
             id.is_none() && refusal.code == ResponseError::UnknownTopicId.code()
         }

@@ -28,8 +28,8 @@ const CLOCK_JITTER_MS: i64 = 1_000;
 
 /// A fact that a decision relies on.
 pub enum Premise {
-    /// The partition is this Raft group, and its placement, the topic's configs and mirror phase
-    /// and the brokers' default configs are unchanged.
+    /// The partition still maps to this Raft group. Its placement, the topic's configs and mirror
+    /// phase, and the brokers' default configs are unchanged.
     Partition {
         /// Topic name.
         topic: String,
@@ -49,9 +49,9 @@ pub enum Premise {
         /// Broker id.
         broker: u32,
     },
-    /// The replica leads this term. See [`Premise::leader`].
+    /// The replica is the leader in this term. See [`Premise::leader`].
     Leader(Replica, Option<u64>),
-    /// This time, in ms since 1970, has been reached by more than this broker's own clock.
+    /// The time that the brokers agree on has reached this value, in ms since 1970.
     Time(i64),
 }
 
@@ -136,7 +136,7 @@ pub struct Decision<A> {
 }
 
 impl<A> Decision<A> {
-    /// `image` must be the one that the action was computed from, not a newer one.
+    /// Creates a decision. `image` must be the image that the action was computed from.
     pub fn new(action: A, image: Arc<Image>) -> Decision<A> {
         Decision {
             action,
@@ -207,8 +207,8 @@ impl Metadata {
         Ok(Confirmed(decision.action))
     }
 
-    /// Returns `None` while only this broker's clock is known: during isolation and briefly after
-    /// it. With two clocks the earlier one is used, so a single wrong clock never decides.
+    /// Returns the agreed time; `None` during and briefly after isolation, when only this broker's
+    /// clock is known. Of two clocks the earlier is used, so one wrong clock never decides.
     fn agreed_ms(&self) -> Option<i64> {
         let clock = self.raft.clock();
         let is_agreed = clock.skews().len() > 1 || self.voters() == [self.raft.replica().broker];

@@ -1,13 +1,13 @@
-//! Finds the followers of the groups led by this broker that are not in sync.
+//! Finds the out-of-sync followers of the groups that this broker leads.
 //!
-//! A follower *lags* as `replica.lag.time.max.ms` defines it: it has not reached, within that time,
-//! the end that the log had when the time began. A follower that was down or has restarted lags
-//! until it has caught up.
+//! A follower *lags* if it has not reached the position where the leader's log ended
+//! `replica.lag.time.max.ms` ago. A follower that was down or has restarted lags until it has
+//! caught up.
 //!
 //! A new leader knows nothing about its followers, so each is also out of sync until it has reached
-//! the log end at the election. That alone rejects no produce request, because every failover would
-//! then cause errors. `min.insync.replicas` still delays each acknowledgement until enough replicas
-//! have the records.
+//! the log end at the election. Produce requests are not rejected for that reason alone, because
+//! every failover would then cause errors. `min.insync.replicas` still delays each acknowledgement
+//! until enough replicas have the records.
 //!
 //! One task checks the groups, and [`crate::broker::in_sync`] publishes the result. Caught-up
 //! followers of an idle log stay in sync, so most checks skip them.
@@ -57,7 +57,7 @@ enum Presence {
 }
 
 impl Presence {
-    /// The arguments are the incarnations of the live process at the two checks.
+    /// Derives the state from the broker's incarnations at the last and the current check.
     fn of(before: Option<u64>, now: Option<u64>) -> Presence {
         match (before, now) {
             (None, Some(_)) => Presence::Returned,
@@ -79,7 +79,7 @@ fn check(
     if alive && stored_end >= log_end {
         return None;
     }
-    // A follower that returns may have had the end of the last check before it went down.
+    // A returning follower may have reached `behind.end` before it went down, so ignore that.
     let reached = |behind: &Behind| presence == Presence::Up && stored_end >= behind.end;
     Some(match known.filter(|behind| !reached(behind)) {
         Some(behind) => {
@@ -183,13 +183,13 @@ fn live_nodes(peers: &[PeerStatus], image: &Image) -> Nodes {
     .collect()
 }
 
-/// Incarnation of the live process that has the replica.
+/// Returns the incarnation of the live broker process that hosts the replica.
 fn process_of(nodes: &Nodes, replica: &ReplicaId) -> Option<u64> {
     let (node, incarnation) = nodes.get(&replica.broker)?;
     replica.is_on(*node).then_some(*incarnation)
 }
 
-/// Result of a check. Groups are given by number, as [`Findings`] sends them.
+/// Result of a check. Groups are identified by their numeric id, as in [`Findings`].
 #[derive(Default)]
 struct Checked {
     /// Replicas that lag, or are not voters yet.

@@ -1,8 +1,8 @@
 //! Tracks whether this broker's metadata image is current.
 //!
 //! A broker that has just started, or that can't reach a controller, must not report a topic as
-//! unknown only because its image lacks the topic. [`crate::broker::outage`] records when
-//! a controller was last known.
+//! unknown only because its image lacks the topic. [`crate::broker::outage`] records when this
+//! broker last knew of a controller.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use crate::Metadata;
 use crate::state::image::Image;
 
-/// When a controller was last known; `None` before the first one.
+/// When this broker last knew of a controller; `None` if it has not since startup.
 #[derive(Default)]
 pub(crate) struct LastContact(Mutex<Option<Instant>>);
 
@@ -30,8 +30,8 @@ impl LastContact {
     }
 }
 
-/// Whether the image has everything that was committed before this process started. That is the
-/// case once the image has this process's registration.
+/// Whether the image includes every entry committed before this process started. That is the case
+/// once the image contains this process's registration.
 pub fn has_caught_up(image: &Image, raft: &RaftNode) -> bool {
     let here = raft.replica();
     let Some(registered) = image.brokers.get(&here.broker) else {
@@ -44,8 +44,8 @@ pub fn has_caught_up(image: &Image, raft: &RaftNode) -> bool {
 }
 
 impl Metadata {
-    /// Whether the image has everything that was committed before this broker started. Until then,
-    /// a topic that the image lacks may exist.
+    /// Whether the image includes every entry committed before this broker started. Until then, a
+    /// topic that is missing from the image may still exist.
     pub fn has_caught_up(&self) -> bool {
         has_caught_up(&self.image(), &self.raft)
     }
@@ -57,8 +57,8 @@ impl Metadata {
         matches!(timeout(within, caught_up).await, Ok(Ok(_)))
     }
 
-    /// Whether a topic that the image lacks is known not to exist. That requires a caught-up image
-    /// and a known controller, which replicates new topics.
+    /// Whether a topic that is missing from the image is known not to exist. This requires a
+    /// caught-up image, and a known controller from which new topics are replicated.
     pub fn is_current(&self) -> bool {
         self.controller().is_some() && self.has_caught_up()
     }

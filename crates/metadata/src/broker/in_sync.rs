@@ -52,7 +52,7 @@ struct IsrReport {
 #[derive(Default)]
 pub(crate) struct InSync {
     here: ArcSwap<Findings>,
-    /// The out-of-sync replicas of `here`, excluding those that are only behind a recent election.
+    /// The out-of-sync replicas in `here`, except those that are only behind after an election.
     lagging: ArcSwap<BTreeSet<(u64, ReplicaId)>>,
     /// The last report of each broker, with the sender's incarnation.
     reports: ArcSwap<BTreeMap<u32, (u64, Arc<IsrReport>)>>,
@@ -81,7 +81,7 @@ impl InSync {
         self.here.load().out_of_sync.is_empty() && findings.all(|it| it.out_of_sync.is_empty())
     }
 
-    /// Whether another broker has found a replica out of sync, when it last led the group.
+    /// Whether another broker reported the replica as out of sync when that broker led the group.
     pub(crate) fn was_behind(&self, group: GroupId, replica: ReplicaId) -> bool {
         let reports = self.reports.load();
         let mut findings = reports.values().map(|(_, report)| &report.findings);
@@ -151,8 +151,8 @@ pub(crate) struct IsrPublisher {
 }
 
 impl IsrPublisher {
-    /// Sends the findings to the live brokers that lack them. `peers` are those that the check saw:
-    /// a process that has started since must not get the findings about its predecessor.
+    /// Sends the findings to the live brokers that have not acknowledged them. `peers` must date
+    /// from the check, so that a restarted broker does not get findings about its previous process.
     pub(crate) async fn publish(
         &mut self,
         metadata: &Metadata,
@@ -187,7 +187,7 @@ impl IsrPublisher {
                 peer.broker == process.0 && peer.levels.max <= LAST_LEVEL_WITHOUT_REPORTS
             });
             calls.spawn(async move {
-                // A broker that is starting lacks the service too, but needs the findings.
+                // A starting broker also returns `UnknownService`, but still needs the findings.
                 let is_delivered =
                     match peer_calls::notify(&raft, process.0, &*message, CALL_TIMEOUT).await {
                         Ok(_) => true,

@@ -32,19 +32,19 @@ const POLL: Duration = Duration::from_millis(50);
 /// A learner may become a voter if it lags the committed log by at most this time. The promotion
 /// can delay producers by about as much.
 const CAUGHT_UP_LAG: Duration = Duration::from_millis(200);
-/// On slow disks no learner gets that close, so the allowed lag grows to the turn's duration
-/// divided by this number.
+/// On slow disks a learner never gets within `CAUGHT_UP_LAG`, so the allowed lag grows to the
+/// duration of the run divided by this number.
 const CAUGHT_UP_LAG_DIVISOR: u32 = 10;
 /// A group yields to other groups if its learners' lag has not decreased for this long.
 const TURN_MAX: Duration = Duration::from_secs(30);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Result of a turn.
+/// Result of one run of membership changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RunOutcome {
     /// The members match the placement.
     Complete,
-    /// A peer, the image or the leader has to change first, which makes the group due again.
+    /// Progress needs a change of a peer, the image or the leader, which triggers a recheck.
     Blocked,
     Retry,
 }
@@ -64,12 +64,12 @@ pub(super) struct MembershipRun {
     pub(super) group: Replica,
     pub(super) place: Place,
     pub(super) placement: Placement,
-    /// Set if the placement has changed since the turn began.
+    /// Set if the placement has changed since the run began.
     pub(super) is_outdated: Arc<AtomicBool>,
 }
 
 impl MembershipRun {
-    /// Runs until the members match the placement, no progress is possible, or the turn ends.
+    /// Runs until the members match the placement, no progress is possible, or the group yields.
     pub(super) async fn run(&self) -> RunOutcome {
         let Ok(leader_term) = self.group.leader_term() else {
             return RunOutcome::Blocked;

@@ -6,8 +6,8 @@ use drave_raft::{GroupId, GroupStatus, RaftNode, ReplicaId};
 use crate::broker::freshness::has_caught_up;
 use crate::state::image::{Image, METADATA_GROUP};
 
-/// Returns `None` while the image may predate this process. Takes time proportional to the number
-/// of partitions.
+/// Counts this broker's replicas. Returns `None` while the image may predate this process. Takes
+/// time proportional to the number of partitions.
 pub fn of_this_broker(image: &Image, raft: &RaftNode) -> Option<ReplicaProgress> {
     let here = raft.replica();
     if !has_caught_up(image, raft) {
@@ -36,8 +36,8 @@ fn is_ready(raft: &RaftNode, group: GroupId) -> bool {
         && (open.is_full_voter() || group == METADATA_GROUP && learns())
 }
 
-/// Whether the replica is a learner that replaces no voter. A voter on a lost disk still counts
-/// towards the majority, so the group tolerates one failure fewer than it appears to.
+/// Whether the replica is a learner that is not replacing a voter. A voter whose disk was lost
+/// still counts towards the majority, so its group tolerates one failure fewer than it appears to.
 fn learns_alone(here: ReplicaId, status: &GroupStatus) -> bool {
     let is_replacing = (status.voters.iter()).any(|voter| voter.broker == here.broker);
     !is_replacing && status.learners.contains(&here)

@@ -70,7 +70,6 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
 
 struct Reconciler {
     metadata: Arc<Metadata>,
-    /// The image seen last.
     image: Arc<Image>,
     /// Placements that have ever changed.
     changed_placements: BTreeMap<GroupId, (Place, Placement)>,
@@ -81,10 +80,10 @@ struct Reconciler {
     queue: BTreeSet<GroupId>,
     /// Groups that are only being reassigned. They have lower priority than `queue`.
     moves: BTreeSet<GroupId>,
-    /// The groups last taken from the two queues.
+    /// The group last taken from each queue, for round-robin order.
     last: GroupId,
     last_moved: GroupId,
-    /// Groups with a running turn, each with a flag that is set if its placement has changed since.
+    /// Groups with a membership run in progress, each with a flag that a placement change sets.
     busy: HashMap<GroupId, Arc<AtomicBool>>,
     /// The busy groups that are only being reassigned.
     moving: BTreeSet<GroupId>,
@@ -189,8 +188,8 @@ impl Reconciler {
                 continue;
             };
             if self.busy.contains_key(&group) {
-                // The running turn uses the placement from its start, so the group is checked again
-                // afterwards.
+                // The run in progress uses the placement from its start, so the group is checked
+                // again afterwards.
                 self.due.insert(group);
                 continue;
             }
@@ -206,8 +205,8 @@ impl Reconciler {
                 let leadership = raft.leadership(group);
                 if leadership.is_none() && is_lost(placement, &status, &self.image.brokers) {
                     if !self.metadata.has_caught_up() {
-                        // After a restart, a stale image may name former disks of brokers and
-                        // replicas.
+                        // After a restart, a stale image may still list the brokers' former disks
+                        // and replicas.
                         self.due.insert(group);
                         continue;
                     }
@@ -258,7 +257,6 @@ impl Reconciler {
         );
     }
 
-    /// Takes the next group out of the queues.
     fn next_group(&mut self) -> Option<GroupId> {
         let next = take_next(&mut self.queue, &mut self.last);
         if next.is_none() && self.moving.len() < REASSIGNED_GROUPS_MAX {
@@ -269,7 +267,7 @@ impl Reconciler {
         next
     }
 
-    /// Starts turns of queued groups, up to [`RECONCILED_GROUPS_MAX`] at the same time.
+    /// Starts membership runs for queued groups, at most [`RECONCILED_GROUPS_MAX`] at a time.
     fn start_turns(&mut self) {
         while self.turns.len() < RECONCILED_GROUPS_MAX
             && let Some(id) = self.next_group()

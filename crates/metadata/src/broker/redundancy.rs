@@ -87,7 +87,7 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
     );
 }
 
-/// Checks that the others have all data of `broker`, or explains why not.
+/// Checks that the other brokers have all of `broker`'s data. The error gives the reason.
 async fn check_discard(metadata: &Metadata, broker: u32) -> Result<(), String> {
     let caught_up = metadata.catch_up(CONTROLLER_TIMEOUT).await;
     caught_up.map_err(|_| "there is no controller".to_owned())?;
@@ -129,7 +129,7 @@ async fn check_discard(metadata: &Metadata, broker: u32) -> Result<(), String> {
     ))
 }
 
-/// Whether this broker, or a broker that it reaches, receives heartbeats with this broker id.
+/// Whether this broker or any reachable peer receives heartbeats from `broker`.
 fn is_running(raft: &RaftNode, broker: u32) -> bool {
     let mut peers = raft.peers().into_iter();
     peers.any(|peer| peer.broker == broker && (peer.alive || peer.present))
@@ -172,8 +172,8 @@ async fn groups_without(metadata: &Metadata, broker: u32) -> Vec<u64> {
 
 async fn is_redundant(raft: &RaftNode, group: &Replica, broker: u32) -> bool {
     let give_up_at = Instant::now() + VOTERS_TIMEOUT;
-    // A majority without the broker confirms the barrier. So there is no later leader, and this log
-    // has every entry that was committed with the broker's acknowledgement.
+    // A majority that excludes the broker confirms the read barrier. So there is no later leader,
+    // and this log has every entry that was committed with the broker's acknowledgement.
     if group.read_barrier(VOTERS_TIMEOUT).await.is_err() {
         return false;
     }
@@ -194,7 +194,7 @@ async fn is_redundant(raft: &RaftNode, group: &Replica, broker: u32) -> bool {
 }
 
 /// Whether a live majority of the voters, without `broker`, has stored the log up to `last`.
-/// `peers` and `status` are the leader's.
+/// `peers` and `status` must come from the group's leader.
 fn has_majority_without(
     broker: u32,
     last: Option<u64>,
@@ -240,7 +240,7 @@ pub async fn request_discard(
                 Ok(Ok(Response::Groups(_)) | Err(_)) => {
                     reason = format!("broker {} runs a different version", peer.0);
                 }
-                // A refusal explains more than a failed call.
+                // Keep an earlier refusal, which is more informative than an RPC error.
                 Err(error) if !refused => {
                     reason = format!("broker {} can't be reached: {error}", peer.0);
                 }

@@ -20,7 +20,7 @@ use crate::state::image::{BrokerRegistration, Image};
 
 /// Pause after a failed registration.
 const RETRY: Duration = Duration::from_millis(250);
-/// Brokers that start together have registered within this time.
+/// Time within which brokers that start together are expected to register.
 const SETTLED: Duration = Duration::from_secs(10);
 
 /// Registers this broker whenever its registration in the image is missing or outdated.
@@ -71,7 +71,7 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
             forget_unregistered_peers(&metadata, &now);
             compare_peers(&metadata, &now, &mut logged);
         }
-        // Checks again after a while without a new image, since peers change too.
+        // Peers can change without a new image, so check again after a timeout.
         let pause = if forgotten.is_empty() { SETTLED } else { RETRY };
         let is_relevant = |image: &Arc<Image>| {
             !image.brokers.ptr_eq(&now.brokers) || image.feature_level != now.feature_level
@@ -155,7 +155,7 @@ impl Difference {
     }
 }
 
-/// Registers this broker unless the image has its registration; true if it is registered.
+/// Registers this broker unless the image already shows it. Returns `true` if it is registered.
 async fn register(metadata: &Metadata, image: &Image) -> bool {
     let Some(registration) = registration(metadata, image.feature_level) else {
         return false;
@@ -189,7 +189,7 @@ async fn register(metadata: &Metadata, image: &Image) -> bool {
     }
 }
 
-/// The registration that this broker should have.
+/// Builds this broker's expected registration.
 fn registration(metadata: &Metadata, level: FeatureLevel) -> Option<BrokerRegistration> {
     let replica = metadata.raft.replica();
     let process = metadata

@@ -26,8 +26,8 @@ pub(crate) enum Step {
     RemoveLearners(Vec<ReplicaId>),
 }
 
-/// Returns the next step. `status` and `peers` belong to the group's leader, `here`. A learner has
-/// caught up if it has the entries before `recent_end`, a recent end of the log.
+/// Returns the next step. `status` and `peers` come from the group's leader, `here`. A learner has
+/// caught up once it has all entries before `recent_end`, a recent log end of the leader.
 pub(crate) fn next_step(
     placement: &Placement,
     here: ReplicaId,
@@ -88,8 +88,8 @@ pub(crate) fn next_step(
     }
 }
 
-/// The placed replicas and, during a reassignment, the replacements of leaving voters whose disk
-/// was replaced.
+/// Returns the target members: the placed replicas and, during a reassignment, the new replica of
+/// each leaving voter whose disk was replaced.
 fn wanted_members(placement: &Placement, voters: &[ReplicaId]) -> Vec<ReplicaId> {
     let leaving = placement.holders().skip(placement.replicas.len());
     let replaces = |it: &&ReplicaId| {
@@ -105,8 +105,8 @@ fn wanted_members(placement: &Placement, voters: &[ReplicaId]) -> Vec<ReplicaId>
         .collect()
 }
 
-/// The voters that the group can have now. Old voters stay, even if dead, until the new ones have
-/// caught up: with one voter fewer, a smaller majority could commit.
+/// Returns the next voter set. Old voters stay, even if dead, until the new ones have caught up:
+/// with one voter fewer, a smaller majority could commit.
 fn next_voters(
     placement: &Placement,
     status: &GroupStatus,
@@ -136,7 +136,7 @@ fn next_voters(
     voters
 }
 
-/// Whether a replica lacks at most [`CAUGHT_UP_LAG_ENTRIES`] of the leader's log.
+/// Whether a replica is at most [`CAUGHT_UP_LAG_ENTRIES`] entries behind the leader.
 pub(crate) fn has_caught_up(replica: &ReplicaId, status: &GroupStatus) -> bool {
     let end = log_end(status).saturating_sub(CAUGHT_UP_LAG_ENTRIES);
     has_reached(replica, status, end)
@@ -186,7 +186,6 @@ pub(crate) mod tests {
         ReplicaId { broker, directory }
     }
 
-    /// Status of live peers.
     pub(crate) fn peers(replicas: &[ReplicaId]) -> Vec<PeerStatus> {
         let peer = |replica: &ReplicaId| PeerStatus {
             broker: replica.broker,

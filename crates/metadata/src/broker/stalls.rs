@@ -24,7 +24,7 @@ use crate::state::image::Image;
 /// A follower is stalled after this time without progress, or after twice
 /// `replica.lag.time.max.ms` if that is shorter.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
-/// Maximum number of groups that one report names.
+/// Maximum number of groups listed in one report.
 const NAMES_MAX: usize = 5;
 
 /// A group and one of its followers.
@@ -33,7 +33,6 @@ pub(super) type Follower = (GroupId, ReplicaId);
 /// The stalled replicas on one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Stalled {
-    /// Sorted.
     groups: Vec<GroupId>,
     /// The most recent progress of any of these replicas.
     since: Instant,
@@ -50,7 +49,7 @@ pub(crate) struct Stalls {
     overtaken: ArcSwap<BTreeMap<u32, Vec<GroupId>>>,
 }
 
-/// Remembers when each follower that lacks entries last stored one.
+/// Tracks when each lagging follower last stored an entry.
 pub(super) struct StallDetector {
     stalled_after: Duration,
     /// Each follower's log end, and when it last advanced.
@@ -65,7 +64,7 @@ impl StallDetector {
         }
     }
 
-    /// Takes the log ends of all live followers that lack entries, and forgets all others.
+    /// Records the log ends of the live followers that are behind, and forgets all other followers.
     fn step(&mut self, ends: Vec<(Follower, u64)>, now: Instant) -> ByBroker {
         let before = std::mem::take(&mut self.positions);
         let mut stalled = ByBroker::new();
@@ -143,8 +142,8 @@ fn names(image: &Image, groups: &[GroupId]) -> String {
 }
 
 impl Metadata {
-    /// One sentence for each broker with stalled or overtaken replicas in the groups that this
-    /// broker leads.
+    /// Returns one message for each broker with stalled or overtaken replicas in the groups that
+    /// this broker leads.
     pub fn stalled_replicas(&self) -> Vec<String> {
         let (image, stalls) = (self.image(), self.stalls.stalled.load());
         let sentence = |(broker, stalled): (&u32, &Stalled)| {

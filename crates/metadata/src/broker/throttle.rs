@@ -27,7 +27,7 @@ fn rate(image: &Image, broker: u32, name: &str) -> Option<u64> {
     value.parse().ok().filter(|rate| *rate < i64::MAX as u64)
 }
 
-/// Whether a list such as `0:101,0:102` or `*` has the replica.
+/// Whether a throttled replica list, such as `0:101,0:102` or `*`, includes the replica.
 fn has(topic: &Topic, list: &str, index: u32, broker: u32) -> bool {
     let list = topic.configs.get(list).map_or("", String::as_str);
     let mut replicas = list.split(',').map(str::trim);
@@ -35,8 +35,8 @@ fn has(topic: &Topic, list: &str, index: u32, broker: u32) -> bool {
     replicas.any(|listed| listed == "*" || listed == replica)
 }
 
-/// Computes the throttles for the data that broker `here` sends. `moving` has the reassignments in
-/// progress, and `leader` returns a group's leader.
+/// Computes the throttles for the data that broker `here` sends. `moving` lists the reassignments
+/// in progress, and `leader` returns a group's leader.
 pub(crate) fn of<'a>(
     image: &Image,
     here: u32,

@@ -22,7 +22,7 @@ use crate::state::topic_configs;
 use crate::{Metadata, SubmitError};
 
 impl Assignment {
-    /// The assignment of a topic that specifies no partition count or replication factor.
+    /// Returns the default partition count and replication factor of a new topic.
     pub fn default_of(config: &Config) -> Assignment {
         Assignment::Automatic {
             partitions: config.num_partitions,

@@ -63,7 +63,7 @@ impl<'a> ClusterView<'a> {
         self.image.advertised_brokers().map(Arc::as_ref)
     }
 
-    /// Whether a broker is up according to the controller, or to this broker if there is none.
+    /// Whether the controller considers a broker up. Without a controller, this broker decides.
     pub fn is_up(&self, broker: &BrokerRegistration) -> bool {
         !broker.fenced && (self.controller() >= 0 || self.is_alive(&broker.replica))
     }
@@ -84,7 +84,7 @@ impl<'a> ClusterView<'a> {
             .map_or(-1, |leader| leader.broker as i32)
     }
 
-    /// As [`PartitionInfo::leader`].
+    /// Returns the leader's broker id and epoch, as in [`PartitionInfo::leader`].
     pub fn leader(&self, placement: &Placement) -> Option<(u32, i32)> {
         (self.raft.leadership(GroupId(placement.group)))
             .filter(|known| self.is_alive(&known.leader))
@@ -183,8 +183,8 @@ impl<'a> ClusterView<'a> {
         placement.holders().copied().filter(lags).collect()
     }
 
-    /// The out-of-sync replicas of a partition that another broker leads, as that broker has
-    /// reported.
+    /// Returns the out-of-sync replicas of a partition that another broker leads, according to that
+    /// broker's last report.
     fn reported_out_of_sync(&self, placement: &Placement, leader: u32) -> Vec<ReplicaId> {
         let mut out_of_sync = not_voting(placement, leader);
         if let Some(leader) = self.peers.iter().find(|peer| peer.broker == leader) {

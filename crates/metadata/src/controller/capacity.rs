@@ -19,7 +19,7 @@ use crate::placement::Disk;
 
 /// Brokers that support only this feature level or lower lack [`DescribeDisk`].
 const LAST_LEVEL_WITHOUT_REPORTS: u16 = 7;
-/// Short enough to leave time for the rest of a controller request.
+/// Timeout of a disk request. Short enough to leave time for the rest of a controller request.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Disks by broker id.
@@ -78,8 +78,8 @@ pub async fn describe_disks(
     reports_of(join_all(calls).await)
 }
 
-/// Keeps every queried broker, because the planner applies no limit to an omitted broker.
-/// [`CallError::UnknownService`] comes from a broker that is still starting.
+/// Maps failed calls to `None` instead of omitting them, because the planner applies no limit to an
+/// omitted broker. This includes [`CallError::UnknownService`] from a broker that is starting.
 fn reports_of(
     responses: Vec<(u32, Result<Option<DiskReport>, CallError>)>,
 ) -> BTreeMap<u32, Option<DiskReport>> {

@@ -114,7 +114,7 @@ fn size(reports: &Reports, placed: &Placement) -> u64 {
     sizes.max().unwrap_or(0)
 }
 
-/// A planner that has counted all partitions and the reassignments in flight.
+/// Creates a planner whose load includes all partitions and the reassignments in flight.
 fn loaded_planner(image: &Image, reports: &Reports) -> Planner {
     let disks = reports.iter().map(|(id, report)| (*id, report.disk));
     let mut planner = planner(image, &disks.collect(), |_| Load::default());

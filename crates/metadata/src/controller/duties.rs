@@ -59,7 +59,7 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
     }
 }
 
-/// Returns `false` if this broker may have lost the leadership, which outdates its decisions.
+/// Returns `false` if this broker may have lost the leadership, so that its decisions are stale.
 async fn submit(metadata: &Metadata, command: Command) -> bool {
     match &command {
         Command::FormCluster { cluster_id } => {
@@ -94,7 +94,7 @@ async fn submit(metadata: &Metadata, command: Command) -> bool {
     true
 }
 
-/// Commands that the cluster needs now.
+/// Returns the commands that the controller must propose now.
 fn decide(
     metadata: &Metadata,
     image: &Image,
@@ -116,7 +116,7 @@ fn decide(
         commands.push(Command::SetSecret(Secret(random.concat())));
     }
     let settings = &metadata.settings;
-    // `peers` of this broker may name fewer brokers than the cluster has.
+    // This broker's `peers` setting may list only some of the cluster's brokers.
     let mut expected: BTreeSet<u32> = settings.peers.iter().map(|(id, _)| *id).collect();
     expected.extend(metadata.quorum().voters.iter().map(|voter| voter.broker));
     let expected: Vec<u32> = expected.into_iter().collect();
@@ -143,7 +143,7 @@ fn decide(
     commands
 }
 
-/// Commands for the brokers that are fenced but alive, or dead but not fenced.
+/// Returns the commands that unfence live brokers and fence dead ones.
 fn fencing(image: &Image, peers: &[PeerStatus], may_fence: bool) -> Vec<Command> {
     let mut commands = Vec::new();
     for (&broker, known) in &image.brokers {

@@ -26,7 +26,7 @@ impl Load {
         load
     }
 
-    /// Counts the topics that have changed since the last image.
+    /// Updates the counts for the topics that have changed since the last image.
     pub(crate) fn update(&mut self, image: &Image) {
         let before = std::mem::replace(&mut self.image, image.clone());
         for change in image.topics_since(&before) {
@@ -62,7 +62,7 @@ impl Load {
         self.partitions
     }
 
-    /// A planner for the registered brokers, with their counts.
+    /// Creates a planner for the registered brokers, with their current load.
     pub(crate) fn planner(&self, disks: &Disks) -> Planner {
         let counts = |id| self.brokers.get(&id).copied().unwrap_or_default();
         planner(&self.image, disks, counts).with_followers(self.followers.clone())

@@ -22,7 +22,7 @@ use crate::state::machine::MetadataMachine;
 
 /// How often to check whether a future voter has caught up.
 const POLL: Duration = Duration::from_millis(50);
-/// Within this time, every broker notices that another broker has stopped.
+/// Maximum time until every broker notices that another broker has stopped.
 const STOP_NOTICED: Duration = Duration::from_millis(1_500);
 
 /// Why a change failed.
@@ -102,7 +102,7 @@ impl Members<'_> {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Replica of a broker that is alive.
+    /// Returns the broker's replica, if the broker is alive.
     fn live_replica(&self, broker: u32) -> Option<ReplicaId> {
         let peers = self.metadata.raft.peers();
         let mut peers = peers.iter().filter(|peer| peer.alive);
@@ -210,7 +210,7 @@ impl Members<'_> {
                 format!("broker {broker} is not registered"),
             );
         }
-        // A broker that only other brokers reach is up too.
+        // A broker also counts as up if only other brokers can reach it.
         let mut peers = self.metadata.raft.watch_peers();
         let is_up = |peer: &PeerStatus| peer.broker == broker && (peer.alive || peer.present);
         let stopped = peers.wait_for(|peers| !peers.iter().any(is_up));

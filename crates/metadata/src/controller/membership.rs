@@ -71,8 +71,8 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
     }
 }
 
-/// The voters on their brokers' current directories; `None` if no change is needed. Also completes
-/// a change that an earlier leader has begun.
+/// Returns the voter set with each voter on its broker's current directory, or `None` if no change
+/// is needed. Also completes a change that an earlier leader has begun.
 fn new_voters(peers: &[PeerStatus], status: &GroupStatus) -> Option<Vec<ReplicaId>> {
     let mut wanted = BTreeMap::new();
     for voter in voters(status) {
@@ -96,7 +96,7 @@ fn new_learners(peers: &[PeerStatus], status: &GroupStatus) -> Vec<ReplicaId> {
         .collect()
 }
 
-/// Learners whose broker is alive on another directory.
+/// Returns the learners whose broker has returned with a different data directory.
 fn replaced_learners(peers: &[PeerStatus], status: &GroupStatus) -> Vec<ReplicaId> {
     let is_another = |learner: &ReplicaId| {
         let mut peers = peers.iter().filter(|peer| peer.alive);

@@ -24,7 +24,7 @@ pub struct NewTopic {
     pub id: Uuid,
     /// The number of partitions, and how their brokers are chosen.
     pub partitions: Assignment,
-    /// Config overrides, validated by that broker.
+    /// Config overrides, already validated by the broker that received the request.
     pub configs: Vec<(String, String)>,
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn plan_topic(
     if let Some(fault) = names::topic_name_fault(&name) {
         return Err(Refusal::new(ResponseError::InvalidTopicException, fault));
     }
-    // Kafka's tools know the metadata group by this name.
+    // Kafka's tools use this name for the metadata log.
     if name == names::METADATA_TOPIC {
         let message = format!("Creation of internal topic {name} is prohibited.");
         return Err(Refusal::new(ResponseError::InvalidRequest, message));
@@ -151,7 +151,7 @@ pub(crate) fn plan_topic(
     })
 }
 
-/// The outcome of a `validate_only` request. `planned` are the earlier topics of the same request.
+/// Validates a topic for `validate_only`. `planned` lists the earlier topics of the request.
 pub(crate) fn validate_topic(
     image: &Image,
     planned: &[String],

@@ -10,8 +10,8 @@ use crate::controller::request::Response;
 use crate::state::command::Command;
 use crate::state::machine::MetadataMachine;
 
-/// Waits until a quorum has confirmed this broker's leadership and its image has all earlier
-/// commits. Returns the image's index. Without this, a stale image could cause a wrong refusal.
+/// Waits until a quorum has confirmed this broker's leadership and all earlier commits are applied.
+/// Returns the image's index. Without this, a stale image could cause a wrong refusal.
 pub(crate) async fn catch_up(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,
@@ -24,7 +24,7 @@ pub(crate) async fn catch_up(
     applied.then_some(index)
 }
 
-/// Proposes a command and waits until the image has it, so that the next placement counts it.
+/// Proposes a command and waits until it is applied, so that the next replica placement sees it.
 pub(crate) async fn propose_and_wait(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,
@@ -50,7 +50,7 @@ pub(crate) async fn propose(
             reply: proposed.reply,
         },
         Err(ProposeError::NotLeader { .. }) => Response::NotLeader,
-        // The entry of a replica that closes may still be committed by the next leader.
+        // If this replica is closing, the next leader may still commit the proposed entry.
         Err(ProposeError::Unknown | ProposeError::Closed | ProposeError::TooLarge) => {
             Response::Unknown
         }

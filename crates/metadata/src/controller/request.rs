@@ -1,7 +1,7 @@
 //! Requests from a broker to the controller, and their responses.
 //!
 //! A request is retried if its response is lost. A client's request is sent as [`Request::Once`],
-//! so that it is applied once. The brokers' own requests name their incarnation or reassignment.
+//! so that it is applied once. A broker's own requests identify their incarnation or reassignment.
 //! Below feature level 11, only repeated creations, deletions and member changes are recognized.
 
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Sent between brokers: never reorder the variants.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Proposes a command as it is.
+    /// Proposes a command without planning.
     Submit(Command),
     /// Places and creates topics.
     CreateTopics {
@@ -139,7 +139,7 @@ pub enum MemberChange {
 }
 
 impl MemberChange {
-    /// Whether the refusal means that the change had been made before.
+    /// Whether the refusal means that the change has already been made.
     pub fn is_done(&self, refusal: &Refusal) -> bool {
         let done = match self {
             MemberChange::AddVoter { .. } => ResponseError::DuplicateVoter,

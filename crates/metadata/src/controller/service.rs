@@ -48,8 +48,9 @@ pub(crate) async fn handle(metadata: &Metadata, request: Request, timeout: Durat
         } => (Some(id), is_retry, *request),
         request => (None, false, request),
     };
-    // The state machine recognizes a repeated command. It does not see a request that planning
-    // refuses, nor one that takes several steps, so their replies are looked up and recorded here.
+    // The state machine deduplicates single commands. It never sees a request that planning
+    // refuses, nor a multi-step request as a whole, so those replies are looked up and recorded
+    // here.
     let has_steps = matches!(request, Request::Drain { .. } | Request::ChangeMembers(_));
     let recorded = id.filter(|_| is_retry || has_steps);
     let _in_steps = if has_steps {
@@ -168,7 +169,7 @@ async fn execute(
         }
         Request::Drain { broker } => Box::pin(drain(metadata, &group, broker, timeout)).await,
         Request::ChangeMembers(change) => {
-            // Boxed, because the compiler lays out nested futures only up to a depth.
+            // Boxed, because the compiler limits the nesting depth of futures.
             Box::pin(member_changes::change(metadata, &group, change, timeout)).await
         }
         Request::RaiseFeatureLevel {
@@ -185,9 +186,9 @@ async fn execute(
     }
 }
 
-/// Takes the placement lock, and waits until the image has all earlier placements. Returns `None`
-/// if this broker is not the controller. Waits briefly for the brokers of a new cluster, which get
-/// no replicas until they register.
+/// Takes the placement lock, and waits until all earlier placements are applied. Returns `None` if
+/// this broker is not the controller. Waits briefly for the brokers of a new cluster, which get no
+/// replicas until they register.
 pub(crate) async fn begin_placing<'a>(
     metadata: &'a Metadata,
     group: &Group<MetadataMachine>,
@@ -203,7 +204,7 @@ pub(crate) async fn begin_placing<'a>(
     Some(placing)
 }
 
-/// Cordons a broker and starts a batch of reassignments, if the others can take all its replicas.
+/// Cordons a broker and starts a batch of reassignments, if all its replicas fit elsewhere.
 async fn drain(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,
@@ -252,7 +253,7 @@ async fn create_topics(
     let voters = metadata.quorum().voters.into_iter();
     let voters = voters.filter(|it| !image.is_cordoned(it.broker)).count();
     let mut accepted = Vec::new();
-    // An index that covers the earlier attempt of a retried request.
+    // A log index at or after the commit of a retried request's earlier attempt.
     let mut earlier_index = None;
     let mut names = Vec::new();
     let mut partitions = 0;

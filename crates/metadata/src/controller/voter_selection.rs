@@ -25,9 +25,9 @@ pub(crate) fn voters_wanted(brokers: usize) -> usize {
     }
 }
 
-/// Records whether the controller chooses the voters automatically. An operator who `chooses` a
-/// different number disables that. It is enabled again once the number matches the controller's
-/// choice.
+/// Records whether the controller selects the voters automatically. Automatic selection is disabled
+/// if an operator `chooses` a voter count other than the controller's, and is enabled again once
+/// the two counts match.
 pub(crate) async fn note_choice(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Broker, Planner};
 
-/// A fraction of a disk. Optional reassignments stay this far below the limit, and running ones
-/// are cancelled only this far above it, so that normal growth does not undo a decision.
+/// Hysteresis, as a fraction of the disk. Optional reassignments stay this far below the limit, and
+/// running ones are cancelled only this far above it, so that normal growth does not undo a plan.
 pub(super) const MARGIN: f64 = 0.05;
 
 /// A broker's disk. Sent between brokers: never reorder the fields.
@@ -35,12 +35,12 @@ impl Disk {
         }
     }
 
-    /// Disk usage from 0 to 1 with `bytes` more.
+    /// Returns the disk usage (0 to 1) after adding `bytes`.
     pub(super) fn load_with(&self, bytes: u64) -> f64 {
         self.used.saturating_add(bytes) as f64 / self.total.max(1) as f64
     }
 
-    /// Bytes in use at a load of `margin` below the limit.
+    /// Returns the usage limit minus `margin`, in bytes.
     pub(super) fn limit_bytes(&self, margin: f64) -> u64 {
         (self.total as f64 * (self.load_max - margin).clamp(0.0, 1.0)) as u64
     }
@@ -52,7 +52,7 @@ impl Disk {
 }
 
 impl Broker {
-    /// Whether the disk stays `margin` below its limit with `bytes` more.
+    /// Whether the disk stays `margin` below its limit after adding `bytes`.
     pub(super) fn has_capacity(&self, bytes: u64, margin: f64) -> bool {
         self.disk.is_none_or(|disk| {
             let incoming = self.load.incoming_bytes.saturating_add(bytes);
@@ -91,8 +91,8 @@ impl Planner {
         broker.is_none_or(|broker| broker.has_capacity(bytes, 0.0))
     }
 
-    /// Positions of the reassignments to cancel so that the others can finish. Those with the least
-    /// left to copy are kept first.
+    /// Returns the positions of the reassignments to cancel so that the others can finish.
+    /// Reassignments with the fewest bytes left to copy are kept first.
     pub fn cannot_finish(&self, in_flight: &[Reassignment], ceiling: Ceiling) -> Vec<usize> {
         let available = self.brokers.iter().filter_map(|(id, broker)| {
             let disk = broker.disk?;

@@ -55,10 +55,10 @@ pub struct Load {
     pub incoming_bytes: u64,
 }
 
-/// The partitions of one leader that have a follower on one other broker.
+/// Partition counts for one pair of a leader broker and a follower broker.
 #[derive(Clone, Copy, Debug, Default)]
 struct Followed {
-    /// Partitions in which that follower campaigns first.
+    /// Partitions in which the follower is the second replica, and so campaigns first.
     as_successor: usize,
     total: usize,
 }
@@ -68,7 +68,7 @@ struct Followed {
 pub(crate) struct Followers(BTreeMap<(u32, u32), Followed>);
 
 impl Followers {
-    /// Adds or subtracts a partition, depending on `change`.
+    /// Increments or decrements the counts for a partition, depending on `change`.
     pub(crate) fn count(&mut self, replicas: &[u32], change: impl Fn(&mut usize, usize)) {
         for (position, follower) in replicas.iter().enumerate().skip(1) {
             let followed = self.0.entry((replicas[0], *follower)).or_default();
@@ -119,7 +119,7 @@ impl Partition {
         replicas.filter(|id| !self.before.contains(id))
     }
 
-    /// The replicas with `to` in the place of `from`.
+    /// Returns the replicas with broker `from` replaced by `to`.
     fn with(&self, from: u32, to: u32) -> Vec<u32> {
         let replace = |id: &u32| if *id == from { to } else { *id };
         self.replicas.iter().map(replace).collect()
@@ -169,7 +169,7 @@ pub struct Stranded {
     pub reason: NoTarget,
 }
 
-/// The brokers of a cluster. Every decision adds to their load, so that later ones count it.
+/// The brokers of a cluster. Each decision updates their load, so that later decisions see it.
 #[derive(Clone, Debug)]
 pub struct Planner {
     brokers: BTreeMap<u32, Broker>,
@@ -215,8 +215,8 @@ impl Planner {
         }
     }
 
-    /// Places new partitions. A broker that is down never leads, and follows only if there are too
-    /// few others: the topic then has all its replicas once that broker is back.
+    /// Places new partitions. A broker that is down is never the leader, and is a follower only if
+    /// too few brokers are up. The topic is then fully replicated once that broker returns.
     pub fn create(
         &mut self,
         partitions: usize,
@@ -240,7 +240,7 @@ impl Planner {
         Ok((0..partitions).map(place).collect())
     }
 
-    /// Adds brokers that are up to the replicas of an internal group, until it has `factor` or no
+    /// Adds live brokers to an internal group's replicas, until there are `factor` replicas or no
     /// broker is left.
     pub fn extend(&mut self, replicas: &mut Vec<u32>, factor: usize) {
         self.add_replicas(replicas, factor, |broker| broker.is_up);
@@ -259,7 +259,7 @@ impl Planner {
             let rank = |id, broker: &Broker| match replicas[..] {
                 [] => (broker.load.leaders, 0),
                 [leader] => (self.followers.of(leader, id).as_successor, 0),
-                // A later replica takes over if it has more of the log than the second.
+                // On failover, a later replica becomes leader if its log is ahead of the second's.
                 [leader, ..] => (0, self.followers.of(leader, id).total),
             };
             let Some(id) = self.best(free, replicas, rank) else {
@@ -273,8 +273,8 @@ impl Planner {
         }
     }
 
-    /// Ranks the candidates for a replica whose partition is also on the brokers `others`.
-    /// `rank` returns the leaderships that a candidate has or would inherit, and a tie-breaker.
+    /// Picks the best broker for a new replica of a partition that has replicas on `others`. `rank`
+    /// returns the leaderships that a candidate has or would inherit, and a tie-breaker.
     fn best<'a>(
         &self,
         candidates: impl Iterator<Item = (u32, &'a Broker)>,
@@ -294,8 +294,8 @@ impl Planner {
         best.map(|(id, _)| id)
     }
 
-    /// Makes the replica whose broker leads the fewest partitions the preferred leader, in the
-    /// place of `previous`.
+    /// Makes the replica whose broker leads the fewest partitions the preferred leader, replacing
+    /// `previous`.
     pub(crate) fn choose_leader(&mut self, previous: Option<u32>, replicas: &mut [u32]) {
         if let Some(previous) = previous {
             self.update(previous, |load| {
@@ -341,7 +341,7 @@ impl Planner {
         stranded
     }
 
-    /// The best broker for the replica on `from`.
+    /// Picks the broker to which the replica on `from` should move.
     fn replacement(
         &self,
         partition: &Partition,
@@ -367,7 +367,7 @@ impl Planner {
         let leads = usize::from(partition.replicas.first() == Some(&from));
         let bytes = partition.bytes;
         let copied = |id: u32| u64::from(!partition.before.contains(&id)) * bytes;
-        // The caller may not have counted this partition.
+        // The caller may not have added this partition to the load.
         self.update(from, |load| {
             load.leaders = load.leaders.saturating_sub(leads);
             load.replicas = load.replicas.saturating_sub(1);

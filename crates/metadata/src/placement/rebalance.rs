@@ -87,7 +87,7 @@ impl Planner {
         self.open_brokers().filter(|(_, it)| it.is_balanced())
     }
 
-    /// Whether a replica fits on `to`, and the move spreads the partition over no fewer racks.
+    /// Whether the replica fits on `to`, and the move does not reduce the partition's rack count.
     fn may_move(&self, partition: &Partition, from: u32, to: u32) -> bool {
         let fits = || {
             let has_data = partition.before.contains(&to);
@@ -130,8 +130,8 @@ impl Planner {
         gaps
     }
 
-    /// Moves replicas across the largest gaps. `cost` rates a partition's size for a gap's size;
-    /// `None` rules the partition out.
+    /// Moves replicas between the most imbalanced brokers. `cost(partition bytes, gap size)` ranks
+    /// the candidate partitions, lowest first; `None` excludes a partition.
     fn narrow_gaps(
         &mut self,
         partitions: &mut [&mut Partition],
@@ -158,7 +158,7 @@ impl Planner {
         let total: u64 = self.balanced().map(|(_, it)| it.load.bytes).sum();
         let average = total / self.balanced().count().max(1) as u64;
         let tolerated = ((average as f64 * TOLERANCE) as u64).max(SIGNIFICANT_BYTES);
-        // Half the gap makes two brokers equal; the whole gap would only reverse it.
+        // Moving half the gap balances two brokers; moving the whole gap would only reverse it.
         let cost = |bytes: u64, gap: u64| {
             (bytes > 0 && bytes <= gap / 4 * 3).then(|| bytes.abs_diff(gap / 2))
         };

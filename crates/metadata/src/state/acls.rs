@@ -336,7 +336,7 @@ impl Acls {
         all.into_iter()
     }
 
-    /// The resource patterns that match a resource, with their ACLs.
+    /// Returns the resource patterns that match a resource, with their ACLs.
     fn about<'a>(
         &'a self,
         of: ResourceType,

@@ -14,9 +14,9 @@ use crate::state::image::{Image, Place, Placement, Topic};
 /// A topic that was created, changed or deleted. A recreated topic has a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicChange<'a> {
-    /// In the older image; `None` if it had no topic of this name.
+    /// The topic in the older image; `None` if that image has no topic with this name.
     pub before: Option<&'a Arc<Topic>>,
-    /// In the newer image; `None` if it has no topic of this name.
+    /// The topic in the newer image; `None` if that image has no topic with this name.
     pub now: Option<&'a Arc<Topic>>,
 }
 

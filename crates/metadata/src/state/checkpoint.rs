@@ -49,7 +49,7 @@ mod version {
     pub(super) const REMOTE: u8 = 12;
     /// Replies to the newest requests.
     pub(super) const ANSWERED: u8 = 13;
-    /// The state that mirrors have from feature level 11 on.
+    /// The additional mirror state from feature level 11 on.
     pub(super) const MIRROR_STATES: u8 = 14;
     /// The options and gaps of a restore.
     pub(super) const RESTORE_LOSSES: u8 = 15;
@@ -70,7 +70,7 @@ pub(crate) struct State {
     pub(crate) next_group: u64,
     /// First producer id that was never allocated.
     pub(crate) next_producer_id: i64,
-    /// Stored beside the state, from level 11 on.
+    /// Encoded as a separate checkpoint field, from level 11 on.
     #[serde(skip)]
     pub(crate) answered: ReplyCache,
 }
@@ -280,8 +280,8 @@ mod format1 {
                 offsets_topic: None,
                 elsewhere: Default::default(),
             };
-            // The version that wrote this format did not change placements when a broker registered
-            // another directory. Later versions do when they apply the same entries.
+            // The version that wrote this format did not update placements when a broker registered
+            // a new directory. Later versions do, so update them to get the same state.
             image.update_placements();
             Self {
                 image: Arc::new(image),

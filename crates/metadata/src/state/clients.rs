@@ -39,7 +39,7 @@ pub struct Clients {
     pub users: OrdMap<String, Credentials>,
 }
 
-/// A quota of users and clients, or of addresses.
+/// A quota type that applies either to users and client ids, or to IP addresses.
 struct Quota {
     name: &'static str,
     of_ip: bool,
@@ -142,7 +142,7 @@ pub fn check_quota(entity: &Entity, name: &str, value: f64) -> Result<(), Invali
     }
 }
 
-/// The entity of a user, which has the SCRAM credentials.
+/// Returns the entity under which a user's SCRAM credentials are stored.
 pub fn user(name: &str) -> Entity {
     [(USER.to_owned(), Some(name.to_owned()))].into()
 }

@@ -104,7 +104,7 @@ pub enum Command {
         /// Random id of the request.
         request: Uuid,
     },
-    /// Raises the feature level, which every broker supports.
+    /// Raises the feature level. Every broker must support the new level.
     RaiseFeatureLevel(FeatureLevel),
     /// Starts or cancels reassignments; each is accepted or refused on its own. From feature level
     /// 5 on.
@@ -146,7 +146,7 @@ pub enum Command {
     Mirror {
         /// The name of the mirror.
         name: String,
-        /// Its id, so that a late command cannot change a newer mirror of that name.
+        /// The mirror's id, so that a late command cannot change a newer mirror with the same name.
         id: Uuid,
         /// The change.
         change: Box<MirrorChange>,
@@ -155,13 +155,13 @@ pub enum Command {
     Remote(Box<RemoteChange>),
     /// Applies a command unless its request has a recorded reply. From feature level 11 on.
     Once(RequestId, Box<Command>),
-    /// Only returns the reply, which [`Command::Once`] then records. From feature level 11 on.
+    /// Changes nothing, and returns this reply for [`Command::Once`] to record. From level 11 on.
     Answer(Reply),
     /// Applies a command if a resource has the expected configs. From feature level 11 on.
     IfConfigs {
         /// The resource whose configs the proposer has read.
         resource: ConfigResource,
-        /// All its dynamic configs.
+        /// The expected values of all of the resource's dynamic configs.
         expected: BTreeMap<String, String>,
         /// The command to apply.
         command: Box<Command>,
@@ -175,15 +175,15 @@ pub enum Command {
 pub struct RequestId {
     /// Random id of the request.
     pub(crate) id: Uuid,
-    /// A log index that was committed before any attempt that may be applied was sent.
+    /// A log index that was already committed when the earliest unresolved attempt was sent.
     pub(crate) sent_after: u64,
 }
 
-/// The outcome of planning one topic or reassignment; `Ok(None)` if the command decides it.
+/// The outcome of planning one topic or reassignment; `Ok(None)` if it is known only after apply.
 pub type Planned = Result<Option<TopicCreated>, Refusal>;
 
 impl Reply {
-    /// Returns one outcome for each planned item.
+    /// Merges the planning outcomes with this reply, to give one outcome for each requested item.
     pub(crate) fn merge(self, planned: Vec<Planned>) -> Reply {
         fn merge<T>(
             applied: Vec<Result<T, Refusal>>,
@@ -309,7 +309,7 @@ impl Refusal {
         }
     }
 
-    /// The controller's reply has the wrong type, because it runs another version.
+    /// Returns the refusal for a reply of the wrong type, from a controller on another version.
     pub fn unexpected(reply: &Reply) -> Self {
         Self::new(
             ResponseError::UnknownServerError,

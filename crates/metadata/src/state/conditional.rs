@@ -15,7 +15,7 @@ impl Image {
         self.feature_level >= REQUESTS_ONCE && !REPEAT_REQUESTS.is_planted()
     }
 
-    /// The dynamic configs of a resource. Those of a user include the credentials.
+    /// Returns a resource's dynamic configs. For a user, they include the SCRAM credentials.
     pub(crate) fn configs_of(&self, resource: &ConfigResource) -> BTreeMap<String, String> {
         let configs = match resource {
             ConfigResource::Topic(id) => {

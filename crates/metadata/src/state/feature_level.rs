@@ -43,10 +43,10 @@ pub(crate) const MOVES: FeatureLevel = FeatureLevel(5);
 /// Below it, this version moves no replica to another broker, because the replica could return
 /// under its old id.
 pub const ARRIVALS: FeatureLevel = FeatureLevel(7);
-/// From this level on, a partition's log records which records its leaders hold above the high
+/// From this level on, a partition's log marks the records that its leaders hold above the high
 /// watermark.
 pub const HELD_RECORD_ENTRIES: FeatureLevel = FeatureLevel(7);
-/// A broker that supports this level is sent the group ids of the partitions in a transaction.
+/// Brokers that support this level receive the Raft group ids of a transaction's partitions.
 pub const VERIFIED_GROUP_IDS: FeatureLevel = FeatureLevel(8);
 /// The level that enables ACLs.
 pub const ACLS: FeatureLevel = FeatureLevel(7);
@@ -74,7 +74,7 @@ pub const STREAMS_GROUPS: FeatureLevel = FeatureLevel(5);
 pub const PARTIAL_ROUNDS: FeatureLevel = FeatureLevel(8);
 /// From this level on, a group's offsets of unsubscribed topics expire.
 pub const UNSUBSCRIBED_EXPIRY: FeatureLevel = FeatureLevel(8);
-/// From this level on brokers write packs. Their data directories then refuse earlier releases.
+/// From this level on brokers write packs, and earlier releases cannot open their data directories.
 pub const PACKS: FeatureLevel = FeatureLevel(8);
 /// From this level on group protocols can be disabled.
 pub const PROTOCOL_SWITCHES: FeatureLevel = FeatureLevel(11);
@@ -92,7 +92,7 @@ pub const REMOTE_STORAGE: FeatureLevel = FeatureLevel(10);
 pub(crate) const REQUESTS_ONCE: FeatureLevel = FeatureLevel(11);
 /// From this level on, the controller makes leaders repack sparse objects and replace missing ones.
 pub const REMOTE_MAINTENANCE: FeatureLevel = FeatureLevel(11);
-/// From this level on a transaction marker names its transaction.
+/// From this level on, a transaction marker identifies the transaction that it ends.
 pub const NAMED_MARKERS: FeatureLevel = FeatureLevel(11);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.
 pub const FEATURE: &str = "drave.version";

@@ -49,36 +49,36 @@ pub struct Image {
     pub topic_names: OrdMap<Uuid, String>,
     /// Coordinator groups. The group id is `COORDINATOR_GROUP_MIN` + position.
     pub coordinators: Arc<Vec<Placement>>,
-    /// Dynamic configs by broker id; `""` has the default of all brokers.
+    /// Dynamic configs by broker id. The key `""` holds the cluster-wide defaults.
     #[serde(with = "shared_map")]
     pub broker_configs: OrdMap<String, BTreeMap<String, String>>,
     /// Quotas and users. [`crate::state::clients`] describes how they are stored.
     #[serde(skip)]
     pub clients: Clients,
-    /// ACLs. Stored beside the image, from level 7 on.
+    /// ACLs. A separate checkpoint field, from level 7 on.
     #[serde(skip)]
     pub acls: Acls,
-    /// Delegation tokens. Stored beside the image, from level 7 on.
+    /// Delegation tokens. A separate checkpoint field, from level 7 on.
     #[serde(skip)]
     pub tokens: Tokens,
-    /// Roles. Stored beside the image, from level 7 on.
+    /// Roles. A separate checkpoint field, from level 7 on.
     #[serde(skip)]
     pub roles: Roles,
-    /// The cluster's secret, known only to brokers. Stored beside the image, from level 7 on.
+    /// The cluster's secret, known only to brokers. A separate checkpoint field, from level 7 on.
     #[serde(skip)]
     pub secret: Option<Secret>,
-    /// Mirrors. Stored beside the image, from level 9 on.
+    /// Mirrors. A separate checkpoint field, from level 9 on.
     #[serde(skip)]
     pub mirrors: Mirrors,
-    /// The remote storage state. Stored beside the image, from level 10 on.
+    /// The remote storage state. A separate checkpoint field, from level 10 on.
     #[serde(skip)]
     pub remote: Arc<RemoteState>,
-    /// Configs by consumer group. Stored beside the image, from level 4 on.
+    /// Configs by consumer group. A separate checkpoint field, from level 4 on.
     #[serde(skip)]
     pub group_configs: OrdMap<String, BTreeMap<String, String>>,
     /// Index of the last applied entry of the metadata group.
     pub applied_index: u64,
-    /// Commands and formats that every broker can read. Stored beside the image from level 2 on.
+    /// The cluster's feature level. A separate checkpoint field, from level 2 on.
     #[serde(skip)]
     pub feature_level: FeatureLevel,
     /// The coordinators as a topic ([`crate::state::internal_topic`]); only in published images.
@@ -108,7 +108,7 @@ impl Image {
         known.filter(|_| !self.elsewhere.contains(&broker))
     }
 
-    /// The brokers that are not fenced, at addresses of this cluster.
+    /// Returns the unfenced brokers, except those whose address belongs to another cluster.
     pub fn advertised_brokers(&self) -> impl Iterator<Item = &Arc<BrokerRegistration>> {
         let known = self.brokers.iter();
         known
@@ -220,8 +220,8 @@ pub struct BrokerRegistration {
     /// Whether the controller considers the broker dead. A fenced broker gets no new replicas and
     /// is not in Metadata responses.
     pub fenced: bool,
-    /// The endpoints of all client listeners, including the first; empty below feature level 7.
-    /// Stored beside the image.
+    /// The endpoints of all client listeners, including the first; empty below feature level 7. A
+    /// separate checkpoint field.
     #[serde(skip)]
     pub endpoints: Vec<Endpoint>,
 }
@@ -286,18 +286,18 @@ impl Topic {
 
 /// The replicas of a partition or a coordinator.
 ///
-/// A replica is identified by its broker, its data directory and its arrival there. If the broker
-/// returns with a new, empty directory, the new replica replaces the old one.
+/// A replica is identified by its broker, its data directory and the reassignment that added it. If
+/// the broker returns with a new, empty directory, the new replica replaces the old one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     /// The id of the Raft group.
     pub group: GroupNumber,
-    /// Preferred leader first.
+    /// The replicas, preferred leader first.
     pub replicas: Vec<ReplicaId>,
-    /// The initial replicas, if they have changed since. Only they may write the group's first
-    /// entry, which is identical on each.
+    /// The initial replicas, if the placement has changed since its creation. Only they may write
+    /// the group's first entry, which is identical on each of them.
     pub initial_voters: Option<Vec<ReplicaId>>,
-    /// The reassignment in progress. Stored beside the image.
+    /// The reassignment in progress. A separate checkpoint field.
     #[serde(skip)]
     pub moving: Option<Move>,
 }
@@ -318,13 +318,13 @@ impl Placement {
         self.initial_voters.as_ref().unwrap_or(&self.replicas)
     }
 
-    /// The replica on this node, which may be leaving.
+    /// Returns the replica on this node, including a replica that a reassignment is removing.
     pub fn replica_on(&self, node: ReplicaId) -> Option<ReplicaId> {
         self.holders().find(|replica| replica.is_on(node)).copied()
     }
 
-    /// The initial voters with which `replica` opens an empty group; empty unless it is one of
-    /// them.
+    /// Returns the initial voters with which `replica` bootstraps an empty group. Returns an empty
+    /// list if `replica` is not an initial voter.
     pub fn first_voters(&self, replica: ReplicaId) -> Vec<ReplicaId> {
         match self.initial_voters() {
             initial_voters if initial_voters.contains(&replica) => initial_voters.to_vec(),
@@ -338,13 +338,13 @@ impl Placement {
         self.holders().any(|replica| replica.broker == broker)
     }
 
-    /// Whether the broker of any replica is on another directory now.
+    /// Whether any replica's broker has since registered a different data directory.
     pub fn is_outdated(&self, brokers: &Brokers) -> bool {
         let origin = self.origin().into_iter().flatten();
         (self.holders().chain(origin)).any(|it| registered_replica(*it, brokers) != *it)
     }
 
-    /// Replaces the replicas whose brokers are on another directory now.
+    /// Replaces each replica whose broker has since registered a different data directory.
     pub fn update(&mut self, brokers: &Brokers) {
         if let Some(moving) = &mut self.moving {
             let origin = moving.origin.iter_mut().flatten();
@@ -399,7 +399,7 @@ pub struct PlacementChange {
     pub replicas: Option<Vec<ReplicaId>>,
 }
 
-/// The replica on the directory with which the broker is registered now.
+/// Returns the replica id for the data directory that the broker has currently registered.
 fn registered_replica(replica: ReplicaId, brokers: &Brokers) -> ReplicaId {
     let known = brokers.get(&replica.broker);
     known.map_or(replica, |known| replica.moved_to(known.replica))

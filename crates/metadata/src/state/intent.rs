@@ -47,7 +47,7 @@ impl Command {
         }
     }
 
-    /// Cordons or uncordons a broker. Both override its `balancer.fill`.
+    /// Builds the command that cordons or uncordons a broker. It also resets `balancer.fill`.
     pub(crate) fn set_cordon(broker: u32, is_cordoned: bool) -> Command {
         let cordon = is_cordoned.then(|| "*".to_owned());
         Command::AlterConfigs {

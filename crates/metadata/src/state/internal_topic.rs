@@ -40,7 +40,7 @@ pub(crate) fn derive(image: &Image, before: &Image) -> Option<Arc<Topic>> {
 }
 
 impl Image {
-    /// Finds a topic that clients see.
+    /// Finds a topic by name, including the internal topic.
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
         let internal = self.offsets_topic.as_ref();
         (self.topics.get(name)).or_else(|| internal.filter(|topic| topic.name == name))
@@ -61,7 +61,7 @@ impl Image {
         self.topics.values().chain(internal)
     }
 
-    /// The topic and index under which clients see a group.
+    /// Returns the topic and partition index that represent a Raft group to clients.
     pub(crate) fn seen_as(&self, place: Place) -> Option<(&Arc<Topic>, u32)> {
         match place {
             Place::Partition { topic, index } => Some((self.topic_by_id(&topic)?, index)),
@@ -76,7 +76,7 @@ impl Topic {
         self.id == OFFSETS_TOPIC_ID
     }
 
-    /// The place of the group that backs a partition.
+    /// Maps a partition index to the partition or coordinator whose Raft group backs it.
     pub fn place(&self, index: u32) -> Place {
         if self.is_internal() {
             Place::Coordinator(index)

@@ -240,7 +240,7 @@ impl MetadataMachine {
         let broker = registration.replica.broker;
         registration.fenced = false;
         let replica = registration.replica;
-        // The request is from an earlier process, or from one that runs on a copy of the directory.
+        // Refuse an earlier process of this broker, or one that runs on a copy of its directory.
         if let Some(known) = self.state.image.brokers.get(&broker)
             && known.replica == replica
             && known.incarnation != registration.incarnation

@@ -1,5 +1,5 @@
-//! The owners of ACLs. An ACL exists while the operator or a mirror owns it, and no mirror restores
-//! an ACL that the operator has deleted. Below feature level 11, only its creator owns an ACL.
+//! ACL ownership. An ACL exists while the operator or a mirror owns it, and no mirror restores an
+//! ACL that the operator has deleted. Below feature level 11, an ACL's only owner is its creator.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,13 +26,13 @@ impl Acl {
 }
 
 impl Image {
-    /// Applies an operator's change.
+    /// Applies an operator's ACL additions and removals.
     pub(crate) fn alter_acls(&mut self, add: Vec<Acl>, remove: &[Acl]) {
         if self.feature_level >= MIRROR_COPIES {
             for name in Vec::from_iter(self.mirrors.by_name.keys().cloned()) {
                 let mirror = Arc::make_mut(&mut self.mirrors.by_name[&name]);
                 for acl in remove {
-                    // The source can have the same grant before the mirror has read it.
+                    // The source may have the same allow ACL, which the mirror has not read yet.
                     if mirror.acls.remove(acl)
                         || (mirror.settings.acls
                             && mirror.state.revoked_acls.len() < ACLS_MAX
@@ -89,8 +89,8 @@ impl Image {
         mirror.acls = acls;
     }
 
-    /// Ends a deleted mirror's ownership. The operator inherits the ACLs that the clients of
-    /// promoted topics can need, with the denials that limit them.
+    /// Ends a deleted mirror's ownership of its ACLs. The operator inherits the ACLs that clients
+    /// of promoted topics may need, including the deny ACLs that restrict them.
     pub(super) fn release_mirrored_acls(&mut self, name: &str, mut mirror: Mirror) {
         if self.feature_level < MIRROR_COPIES {
             return;
@@ -106,7 +106,7 @@ impl Image {
                 (acl.resource_type, acl.permission) == (ResourceType::Topic, Permission::Allow);
             !promoted.is_empty() && (!is_topic_grant || acl.matches_any(&promoted))
         });
-        // An ACL that was deleted below feature level 11 can still be listed.
+        // The mirror may still list an ACL that was deleted below feature level 11.
         let kept = &kept & &self.acls.iter().collect();
         self.set_mirrored_acls(&mut mirror, kept.clone());
         self.alter_acls(Vec::from_iter(kept), &[]);

@@ -28,15 +28,15 @@ pub enum MirrorChange {
     Pause(bool),
     /// Deletes a mirror whose topics are all promoted or deleted.
     Delete,
-    /// Lists topics that do not exist yet: each name with its local id and its id in the source.
+    /// Reserves topics before their creation. Each item is (name, local id, source id).
     Reserve(Vec<(String, Uuid, Uuid)>),
     /// Begins a planned promotion of these topics.
     Drain(Vec<String>, Promotion),
-    /// Decides the planned promotion with this id, for all its topics.
+    /// Accepts or refuses the planned promotion with this id, for all of its topics.
     Decide(Uuid, Verdict),
     /// Promotes these topics without the source.
     Force(Vec<String>),
-    /// Makes the topics with these ids writable at this time. All their imports have ended.
+    /// Makes these topics writable once their imports have ended: (topic ids, promotion time).
     Complete(BTreeSet<Uuid>, i64),
     /// Replaces the ACLs that the mirror has created.
     SetAcls(BTreeSet<Acl>),
@@ -48,14 +48,14 @@ pub enum MirrorChange {
     Resync {
         /// The copies to discard.
         copies: Vec<CopyId>,
-        /// The topic's current id in the source. A new id needs the copies of all partitions.
+        /// The topic's current id in the source. If it changed, `copies` must list all partitions.
         source_id: Uuid,
         /// The source's configs, which must apply from the first record on.
         configs: Vec<(String, Option<String>)>,
     },
     /// Arms the promotion of these topics with a quiet period in ms, or disarms it.
     Arm(Vec<String>, Option<u32>),
-    /// Decides the promotion of armed topics, each with the Raft groups that were checked.
+    /// Promotes armed topics. Each item is a topic name and the Raft groups that were checked.
     PromoteArmed(Vec<(String, Vec<u64>)>),
     /// Deletes the mirror and these topics, unless one of them is promoted or being promoted.
     DeleteWithTopics(Vec<String>),
@@ -102,7 +102,7 @@ impl MirrorError {
 }
 
 impl Image {
-    /// The image after a change, except for the topics that it would delete or restart.
+    /// Returns the image with a change applied, without deleting or restarting any topic.
     pub fn preview_mirror_change(
         &self,
         name: &str,
@@ -398,7 +398,7 @@ impl Image {
         }
     }
 
-    /// Changes the mirror's topics in phase `from`: all of them, or those with these ids.
+    /// Applies `change` to the mirror's topics in phase `from`, limited to `ids` if given.
     fn advance(
         &mut self,
         mirror: &str,

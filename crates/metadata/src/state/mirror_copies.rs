@@ -1,7 +1,7 @@
-//! Stops and restarts the copies of single mirrored partitions.
+//! Stops and restarts the copies of individual mirrored partitions.
 //!
 //! A restart gives the partition a new Raft group with an empty log, and the brokers erase the old
-//! group like that of a deleted topic. Every command names the group that it is about, so a late or
+//! group as if its topic were deleted. Every command identifies its target group, so a late or
 //! repeated command cannot affect a newer copy.
 
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::image::{Image, Placement};
 use super::mirrors::{PartitionCopy, Stop};
 
-/// Clients ignore a leader epoch that goes back. The margin covers the elections of the old group
-/// that the proposer has not seen.
+/// Added to a restarted copy's term, because clients ignore a leader epoch that decreases. The
+/// margin covers elections in the old group that the proposer has not seen.
 const TERM_MARGIN: u64 = 1_000;
 
 /// Identifies one copy of a partition. Persisted.
@@ -34,12 +34,12 @@ pub struct CopyId {
 pub enum CopyEvent {
     /// The copy has reached the source's high watermark.
     CaughtUp,
-    /// The source no longer continues the copy.
+    /// Copying cannot continue, because the source has diverged or has deleted uncopied records.
     Stopped(Stop),
 }
 
 impl Image {
-    /// Whether the copy is the partition's current one, and follows its source.
+    /// Whether `copy` is the partition's current copy, and its topic is still being mirrored.
     pub(super) fn is_current_copy(&self, copy: &CopyId) -> bool {
         self.topics.get(&copy.topic).is_some_and(|topic| {
             let placement = topic.partitions.get(copy.index as usize);
@@ -49,7 +49,7 @@ impl Image {
         })
     }
 
-    /// Returns whether the copy was restarted.
+    /// Applies a leader's report about a copy. Returns whether the copy was restarted.
     pub(super) fn record_copy_event(
         &mut self,
         copy: &CopyId,
@@ -73,7 +73,7 @@ impl Image {
                 return true;
             }
             CopyEvent::Stopped(stop) => {
-                // A compacted partition of a recreated topic can look like a continuation.
+                // If the topic was recreated, a compacted partition may not show the divergence.
                 let stops_all = topic.source_id.is_nil() && matches!(stop, Stop::Diverged(_));
                 self.copy_mut(&copy.topic, copy.index).stop = Some(stop);
                 let count = self.topics[&copy.topic].partitions.len() as i32;

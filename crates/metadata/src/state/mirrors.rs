@@ -20,13 +20,13 @@ pub struct Mirrors {
     /// The mirrors, by name.
     #[serde(with = "shared_map")]
     pub by_name: OrdMap<String, Arc<Mirror>>,
-    /// By topic name. A topic is listed before it is created, so it never accepts a producer. A
-    /// promoted topic stays listed after its deletion, so it is not mirrored again.
+    /// Mirrored topics by name. A topic is listed before it is created, so it never accepts a
+    /// producer. A promoted topic stays listed after its deletion, so it is not mirrored again.
     #[serde(with = "shared_map")]
     pub topics: OrdMap<String, MirroredTopic>,
 }
 
-/// The states that differ from the default, by the name of their mirror and of their topic.
+/// The non-default mirror states by mirror name, and topic states by topic name.
 pub(crate) type States = (
     BTreeMap<String, MirrorState>,
     BTreeMap<String, Arc<TopicState>>,
@@ -63,8 +63,8 @@ impl Mirrors {
         }
     }
 
-    /// Selects the names that a mirror may be about to create, and that must not be auto-created.
-    /// A mirror whose topics are all promoted claims no new names.
+    /// Returns the topic names that a mirror may be about to create, which must not be
+    /// auto-created. A mirror whose topics are all promoted claims no new names.
     pub fn followed<'a>(
         &self,
         names: impl Iterator<Item = &'a String> + Clone,
@@ -138,9 +138,9 @@ pub struct Mirror {
     pub is_paused: bool,
     /// The latest planned promotion.
     pub promotion: Option<Promotion>,
-    /// The ACLs that this mirror owns. It deletes no others.
+    /// The ACLs that this mirror owns. A mirror deletes only ACLs that it owns.
     pub acls: BTreeSet<Acl>,
-    /// Stored beside the mirrors, from level 11 on.
+    /// The operator's changes. A separate checkpoint field, from level 11 on.
     #[serde(skip)]
     pub state: MirrorState,
 }
@@ -196,7 +196,7 @@ impl Settings {
 pub struct TopicFilter {
     included: Pattern,
     excluded: Option<Pattern>,
-    /// The alternatives of the pattern, without escapes.
+    /// The literal alternatives in the include pattern, with backslashes removed.
     named: BTreeSet<String>,
 }
 
@@ -220,7 +220,7 @@ impl TopicFilter {
         self.included.matches(topic) && !self.excluded.as_ref().is_some_and(|it| it.matches(topic))
     }
 
-    /// As [`TopicFilter::matches`], but a name that begins with `__` must be spelled out.
+    /// As [`TopicFilter::matches`], but the pattern must list a name starting with `__` literally.
     pub fn selects(&self, topic: &str) -> bool {
         self.matches(topic) && (!topic.starts_with("__") || self.named.contains(topic))
     }
@@ -257,9 +257,9 @@ pub struct Promotion {
     pub id: Uuid,
     /// How long the source's log end offsets must not advance.
     pub quiet_ms: u32,
-    /// The promotion is refused at this time, in ms since 1970.
+    /// The promotion is refused if it is still undecided at this time, in ms since 1970.
     pub deadline_ms: i64,
-    /// `None` while its topics are [`Phase::Draining`].
+    /// The outcome; `None` while the promotion's topics are [`Phase::Draining`].
     pub verdict: Option<Verdict>,
 }
 
@@ -292,13 +292,13 @@ pub struct MirroredTopic {
     pub phase: Phase,
     /// When the topic became writable, in ms since 1970.
     pub promoted_at_ms: Option<i64>,
-    /// Stored beside the mirrors, from level 11 on.
+    /// The state of the partition copies. A separate checkpoint field, from level 11 on.
     #[serde(skip)]
     pub state: Arc<TopicState>,
 }
 
 impl MirroredTopic {
-    /// Whether a partition waits for a resync.
+    /// Whether any partition has stopped and needs a resync.
     pub fn is_stopped(&self) -> bool {
         self.phase.follows_source() && self.state.copies.values().any(|it| it.stop.is_some())
     }
@@ -314,7 +314,8 @@ impl MirroredTopic {
 /// The copies of a topic's partitions, and its armed promotion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicState {
-    /// Whether every catch-up is recorded. If not, an unlisted partition counts as caught up.
+    /// Whether each partition's first catch-up is recorded. If not, a partition that is missing
+    /// from `copies` is assumed to have caught up.
     pub records_catch_ups: bool,
     /// By partition index.
     pub copies: BTreeMap<i32, PartitionCopy>,
@@ -339,7 +340,7 @@ impl TopicState {
 /// The copy of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionCopy {
-    /// Until it has caught up, a copy restarts when the source's retention overtakes it.
+    /// The copy has never caught up, so it restarts if the source's retention overtakes it.
     pub is_first: bool,
     /// Why the copy has stopped. Only a resync clears it.
     pub stop: Option<Stop>,
@@ -347,11 +348,11 @@ pub struct PartitionCopy {
     pub restarts: u32,
     /// The reason for the latest restart.
     pub restart_reason: Option<String>,
-    /// The leader epochs of this copy are above this term, and those of earlier copies below.
+    /// This copy's leader epochs are above this term. Those of earlier copies are below it.
     pub first_term: u64,
 }
 
-/// Why the source no longer continues a copy, with the evidence.
+/// Why a partition can no longer be copied from the source, with the evidence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stop {
@@ -361,7 +362,7 @@ pub enum Stop {
     RecordsDeleted(String),
 }
 
-/// The life cycle of a mirrored topic. Only `Draining` can go back.
+/// The life cycle of a mirrored topic. Only `Draining` can return to an earlier phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {

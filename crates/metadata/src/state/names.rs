@@ -50,7 +50,7 @@ pub(crate) fn collision_key(name: &str) -> String {
     name.replace('.', "_")
 }
 
-/// Returns the number of names, and the first ones separated by commas.
+/// Returns the number of names, and a comma-separated list of the first 3.
 pub fn summarize(names: impl IntoIterator<Item = String>) -> (usize, String) {
     const SHOWN: usize = 3;
     let names: Vec<String> = names.into_iter().collect();

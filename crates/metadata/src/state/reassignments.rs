@@ -40,8 +40,8 @@ impl Placement {
         self.replicas.iter().filter(is_new)
     }
 
-    /// The target replicas of a reassignment that begins at `since`. A node keeps its existing
-    /// replica, or else gets a new one.
+    /// Returns the target replicas of a reassignment that begins at log index `since`. A node that
+    /// already has a replica keeps it, and any other node gets a new replica id.
     fn arrivals(&self, nodes: &[ReplicaId], since: u64) -> Vec<ReplicaId> {
         let held = |node: &ReplicaId| self.holders().find(|it| it.broker == node.broker);
         let replica = |node: &ReplicaId| held(node).copied().unwrap_or(node.arrived_at(since));
@@ -95,8 +95,8 @@ impl Placement {
         match &self.moving {
             Some(moving) if moving.since == since => {
                 self.moving = None;
-                // The group has a log. An initial voter that returns without it must not start a
-                // new one.
+                // The group already has a log. An initial voter that returns with an empty disk
+                // must not bootstrap a new log.
                 self.initial_voters = Some(Vec::new());
                 Ok(())
             }

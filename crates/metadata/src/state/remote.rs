@@ -13,7 +13,7 @@ use crate::state::restore_gaps::{Gap, Losses, Options};
 /// The cluster's bucket.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RemoteState {
-    /// Whether the bucket has this cluster's marker. A bucket without it is then the wrong one.
+    /// Whether this cluster has written its marker. If so, a bucket without it is the wrong bucket.
     pub is_claimed: bool,
     /// The newest catalog.
     pub catalog: Option<CatalogRef>,
@@ -34,7 +34,7 @@ pub struct RemoteState {
 /// Identifies a catalog in a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CatalogId {
-    /// Counts the bucket's catalogs from 1.
+    /// The catalog's sequence number in the bucket, starting at 1.
     pub sequence: u64,
     /// Random, so that a deposed controller overwrites nothing.
     pub nonce: Uuid,
@@ -45,8 +45,8 @@ pub struct CatalogId {
 pub struct CatalogRef {
     /// Determines the catalog's object key.
     pub id: CatalogId,
-    /// The backup has everything that was acknowledged before this time, in ms since 1970. `None`
-    /// if backup is off, or until its first upload is complete.
+    /// The backup contains all records acknowledged before this time, in ms since 1970. `None` if
+    /// backup is off, or until its first upload is complete.
     pub complete_at_ms: Option<i64>,
 }
 
@@ -57,7 +57,7 @@ pub struct Request {
     pub from: Option<String>,
     /// The name of a single topic.
     pub topic: Option<String>,
-    /// Selects among topics of that name, by the id as Kafka's tools show it.
+    /// Selects one of several topics with that name, by the topic id as Kafka's tools show it.
     pub topic_id: Option<String>,
     /// Another name for the restored topic.
     pub new_name: Option<String>,
@@ -73,7 +73,7 @@ pub struct Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
-    /// Checks that the original has stopped, if its bucket is to be adopted.
+    /// Checks that the original cluster has stopped, if its bucket is to be adopted.
     Waiting,
     /// Restores ACLs, roles, users, quotas and dynamic configs.
     Security,
@@ -98,12 +98,12 @@ impl Step {
     }
 }
 
-/// A bucket at the beginning of a restore.
+/// The state of the source bucket when a restore began.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Source {
     /// The bucket's URL, without a trailing slash.
     pub url: String,
-    /// Whether its marker named this cluster.
+    /// Whether the bucket's marker identified this cluster as the owner.
     pub is_own: bool,
     /// The cluster id in its marker.
     pub owner: Option<String>,
@@ -126,11 +126,11 @@ pub struct Restore {
     pub request: Request,
     /// The bucket to read.
     pub source: Source,
-    /// The entries that it adds to [`RemoteState::sources`].
+    /// The entries that this restore adds to [`RemoteState::sources`].
     pub new_sources: BTreeMap<u64, String>,
     /// Whether the records of tiered topics may stay in the source.
     pub may_attach: bool,
-    /// By their names in this cluster, which are reserved until the topics are created.
+    /// The topics by their names in this cluster. The names are reserved until the topics exist.
     pub topics: BTreeMap<String, RestoredTopic>,
     /// The differences from the original that the operator must know.
     pub warnings: Vec<String>,
@@ -161,18 +161,18 @@ impl Restore {
 /// A change to the remote storage state. Each change is idempotent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum RemoteChange {
-    /// The bucket has this cluster's marker.
+    /// Records that this cluster has written its marker to the bucket.
     Claim,
     /// Replaces the catalog with this id by its successor.
     Publish(Option<CatalogId>, CatalogRef),
-    /// Begins a restore after the one with this id.
+    /// Begins a restore, if the previous restore has this id.
     BeginRestore(Option<Uuid>, Arc<Restore>),
     /// Moves the restore with this id to a later step.
     AdvanceRestore(Uuid, Step),
-    /// Cancels the restore with this id, on request or with the reason why it cannot continue. Its
-    /// topics are deleted unless only the adoption is left.
+    /// Cancels the restore with this id. The reason is `None` if an operator requested it. The
+    /// restored topics are deleted, unless only the adoption step remains.
     CancelRestore(Uuid, Option<String>),
-    /// The bucket of [`RemoteState::restored_from`] has this cluster's marker.
+    /// Records that this cluster has written its marker to [`RemoteState::restored_from`].
     Adopt,
     /// As `BeginRestore`, with options. This and the following changes need feature level 11.
     BeginRestoreWith(Option<Uuid>, Arc<Restore>, Options),
@@ -200,13 +200,13 @@ pub enum RemoteRefusal {
     /// Only one restore runs at a time.
     #[error("another restore has begun")]
     Restoring,
-    /// A restore of the whole cluster has found these topics.
+    /// A whole-cluster restore needs an empty cluster, but these topics exist.
     #[error("the cluster is not empty: delete its topics ({0}), or restore one topic with --topic")]
     NotEmpty(String),
     /// This topic has the name of a restored topic, or one that collides with it.
     #[error("topic {0} already exists: delete it, or choose another name with --as")]
     Exists(String),
-    /// The change was computed from other gaps.
+    /// The gaps have changed since the leader read them.
     #[error("the gaps of the partition have changed")]
     GapsChanged,
 }
@@ -237,7 +237,7 @@ impl RemoteState {
         source.is_own || source.origins.is_subset(&self.adopted)
     }
 
-    /// Refuses a name that a restore has reserved, and a delayed command of the restore itself.
+    /// Whether a topic may be created. False for reserved names and late commands of the restore.
     pub(crate) fn may_create(&self, name: &str, id: Uuid) -> bool {
         let key = collision_key(name);
         match &self.restore {
@@ -284,7 +284,7 @@ impl RemoteState {
         if restore.request.topic.is_none() {
             self.restored_from = None;
         }
-        // A cancellation must not remove an entry that was only replaced.
+        // Keep only the new entries, so that a cancellation does not remove an existing one.
         Arc::make_mut(&mut restore)
             .new_sources
             .retain(|origin, url| self.sources.insert(*origin, url.clone()).is_none());
@@ -320,7 +320,7 @@ impl RemoteState {
         }
     }
 
-    /// Also ends the restore, so that the first catalog of the new owner has the restored topics.
+    /// Adopts the bucket and ends the restore, so that the next catalog lists the restored topics.
     fn adopt(&mut self) {
         let Some(source) = self
             .restored_from

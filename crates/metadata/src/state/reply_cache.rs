@@ -13,10 +13,10 @@ use uuid::Uuid;
 
 use crate::state::command::{Refusal, Reply, RequestId};
 
-// Both limits are apply rules: a change needs a new feature level.
-/// The oldest replies are dropped while all replies have more outcomes than this.
+// Both limits affect the replicated state, so changing them needs a new feature level.
+/// The oldest replies are evicted while the total number of outcomes exceeds this.
 const OUTCOMES_KEPT: usize = 4_096;
-/// This many replies are kept however many outcomes they have.
+/// Minimum number of replies to keep, regardless of their number of outcomes.
 const REPLIES_KEPT: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ struct CachedReply {
     reply: Reply,
 }
 
-/// Part of the replicated state.
+/// The replies to recent requests. Part of the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
 pub(crate) struct ReplyCache {
@@ -67,7 +67,8 @@ impl ReplyCache {
         self.replies.is_empty()
     }
 
-    /// The reply to a request that must not be applied; `None` if the request is new.
+    /// Returns the cached reply, a refusal if it may have been evicted, or `None` if `request` is
+    /// new.
     pub(crate) fn reply(&self, request: RequestId) -> Option<Reply> {
         let newest_first = self.replies.iter().rev();
         let mut since_sent = newest_first.take_while(|it| it.index > request.sent_after);

@@ -1,5 +1,5 @@
-//! The options of a restore, and the records that it lacks. Persisted from feature level 11 on:
-//! never reorder fields or variants.
+//! The options of a restore, and the records that it cannot restore. Persisted from feature level
+//! 11 on: never reorder fields or variants.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// The losses that an operator accepts.
+/// The kinds of data loss that an operator accepts in a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
     /// Whether the restore continues after a [`Gap`].
@@ -36,7 +36,7 @@ pub enum Cause {
     Deleted,
     /// Compaction has run after the chosen time.
     Compacted,
-    /// The first batch is later than the chosen time, but some of these records are not.
+    /// The first batch is newer than the chosen time, but some records in this range are not.
     Unordered,
     /// The backup has not reached the chosen time, or its first upload has not finished.
     NotUploaded,
@@ -68,6 +68,6 @@ impl fmt::Display for Gap {
 pub struct Losses {
     /// The operator's choices.
     pub options: Options,
-    /// By the Raft group of their partition. A leader records a gap before it skips it.
+    /// Gaps by the partition's Raft group. A leader records a gap before skipping it.
     pub gaps: BTreeMap<u64, Arc<[Gap]>>,
 }

@@ -37,8 +37,8 @@ pub fn groups(image: &Image) -> impl Iterator<Item = (GroupId, String)> {
     groups.map(|group| (group, image.describe(group)))
 }
 
-/// Returns a node's replica of a group whose data is lost entirely: the node is on a new disk, and
-/// so is or was every other replica. Such a group can only restart empty.
+/// Returns a node's replica of a group if every replica of the group has lost its disk, including
+/// this node's. Such a group can only restart empty.
 pub fn left_with_nothing(
     image: &Image,
     store: &SharedStore,

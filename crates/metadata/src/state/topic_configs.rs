@@ -204,7 +204,7 @@ pub fn topic_values(
     values
 }
 
-/// As [`topic_values`], for the broker config that is the default.
+/// As [`topic_values`], for the broker config that provides the topic config's default.
 pub fn broker_values(
     row: &TopicConfig,
     image: &Image,
@@ -231,7 +231,7 @@ pub fn broker_values(
     values
 }
 
-/// Setting of the broker's configuration with the same name.
+/// Finds the static broker setting with the same name as a config.
 fn setting(row: &TopicConfig) -> Option<&'static Setting> {
     SETTINGS
         .iter()

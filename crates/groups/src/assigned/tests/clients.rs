@@ -154,7 +154,7 @@ impl World {
         self.image = Arc::new(image);
     }
 
-    /// Raises the feature level to the one with group details.
+    /// Raises the feature level to the one that stores group details.
     pub(super) fn finalize(&mut self) {
         let image = Arc::make_mut(&mut self.image);
         image.applied_index += 1;

@@ -12,7 +12,7 @@ use crate::controller::voter_selection::voters_wanted;
 use crate::placement::{Broker, Disk, Load, Planner};
 use crate::state::image::{Place, Placement};
 
-/// A broker that has been up for this long gets replicas.
+/// Minimum uptime before a broker gets replicas.
 pub(super) const STEADY_AFTER: Duration = Duration::from_secs(10);
 /// Planning pauses while a broker is down or restarting, for at most this long.
 const MISSED_AFTER: Duration = Duration::from_secs(300);
@@ -57,7 +57,7 @@ pub(super) fn is_unsettled(hosts: &[Host]) -> bool {
     hosts.any(|host| matches!(host.presence, Presence::Unsteady(_)) && !host.is_missed())
 }
 
-/// Adds replicas to coordinator groups with fewer than `factor`, as far as brokers are available. A
+/// Adds replicas to coordinator groups that have fewer than `factor`, if brokers are available. A
 /// reassignment in progress continues, unless it waits for a broker that stays down.
 pub(super) fn plan_coordinators(
     coordinators: &[Placement],
@@ -129,7 +129,7 @@ pub(super) fn plan_voters(voters: &[u32], hosts: &[Host]) -> Option<Vec<u32>> {
     };
     let (leaving, mut chosen): (Vec<u32>, Vec<u32>) = voters.iter().partition(|it| is_cordoned(it));
     planner(hosts).extend(&mut chosen, wanted);
-    // A voter that no other broker can replace stays until its broker is unregistered.
+    // A leaving voter without a replacement stays until its broker is unregistered.
     chosen.extend(leaving.iter().take(wanted - chosen.len()));
     let is_changed = chosen.iter().any(|broker| !voters.contains(broker));
     (is_changed && chosen.len() == wanted).then_some(chosen)

@@ -13,7 +13,7 @@ use super::text;
 use crate::state::command::Refusal;
 use crate::state::image::Image;
 
-/// One broker's bounds on group configs. They always include the broker's own values.
+/// One broker's bounds on group configs. The bounds always include the broker's defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds([Range; GROUP_RANGES.len()]);
 
@@ -24,7 +24,7 @@ impl Default for Bounds {
 }
 
 impl Bounds {
-    /// Reads the bounds from the settings, and widens them to include the broker's own values.
+    /// Reads the bounds from the settings, and widens them to include the broker's defaults.
     pub fn of(config: &Config) -> Bounds {
         Bounds(GROUP_RANGES.map(|(_, range)| {
             let [min, own, max] = range(config);
@@ -39,7 +39,7 @@ impl Bounds {
         Some(self.0[place])
     }
 
-    /// Returns the group's own value, or else the broker's. Only for configs that have a range.
+    /// Returns the group's override, or else the broker's default. The config must have a range.
     pub fn value(&self, image: &Image, group: &str, name: &str) -> u32 {
         let [min, own, max] = self.range(name).expect("the config has a range");
         let set = text(image, group, name).and_then(|value| value.parse::<u32>().ok());
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(value(&config, SESSION_TIMEOUT_MS), 45_000);
         assert_eq!(value(&config, SHARE_LOCKS_MAX), 4_000);
         assert_eq!(value(&config, HEARTBEAT_INTERVAL_MS), 5_000, "the default");
-        // A broker's own value is always allowed.
+        // The broker's default is always within the bounds.
         config.group_consumer_session_timeout_ms = 8_000;
         assert_eq!(value(&config, SESSION_TIMEOUT_MS), 10_000);
     }

@@ -75,7 +75,7 @@ impl RemoteStorage {
 
 impl Tiering {
     fn of(number: impl Fn(&str) -> i64) -> Tiering {
-        // The lowest value of each config stands for the value of another one.
+        // Each config's minimum (-2 or -1) means that it inherits another config's value.
         let or = |name, lowest, other| {
             Some(number(name))
                 .filter(|it| *it != lowest)
@@ -110,7 +110,7 @@ pub struct TopicSettings {
     pub timestamp_after_max_ms: i64,
     /// How the log is compacted, if it is.
     pub compaction: Option<Compaction>,
-    /// Whether `cleanup.policy` has `delete`.
+    /// Whether `cleanup.policy` includes `delete`.
     pub deletes: bool,
     /// Age in ms above which records are deleted; `None` for no limit.
     pub retention_ms: Option<i64>,

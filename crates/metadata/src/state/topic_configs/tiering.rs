@@ -24,7 +24,7 @@ pub fn is_tiered(own: &Configs) -> bool {
     is_set(own, REMOTE_STORAGE_ENABLE)
 }
 
-/// Refuses to disable tiered storage without consent to the deletion of the remote records.
+/// Refuses to disable tiered storage unless `remote.log.delete.on.disable` is set.
 pub fn check_disabling(before: &Configs, after: &Configs) -> Result<(), Refusal> {
     if !is_tiered(before) || is_tiered(after) || is_set(after, "remote.log.delete.on.disable") {
         return Ok(());
@@ -60,7 +60,7 @@ pub fn compacts(policy: Option<&str>) -> bool {
     policy.is_some_and(|policy| split(policy).any(|it| it == COMPACT))
 }
 
-/// As in Kafka, none of these rules applies to a topic that is not tiered.
+/// Validates the configs of a tiered topic. As in Kafka, other topics are not checked.
 pub(super) fn check(own: &Configs, image: &Image, config: &Config) -> Result<(), Refusal> {
     if !is_tiered(own) {
         return Ok(());
