@@ -142,7 +142,7 @@ fn target(broker: &Broker) -> Option<Target> {
     })
 }
 
-/// Creates the topic, unless another broker has done so.
+/// Creates the audit topic, unless another broker has already created it.
 async fn create(broker: &Broker) {
     if broker.metadata.catch_up(CREATE_TIMEOUT).await.is_err() || target(broker).is_some() {
         return;

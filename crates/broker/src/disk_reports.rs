@@ -24,8 +24,8 @@ use crate::broker::Broker;
 use crate::unreadable_tables;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A broker gets no leadership until it has accepted producers for this long. A disk near its
-/// reserve fills again within seconds.
+/// A broker gets no leadership until it has accepted produce requests for this long, because a disk
+/// near its reserve can fill again within seconds.
 const RECOVERY: Duration = Duration::from_secs(30);
 
 /// Registers the service that other brokers call.
@@ -44,7 +44,7 @@ async fn report(broker: Arc<Broker>, request: DescribeDisk) -> Option<DiskReport
         let sizes = move || Ok(replica_sizes(&measured));
         replica_bytes = broker.partitions.run_blocking(sizes).await.ok()?;
     }
-    // Measured after the replicas, so that bytes copied in between are not missing from both.
+    // Measure the disk after the replicas, so that bytes copied in between are never missed.
     let disk = &broker.partitions.disk;
     let room = disk.room();
     let disk = Disk::new(
@@ -123,7 +123,7 @@ async fn run(broker: Arc<Broker>) {
     loop {
         let data = broker.config.data.clone();
         let measured = tokio::task::spawn_blocking(move || DiskSpace::privileged_bytes(&data));
-        // The task that measures the free space logs a failure.
+        // Errors are ignored here, because the task that measures the free space logs them.
         if let Ok(Ok(bytes)) = measured.await {
             capacity.privileged_bytes.store(bytes, Ordering::Relaxed);
         }
@@ -151,7 +151,7 @@ async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// When each broker last refused producers, within [`RECOVERY`].
+/// The last time that each broker rejected produce requests, if within [`RECOVERY`].
 #[derive(Default)]
 struct History(BTreeMap<u32, Instant>);
 

@@ -151,7 +151,7 @@ fn broker_at(broker: &Broker, address: &str) -> Option<u32> {
     brokers.find(|id| address_of(broker, *id).is_some_and(|it| it == address))
 }
 
-/// Whether the broker's version predates envelopes. A newer one also refuses them while it starts.
+/// Whether the broker's version predates envelopes. Newer versions reject them too during startup.
 fn is_older(peers: &[PeerStatus], broker: u32) -> bool {
     peers
         .iter()

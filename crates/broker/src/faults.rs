@@ -16,7 +16,7 @@ pub(crate) fn disk_stall(broker: &Broker) -> Option<String> {
     ))
 }
 
-/// Returns one sentence for an unreadable table, for lost remote objects, and for each stuck task.
+/// Describes an unreadable table, lost remote objects and stuck tasks, in one sentence each.
 pub(crate) fn lasting(broker: &Broker) -> Vec<String> {
     let (id, image) = (broker.config.node_id, broker.metadata.image());
     let table = broker.unreadable_table.lock().unpoisoned().clone();

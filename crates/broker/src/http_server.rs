@@ -54,8 +54,8 @@ pub struct Health {
     pub cluster_id: Option<String>,
     /// Leader of the metadata group; `None` while it has no quorum.
     pub controller_id: Option<u32>,
-    /// Time without a known controller: 0 while there is one, `None` if there was none since the
-    /// broker started.
+    /// Time without a known controller: 0 while a controller is known, `None` if no controller has
+    /// been known since startup.
     pub metadata_age_ms: Option<u64>,
     /// Brokers that this broker considers alive.
     pub brokers_alive: Vec<u32>,
@@ -136,8 +136,8 @@ fn routes(health: HealthSource, metrics: MetricsSource, console: Router, access:
             }
         }
     };
-    // A scrape takes time in proportion to the partitions. Only one runs at a time, even if clients
-    // time out and retry.
+    // A scrape's duration grows with the number of partitions, so only one runs at a time, even if
+    // clients time out and retry.
     let writing = Arc::new(Semaphore::new(1));
     let for_metrics = access.clone();
     let metrics = move |Extension(client): Extension<Client>, uri: Uri, headers: HeaderMap| {

@@ -40,7 +40,7 @@ pub struct Lag {
     pub group: Arc<str>,
     /// The committed offset, or a share group's start offset.
     pub position: Position,
-    /// The unread records; `None` if no replica reports them.
+    /// The lag; `None` if no replica reported it.
     pub unread: Option<Unread>,
 }
 

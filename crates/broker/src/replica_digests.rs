@@ -133,7 +133,7 @@ struct Scanner<'a> {
     next: i64,
     end: i64,
     bytes: usize,
-    /// Failed reads. Each is followed by a search, and counts as one full read.
+    /// The number of failed reads. Each triggers a search, and counts as one full read.
     failures: usize,
     spans: Vec<Span>,
 }
@@ -163,7 +163,7 @@ impl Scanner<'_> {
         })
     }
 
-    /// Reads once, and always advances.
+    /// Performs one read, and always advances the scan.
     fn step(&mut self) -> Result<(), ReadError> {
         let failure = match self.read(self.next, VERIFY_READ_BYTES) {
             Ok(records) if records.bytes > 0 => {
@@ -267,9 +267,9 @@ fn unreadable(reason: &str) -> Content {
     }
 }
 
-/// Returns the first readable offset after the unreadable start of `offsets`, or their end. The
-/// search takes a logarithmic number of reads, so it can miss a readable range between two
-/// unreadable ones.
+/// Returns the first readable offset in `offsets`, whose start is unreadable, or else the end of
+/// the range. The search takes a logarithmic number of reads, so it can miss a readable range
+/// between two unreadable ones.
 fn first_readable(offsets: Range<i64>, is_readable: impl Fn(i64) -> bool) -> i64 {
     let (mut unreadable, mut stride) = (offsets.start, 1_i64);
     let mut readable = loop {

@@ -35,8 +35,8 @@ pub fn restart_process(error: &StorageError) {
     (EngineOptions::default().on_corruption)(error);
 }
 
-/// Whether every group on this broker keeps an in-sync majority without it, and the disk has space
-/// for a second data directory.
+/// Whether every group keeps an in-sync majority without this broker, and the disk has space for a
+/// second data directory.
 pub(crate) fn can_be_rebuilt(broker: &Broker, stored_bytes: u64) -> bool {
     let (image, peers) = (broker.metadata.image(), broker.raft.peers());
     let is_other_live = |voter: &&ReplicaId| {

@@ -175,7 +175,7 @@ impl SimulatedBroker {
         })
     }
 
-    /// Reads the batch with `offset`, or the next one, from the replica of a partition.
+    /// Reads the batch that contains `offset`, or else the next batch, from the local replica.
     pub fn first_batch(&self, topic: &str, partition: i32, offset: i64) -> anyhow::Result<Bytes> {
         let replica = self.open_replica(topic, partition)?;
         read(&replica, offset, 1)
@@ -281,7 +281,7 @@ impl SimulatedBroker {
         (metadata.controller() == Some(id)).then_some((id, step))
     }
 
-    /// The catalog and the time from which `drave remote status` computes the backup's lag.
+    /// The latest catalog and its time, from which `drave remote status` computes the backup's lag.
     pub fn backup_claim(&self) -> Option<CatalogRef> {
         self.broker.metadata.image().remote.catalog
     }

@@ -28,11 +28,11 @@ use crate::restart::{can_be_rebuilt, restart_process};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const TRANSFER_AFTER: u64 = 3;
-/// Failures before replacement. It recopies all data, so a short storage outage must not cause it.
+/// Failed reads before the data directory is replaced. Set high to outlast short storage outages.
 const REPLACE_AFTER: u64 = 30;
 const TIMEOUT: Duration = Duration::from_secs(1);
 const TRANSFERS_MAX: usize = 64;
-/// A follower that lacks more entries has to catch up before it leads.
+/// A follower that lags by more entries than this is not chosen as the new leader.
 const LAG_ENTRIES_MAX: u64 = 16;
 
 /// Queries whether a broker has an unreadable or corrupt table. Sent between brokers.
@@ -118,8 +118,8 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Transfers the leadership of all partitions to brokers whose tables are readable. The other
-/// groups serve from memory.
+/// Transfers the leadership of all partitions to brokers whose tables are readable. The metadata
+/// and coordinator groups stay, because they serve from memory.
 async fn transfer_leadership(raft: &RaftNode) {
     let peers = poll(raft).await.into_iter();
     let readable: Vec<u32> = peers

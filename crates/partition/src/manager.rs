@@ -32,7 +32,7 @@ const CHECKPOINT_BYTES: u64 = scaled!(16 << 20, 6 << 10);
 
 /// Delay before retrying to open a replica.
 const OPEN_RETRY: Duration = Duration::from_secs(5);
-/// Pause before an erasure that was not confirmed is decided again.
+/// The delay before retrying an erasure that was not confirmed.
 const ERASE_RETRY: Duration = Duration::from_millis(200);
 
 /// Deletes the data of a replica.
@@ -109,7 +109,7 @@ pub(crate) struct Manager {
     open: HashMap<GroupId, Arc<Partition>>,
     /// Groups that are being opened or closed, or are in `queue`.
     changing: HashSet<GroupId>,
-    /// Each group has its placement, and whether the image of that placement had caught up.
+    /// Each queued group's placement, and whether that placement came from a caught-up image.
     queue: OpenQueue<(Placed, bool)>,
     placed: HashMap<GroupId, Placed>,
     /// Groups placed on this broker, but on another data directory.
@@ -257,9 +257,9 @@ impl Manager {
         }
     }
 
-    /// Whether a group certainly has no replica on this broker any more. One that is placed on
-    /// another directory of this broker is kept: the metadata may be older than this process, and a
-    /// replica that has lost its votes must not come back under the same id.
+    /// Whether a group definitely has no replica on this broker. A group that is placed on another
+    /// directory of this broker is kept: the metadata may be older than this process, and a replica
+    /// that has lost its votes must not come back under the same id.
     fn is_removed(&self, group: GroupId) -> bool {
         self.caught_up && !self.placed.contains_key(&group) && !self.displaced.contains(&group)
     }
@@ -283,7 +283,7 @@ impl Manager {
                     return self.close_removed(partition);
                 }
                 if let Some(placed) = self.placed.get(&group) {
-                    // The placement may have changed while it was opened.
+                    // The placement may have changed while the replica was opening.
                     let order = placed.placement.holders().copied();
                     partition.group.set_placement(order.collect());
                 }
@@ -372,7 +372,7 @@ impl Manager {
                 Ok(partition) => match partition.open_prefix().await {
                     Ok(()) => Ok(partition),
                     Err(error) => {
-                        // A group that stays open would not take the next attempt's state machine.
+                        // Close the group, or the next attempt could not install its state machine.
                         partition.close();
                         drop(partition);
                         raft.close_group(group, DataAfterClose::Kept).await;
@@ -413,8 +413,8 @@ impl Manager {
         });
     }
 
-    /// Closes a group that the registry's image does not place here, and deletes its data once the
-    /// controller has confirmed that.
+    /// Closes a group that is no longer assigned to this broker, and deletes its data once the
+    /// controller has confirmed the removal.
     fn erase(&mut self, erasure: Erasure) {
         let (group, broker) = (erasure.group, self.raft.replica().broker);
         self.changing.insert(group);

@@ -56,7 +56,7 @@ impl Broker {
         if seen.is_ok() {
             return seen;
         }
-        // The topic or a config may be so new that the image has to catch up.
+        // The topic or a config may be newer than this broker's metadata image.
         let caught_up = self.metadata.catch_up(CATCH_UP_TIMEOUT).await;
         caught_up.map_err(|_| Fault::Transient)?;
         match self.find_queue(&self.metadata.image(), group, index) {
@@ -65,7 +65,7 @@ impl Broker {
         }
     }
 
-    /// Creates the topic. The next lookup finds it.
+    /// Creates the dead-letter topic, which the next lookup then finds.
     async fn create_queue(&self, name: String) -> Fault {
         let topic = NewTopic {
             name,
@@ -138,8 +138,8 @@ impl Broker {
     }
 }
 
-/// Whether a retry may succeed. Another broker may have created the topic, and the replication
-/// factor is also refused while brokers are down or cordoned.
+/// Whether a retry of the topic creation may succeed. Another broker may have created the topic,
+/// and the replication factor is rejected while too many brokers are down or cordoned.
 fn is_transient(code: i16) -> bool {
     let error = ResponseError::try_from_code(code);
     error.is_none_or(|error| {

@@ -32,7 +32,7 @@ use crate::broker::Broker;
 
 /// The poll interval for dead letters, which bounds the delay before their writer starts.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
-/// The rounds between polls if no group has a dead-letter queue. Dead letters may still be pending.
+/// If no group has a dead-letter queue, leftover dead letters are polled once per this many rounds.
 const ROUNDS_WITHOUT_QUEUES: usize = 40;
 
 pub(crate) fn start(broker: &Arc<Broker>) -> JoinHandle<()> {
@@ -67,7 +67,7 @@ async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Returns each partition that this broker leads, with each group that has dead letters there.
+/// Returns the (partition, group) pairs with pending dead letters whose leader is this broker.
 fn search(broker: &Broker) -> Vec<(Arc<Partition>, String)> {
     let registry = broker.partitions.registry();
     let slots = registry.topics().flat_map(|topic| &topic.partitions);

@@ -57,8 +57,8 @@ impl Dispatch for Handlers {
             return Dispatched::Running(Box::pin(ready(Err(close))));
         }
         let context = broker.context(connection, &request);
-        // After a start, the ACLs and the delivery limits of share groups are not known yet, and a
-        // disabled protocol may have been enabled.
+        // Until a starting broker has caught up, its ACLs, share group delivery limits and disabled
+        // protocols may be stale.
         if ((!context.rights.is_unrestricted() && broker.authorizer.needs_current_acls())
             || is_of_share_member(&request)
             || disabled_protocols::include(broker, api(&request.header).key))
@@ -139,7 +139,7 @@ fn is_of_share_member(request: &Request) -> bool {
     keys.contains(&api(&request.header).key)
 }
 
-/// Starts any request but Produce.
+/// Dispatches any request other than Produce.
 fn dispatch(
     broker: &Arc<Broker>,
     connection: &Arc<Connection>,
@@ -284,7 +284,7 @@ fn dispatch(
     }
 }
 
-/// Starts a request about consumer groups.
+/// Dispatches a consumer group request.
 pub(crate) fn dispatch_to_groups(groups: &Arc<Groups>, key: ApiKey, call: Call) -> Pending {
     match key {
         ApiKey::FindCoordinator => call.on(groups, group_admin::find_coordinator),

@@ -95,7 +95,7 @@ pub(super) fn readable_partition<'a>(
     )
 }
 
-/// Finds a topic's partition. Clients retry during a restore: a short log would reset consumers.
+/// Finds a partition. Fails retriably during a restore, as a partial log would reset consumers.
 pub(super) fn slot<'a>(
     registry: &Registry,
     topic: &'a TopicHandle,
@@ -113,8 +113,8 @@ fn by_name<'a>(registry: &'a Registry, name: &str) -> Option<&'a Arc<TopicHandle
     registry.by_name(name).or(internal)
 }
 
-/// Error for a topic that the metadata image lacks: `unknown` if the image is current,
-/// else LEADER_NOT_AVAILABLE, after which clients retry.
+/// Returns the error for a topic that is not in the image: `unknown` if the image is current,
+/// otherwise the retriable LEADER_NOT_AVAILABLE.
 pub(super) fn missing_topic(broker: &Broker, unknown: Refusal) -> Refusal {
     if broker.metadata.is_current() {
         return unknown;

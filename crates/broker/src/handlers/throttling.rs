@@ -114,7 +114,7 @@ impl<D: Dispatch> Dispatch for Throttling<D> {
     }
 }
 
-/// The client that sent a request, if it has any quota.
+/// Returns the quota state of the request's client, or `None` if no quota applies.
 fn client_of(
     quotas: &ClientQuotas,
     cached: &Cached,

@@ -27,9 +27,9 @@ use crate::handlers::security::authentication::is_password;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refused {
-    /// No user, or the wrong password.
+    /// The user is missing or unknown, or the password is wrong.
     Unknown,
-    /// No certificate.
+    /// The client presented no certificate.
     Uncertified,
     /// The ACLs deny the request.
     Denied,

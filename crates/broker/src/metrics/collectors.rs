@@ -22,7 +22,7 @@ pub struct Collected {
     pub certificates: BTreeMap<String, f64>,
     /// The scrubber's progress.
     pub scrub: ScrubMetrics,
-    /// Requests that the console has refused for their Origin, and for their Host.
+    /// Console requests rejected because of their Origin header, and because of their Host header.
     pub forged: (u64, u64),
 }
 
@@ -51,7 +51,7 @@ type Collector = Box<dyn Fn(&mut Collected) + Send>;
 #[derive(Default)]
 pub struct Collectors {
     registered: Mutex<Vec<Collector>>,
-    /// RocksDB holds its lock during some disk I/O.
+    /// Sampled on another thread, because RocksDB holds its lock during some disk I/O.
     pub(super) store: Sampler<StoreActivity>,
 }
 

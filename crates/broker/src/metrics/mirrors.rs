@@ -1,4 +1,4 @@
-//! One broker's part of each mirror. The only label is the mirror's name.
+//! This broker's metrics for each mirror. The only label is the mirror's name.
 
 use drave_metadata::mirror_api::{PartitionStatus, ProblemKind};
 
@@ -26,7 +26,7 @@ impl MirrorMetrics {
             let (following, promoted): (Vec<_>, Vec<_>) = mirrors
                 .topics_of(name)
                 .partition(|(_, it)| it.phase.follows_source());
-            // After a complete migration, the source is expected to disappear, but not to grow.
+            // Once all topics are promoted, only a diverged source is a problem, not a missing one.
             let is_complete = following.is_empty() && !promoted.is_empty();
             let (_, mut problems) = status.sync.unwrap_or_default();
             problems.retain(|it| !is_complete || it.kind == ProblemKind::Diverged);
@@ -44,13 +44,13 @@ impl MirrorMetrics {
         all
     }
 
-    /// `None` if the lag of no partition is known.
+    /// The lag in records; `None` if it is unknown for every partition.
     pub(super) fn lag_records(&self) -> Option<i64> {
         let known = self.partitions.iter().filter_map(|it| it.lag_records);
         known.reduce(i64::saturating_add)
     }
 
-    /// `None` if the lag of no partition is known.
+    /// The lag in seconds; `None` if it is unknown for every partition.
     pub(super) fn lag_seconds(&self) -> Option<f64> {
         let known = self.partitions.iter().filter_map(|it| it.lag_ms);
         known.max().map(|ms| ms as f64 / 1000.0)

@@ -13,7 +13,7 @@ pub struct Process {
     pub started_at: Option<f64>,
     /// The number of open files and sockets.
     pub open_files: Option<u64>,
-    /// Soft limit of the process.
+    /// The soft limit on open files.
     pub open_files_max: Option<u64>,
 }
 

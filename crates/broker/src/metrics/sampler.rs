@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The last value that was read. At most one thread reads the next one.
+/// Caches the last value read. At most one thread at a time reads a new value.
 #[derive(Default)]
 pub(super) struct Sampler<T> {
     last: Arc<Mutex<T>>,

@@ -13,7 +13,7 @@ pub async fn scrape(broker: Arc<Broker>, format: TextFormat, detail: Detail) -> 
     let store = broker.store.clone();
     let store = broker.collectors.store.sample(move || store.activity());
     let (lags, store) = tokio::join!(lag::of_groups(&broker), store);
-    // The time is proportional to the number of partitions.
+    // Encoding takes time proportional to the number of partitions.
     let write = move || {
         let snapshot = Snapshot::of(&broker, lags, store);
         snapshot.summed(detail).into_text(format)

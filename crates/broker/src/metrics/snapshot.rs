@@ -29,23 +29,23 @@ pub(crate) struct Snapshot {
     pub partitions: Vec<PartitionMetrics>,
     /// Counters of closed replicas, by topic. Deleted topics have an empty name.
     pub closed: BTreeMap<String, Totals>,
-    /// Replicas that are dead or out of sync, on any broker. See [`UnhealthyPartitions`] for the
-    /// partitions that count.
+    /// Dead or out-of-sync replicas on any broker, in the partitions that [`UnhealthyPartitions`]
+    /// covers.
     pub replicas_behind: usize,
     /// Partition replicas on this broker that are parked.
     pub replicas_parked: usize,
-    /// Estimated memory of the Raft instances of the other partition replicas.
+    /// Estimated memory of the Raft instances of the partition replicas that are not parked.
     pub replicas_running_bytes: usize,
     pub unhealthy: UnhealthyPartitions,
     /// Elections that this broker has won, over all Raft groups.
     pub leaderships_won: u64,
-    /// Time without a known controller: 0 while there is one, `None` before the first.
+    /// Time without a known controller: 0 while one is known, `None` if none was ever known.
     pub metadata_age_ms: Option<u64>,
     /// Client connections.
     pub connections: usize,
     /// The number of ACL denials.
     pub denials: u64,
-    /// Requests that the console has refused for their Origin, and for their Host.
+    /// Console requests rejected because of their Origin header, and because of their Host header.
     pub forged: (u64, u64),
     /// Audit records written and lost.
     pub audit: (u64, u64),
@@ -85,7 +85,7 @@ pub(crate) struct Snapshot {
     pub request_bytes_max: usize,
     /// Every broker of the cluster, and 1 if it is up, else 0.
     pub brokers_up: Vec<(u32, usize)>,
-    /// Milliseconds that the clock of each live broker is ahead of the majority's.
+    /// The clock skew of each live broker in ms, positive if it is ahead of the majority.
     pub clocks: BTreeMap<u32, i64>,
     /// Bytes queued for each of the other brokers.
     pub peers: Vec<(u32, usize)>,
@@ -95,8 +95,8 @@ pub(crate) struct Snapshot {
     pub certificates: BTreeMap<String, f64>,
 }
 
-/// Numbers of partitions with a problem. A broker counts the partitions that it leads, and those
-/// without a leader that it has a replica of.
+/// Counts of unhealthy partitions. A broker counts the partitions that it leads, and the leaderless
+/// partitions for which it hosts a replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct UnhealthyPartitions {
     pub without_leader: usize,
@@ -131,7 +131,7 @@ pub(crate) struct GroupLag {
     pub committed: i64,
     /// Unread records; `None` if no replica of the partition reports them.
     pub records: Option<i64>,
-    /// Age of the oldest unread record, 0 without any; `None` if it is not known yet.
+    /// Age of the oldest unread record; 0 if there is no lag, `None` if it is not known yet.
     pub seconds: Option<f64>,
 }
 
@@ -165,7 +165,7 @@ pub(crate) struct PartitionMetrics {
 }
 
 impl Snapshot {
-    /// Takes time in proportion to the partitions with a replica on this broker.
+    /// Takes a snapshot, in time proportional to the number of replicas on this broker.
     pub(crate) fn of(broker: &Broker, lags: Vec<Lag>, store: StoreActivity) -> Snapshot {
         let collected = broker.collectors.collect();
         let mut snapshot = Snapshot {

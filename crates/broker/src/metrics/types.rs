@@ -7,7 +7,7 @@ use prometheus_client::metrics::MetricType;
 
 use super::snapshot::Snapshot;
 
-/// Prefix of all names but those of [`super::process`].
+/// The prefix of all metric names, except the metrics in [`super::process`].
 const PREFIX: &str = "drave_";
 const PROCESS: &str = "process_";
 
@@ -50,7 +50,7 @@ impl Series {
         }
     }
 
-    /// Name of its samples; a histogram's have `_bucket`, `_count` or `_sum` after it.
+    /// The name of the series' samples. Histograms append `_bucket`, `_count` or `_sum` to it.
     pub fn sample_name(&self) -> String {
         let suffix = match self.kind {
             MetricType::Counter => "_total",

@@ -31,9 +31,9 @@ use progress::{Progress, pause_after};
 pub const PROGRESS_FILE: &str = "scrub-progress";
 /// The longest delay after startup, which leaves the disk to replicas that are catching up.
 const START_DELAY_MAX: Duration = Duration::from_secs(600);
-/// A restart repeats at most this much of a pass.
+/// The longest interval between saves of the progress, which bounds the work a restart repeats.
 const SAVE_INTERVAL_MAX: Duration = Duration::from_secs(60);
-/// The interval of checks whether corrupt entries were repaired.
+/// The interval between checks for repaired entries.
 const REPAIR_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a step that failed without proving corruption.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
@@ -192,7 +192,7 @@ impl Scrubber {
     ) -> Result<(), JoinError> {
         self.metrics.corruptions += 1;
         self.progress.has_corrupt_table = true;
-        // Saved first, so that a broker that is started again does not stop at the same table.
+        // Save first, so that a restarted broker does not stop at the same table again.
         let is_saved = self.save().await?;
         // An I/O error has to repeat first: see `crate::unreadable_tables`.
         let is_proven = matches!(corruption, StorageError::Damaged { .. });
@@ -207,8 +207,8 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Forgets the corrupt entries that were repaired or deleted, and requests the repair of the
-    /// others again: a group runs one repair at a time, and repairs end with the process.
+    /// Forgets the corrupt entries that were repaired or deleted. Requests the remaining repairs
+    /// again, because a group runs one repair at a time and repairs do not survive a restart.
     async fn check_repairs(&mut self) -> Result<(), JoinError> {
         if self.progress.unrepaired.is_empty()
             || self.repairs_checked_at.elapsed() < REPAIR_CHECK_INTERVAL

@@ -11,7 +11,7 @@ use drave_storage::ScrubCursor;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-/// A pass is planned to take this share of the interval. The rest is for the reads themselves.
+/// The pauses of a pass take this fraction of the interval, and the reads take the rest.
 const PLANNED_SHARE: f64 = 0.8;
 
 /// The scrubber's progress, persisted as JSON.
@@ -57,7 +57,7 @@ impl Progress {
         fs::rename(next, path)
     }
 
-    /// Returns the next step's cursor, starting a pass if one is due; else the time until then.
+    /// Returns the next step's cursor, starting a pass if one is due, or else the time to wait.
     pub(super) fn next_step(
         &mut self,
         now_ms: i64,
@@ -76,8 +76,8 @@ impl Progress {
     }
 }
 
-/// The pause after a step of `bytes` that spreads a pass over the interval. A small store is read
-/// faster than that, and no store faster than `bytes_per_second_max`.
+/// Returns the pause after a step of `bytes`, so that a pass is spread over the interval. A small
+/// store is read at a minimum rate, and the rate never exceeds `bytes_per_second_max`.
 pub(super) fn pause_after(
     bytes: u64,
     stored_bytes: u64,

@@ -39,7 +39,7 @@ pub(super) async fn write(
     let mut pause = PAUSE_MIN;
     let revision = prepared.public_revision(coordinator_epoch);
     loop {
-        // Another coordinator may have ended the transaction between two terms of this one.
+        // Another broker may have ended the transaction between two of this broker's terms.
         if coordinator.epoch() != Ok(coordinator_epoch) {
             return false;
         }
@@ -56,7 +56,7 @@ pub(super) async fn write(
             return true;
         }
         if Instant::now() + pause > deadline {
-            // Successes are not reported: other transactions complete while this one is stuck.
+            // Report only failures: other transactions' successes would mask a stuck one.
             let error = "a partition or group does not accept its marker";
             transactions
                 .raft
@@ -82,7 +82,7 @@ pub(super) async fn write(
 
 impl Transactions {
     /// Makes one attempt to write a marker to all participants concurrently. Returns the
-    /// participants that may lack it.
+    /// participants that may still lack the marker.
     async fn write_markers(
         &self,
         coordinator: &Coordinator,
@@ -116,7 +116,7 @@ impl Transactions {
             };
             of_leader.groups.insert(group.clone());
         }
-        // After the confirmation, the feature level is at least that of every earlier coordinator.
+        // The confirmed image has at least the feature level that earlier coordinators used.
         let revision = self.name(revision);
         let calls = by_leader.into_iter();
         let calls = calls.map(|(leader, led)| self.write_markers_at(leader, marker, revision, led));
@@ -126,7 +126,7 @@ impl Transactions {
         missing
     }
 
-    /// Writes a marker to participants that this broker leads. Returns those that may lack it.
+    /// Writes a marker to the participants that this broker leads. Returns those still pending.
     pub(super) async fn write_markers_here(
         &self,
         marker: Marker,
@@ -171,7 +171,7 @@ impl Transactions {
         }
         match replica.end_transaction(marker, revision).await {
             Ok(()) => true,
-            // The partition has this marker already, or a later transaction of the producer.
+            // The partition already has this marker, or a later transaction of the same producer.
             Err(AppendError::Refused(refusal)) => {
                 debug!(
                     topic,

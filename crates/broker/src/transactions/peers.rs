@@ -27,7 +27,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Sent between brokers: never reorder the variants.
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    /// As [`Request::AskWithIds`], from and to brokers that don't support [`VERIFIED_GROUP_IDS`].
+    /// As [`Request::AskWithIds`], if either broker does not support [`VERIFIED_GROUP_IDS`].
     Ask(Verification),
     /// As [`Request::WriteNamedMarkers`], below feature level 11.
     WriteMarkers(Markers),

@@ -87,7 +87,7 @@ impl Transactions {
         })?
     }
 
-    /// Handles EndTxn. Returns the producer of the next transaction.
+    /// Handles EndTxn. Returns the producer id and epoch for the next transaction.
     pub async fn end(
         self: &Arc<Self>,
         id: &str,
@@ -160,8 +160,8 @@ impl LockedId {
         stored.await
     }
 
-    /// Applies the transition that `decide` computes from the stored record, a new producer id if
-    /// needed, and the time. Returns the record and the result.
+    /// Applies the transition that `decide` computes from the stored record, the time and, if
+    /// needed, a new producer id. Returns the record and the result.
     async fn change(
         &self,
         decide: impl Fn(Option<&TransactionRecord>, Option<i64>, i64) -> Result<Step, ResponseError>,

@@ -20,7 +20,7 @@ use drave_metadata::state::image::Image;
 use drave_raft::{GroupId, Replica};
 use drave_storage::Unpoisoned;
 
-/// Resolves the topic names of one coordinator's transactions by this broker's image.
+/// The action to confirm: resolving a coordinator's topic names with this broker's image.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct ResolveNames {
     term: u64,
@@ -31,7 +31,7 @@ pub(super) struct ResolveNames {
 /// The confirmations of the coordinators on this broker.
 #[derive(Default)]
 pub(super) struct Routing {
-    /// Counts the verifications that may be about partitions newer than the image.
+    /// Counts the verification requests that may refer to partitions newer than the image.
     mismatches: AtomicU64,
     confirmed: Mutex<HashMap<GroupId, Arc<Confirmed<ResolveNames>>>>,
 }
@@ -42,7 +42,7 @@ pub(super) fn partitions(participants: &Participants) -> impl Iterator<Item = (&
     topics.flat_map(|(topic, partitions)| partitions.iter().map(move |it| (topic, *it)))
 }
 
-/// Raft group of each of the [`partitions`]; `None` where the image lacks the partition.
+/// Returns the Raft group id of each of the [`partitions`], or `None` if it is not in the image.
 pub(super) fn group_ids(
     image: &Image,
     participants: &Participants,
@@ -53,7 +53,7 @@ pub(super) fn group_ids(
     })
 }
 
-/// Looks up the groups to send markers to. A partition without one is deleted, and needs no marker.
+/// Looks up the Raft groups to send markers to. Deleted partitions have no group and are skipped.
 pub(super) fn resolve(
     _: &Confirmed<ResolveNames>,
     metadata: &Metadata,
@@ -65,8 +65,8 @@ pub(super) fn resolve(
 }
 
 impl Routing {
-    /// Compares the [`group_ids`] that a partition leader has sent with the image here. An older
-    /// broker sends none. Must be called before the leader gets its response.
+    /// Compares the [`group_ids`] from a partition leader with this broker's image. Older brokers
+    /// send no ids. Must be called before responding to the leader.
     pub(super) fn compare(&self, image: &Image, participants: &Participants, sent: &[Option<u64>]) {
         if !group_ids(image, participants).eq(sent.iter().copied()) {
             self.mismatches.fetch_add(1, Ordering::SeqCst);

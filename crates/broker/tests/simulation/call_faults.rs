@@ -8,10 +8,10 @@ use tracing::info;
 
 use super::cluster::Cluster;
 
-/// Longer than the timeout of an RPC.
+/// The maximum delay, which exceeds the timeout of an RPC.
 const DELAY_MS_MAX: u64 = 5_000;
 
-/// Injects a fault into one of `one_of` RPCs while the other faults last.
+/// Injects a fault into 1 in `one_of` RPCs during the fault phase.
 pub(crate) fn inject(cluster: Arc<Cluster>, one_of: u64) {
     calls::inject(move |service| {
         if !cluster.has_faults.load(Ordering::Relaxed) || !cluster.fails(one_of) {

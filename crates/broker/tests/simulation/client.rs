@@ -42,7 +42,7 @@ pub(crate) struct FinalResponse<T> {
 
 pub(crate) struct Client {
     pub(crate) cluster: Arc<Cluster>,
-    /// Replaces the random timeouts of requests.
+    /// If set, a fixed request timeout instead of a random one.
     pub(crate) request_timeout: Option<Duration>,
     connections: BTreeMap<usize, TcpStream>,
     known: BTreeMap<To, usize>,
@@ -161,7 +161,7 @@ impl Client {
         Ok(response)
     }
 
-    /// Looks up a destination's node through any broker. Returns `None` if there is none now.
+    /// Looks up the destination's node through any broker. Returns `None` if it is unavailable.
     pub(crate) async fn find(&mut self, to: &To) -> Option<usize> {
         if let Some(known) = self.known.get(to) {
             return Some(*known);

@@ -25,7 +25,7 @@ use super::oracle::Oracle;
 
 const PEER_PORT: u16 = 9093;
 pub(crate) const CLIENT_PORT: u16 = 9092;
-/// More than any request or response of the clients here.
+/// The frame size limit, which exceeds any request or response in the simulation.
 const FRAME_BYTES: u32 = 16 << 20;
 const HEALTH_POLL: Duration = Duration::from_millis(500);
 
@@ -34,14 +34,14 @@ pub(crate) const SHARE_LOCK_MS: u64 = 1_000;
 
 pub(crate) type TopicPartition = (&'static str, i32);
 
-/// A topic that keeps everything, and one that is compacted.
+/// `LEDGER` retains all records, and `STATE` is compacted.
 pub(crate) const LEDGER: &str = "ledger";
 pub(crate) const LEDGER_PARTITIONS: u64 = 2;
 pub(crate) const STATE: &str = "state";
 pub(crate) const PLACES: [TopicPartition; 3] = [(LEDGER, 0), (LEDGER, 1), (STATE, 0)];
 /// The partition that the ledger's records are copied to.
 pub(crate) const COPIES: TopicPartition = ("copies", 0);
-/// A topic that loses records to DeleteRecords and compaction, and one that has retention too.
+/// `TRIMMED` loses records to DeleteRecords and compaction; `EXPIRING` also to retention.
 pub(crate) const TRIMMED: TopicPartition = ("trimmed", 0);
 pub(crate) const EXPIRING: TopicPartition = ("expiring", 0);
 pub(crate) const AGEING: [TopicPartition; 2] = [TRIMMED, EXPIRING];
@@ -71,7 +71,7 @@ pub(crate) struct Cluster {
     pub(crate) is_formed: AtomicBool,
     /// Whether faults have begun.
     pub(crate) has_faults: AtomicBool,
-    /// Whether all faults have ended. Clients then inject none either.
+    /// Whether the fault phase has ended. Clients then stop injecting faults too.
     pub(crate) faults_ended: AtomicBool,
     /// Whether clients begin new work.
     pub(crate) writing: AtomicBool,
@@ -88,7 +88,7 @@ pub(crate) struct Cluster {
     pub(crate) links: OnceLock<Arc<Links>>,
     /// The problems that each broker last reported in `/health`.
     pub(crate) health: Mutex<BTreeMap<usize, Vec<String>>>,
-    /// In half of the runs, replicas are parked between two writes.
+    /// The idle time before parking. In half of the runs, replicas are parked between writes.
     park_after_ms: u64,
     brokers: Mutex<BTreeMap<usize, Arc<SimulatedBroker>>>,
     /// The id of each node's data directory, and the cluster that it has joined.
@@ -148,7 +148,7 @@ impl Cluster {
         !self.faults_ended.load(Ordering::Relaxed) && self.random(0..one_of) == 0
     }
 
-    /// The last process of each broker that has started.
+    /// The most recently started process of each broker.
     pub(crate) fn brokers(&self) -> Vec<Arc<SimulatedBroker>> {
         self.brokers.lock().unwrap().values().cloned().collect()
     }
@@ -195,9 +195,9 @@ impl Cluster {
             coordinator_groups: 2,
             group_initial_rebalance_delay_ms: 200,
             group_share_record_lock_duration_ms: SHARE_LOCK_MS as u32,
-            // No record reaches the delivery limit.
+            // High enough that no record reaches the delivery limit.
             group_share_delivery_count_limit: u16::MAX,
-            // A run is short.
+            // A short backoff, because a run is short.
             log_cleaner_backoff_ms: 250,
             log_retention_check_interval_ms: 500,
             replica_park_after_ms: self.park_after_ms,
@@ -260,7 +260,7 @@ async fn poll_health(cluster: Arc<Cluster>, node: usize, broker: Arc<SimulatedBr
     }
 }
 
-/// Lets replicas that lag purge ahead of their log start offset.
+/// Makes lagging replicas purge obsolete records before they have applied the deletion.
 async fn purge_obsolete(cluster: Arc<Cluster>, broker: Arc<SimulatedBroker>) {
     loop {
         for (topic, partition) in AGEING {

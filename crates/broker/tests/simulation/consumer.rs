@@ -23,7 +23,7 @@ use super::transactions::group_of;
 const FETCH_VERSION: i16 = 12;
 const OFFSET_FETCH_VERSION: i16 = 7;
 const POLL: Duration = Duration::from_millis(20);
-/// Smaller than a log, so that reading it takes several fetches.
+/// The fetch size. It is smaller than a log, so that reading a log takes several fetches.
 const FETCHED: i32 = 20_000;
 
 pub(crate) struct Fetched {
@@ -136,7 +136,7 @@ pub(crate) async fn read_the_rest(cluster: Arc<Cluster>, transactional_ids: &[&s
     cluster.oracle().is_all_read = true;
 }
 
-/// Committed offset of a partition of the ledger, after all transactions that may change it.
+/// Returns the committed offset of a ledger partition, once no open transaction can change it.
 pub(crate) async fn committed_offset(client: &mut Client, group: &str, partition: i32) -> i64 {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(topic_name(LEDGER))

@@ -108,7 +108,7 @@ async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
     std::future::pending().await
 }
 
-/// The values of the committed offset that transactions have tried to commit, and have committed.
+/// The offset values that transactions have attempted to commit, and those that were committed.
 #[derive(Default)]
 struct Counter {
     attempted: BTreeSet<i64>,
@@ -251,7 +251,7 @@ fn delayed_and_duplicated_rpcs_violate_no_invariant() {
 #[test]
 #[cfg(feature = "planted-bugs")]
 fn the_scenario_finds_each_planted_bug() {
-    // Each planted bug, with a part of the violation that it causes.
+    // Each planted bug, with a substring of the expected violation message.
     for (bug, violation) in [
         ("late-markers", "the counter"),
         ("late-offset-markers", "the counter"),

@@ -20,7 +20,7 @@ pub(crate) struct GroupHistory {
 /// Committed offset of a partition.
 #[derive(Clone)]
 pub(crate) struct Committed {
-    /// The last generation whose owner has read it.
+    /// The last generation in which the partition's owner fetched the offset.
     generation: i32,
     last: i64,
     /// Offsets of commits that may still arrive.
@@ -141,8 +141,8 @@ impl GroupHistory {
 }
 
 impl Committed {
-    /// Checks an offset that was fetched after this snapshot. Owners may have committed greater
-    /// ones meanwhile.
+    /// Checks an offset that was fetched after this snapshot. Partition owners may have committed
+    /// higher offsets in the meantime.
     pub(crate) fn check_since(&self, partition: i32, offset: i64) -> Result<(), String> {
         if offset > self.last {
             Ok(())

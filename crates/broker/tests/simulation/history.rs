@@ -39,7 +39,7 @@ pub(crate) enum TransactionOutcome {
 /// A transaction that a client has begun.
 #[derive(Clone, Debug)]
 pub(crate) struct Transaction {
-    /// Group whose offset becomes the transaction's number, if it has one.
+    /// The group, if any, for which the transaction commits its own number as the offset.
     pub(crate) group: Option<String>,
     pub(crate) fate: TransactionOutcome,
 }

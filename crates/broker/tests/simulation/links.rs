@@ -37,7 +37,7 @@ pub(crate) struct Links {
 struct State {
     /// The links by sender and receiver.
     links: BTreeMap<(usize, usize), Link>,
-    /// Every connection that was ever dialed. The position is its id.
+    /// All connections opened so far, indexed by connection id.
     connections: Vec<Connection>,
     loss_percent: u64,
 }

@@ -61,7 +61,7 @@ impl Oracle {
         self.progress_ms.insert(driver, begun_ms);
     }
 
-    /// The clients among the first `count` that have completed no operation begun after `ms`.
+    /// Returns which of the first `count` clients have completed no operation begun after `ms`.
     pub(crate) fn without_progress(&self, count: usize, ms: u64) -> Vec<usize> {
         let has_progressed =
             |driver: &usize| self.progress_ms.get(driver).is_some_and(|at| *at > ms);
@@ -289,7 +289,7 @@ impl Oracle {
             last.insert(&read.key, read);
         }
         let mut newest: BTreeMap<_, (i64, &Written)> = BTreeMap::new();
-        // Keys with a tombstone at an unknown offset, because its producer received none.
+        // Keys with a tombstone whose offset was never returned to the producer.
         let mut perhaps_deleted = BTreeSet::new();
         for written in self
             .history

@@ -53,7 +53,7 @@ pub(crate) struct Producer {
 }
 
 impl Producer {
-    /// Gets a producer id. With a transactional id, gets that id's producer id with the next epoch.
+    /// Calls InitProducerId. A transactional id keeps its producer id, and gets the next epoch.
     pub(crate) async fn init(
         client: &mut Client,
         transactional_id: Option<(&str, Duration)>,

@@ -55,7 +55,7 @@ const EXPIRY_MS_MAX: u64 = 1_800;
 /// Duration of that check, without its requests.
 pub(crate) const RETENTION_CHECK_MS: u64 = 2 * RETENTION_MS + EXPIRY_MS_MAX;
 const NO_TIMESTAMP: i64 = -1;
-/// Less than `message.timestamp.after.max.ms`.
+/// The offset of a future timestamp. Less than `message.timestamp.after.max.ms`.
 const FUTURE_MS: i64 = 30 * 60 * 1_000;
 
 type Config = (&'static str, &'static str);
@@ -80,8 +80,8 @@ impl AgeingLog {
         }
     }
 
-    /// Checks that `records` are those of `from..to`. A record may be missing only if it is before
-    /// `compacted_end`, and a later one before that has its key.
+    /// Checks that `records` are the records at `from..to`. A record may be missing only if a later
+    /// record before `compacted_end` has the same key.
     fn check_range(
         &self,
         records: &[ReadRecord],
@@ -162,7 +162,7 @@ impl Operator {
         let producer = Producer::init(&mut self.client, None).await;
         let mut producer = producer.map_err(|error| format!("no producer id: {error}"))?;
         self.write(&mut producer).await?;
-        // A later round would hide faults of a log that keeps the prefix of an old one.
+        // Further compaction rounds would hide bugs in a log that keeps an old round's prefix.
         let is_compacted_once = self.place == TRIMMED && self.cluster.random(0..3) > 0;
         if is_compacted_once {
             sleep(FIRST_ROUND).await;
@@ -217,7 +217,7 @@ impl Operator {
         if self.cluster.random(0..2) == 0 {
             self.write_one(producer, clock_ms() + FUTURE_MS).await?;
         }
-        // The leader may still know an earlier `cleanup.policy`.
+        // Retry, because the leader may still have an earlier `cleanup.policy`.
         while self.with_log(|log| log.deleted_before) < self.end_offset() {
             self.delete_before(self.end_offset()).await?;
             sleep(POLL).await;
@@ -364,7 +364,7 @@ impl Operator {
         }
     }
 
-    /// Fetches from the leader, at an offset that DeleteRecords has left.
+    /// Fetches from the leader at an offset that DeleteRecords has not deleted.
     async fn read(&mut self) -> Result<(), String> {
         let (start, end) = (self.with_log(|log| log.deleted_before), self.end_offset());
         if start == end {

@@ -325,8 +325,8 @@ impl Run<'_> {
         self.run_for(SETTLED_POLL_MS)
     }
 
-    /// Runs until the replicas of each group are equal and have recovered the state `before` a
-    /// restart, and checks every offset of every replica. Returns the states of the partitions.
+    /// Runs until the replicas of each group are equal and have recovered `before`, their state
+    /// before a restart. Then checks every offset of every replica. Returns the partitions' states.
     fn settle(
         &mut self,
         before: &BTreeMap<TopicPartition, ReplicaState>,

@@ -19,7 +19,7 @@ const OPEN_MS: (u64, u64) = (1_500, 8_000);
 /// A fenced client restarts within this time.
 const BACK_MS: u64 = 2_500;
 
-/// Group whose offsets the transactions of an id commit.
+/// Returns the group whose offsets are committed under this transactional id.
 pub(crate) fn group_of(transactional_id: &str) -> String {
     format!("group of {transactional_id}")
 }

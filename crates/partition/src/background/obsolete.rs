@@ -33,11 +33,11 @@ pub(crate) fn releases_deleted(error: &ReadError) -> bool {
     matches!(error, ReadError::NoSpace { .. } | ReadError::Missing { .. })
 }
 
-/// Called when compaction lacks disk space or its input. A confirmed round no longer needs the
-/// deleted records of this replica, which can copy the result instead. If no replica has that
-/// result, the round stays pending, and must not block the purging of later deletions.
+/// Lets the replica purge its deleted records when compaction lacks disk space or input. A
+/// confirmed round no longer needs them, because the replica can copy the result instead. If no
+/// replica has that result, the round stays pending, and must not block later purges.
 pub(crate) fn release_deleted(replica: &Partition) {
-    // Read the offset first: a round ordered after the next check starts there or later.
+    // Read the offset first, so that a round ordered after the check below can't start earlier.
     let start = replica.view.local_start_offset();
     let rounds = replica.view.read().rounds;
     if rounds.unconfirmed().is_none() && rounds.last() > replica.log.prefix().round {
@@ -45,7 +45,7 @@ pub(crate) fn release_deleted(replica: &Partition) {
     }
 }
 
-/// Requests the log start offsets of `followers`. Returns the groups with more obsolete records.
+/// Queries the leaders of `followers` for obsolete records. Returns the groups that have new ones.
 pub(crate) async fn request_all(
     partitions: Arc<Partitions>,
     followers: Vec<Arc<Partition>>,
@@ -64,8 +64,8 @@ async fn request(partitions: &Partitions, replica: Arc<Partition>) -> Option<Gro
     is_extended.then(|| replica.group())
 }
 
-/// Called when the copy of the leader's prefix, which ends at `prefix_end`, lacks `bytes` of disk
-/// space. The leader's snapshot is going to replace the log here.
+/// Frees space when the copy of the leader's prefix, which ends at `prefix_end`, lacks `bytes` of
+/// disk space. This is safe because the leader's snapshot will replace the local log.
 pub(crate) async fn free_space_for_copy(
     partitions: &Partitions,
     replica: &Partition,
@@ -82,7 +82,7 @@ pub(crate) async fn free_space_for_copy(
     }
 }
 
-/// The end of the local records that the leader has deleted.
+/// Returns the offset before which the leader has deleted this replica's local records.
 async fn deleted_end(partitions: &Partitions, replica: &Partition) -> Option<i64> {
     let leader = partitions.leadership(replica.group())?.leader;
     let start = peers::obsolete_end(partitions, replica, leader.broker).await?;

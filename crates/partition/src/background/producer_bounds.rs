@@ -18,7 +18,7 @@ use crate::requests::Partitions;
 use crate::state::command::Command;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// How long a leader waits for a quorum: until the next check.
+/// How long a leader waits for a quorum to commit a new bound.
 const PROPOSE_TIMEOUT: Duration = INTERVAL;
 
 /// Adjusts the bounds of the partitions led here, until the task is aborted.
@@ -65,11 +65,10 @@ async fn propose(replica: Arc<Partition>, producers_max: u32) {
 
 #[derive(Debug, PartialEq, Eq)]
 struct Bounds {
-    /// The configured bound.
     configured: u32,
-    /// The bound with which all partitions fit.
+    /// The per-partition bound that keeps the total within the broker's limit.
     fair: u32,
-    /// At least half of the total is free.
+    /// At least half of the broker's total producer capacity is free.
     has_capacity: bool,
 }
 
@@ -79,7 +78,7 @@ impl Bounds {
         let has_capacity = counts.iter().sum::<usize>() <= all as usize / 2;
         let (mut free, mut fair) = (all as usize, configured);
         for (place, count) in counts.iter().enumerate() {
-            // Partitions with few producers leave more to the others.
+            // Partitions with few producers leave their unused share to the larger partitions.
             let share = free / (counts.len() - place);
             if *count > share {
                 fair = fair.min(share as u32).max(PARTITION_PRODUCERS_MIN);

@@ -39,13 +39,13 @@ const REBUILDS_MAX: usize = 4;
 /// The last purge of a replica.
 struct Purged {
     replica: Weak<Partition>,
-    /// Log start offset or end of the obsolete records, round of the compacted prefix, and the end
-    /// of the deleted records if the purge is one of obsolete records.
+    /// The purge offset, the round of the compacted prefix and, for a purge of obsolete records,
+    /// the end of the deleted records.
     inputs: (i64, u64, Option<i64>),
     first: FirstEntry,
     slack_bytes: u64,
-    /// The slack has a lost entry, or it is compacted and this replica leads a follower whose disk
-    /// is full.
+    /// Whether the slack contains a lost entry, or is already compacted while a follower of this
+    /// leader has a full disk.
     is_urgent: bool,
     /// A checkpoint for `first` was requested. After a failure, the next full check allows another
     /// attempt.
@@ -58,7 +58,7 @@ pub(crate) struct Purger {
     purged: BTreeMap<GroupId, Purged>,
     /// At most one task, which returns the groups that it has rebuilt checkpoints for.
     rebuilding: JoinSet<Vec<GroupId>>,
-    /// Followers that the current full check has found refusing entries.
+    /// Local follower replicas that the current full check has found to be refusing entries.
     refusing: Vec<Arc<Partition>>,
     /// At most one task, which returns the groups that have more obsolete records.
     requesting: JoinSet<Vec<GroupId>>,
@@ -75,7 +75,7 @@ impl Purger {
         replica: &Arc<Partition>,
         is_full: bool,
     ) -> Result<(), ReadError> {
-        // Read the offset first: a round ordered after the next check starts there or later.
+        // Read the offset first, so that a round ordered after the check below can't start earlier.
         let start = replica.view.local_start_offset();
         let group = replica.group();
         if is_full && replica.group.refuses_entries() {
@@ -131,7 +131,7 @@ impl Purger {
             _ => {
                 let log = Arc::clone(&replica.log);
                 let slack_bytes = partitions.run_blocking(move || {
-                    // An index with a gap would be misread instead of failing.
+                    // An early purge keeps the index, because a gap in it would cause wrong reads.
                     if is_purging && !is_early {
                         log.delete_index_before(first)?;
                     }
@@ -227,8 +227,8 @@ fn leads_full_follower(partitions: &Partitions, replica: &Partition) -> bool {
         && (replica.group.voters().iter()).any(|voter| is_full(voter.broker))
 }
 
-/// Chooses the replicas to rebuild next, given the slack of each: none while the total is within
-/// `limit`, else the largest ones until 25% of the limit is free.
+/// Chooses the replicas whose checkpoints to rebuild. If the total slack exceeds `limit`, returns
+/// the replicas with the most slack, until 25% of the limit is free.
 fn choose<T>(mut slacks: Vec<(u64, T)>, limit: u64) -> Vec<T> {
     let total: u64 = slacks.iter().map(|(bytes, _)| bytes).sum();
     if total <= limit {

@@ -46,7 +46,7 @@ struct Round {
 impl Round {
     fn new(number: u64, by_time: bool, is_full: bool) -> Round {
         Round {
-            // Only a full round visits idle partitions, and it can have any round number.
+            // Only a full round visits idle partitions, so it always checks by size.
             by_size: is_full || number.is_multiple_of(SIZE_CHECK_ROUNDS),
             by_time,
             is_full,
@@ -82,7 +82,7 @@ impl TimeChecks {
 
 /// Checks the replicas on this broker, round by round, until the task is aborted.
 pub(crate) async fn run(partitions: Arc<Partitions>) {
-    // At most one per replica. Aborted with this task.
+    // The running trims, at most one per replica. They are aborted with this task.
     let mut trims = JoinSet::new();
     let retries = partitions.raft.retries();
     let mut purger = Purger::default();
@@ -180,7 +180,7 @@ async fn check(
     if offset.is_err() || by_time {
         retries.report(CHECK, group, &offset);
     }
-    // After an eviction during the search, the search has skipped retained records.
+    // Discard the result after a concurrent eviction, which makes the search skip retained records.
     let offset = offset?.filter(|_| replica.view.local_start_offset() == start);
     progress.trimming.store(offset.is_some(), Ordering::Relaxed);
     let time = cutoff.map(|_| Premise::Time(now_ms));

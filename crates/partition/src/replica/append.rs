@@ -397,7 +397,7 @@ impl Appender {
 
     fn command_of(batches: &[QueuedBatch]) -> Command {
         Command::Append(match batches {
-            // A slice would keep its whole request in memory as long as it is cached.
+            // Copy the batch, since a cached slice would keep the whole request in memory.
             [only] if only.batch.len() <= APPEND_COPIED_BYTES_MAX => {
                 Bytes::copy_from_slice(&only.batch)
             }

@@ -43,7 +43,7 @@ impl BackupPin {
         }
     }
 
-    /// Waits only for the current pin, so that consecutive backups starve no caller.
+    /// Waits until the current pin ends, ignoring later pins so that callers never starve.
     pub(crate) async fn wait(&self) {
         let pin = self.get();
         while pin.is_some_and(|it| Instant::now() < it.until) && self.get() == pin {

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval while records arrive or the disk is nearly full.
+/// The measurement interval while records arrive or the disk is nearly full.
 const MEASURE_INTERVAL_SHORT: Duration = Duration::from_millis(100);
 
 /// Disk that the data directory is on.
@@ -127,7 +127,7 @@ impl Disk {
         Err(self.describe_refusal())
     }
 
-    /// Why producers are refused; `None` if they are not.
+    /// Why produce requests are rejected; `None` if they are accepted.
     pub fn refusal(&self) -> Option<String> {
         (self.ledger.refuses_producers()).then(|| self.describe_refusal())
     }

@@ -54,8 +54,8 @@ impl Times {
 }
 
 impl Partition {
-    /// Returns the lag at `committed`. Each disk read decrements `disk_reads`, and none is made at
-    /// 0. Blocks.
+    /// Returns the lag at `committed`. `disk_reads` is the remaining budget of disk reads, and is
+    /// decremented for each read. Blocks.
     pub fn unread(&self, committed: i64, disk_reads: &mut usize) -> Unread {
         let next = committed.max(self.view.log_start_offset());
         let records = (self.view.high_watermark() - next).max(0);
@@ -80,7 +80,7 @@ impl Partition {
         self.unread_times.keep(offset, time_ms);
     }
 
-    /// Until the timestamp has been read, the manifest gives an upper bound.
+    /// Returns a remote record's cached timestamp, or else an upper bound from the manifest.
     fn remote_time_at(&self, offset: i64) -> Option<i64> {
         self.unread_times.of(offset).flatten().or_else(|| {
             let manifest = self.view.read().current_manifest();

@@ -62,7 +62,7 @@ pub(crate) struct MinInsync<T> {
     appenders: Arc<Appenders>,
     /// Newest term in which clients are served.
     served_term: AtomicU64,
-    /// Newest term in which the high watermark is lowered before clients are served.
+    /// The newest term in which this leader began to restore the previous leader's hold.
     hold_restored_in: AtomicU64,
     /// The required number of replicas; 0 if a majority is enough.
     needed: AtomicUsize,
@@ -106,8 +106,8 @@ impl<T: Send + 'static> MinInsync<T> {
         }
     }
 
-    /// Whether this replica, as the leader of `term`, may serve clients. If not, it soon may: it
-    /// first holds back the entries that the previous leader held back.
+    /// Whether this replica, as the leader of `term`, may serve clients. Returns `false` until it
+    /// has held back the entries that the previous leader held back.
     pub(crate) fn serves(self: &Arc<Self>, term: u64) -> bool {
         if self.served_term.load(Ordering::Acquire) >= term {
             return true;
@@ -126,8 +126,8 @@ impl<T: Send + 'static> MinInsync<T> {
         false
     }
 
-    /// Holds back the records under the log's hold, and the entries from `lacked` on, until enough
-    /// replicas have synced them.
+    /// Holds back the records covered by the hold in the log, and the entries from index `lacked`
+    /// on, until enough replicas have synced them.
     async fn take_back(self: Arc<Self>, term: u64, lacked: Option<u64>) {
         if self.needed() == 0 {
             self.note(None).await;
@@ -209,8 +209,8 @@ impl<T: Send + 'static> MinInsync<T> {
         waiting.push_back(entry);
     }
 
-    /// Releases entries as enough replicas sync them, while this replica leads `term` and needs
-    /// more than a majority.
+    /// Releases entries as enough replicas sync them. Runs while this replica leads `term` and
+    /// `min.insync.replicas` exceeds a majority.
     async fn follow(self: Arc<Self>, term: u64) {
         let mut synced = self.group.synced();
         // An earlier leader may have held back any entry that precedes this term.

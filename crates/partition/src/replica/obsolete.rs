@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 /// The offsets before which a replica's records are known to be obsolete.
 #[derive(Debug, Default)]
 pub(crate) struct Obsolete {
-    /// Applies to the Raft log and to the compacted prefix.
+    /// The end of the deleted records, in both the Raft log and the compacted prefix.
     deleted_end: AtomicI64,
-    /// Applies to the Raft log only.
+    /// The end of the compacted records, which are obsolete only in the Raft log.
     pub(crate) compacted_end: AtomicI64,
 }
 
@@ -20,7 +20,7 @@ impl Obsolete {
         self.compacted_end.load(Ordering::Relaxed)
     }
 
-    /// Returns whether more records are deleted than before.
+    /// Advances the end of the deleted records. Returns whether it moved.
     pub(crate) fn extend_deleted(&self, end: i64) -> bool {
         self.deleted_end.fetch_max(end, Ordering::Relaxed) < end
     }

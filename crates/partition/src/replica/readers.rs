@@ -90,7 +90,7 @@ impl Readers {
         }
     }
 
-    /// The clients that have fetched within `period`, with the milliseconds since then.
+    /// Returns the clients that fetched within `period`, each with the ms since its last fetch.
     pub(crate) fn within(&self, period: Duration, now_ms: i64) -> Vec<(String, IpAddr, i64)> {
         let seen = self.0.lock().unpoisoned();
         let recent = seen.iter().filter_map(|seen| {

@@ -12,11 +12,11 @@ const EXCESS_MAX: u64 = 16 << 20;
 /// Progress of retention on a replica.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// A deletion is waiting for a quorum; there is one at a time.
+    /// Whether a trim is waiting for a quorum. At most one trim is in flight.
     pub(crate) trimming: AtomicBool,
     /// The last check by size that found nothing to delete.
     pub(crate) size_checked: Mutex<Option<SizeCheck>>,
-    /// A check by time is due, or the last one stopped at its limit of bytes.
+    /// Whether a check by time is due, or the last check stopped at its byte limit.
     pub(crate) is_expiring: AtomicBool,
 }
 

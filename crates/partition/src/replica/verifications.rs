@@ -27,9 +27,9 @@ pub struct Confirmation {
 /// The verification state of a transactional batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Its transaction is open in the partition.
+    /// The batch's transaction is open in the partition.
     Open,
-    /// It may begin the transaction, with this confirmation.
+    /// The batch may begin the transaction with this confirmation.
     Confirmed(Confirmation),
     /// The coordinator must verify the transaction first.
     Unconfirmed,

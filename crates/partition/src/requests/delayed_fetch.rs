@@ -10,7 +10,7 @@ use crate::state::isolation::Isolation;
 use crate::state::view::PartitionView;
 use crate::state::waiters::Waiter;
 
-/// A request that waits at its partitions.
+/// A delayed request, registered with each of its partitions.
 pub struct DelayedFetch {
     waiter: Arc<Waiter>,
     views: Vec<Arc<PartitionView>>,
@@ -18,7 +18,7 @@ pub struct DelayedFetch {
 }
 
 impl DelayedFetch {
-    /// Waits for `bytes` more readable bytes in all partitions, counted from their end offsets.
+    /// Waits for a total of `bytes` more readable bytes after the partitions' end offsets.
     pub fn register(
         seen: Vec<(Arc<PartitionView>, i64)>,
         isolation: Isolation,

@@ -25,14 +25,14 @@ impl FetchBudget {
         }
     }
 
-    /// A permit for `bytes`, if all of them are free.
+    /// Acquires a permit for `bytes` if that much budget is free.
     pub(crate) fn try_take(&self, bytes: usize) -> Option<BudgetPermit> {
         let kib = u32::try_from(bytes.div_ceil(1024)).ok()?;
         Arc::clone(&self.kib).try_acquire_many_owned(kib).ok()
     }
 
-    /// A permit for `bytes`. Only a response without a permit may `wait`: two responses
-    /// that wait for each other's bytes would wait forever.
+    /// Acquires a permit for `bytes`. Only a response that holds no permit may `wait`, because two
+    /// responses that wait for each other's budget would deadlock.
     pub async fn take(&self, bytes: usize, wait: bool) -> Option<BudgetPermit> {
         let kib = (bytes / 1024 + 1).min(self.kib_max) as u32;
         match Arc::clone(&self.kib).try_acquire_many_owned(kib) {

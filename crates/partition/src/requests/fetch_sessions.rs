@@ -85,8 +85,8 @@ fn try_take(free: &Arc<Semaphore>, count: usize) -> Option<OwnedSemaphorePermit>
     Arc::clone(free).try_acquire_many_owned(count).ok()
 }
 
-/// A session copies its topic names, and its limit counts only partitions. It therefore accepts no
-/// name that is longer than a topic's can be.
+/// Whether a topic name exceeds the maximum length. Such names are never stored, because a session
+/// copies its names and its size limit counts only partitions.
 fn has_oversized_name(request: &FetchRequest) -> bool {
     let mut topics = request.topics.iter();
     topics.any(|it| matches!(&it.topic, TopicRef::Name(name) if name.len() > TOPIC_NAME_BYTES_MAX))
@@ -171,7 +171,7 @@ impl FetchSessions {
             Arc::clone(&cached.session)
         });
         let session = session.ok_or(ResponseError::FetchSessionIdNotFound)?;
-        // A client advances the epoch only after a response, so none is valid during a request.
+        // A client bumps the epoch only after a response, so a concurrent request is invalid.
         let mut session = (session.try_lock_owned().ok())
             .filter(|session| session.epoch == request.session_epoch)
             .ok_or(ResponseError::InvalidFetchSessionEpoch)?;
@@ -202,7 +202,7 @@ impl FetchSessions {
     fn close(&self, id: i32) {
         if id != NO_SESSION {
             let removed = self.shard(id).remove(&id);
-            // Dropped outside the lock, because that visits all partitions of the session.
+            // Drop the session outside the lock, because dropping it visits all its partitions.
             drop(removed);
         }
     }

@@ -160,7 +160,7 @@ impl Incoming {
         })
     }
 
-    /// Validates the batch unless that takes long.
+    /// Validates the batch, unless decompressing it would take too long.
     pub fn quick_check(self, inspects: bool) -> Result<QuickCheck, Refused> {
         let inspects = inspects || self.topic.settings.compaction.is_some();
         if inspects && self.records.len() > QUICK_CHECK_COMPRESSED_BYTES_MAX && self.is_compressed()
@@ -277,7 +277,7 @@ impl Checked {
         self.unconfirmed.is_some()
     }
 
-    /// Adds the confirmation that a batch needs to begin a transaction, if there is one.
+    /// Attaches the cached confirmation, if any, that lets the batch begin a transaction.
     pub fn confirmed(mut self) -> Checked {
         let Some(header) = &self.unconfirmed else {
             return self;

@@ -51,7 +51,7 @@ impl Partitions {
 }
 
 impl Partition {
-    /// Makes a decision as the leader of this partition, by its configs in `image`.
+    /// Creates a decision that depends on this replica's leadership and the configs in `image`.
     pub fn decide<A>(&self, action: A, image: &Arc<Image>) -> Decision<A> {
         let partition = Premise::Partition {
             topic: self.topic.clone(),

@@ -104,7 +104,7 @@ impl Partitions {
         self.raft.leadership(group)
     }
 
-    /// An empty view and the leader epoch of a coordinator that this broker leads.
+    /// Returns an empty view and the leader epoch for a coordinator group that this broker leads.
     pub fn coordinator(&self, group: GroupId) -> Option<(Arc<PartitionView>, i32)> {
         let term = self.raft.group(group)?.ready_term()?;
         let epoch = i32::try_from(term).unwrap_or(i32::MAX);
@@ -171,8 +171,8 @@ impl Partitions {
         })
     }
 
-    /// Returns a follower's broker whose full disk leaves the partition without a majority that can
-    /// store records. A record that is appended then would block the deletions behind it.
+    /// Returns a broker whose full disk leaves the partition without a majority that can store
+    /// records. A record appended in that state could not commit, and would block later deletions.
     pub(crate) fn blocking_full_broker(&self, slot: &PartitionSlot) -> Option<u32> {
         let disks = self.metadata.capacity.disks.load();
         let is_full = |replica: &&ReplicaId| {

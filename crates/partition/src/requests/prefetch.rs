@@ -74,7 +74,7 @@ struct Read {
 }
 
 impl Read {
-    /// Blocks. The fetch repeats a read without a result, and reports any error.
+    /// Reads the records. Blocks. On `None`, the fetch repeats the read and reports any error.
     fn run(&self) -> Option<Records> {
         if self.sender.is_closed() {
             return None;
@@ -86,8 +86,8 @@ impl Read {
             .filter(|it| it.bytes > 0)
     }
 
-    /// As [`Read::run`], for records that no fetch waits for. A first batch beyond the limit of the
-    /// read needs more budget.
+    /// As [`Read::run`], for records that no fetch is waiting for. Acquires extra budget if the
+    /// first batch exceeds the read's limit.
     fn run_ahead(mut self, budget: &FetchBudget) -> Option<(Read, Records)> {
         let records = self.run()?;
         let excess = records.bytes.saturating_sub(self.range.bytes_max);
@@ -119,7 +119,7 @@ struct State {
 pub enum Prefetched {
     /// The records. The permit belongs to them until they are sent.
     Records(Records, BudgetPermit),
-    /// The records may exceed the rest of this response, and stay for the next one.
+    /// The records may not fit into this response, and stay cached for the next one.
     TooLarge,
     /// The caller must read the records.
     Missing,
@@ -165,8 +165,8 @@ impl Prefetcher {
         });
     }
 
-    /// Starts a read that the caller takes at once, unless it is prefetched already. Its thread
-    /// continues with the next range, which suits a consumer of a single partition.
+    /// Starts the read that the caller needs now, unless it is already prefetched. The same thread
+    /// then reads the next range, which suits a consumer of a single partition.
     pub fn start_two(&self, replica: &Arc<Partition>, range: ReadRange) {
         let Some(first) = self.prepare(replica, range) else {
             return;
@@ -216,7 +216,7 @@ impl Prefetcher {
         }
     }
 
-    /// Returns `None` if the read is registered already, or if there are too many.
+    /// Registers a read. Returns `None` if it is a duplicate, or too many reads are registered.
     fn register(
         &self,
         key: Key,
@@ -276,7 +276,7 @@ impl Prefetcher {
     }
 }
 
-/// Drops old results until none is left.
+/// Drops expired results periodically, until the cache is empty.
 async fn expire(state: Weak<Mutex<State>>) {
     loop {
         tokio::time::sleep(EXPIRY_INTERVAL).await;

@@ -25,7 +25,7 @@ use crate::requests::batch_error::Refused;
 use crate::requests::registry::PartitionSlot;
 use crate::state::producers::BatchRefusal;
 
-/// The default `request.timeout.ms` of producers. A batch in flight is not older.
+/// The default `request.timeout.ms` of producers, which bounds the age of an in-flight batch.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// The position of a batch among those that its producer sends to a partition.
@@ -49,7 +49,7 @@ impl Sequenced {
         })
     }
 
-    /// A hash, because the name of an unknown topic can have any length.
+    /// Hashes the key, because the name of an unknown topic can have any length.
     fn key(self, topic: &TopicRef) -> u64 {
         let mut hasher = DefaultHasher::new();
         (topic, self.partition, self.producer_id, self.producer_epoch).hash(&mut hasher);
@@ -109,7 +109,7 @@ impl RefusedBatches {
     pub fn add(&self, topic: &TopicRef, slot: Option<&PartitionSlot>, batch: Sequenced, code: i16) {
         let is_retried = ResponseError::try_from_code(code).is_some_and(|error| {
             (error.is_retriable() && error != ResponseError::CorruptMessage)
-                // As in Kafka, every failed verification counts.
+                // As in Kafka, a failed transaction verification is recorded too.
 || matches!(error, ResponseError::ConcurrentTransactions | ResponseError::InvalidTxnState | ResponseError::TransactionAbortable)
         });
         let replica = slot.and_then(PartitionSlot::replica);

@@ -132,8 +132,8 @@ impl Registry {
         self.internal.as_ref()
     }
 
-    /// Error for a missing topic or partition: `unknown`, or a retriable one while this broker has
-    /// not caught up with the metadata, since the topic may exist.
+    /// Returns the error for a missing topic or partition: `unknown`, or a retriable error while
+    /// this broker has not caught up with the metadata, since the topic may exist.
     pub fn missing(&self, unknown: ResponseError) -> ResponseError {
         if self.caught_up {
             unknown
@@ -324,7 +324,7 @@ mod tests {
         image.topics.insert(name.to_owned(), Arc::new(topic));
     }
 
-    /// The groups that the registry finds. Checks that each leads to its current slot.
+    /// Returns the groups in the registry's index. Checks that each maps to its current slot.
     fn indexed_groups(registry: &Registry) -> Vec<u64> {
         let mut groups: Vec<u64> = registry.by_group.keys().map(|group| group.0).collect();
         groups.sort_unstable();

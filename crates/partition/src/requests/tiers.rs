@@ -20,10 +20,10 @@ const EXCESS_FRACTION: u64 = 32;
 /// Compaction does not wait for a copy that has made no progress for this long.
 const COPY_STALL_SECONDS: u64 = drave_base::scaled!(3_600, 10);
 
-/// Why a change had no effect, or may have had none. The caller continues from the manifest.
+/// Why a change failed or has an unknown outcome. The caller resumes from the manifest.
 #[derive(Debug, thiserror::Error)]
 pub enum TierError {
-    /// The change may not be committed.
+    /// The proposal failed, or its outcome is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The state machine has refused the change.
@@ -32,7 +32,7 @@ pub enum TierError {
 }
 
 impl Manifest {
-    /// Whether a round of compaction must wait, because the copy in progress would begin again.
+    /// Whether a compaction round must wait, because it would force the ongoing upload to restart.
     pub(crate) fn delays(&self, order: &Order) -> bool {
         let round = Synced {
             round: order.round,
@@ -50,7 +50,7 @@ impl Manifest {
 }
 
 impl Partition {
-    /// Must succeed before the object is uploaded, and must not be repeated for an object.
+    /// Prepares an upload. Call it only once per object, and upload only after it has succeeded.
     pub async fn prepare_upload(&self, object: ObjectId) -> Result<(), TierError> {
         self.change_tiers(TierChange::Prepare(object)).await
     }
@@ -65,8 +65,8 @@ impl Partition {
         self.change_tiers(TierChange::Abort).await
     }
 
-    /// Keeps only `nodes` of the stable chain, unless a commit has followed the object `after`, or
-    /// a later record is not local.
+    /// Truncates the stable chain to `nodes`. Fails if `after` is not the last committed object, or
+    /// if a record after `nodes` is not local.
     pub async fn rewind_uploads(
         &self,
         after: Option<ObjectId>,
@@ -101,7 +101,7 @@ impl Partition {
         Ok(by_time.max(self.end_of_excess(tiering.local_retention_bytes)?))
     }
 
-    /// The end of the records that have reached a copy lag. Blocks.
+    /// Returns the end of the records that have exceeded the copy lag, by time or size. Blocks.
     pub fn end_of_copy_lag(&self, tiering: Tiering) -> Result<i64, ReadError> {
         let by_time = match tiering.copy_lag_ms {
             Some(0) => return Ok(i64::MAX),
@@ -113,7 +113,7 @@ impl Partition {
         Ok(by_time.max(self.end_of_excess(tiering.copy_lag_bytes)?))
     }
 
-    /// The offset after which the local log has `limit` bytes.
+    /// Returns the offset from which the local log holds about `limit` bytes.
     fn end_of_excess(&self, limit: Option<i64>) -> Result<i64, ReadError> {
         let start = self.view.local_start_offset();
         match limit.map(i64::cast_unsigned) {

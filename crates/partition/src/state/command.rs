@@ -75,7 +75,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// The offset at which this command makes an unused local log start.
+    /// The start offset that this command sets on an unused local log, if any.
     pub(crate) fn first_offset(&self) -> Option<i64> {
         match self {
             Command::BeginImport { offset } => Some(*offset),

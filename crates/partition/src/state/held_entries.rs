@@ -13,7 +13,7 @@ use drave_raft::Applied;
 use drave_storage::Unpoisoned;
 use serde::{Deserialize, Serialize};
 
-/// The limit above which entries are merged, because writes continue while a replica is down.
+/// The limit on tracked entries. Further entries, as written while a replica is down, are merged.
 const ENTRIES_MAX: usize = 4096;
 
 /// A limit on the high watermark. It is recorded in the log, so every later leader respects it.
@@ -102,7 +102,7 @@ impl HeldEntries {
     }
 
     /// Releases the entries of `term` before `synced_end`, and passes the new end offsets to
-    /// `show`. Returns whether there were any.
+    /// `show`. Returns whether any entry was released.
     pub(crate) fn release(&self, term: u64, synced_end: u64, show: impl FnOnce(Ends)) -> bool {
         let mut queue = self.lock();
         if self.term() != term {

@@ -126,7 +126,7 @@ pub(crate) struct PartitionMachine {
     keys: Keys,
     /// Live bytes since waiting fetches were last notified.
     appended_bytes: i64,
-    /// Live bytes since no transaction was open: the most that can become stable at once.
+    /// Live bytes appended since no transaction was open; an upper bound on newly stable bytes.
     unstable_bytes: i64,
     /// Last stable offset when waiting fetches were last notified.
     last_stable_offset: i64,
@@ -174,7 +174,7 @@ impl PartitionMachine {
                 (batch, base_offset),
                 clock,
             ) {
-                // The remains of a compacted batch must not open a transaction.
+                // An imported batch that compaction has emptied must not open a transaction.
                 Verdict::New if origin == Origin::Source && batch.record_count() == 0 => {
                     BatchOutcome::Appended { base_offset }
                 }
@@ -198,7 +198,7 @@ impl PartitionMachine {
         self.has_aborted |= !aborted.is_empty();
         log.add_aborted(aborted, &mut self.keys);
         if appended.bytes < payload.len() {
-            // A fault, since the leader validated the payload. Readers stop here too.
+            // Unexpected, since the leader validated the payload. Readers also stop at this batch.
             outcomes.push(BatchOutcome::Refused(BatchRefusal::Malformed));
         }
         self.appended_bytes += appended.live_bytes as i64;

@@ -77,9 +77,9 @@ pub struct ProducerDescription {
     pub id: i64,
     /// The newest producer epoch that the partition has seen.
     pub epoch: i16,
-    /// -1 if it has not appended in this epoch.
+    /// The producer's last sequence number, or -1 if it has not appended in this epoch.
     pub last_sequence: i32,
-    /// When it last appended, in ms since 1970.
+    /// The time of the producer's last append, in ms since 1970.
     pub active_at: i64,
     /// The producer's transaction state in this partition.
     pub transactions: ProducerTransactions,
@@ -122,7 +122,7 @@ impl Producers {
         }
     }
 
-    /// Whether a batch's epoch and revision are newer than its producer's; `None` without revision.
+    /// Whether the batch's (epoch, revision) exceeds its producer's; `None` if it has no revision.
     fn is_newest(&self, batch: &Batch<'_>) -> Option<bool> {
         let name = (batch.producer_epoch(), revision_of(batch)?);
         let known = self.by_id.get(&batch.producer_id());
@@ -278,7 +278,7 @@ impl Producers {
         aborted
     }
 
-    /// Forgets all producers. None may have an open transaction.
+    /// Forgets all producers. No transaction may be open.
     pub(crate) fn clear(&mut self) {
         self.remove(self.by_id.keys().copied().collect::<Vec<_>>());
     }
@@ -302,7 +302,7 @@ impl Producers {
         self.remove(expired);
     }
 
-    /// If there are too many producers, evicts the least recently active ones, plus 1/8 so that
+    /// Above the limit, evicts the least recently active producers down to 7/8 of it, so that
     /// evictions are rare. Producers with an open transaction are neither evicted nor counted.
     fn remove_surplus(&mut self) {
         let producers_max = self.bound.unwrap_or(PRODUCERS_MAX_DEFAULT).max(8) as usize;

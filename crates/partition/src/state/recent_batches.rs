@@ -68,7 +68,7 @@ impl RecentBatches {
         });
     }
 
-    /// Whether an earlier batch may have been displaced.
+    /// Whether the list is full, so that an earlier batch may have been evicted.
     pub(crate) fn is_full(&self) -> bool {
         self.count == PRODUCER_BATCHES_MAX
     }

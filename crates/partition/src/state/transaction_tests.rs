@@ -75,7 +75,7 @@ fn a_batch_that_arrives_after_its_marker_begins_no_transaction() {
 
 #[test]
 fn a_late_marker_does_not_end_the_next_transaction() {
-    // Transaction version 1 keeps the epoch. Version 2 gives the marker the next transaction's.
+    // Transaction version 1 keeps the epoch. In version 2, the marker carries the next epoch.
     for (epoch, sequence) in [(0, 1), (1, 0)] {
         let mut replica = Replica::new();
         let begin = |spec, revision| named(&bytes_of(spec), revision);

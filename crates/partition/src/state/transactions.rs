@@ -35,11 +35,11 @@ const NONE: i64 = -1;
 /// Transactions of one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerTransactions {
-    /// Offset of the first record of its open transaction, -1 if none is open.
+    /// Offset of the first record of the producer's open transaction, or -1.
     pub first_offset: i64,
-    /// Offset of its last marker, -1 if it has none.
+    /// Offset of the producer's last marker, or -1.
     pub marker_offset: i64,
-    /// Epoch of the coordinator that wrote this marker, -1 if there is none.
+    /// Epoch of the coordinator that wrote the last marker, or -1.
     pub coordinator_epoch: i32,
 }
 
@@ -82,12 +82,12 @@ pub(crate) fn confirmed_at(batch: &Batch<'_>) -> Option<i64> {
         .map(|at| at - 1)
 }
 
-/// Returns the batch with the revision of its transaction.
+/// Returns the batch with its transaction's revision stored in the header.
 pub(crate) fn named(batch: &[u8], revision: u64) -> Bytes {
     record_batch::with_base_offset(batch, -1 - i64::try_from(revision).unwrap_or(i64::MAX))
 }
 
-/// The revision of a batch that is [`named`].
+/// Returns the revision that [`named`] has stored in the batch, if any.
 pub(crate) fn revision_of(batch: &Batch<'_>) -> Option<u64> {
     u64::try_from(-1 - batch.base_offset()).ok()
 }
@@ -163,7 +163,7 @@ impl Transactions {
         })
     }
 
-    /// Forgets the transactions that began, and the markers, at or after `offset`.
+    /// Forgets the markers at or after `offset`, and the transactions that began at or after it.
     pub(crate) fn rewind(&mut self, offset: i64) {
         self.open.retain(|first| *first < offset);
         self.by_producer.retain(|_, known| {

@@ -93,7 +93,7 @@ pub struct PartitionView {
 }
 
 impl PartitionView {
-    /// A log without records, led since `term`.
+    /// Creates the view of an empty log whose current leader epoch is `term`.
     pub(crate) fn empty(term: u64) -> PartitionView {
         let view = PartitionView::default();
         view.write().log.observe(Applied {
@@ -180,7 +180,7 @@ impl PartitionView {
         if !self.withheld.add(entry, ends) {
             return self.reset(shared);
         }
-        // Deleted records need no further replicas.
+        // Deleted records are never held back.
         self.show(Ends {
             high_watermark: shared.log.start_offset(),
             last_stable_offset: shared.log.start_offset(),
@@ -196,7 +196,7 @@ impl PartitionView {
     }
 
     /// Holds back the committed records from `offset` on, while this replica leads `term` and too
-    /// few replicas have them.
+    /// few replicas have synced them.
     pub fn take_back(&self, term: u64, offset: i64) {
         // No entry can be applied while the lock is held.
         let shared = self.read();
@@ -215,7 +215,7 @@ impl PartitionView {
             last_stable_offset: now.last_stable_offset,
         };
         if self.withheld.add(last, ends) {
-            // Deleted records need no further replicas.
+            // Deleted records are never held back.
             let offset = offset.max(shared.log.start_offset());
             (self.high_watermark).store(offset, Ordering::SeqCst);
             (self.last_stable_offset).fetch_min(offset, Ordering::SeqCst);

@@ -45,7 +45,7 @@ pub(crate) struct Waiter {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The isolation level of the waiting fetch, and the bytes that it lacks.
+    /// The isolation level of the waiting fetch, and the bytes that it still needs.
     missing: Option<(Isolation, i64)>,
     places: Vec<Place>,
     /// The places with `is_changed`.
@@ -78,7 +78,7 @@ impl Waiter {
         self.state.lock().unpoisoned()
     }
 
-    /// Begins to wait for `bytes` more in all partitions, unless a place is marked already.
+    /// Starts waiting for a total of `bytes` new bytes, unless a place is already marked.
     pub(crate) fn begin_wait(&self, isolation: Isolation, bytes: i64) {
         let mut state = self.lock();
         state.missing = state
@@ -155,12 +155,12 @@ impl Waiters {
         self.registered.lock().unpoisoned()
     }
 
-    /// A fetch gets this before it reads the partition, to detect changes until it registers.
+    /// The current revision. A fetch takes it before a read, to detect changes before it registers.
     pub fn revision(&self) -> Revision {
         Revision(self.revision.load(Ordering::SeqCst))
     }
 
-    /// Notifies the waiters of more bytes that they can get.
+    /// Notifies the waiters that more bytes are readable.
     pub(crate) fn notify(&self, new: NewBytes) {
         let mut registered = self.lock();
         self.revision.fetch_add(1, Ordering::SeqCst);

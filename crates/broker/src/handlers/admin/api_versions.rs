@@ -38,7 +38,7 @@ const SHARE_VERSION_MAX: i16 = 2;
 /// Kafka's feature for streams groups.
 pub(crate) const STREAMS_VERSION: &str = "streams.version";
 const STREAMS_VERSION_MAX: i16 = 1;
-/// Kafka's features that follow [`FEATURE`].
+/// The Kafka features whose levels are derived from [`FEATURE`].
 pub(crate) const PROTOCOLS: [&str; 4] = [
     TRANSACTION_VERSION,
     GROUP_VERSION,

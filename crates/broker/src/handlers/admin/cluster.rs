@@ -54,8 +54,8 @@ pub(crate) async fn describe_cluster(
             ))));
     }
     let include_fenced = context.version >= 2 && request.include_fenced_brokers;
-    // `drave cluster` requests fenced brokers, and learns from the fields below that this broker
-    // has just started.
+    // `drave cluster` requests fenced brokers, and does not wait for this broker to catch up: the
+    // fields below show that the broker has just started.
     if !include_fenced {
         wait_caught_up(&broker).await?;
     }
@@ -91,7 +91,7 @@ pub(crate) async fn describe_cluster(
         .with_cluster_id(StrBytes::from_string(kafka_uuid(view.image.cluster_id)))
         .with_controller_id(controller)
         .with_brokers(brokers);
-    // Only `drave cluster` reads these fields. Their cost is proportional to the partitions.
+    // Only `drave cluster` reads these fields, whose cost grows with the number of partitions.
     if include_fenced && (context.rights).have(Operation::Describe, Resource::Cluster) {
         let fields = &mut response.unknown_tagged_fields;
         fields.insert(metadata_state::TAG, broker.metadata.state().encode());
@@ -150,7 +150,7 @@ pub(crate) async fn describe_cluster(
     Ok(response)
 }
 
-/// Reports the one data directory: bytes of each partition, and free and total bytes of its disk.
+/// Describes the broker's only data directory: partition sizes, and free and total disk space.
 pub(crate) async fn describe_log_dirs(
     broker: Arc<Broker>,
     context: Context,

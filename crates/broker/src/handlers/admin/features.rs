@@ -76,8 +76,8 @@ async fn update_all(
     done_or_refusal(broker.metadata.submit(command).await)
 }
 
-/// Returns the change to [`DISABLED_FEATURES`], even if the image has it already: the image may be
-/// stale.
+/// Returns the change to [`DISABLED_FEATURES`] for one update. A change that the image already
+/// contains is returned too, because the image may be stale.
 fn switch(
     image: &Image,
     update: &FeatureUpdateKey,

@@ -39,8 +39,8 @@ use crate::handlers::duplicates::distinct_by;
 use crate::handlers::lookup::{missing_topic, not_hosted};
 use crate::handlers::throttling::check_mutation;
 
-/// First version of Metadata that distinguishes a leader without the client's listener from no
-/// leader.
+/// First Metadata version that distinguishes a leaderless partition from one whose leader lacks the
+/// client's listener.
 const MISSING_LISTENERS: i16 = 6;
 /// How long a Metadata request waits for leaders of the topics that it creates.
 const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -273,7 +273,7 @@ fn not_caught_up(version: i16, requested: Vec<RequestedTopic>) -> MetadataRespon
         .with_topics(topics.collect())
 }
 
-/// Error code of a topic that the image lacks.
+/// Returns the error code for a topic that is not in the metadata image.
 fn missing(broker: &Broker, name: &TopicName) -> i16 {
     match drave_metadata::state::names::topic_name_fault(name.as_str()) {
         Some(_) => ResponseError::InvalidTopicException.code(),

@@ -32,7 +32,7 @@ use crate::handlers::outcome::nullable_text;
 
 /// Client id of the balancer, which distinguishes its reassignments from an operator's.
 pub const BALANCER_CLIENT_ID: &str = "drave-balancer";
-/// First version with `allow_replication_factor_change`; before, the factor may always change.
+/// First version with `allow_replication_factor_change`. Earlier versions always allow a change.
 const FACTOR_IS_GUARDED: i16 = 1;
 
 /// The requested partitions of a topic, with the errors found before the controller is called.

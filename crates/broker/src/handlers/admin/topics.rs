@@ -63,7 +63,7 @@ pub(crate) async fn create_topics(
     let deadline = Instant::now() + timeout;
     let configs = request.topics.iter().flat_map(|topic| &topic.configs);
     let configs = configs.map(|it| (&*it.name, it.value.as_deref().unwrap_or_default()));
-    // A timeout is ignored here: config validation rejects the topics that need the level.
+    // After a timeout, config validation rejects the topics that need a higher feature level.
     drop(broker.metadata.wait_for_level(configs, deadline).await);
     let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.clone()));
     let mut wanted = Vec::new();
@@ -145,7 +145,7 @@ pub(crate) async fn create_topics(
 
 fn new_topic(broker: &Broker, topic: CreatableTopic) -> Result<NewTopic, Refusal> {
     audit_topic::check_creation(&broker.config, &topic.name)?;
-    // As in Kafka, this error takes precedence: `--if-not-exists` relies on it.
+    // As in Kafka, TOPIC_ALREADY_EXISTS takes precedence: `--if-not-exists` relies on it.
     read_topic(broker, &topic).map_err(|invalid| match broker.metadata.image().topic(&topic.name) {
         Some(existing) => {
             let message = format!("Topic '{}' already exists.", existing.name);
@@ -325,8 +325,8 @@ pub(crate) async fn delete_topics(
     DeleteTopicsResponse::default().with_responses(responses)
 }
 
-/// Deletes a topic by its name or its id, and returns both. If this broker's image lacks the topic,
-/// waits until the image is as new as the controller's before it refuses.
+/// Deletes a topic by name or id, and returns its name and id. If the topic is not in this broker's
+/// image, catches up with the controller before returning an error.
 async fn delete_by_name_or_id(
     broker: &Broker,
     context: &Context,
@@ -373,7 +373,7 @@ async fn delete_by_name_or_id(
                     let known = known.map(|name| TopicName(StrBytes::from_string(name)));
                     return Ok((name.cloned().or(known), found));
                 }
-                // Another client has deleted it; it may exist again under the same name.
+                // Another client has deleted the topic, and may have re-created it.
                 Err(refusal) if refusal.code == ResponseError::UnknownTopicId.code() => {}
                 Err(refusal) => return Err(refusal),
             }

@@ -224,7 +224,7 @@ impl Authorize for DescribeClusterRequest {
     }
 }
 
-/// The principal's authorized operations on the cluster; none without the Describe permission.
+/// The principal's authorized operations on the cluster; empty without the Describe permission.
 pub(super) fn cluster_operations(rights: &drave_auth::authorizer::Permissions, all: i32) -> i32 {
     match all {
         i32::MIN => all,

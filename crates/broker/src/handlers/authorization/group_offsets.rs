@@ -146,7 +146,7 @@ impl Authorize for OffsetFetchRequest {
                 })
             })
         } else {
-            // Version 1 has error codes in its partitions only.
+            // Version 1 has only partition-level error codes.
             let topics = self.topics.take().filter(|_| context.version < 2);
             return Verdict::Denied(
                 OffsetFetchResponse::default()
@@ -182,7 +182,7 @@ fn not_fetched(
     })
 }
 
-/// From version 8 on, a request has several groups.
+/// Authorizes OffsetFetch from version 8 on, where one request can list several groups.
 fn fetch_of_groups(
     request: &mut OffsetFetchRequest,
     context: &Context,

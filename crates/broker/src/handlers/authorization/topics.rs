@@ -182,7 +182,7 @@ impl Authorize for CreatePartitionsRequest {
 }
 
 impl Authorize for DeleteTopicsRequest {
-    /// A client that may describe a topic learns whether it exists.
+    /// Only a client with the Describe permission on a topic learns whether the topic exists.
     fn guard(&mut self, context: &Context) -> Verdict<DeleteTopicsResponse> {
         let rights = &context.rights;
         if rights.have(Operation::Delete, Resource::Cluster) {

@@ -295,7 +295,7 @@ fn token_id<'a>(image: &'a Image, secret: &[u8]) -> &'a str {
     token.map_or("", |token| &token.id)
 }
 
-/// The value of a config, or a placeholder if the broker would not accept it.
+/// Returns a config value for the audit log, or a placeholder if the config is unknown or invalid.
 fn value(kind: i8, name: &str, value: Option<&str>) -> Value {
     let Some(value) = value else {
         return Value::Null;

@@ -70,7 +70,7 @@ impl Operator {
     }
 
     /// Catches up with the controller if the client's permissions or credentials are revocable, so
-    /// that an isolated broker never uses stale ones. Returns an error if changes are blocked.
+    /// that an isolated broker never authorizes from stale metadata. Fails if changes are blocked.
     pub(super) async fn catch_up(
         &self,
         context: &Context,
@@ -176,7 +176,7 @@ impl Operator {
         Ok(())
     }
 
-    /// The ACL that allows a change, or why none is needed.
+    /// Describes the ACL that allows a change, or the reason why no ACL is needed.
     fn allowed_by(&self, context: &Context, image: &Image, change: &Described) -> String {
         let mode = self.broker.authorizer.mode();
         let Some(subject) = context.rights.subject() else {

@@ -383,7 +383,7 @@ fn alter_levels(operations: &[Operation<'_>], validate_only: bool) -> Result<(),
     Ok(())
 }
 
-/// Returns the id of a group that may have configs.
+/// Checks that configs can be set for the group, and returns the group id.
 fn check_group(image: &Image, name: &str) -> Result<String, Refusal> {
     let has_capacity = image.group_configs.len() < CONFIGURED_GROUPS_MAX;
     if name.is_empty() {
@@ -421,7 +421,7 @@ fn plain_change(operation: &Operation<'_>) -> Result<Option<String>, Refusal> {
     }
 }
 
-/// New value of a config, `None` for its default.
+/// Returns the new value of a config, or `None` to reset it to its default.
 fn change(
     topic_config: bool,
     operation: &Operation<'_>,

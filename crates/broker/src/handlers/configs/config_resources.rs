@@ -35,7 +35,7 @@ pub(crate) async fn list_config_resources(
             GROUP => image.group_configs.keys().cloned().collect(),
             // Roles are listed only on request, because Kafka's tools don't support them.
             ROLE => image.roles.configs().keys().cloned().collect(),
-            // There are no subscriptions.
+            // drave has no client metrics subscriptions.
             CLIENT_METRICS => Vec::new(),
             _ => {
                 return ListConfigResourcesResponse::default()

@@ -89,7 +89,7 @@ pub(crate) async fn describe_configs(
 struct StaticConfig {
     name: &'static str,
     value_type: ValueType,
-    /// `None`: not set, null in the response.
+    /// `None` if the config is not set; sent as null.
     value: Option<String>,
     is_default: bool,
     /// The default value, if it is known.
@@ -234,7 +234,7 @@ impl Describer<'_> {
             // A renamed setting is also listed under its former key, which tools may look up.
             .flat_map(|setting| setting.keys().map(move |name| (name, setting)))
             .map(|(name, setting)| {
-                // 0 means "three, or as many as there are brokers": tools expect the count.
+                // 0 means 3, or the broker count if that is lower. Tools expect the actual number.
                 let value = match (setting.key, setting.value(config)) {
                     ("default.replication.factor", rule) if rule == "0" => {
                         let brokers = self.image.brokers.len();
@@ -377,8 +377,8 @@ impl Describer<'_> {
             .with_documentation(self.documentation.then(documentation))
     }
 
-    /// A config of [`TOPIC_CONFIGS`]. The first of `values` is in effect, and the rest are its
-    /// synonyms.
+    /// Describes a config in [`TOPIC_CONFIGS`]. The first of `values` is in effect, and the rest
+    /// are its synonyms.
     fn row(
         &self,
         name: &'static str,
@@ -404,7 +404,7 @@ impl Describer<'_> {
     }
 }
 
-/// Kafka describes the parsed value of a config, not the text that was set.
+/// Normalizes a config value, because Kafka returns the parsed value and not the original text.
 pub(crate) fn parsed(kind: Kind, value: &str) -> String {
     let parsed = match kind {
         Kind::Boolean => Some(value.to_ascii_lowercase()),

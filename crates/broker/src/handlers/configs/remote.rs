@@ -16,7 +16,7 @@ use super::mirrors::Tags;
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 
-/// Authorizes actions, of which a restore writes ACLs, users and configs, and can copy any topic.
+/// Authorizes remote storage actions. A restore can write ACLs, users, configs and any topic.
 pub(crate) fn may_operate(context: &Context) -> bool {
     let may = |operation| context.rights.may(operation, Resource::Cluster);
     may(Operation::Alter) && may(Operation::AlterConfigs)

@@ -35,7 +35,7 @@ use crate::handlers::duplicates::distinct_by;
 
 /// First version in which members choose their own ids.
 const OWN_MEMBER_IDS: i16 = 1;
-/// Kafka's numbers for members that use the classic protocol, and the consumer protocol.
+/// Kafka's member type codes for the classic protocol and the consumer protocol.
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
@@ -226,7 +226,7 @@ fn describe_member(id: String, member: Member, image: &Image) -> DescribedMember
         })
 }
 
-/// Partitions of the topics that still exist.
+/// Converts `partitions` to an assignment, omitting deleted topics.
 fn named(partitions: &Partitions, image: &Image) -> Assignment {
     let topics = partitions.topics().filter_map(|(topic, partitions)| {
         let known = image.topic_by_id(topic)?;

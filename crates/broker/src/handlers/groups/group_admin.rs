@@ -42,7 +42,7 @@ const NO_TRANSACTIONS: &str =
 /// First version of DeleteGroups with error messages.
 const ERROR_MESSAGES: i16 = 3;
 
-/// From version 4 on, a request has several keys.
+/// Handles FindCoordinator. From version 4 on, one request can list several keys.
 pub(crate) async fn find_coordinator(
     groups: Arc<Groups>,
     context: Context,

@@ -153,7 +153,7 @@ pub(crate) async fn heartbeat(
     HeartbeatResponse::default().with_error_code(code(alive))
 }
 
-/// Versions from 3 on remove several members.
+/// Handles LeaveGroup. From version 3 on, one request can remove several members.
 pub(crate) async fn leave_group(
     groups: Arc<Groups>,
     context: Context,
@@ -183,7 +183,7 @@ pub(crate) async fn leave_group(
         return LeaveGroupResponse::default().with_error_code(code(only));
     }
     let members = members.into_iter().zip(results).map(|(member, result)| {
-        // Java's admin client looks for the pair of ids that it sent.
+        // Java's admin client looks up the result by the member id and instance id it sent.
         MemberResponse::default()
             .with_member_id(text(member.member_id))
             .with_group_instance_id(member.instance_id.map(text))

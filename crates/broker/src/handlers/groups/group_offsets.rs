@@ -47,7 +47,7 @@ type Lookup = Result<Option<CommittedOffset>, ResponseError>;
 /// Requested partitions by topic, with their committed offsets.
 type Found = Vec<(TopicRef, Vec<(i32, Lookup)>)>;
 
-/// From version 8 on, a request has several groups.
+/// Handles OffsetFetch. From version 8 on, one request can list several groups.
 pub(crate) async fn offset_fetch(
     groups: Arc<Groups>,
     context: Context,
@@ -96,7 +96,7 @@ pub(crate) async fn offset_fetch(
     };
     let found = fetch(&groups, &request.group_id, wanted).await;
     let error_code = found.as_ref().map_or_else(|error| error.code(), |_| 0);
-    // Version 1 has error codes in its partitions only.
+    // Version 1 has only partition-level error codes.
     let found = found.unwrap_or_else(|_| match context.version {
         1 => nothing_found(topics.unwrap_or_default()),
         _ => Vec::new(),
@@ -173,7 +173,7 @@ async fn fetch(groups: &Groups, group: &str, wanted: GroupRequest) -> Result<Fou
     let coordinator = groups.coordinator(group)?;
     loop {
         let image = groups.image();
-        // A consumer that finds no offset resets its position, and does not fetch it again.
+        // Fail during a restore: a consumer that gets no offset resets without retrying.
         if let Some(restore) = image.remote.active_restore()
             && (wanted.partitions.iter().flatten()).any(|(topic, _)| match topic {
                 TopicRef::Name(name) => restore.topics.contains_key(name.as_str()),
@@ -194,13 +194,13 @@ async fn fetch(groups: &Groups, group: &str, wanted: GroupRequest) -> Result<Fou
         });
         match found.await? {
             Ok(found) => return Ok(found),
-            // An earlier coordinator stored offsets of topics that this broker's image lacks.
+            // An earlier coordinator stored offsets of topics that are newer than this image.
             Err(newest) => groups.wait_for_image(newest).await?,
         }
     }
 }
 
-/// Committed offsets of the topics in `image`. An id that it lacks gets the error `missing`.
+/// Returns the committed offsets of the topics in `image`. Unknown topic ids get `missing`.
 fn find(
     image: &Image,
     state: Option<&GroupState>,

@@ -53,7 +53,7 @@ pub(crate) async fn offset_commit(
         Ok(coordinator) => {
             let (group, valid) = (&request.group_id, offsets.valid());
             let knows_epochs = context.version >= MEMBER_EPOCHS;
-            // Versions 2 to 4 have the field.
+            // Only versions 2 to 4 have a retention time.
             let retention_ms = Some(request.retention_time_ms).filter(|it| *it >= 0);
             coordinator
                 .commit_with_retention(
@@ -181,7 +181,7 @@ fn as_offset_commit(partition: TxnOffsetCommitRequestPartition) -> OffsetCommitR
         .with_committed_metadata(partition.committed_metadata)
 }
 
-/// The offsets of a request, of which some may be refused.
+/// The offsets in a commit request, including the rejected ones.
 struct Offsets<'a> {
     groups: &'a Groups,
     image: Arc<Image>,

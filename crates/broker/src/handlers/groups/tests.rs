@@ -81,7 +81,7 @@ where
     let call = Call::new(context, request, Arc::default());
     let key = find(Req::KEY).expect("an API").key;
     let pending = match key {
-        // These nodes have no partitions and no audit log, which a broker involves in deletions.
+        // Bypass dispatch, whose deletions need partitions and an audit log that these nodes lack.
         ApiKey::DeleteGroups => call.on(groups, super::group_admin::delete_groups),
         ApiKey::OffsetDelete => call.on(groups, super::group_offsets::offset_delete),
         _ => dispatch_to_groups(groups, key, call),
@@ -523,7 +523,7 @@ async fn offset_fetch_waits_for_metadata_as_new_as_the_commit() {
     let recreated = Arc::new(with_topic(&before, topic(2)));
     cluster.image.send(recreated.clone()).unwrap();
     call(&groups, 9, commit(&no_member, -1, 7)).await;
-    // As if the coordinator were now a broker whose image lacks the new topic.
+    // Simulate a failover to a coordinator whose image lacks the new topic.
     cluster.image.send(before).unwrap();
     let later = async {
         sleep(Duration::from_millis(200)).await;
@@ -547,7 +547,7 @@ async fn a_member_commit_to_an_offsets_only_group_gets_unknown_member_id() {
     assert_eq!(code_of(refused), ResponseError::UnknownMemberId.code());
 }
 
-/// Java's `removeMembersFromConsumerGroup` looks for the pair of ids that it sent.
+/// Java's `removeMembersFromConsumerGroup` looks up the result by the member and instance ids sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_static_member_is_removed_by_its_instance_id_alone() {
     let cluster = Cluster::start(1).await;

@@ -38,7 +38,7 @@ pub(crate) fn find<'a>(image: &'a Image, topic: &TopicRef) -> Option<&'a Arc<Top
     }
 }
 
-/// Error for a topic or partition that the image lacks.
+/// Returns the error for a topic or partition that is not in the metadata image.
 pub(crate) fn missing(groups: &Groups, topic: &TopicRef) -> ResponseError {
     match (groups.missing_partition(), topic) {
         (ResponseError::UnknownTopicOrPartition, TopicRef::Id(_)) => ResponseError::UnknownTopicId,

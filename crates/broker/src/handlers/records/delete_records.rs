@@ -76,7 +76,7 @@ async fn delete(
     if offset <= replica.view.log_start_offset() {
         return Ok(replica.view.log_start_offset());
     }
-    // A mirrored topic is trimmed only when its source is.
+    // A mirrored topic is trimmed only when its source topic is trimmed.
     let phase = registry.by_name(topic).and_then(|it| it.mirror_phase);
     if phase.is_some_and(|it| it.follows_source()) {
         return Err(ResponseError::PolicyViolation);

@@ -1,4 +1,4 @@
-//! The reads from disk of one response: limits them, and predicts those of the next response.
+//! Limits the disk reads of one response, and predicts the disk reads of the next response.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::prefetch::{Prefetched, is_worthwhile};
 use drave_partition::{Partition, Partitions};
 
-/// With two responses, the device reads one while the other is verified.
+/// Responses to prefetch. With 2, the disk reads one response while the other is verified.
 const RESPONSES_AHEAD: usize = 2;
 
 /// A soft limit on the bytes that one response reads from disk.
@@ -17,16 +17,16 @@ pub(crate) struct DiskReads {
     bytes_max: usize,
     used: usize,
     has_large_read: bool,
-    /// Whether the consumer continues after the records that it gets.
+    /// Whether the consumer's next fetch starts right after the returned records.
     is_sequential: bool,
     /// Whether the request has a single partition.
     is_single: bool,
-    /// Whether the limit has left a partition without records.
+    /// Whether a partition was skipped because the limit was reached.
     pub(crate) has_skipped: bool,
 }
 
 impl DiskReads {
-    /// For a Fetch response.
+    /// Creates the limit for a Fetch response.
     pub(crate) fn sequential(bytes_max: usize, is_single: bool) -> DiskReads {
         DiskReads {
             bytes_max,
@@ -38,7 +38,7 @@ impl DiskReads {
         }
     }
 
-    /// For a ShareFetch response, which may use only a part of the records. It has no limit.
+    /// Unlimited reads for a ShareFetch response, which may use only some of the records.
     pub(crate) fn overlapping() -> DiskReads {
         DiskReads {
             is_sequential: false,
@@ -91,7 +91,7 @@ impl DiskReads {
             (self.has_skipped, self.used) = (true, self.bytes_max);
             return Ok(Default::default());
         }
-        // A half-full read counts in full, so that the response ends where `prefetch` predicts.
+        // Charge a read of at least half its limit in full, to match `prefetch`'s prediction.
         self.used += if records.bytes >= bytes_max / 2 {
             records.bytes.max(bytes_max)
         } else {
@@ -123,14 +123,14 @@ impl DiskReads {
     }
 }
 
-/// A consumer whose limit on reads from disk exceeds any response is slow. It would hold the
-/// prefetch budget for long, and gain little.
+/// Whether to prefetch. A `disk_bytes` above the maximum response size indicates a slow consumer,
+/// which would hold the prefetch budget for a long time and gain little.
 fn may_prefetch(disk_bytes: usize, range: ReadRange) -> bool {
     disk_bytes <= FETCH_BYTES_MAX && range.bytes_max <= PREFETCHED_BYTES_MAX
 }
 
-/// Prefetches the next responses. Each has at most `bytes_max`, and reads about `disk_bytes` from
-/// disk. `next` has the expected reads in order.
+/// Prefetches the next responses. Each response contains at most `bytes_max`, of which about
+/// `disk_bytes` come from disk. `next` lists the expected reads in order.
 pub(super) fn prefetch<'a>(
     partitions: &Partitions,
     disk_bytes: usize,

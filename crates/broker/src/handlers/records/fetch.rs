@@ -33,7 +33,7 @@ use crate::handlers::context::Context;
 
 /// Bounds a request's `max_wait_ms`.
 const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
-/// How long a fetch without records holds back an error of remote storage.
+/// How long a fetch without records delays a remote storage error.
 const REMOTE_ERROR_DELAY: Duration = Duration::from_millis(200);
 /// How often a waiting fetch checks whether a follower has accepted its lease.
 const OFFER_CHECK_INTERVAL: Duration = Duration::from_millis(5);
@@ -41,7 +41,7 @@ const OFFER_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often idle partitions are read although no change was reported.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
-/// Replaces [`SCAN_INTERVAL`] for a consumer that may use read leases, which report no changes.
+/// The [`SCAN_INTERVAL`] for consumers that may use read leases, since lease changes are polled.
 const LEASE_SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn fetch(

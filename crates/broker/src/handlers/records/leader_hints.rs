@@ -38,7 +38,7 @@ impl<'a> LeaderHints<'a> {
         }
         let known = self.partitions.leadership(slot.group)?;
         let broker = known.leader.broker;
-        // This broker leads but may not serve yet: a client sent back to it would retry in a loop.
+        // A hint to this broker while it is not serving yet would cause a client retry loop.
         let itself = broker == self.partitions.broker();
         if itself && error == ResponseError::NotLeaderOrFollower.code() {
             return None;

@@ -40,7 +40,7 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// Partitions of a tiered topic that are searched at the same time.
+/// The maximum number of concurrent searches in the partitions of a tiered topic.
 const SEARCHES_MAX: usize = 16;
 
 /// Response when no record has the timestamp.
@@ -195,7 +195,7 @@ fn is_supported(version: i16, timestamp: i64) -> bool {
     }
 }
 
-/// The offset at a boundary of the tiers. The uploads of a backup alone do not count.
+/// Returns the tier boundary that `timestamp` selects. Backup-only uploads are not a tier.
 fn boundary(shared: &Shared, timestamp: i64, is_tiered: bool) -> Option<i64> {
     let manifest = shared.current_manifest();
     let uploaded_end = is_tiered.then(|| manifest.end(ChainKind::Stable));

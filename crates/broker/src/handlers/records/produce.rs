@@ -38,7 +38,7 @@ use crate::handlers::lookup;
 use crate::handlers::transactions::begin_transaction::{self, Fault, TransactionCoordinator};
 use crate::transactions::TransactionalProducer;
 
-/// Batch for one partition, from [`Incoming`] to queued, or its error.
+/// The batch for one partition at some stage from [`Incoming`] to queued, or its error.
 struct PartitionBatch<T> {
     index: i32,
     slot: Option<Arc<PartitionSlot>>,
@@ -160,7 +160,7 @@ pub(crate) fn produce(
     }))
 }
 
-/// The producer of a request's transactional batches, if it has any and is authorized.
+/// Returns the producer of the request's transactional batches, if any, after authorizing it.
 fn producer_of(
     request: &ProduceRequest,
     rights: &Permissions,
@@ -206,7 +206,7 @@ async fn add_refused(
     let led = refused.filter_map(|requested| requested.slot.as_ref()?.leader().ok());
     let refused: Vec<_> = led.map(|(replica, _)| replica).collect();
     if !refused.is_empty() {
-        // If it fails, the producer can still abort.
+        // If the verification fails, the producer can still abort.
         let added = coordinator.verify(producer, begin_transaction::names(&refused), true);
         if let Ok(Err(
             error @ (ResponseError::ProducerFenced | ResponseError::InvalidProducerIdMapping),

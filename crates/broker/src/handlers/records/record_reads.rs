@@ -19,7 +19,7 @@ use super::disk_reads::DiskReads;
 /// The remote reads of one response.
 pub(crate) struct RemoteReads<'a> {
     pub reader: &'a Arc<Reader>,
-    /// The loads of the partitions that had no records yet.
+    /// The pending remote loads of the partitions that have returned no records yet.
     pub loading: Loading,
     /// Whether the last error came from remote storage.
     pub has_failed: bool,
@@ -44,7 +44,7 @@ pub(crate) async fn read(
     disk: &mut DiskReads,
     remote: &mut RemoteReads<'_>,
 ) -> Result<(Records, Option<BudgetPermit>), ResponseError> {
-    // Local first, because records can be evicted at any moment, and never return.
+    // Try the local log first: eviction can move records to remote storage at any time, never back.
     let error = match read_local(partitions, replica, wanted, disk).await {
         Ok(read) => return Ok(read),
         Err(error) => error,
@@ -79,8 +79,8 @@ async fn read_local(
     }
 }
 
-/// Acquires budget for `records`. If the budget is exhausted, waits when they are the `first` of
-/// their response, and otherwise returns no records.
+/// Acquires budget for `records`. If the budget is exhausted, waits if they are the `first` records
+/// of the response, and otherwise returns no records.
 async fn take_budget(
     partitions: &Partitions,
     records: Records,
@@ -120,7 +120,7 @@ pub(crate) fn keep_until_sent(chunks: &mut [Bytes], permit: Option<BudgetPermit>
     }
 }
 
-/// Clients retry a failure of remote storage. The reader has logged it.
+/// Maps a remote read error, which the reader has already logged, to a retriable Kafka error.
 pub(crate) fn code_of_remote(replica: &Partition, error: &RemoteError) -> ResponseError {
     match error {
         RemoteError::Local(error) if !matches!(**error, ReadError::OutOfRange { .. }) => {

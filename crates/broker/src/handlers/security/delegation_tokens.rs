@@ -164,7 +164,7 @@ async fn create(
         expires_at_ms_max,
         secret: Secret(secret),
     };
-    // The deletion of a user removes its tokens, and must not miss this one.
+    // Fail if the user changes concurrently: deleting a user must remove this token too.
     let user = clients::user(token.owner.strip_prefix("User:").unwrap_or_default());
     let user = ConfigResource::Broker(clients::key(&user));
     submit(

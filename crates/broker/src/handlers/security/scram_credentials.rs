@@ -34,7 +34,7 @@ use crate::handlers::outcome::{done_or_refusal, nullable_text};
 /// Kafka's range of iterations.
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4_096..=16_384;
 
-/// A user's change: the mechanism, and its credential unless it is deleted.
+/// A change to a user: the mechanism, and the new credential or `None` to delete it.
 type Change = (Mechanism, Option<Credential>);
 
 pub(crate) async fn alter_user_scram_credentials(

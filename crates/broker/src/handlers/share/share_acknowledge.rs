@@ -193,8 +193,8 @@ pub(crate) fn read_batches<'a>(
     read.collect()
 }
 
-/// Acknowledges the records of a member. All partitions commit at the same time. The commits begin
-/// before the result is awaited.
+/// Applies a member's acknowledgements. The commits of all partitions run concurrently, and start
+/// before the returned future is awaited.
 pub(crate) fn acknowledge(
     partitions: &Partitions,
     (group, member): &SessionKey,
@@ -231,7 +231,7 @@ async fn committed(begun: Vec<(TopicPartition, Result<Pending, ResponseError>)>)
     acknowledged
 }
 
-/// Applies a session's final acknowledgements, and releases its other records.
+/// Applies a session's final acknowledgements, and releases its unacknowledged records.
 pub(crate) async fn end_session(
     partitions: &Partitions,
     key: &SessionKey,
@@ -240,7 +240,7 @@ pub(crate) async fn end_session(
 ) -> Result<Acknowledged, ResponseError> {
     let held = partitions.share_sessions.end(key)?;
     let acknowledged = acknowledge(partitions, key, settings, acknowledgements);
-    // After the await, the member may hold the records of a new session.
+    // Release before the await, after which the member may hold records of a new session.
     partitions.abandon_shared(key, &held);
     Ok(acknowledged.await)
 }

@@ -92,7 +92,7 @@ async fn handle_request(
     let change = session_change(&request);
     let sessions = &partitions.share_sessions;
     let known = sessions.fetch(&key, epoch, context.connection, &change)?;
-    // The session has partitions of earlier requests, and permissions may have changed since.
+    // The session includes partitions from earlier requests, whose permissions may have changed.
     let may_read =
         |(topic, _): &TopicPartition| context.rights.authorize_topic_id(Operation::Read, topic);
     let (wanted, denied): (Vec<_>, Vec<_>) = known.into_iter().partition(may_read);

@@ -157,7 +157,7 @@ fn describe_member(id: String, member: Member, image: &Image) -> DescribedMember
         .with_assignment(named(&member.assigned, image))
 }
 
-/// Partitions of the topics that still exist.
+/// Converts `partitions` to an assignment, omitting deleted topics.
 fn named(partitions: &Partitions, image: &Image) -> Assignment {
     let topics = partitions.topics().filter_map(|(topic, partitions)| {
         let name = image.topic_names.get(topic)?;

@@ -36,7 +36,7 @@ use crate::handlers::groups::group_admin::{self, deleted_group};
 use crate::handlers::groups::group_members::{code, text};
 use crate::handlers::outcome::nullable_text;
 
-/// Checks that there is a share group without members.
+/// Checks that the share group exists and has no members.
 fn check_group(broker: &Broker, group: &str) -> Result<(), ResponseError> {
     let coordinator = broker.groups.coordinator(group)?;
     match coordinator.describe_assigned(group, GroupType::Share)? {
@@ -48,7 +48,7 @@ fn check_group(broker: &Broker, group: &str) -> Result<(), ResponseError> {
 
 /// As [`check_group`], and keeps members from joining until the result is dropped.
 fn keep_empty(broker: &Broker, group: &str) -> Result<JoinPause, ResponseError> {
-    // Other groups are not paused, not even briefly.
+    // Check first, so that joins to a non-empty or non-share group are never paused.
     check_group(broker, group)?;
     let pause = broker.groups.coordinator(group)?.pause_share_joins(group);
     check_group(broker, group).map(|()| pause)
@@ -71,7 +71,7 @@ const DEAD_LETTERS_WAIT: &str = "Records are pending for the group's dead-letter
 /// How long the deletion of a share group or its offsets waits for partitions without a leader.
 const LEADERS_WAIT: Duration = Duration::from_secs(3);
 
-/// How often a change is tried while clients that have left the group still use its partitions.
+/// The maximum attempts of a change while former members still use the group's partitions.
 const CHANGE_ATTEMPTS: usize = 5;
 
 const NOTHING_TO_DELETE: &str = "There is no offset information to delete.";
@@ -205,7 +205,7 @@ pub(crate) async fn alter(
     response.with_responses(topics.collect())
 }
 
-/// The partitions that [`change`] changes if some of them are not ready.
+/// Which partitions [`change`] updates if some partitions are not ready.
 #[derive(Clone, Copy, PartialEq)]
 enum Scope {
     Available,
@@ -213,8 +213,8 @@ enum Scope {
 }
 
 /// Changes the offsets of an empty group; see [`drave_partition::share::tickets`]. A partition is
-/// not ready while records wait for the dead-letter queue, because only its state lists them. An
-/// error means that no partition has changed.
+/// not ready while it has pending dead letters, because the change would discard them. An error
+/// means that no partition has changed.
 async fn change(
     broker: &Broker,
     group: &str,
@@ -256,7 +256,7 @@ fn deletions(
     partitions.map(|at| (at, ShareChange::Delete)).collect()
 }
 
-/// The message for a partition or topic error whose code has no useful text in clients.
+/// Returns a message for partition and topic errors whose default text in clients is unhelpful.
 fn message(error: ResponseError) -> Option<StrBytes> {
     match error {
         ResponseError::NonEmptyGroup => nullable_text(DEAD_LETTERS_WAIT),
@@ -356,7 +356,7 @@ pub(crate) async fn delete_groups(
 }
 
 /// Whether every partition has a leader that has loaded its share groups. A replica that is still
-/// opening reports none, and would keep the state of a deleted group.
+/// opening reports no groups, and would keep the state of a deleted group.
 fn are_all_partitions_led(broker: &Broker) -> bool {
     let (image, partitions) = (broker.metadata.image(), &broker.partitions);
     let registry = partitions.registry();

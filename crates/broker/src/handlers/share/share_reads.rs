@@ -47,13 +47,13 @@ pub(crate) struct Member {
     pub is_strict: bool,
     /// The number of records per acquired range in the response.
     pub range_records: i64,
-    /// Set once a partition 0 was unavailable, so that one request waits for that only once.
+    /// Set once partition 0 of a topic was unavailable, so that a request waits for it only once.
     pub is_start_blocked: AtomicBool,
 }
 
 /// Records that a member has acquired.
 pub(crate) struct Delivered {
-    /// Whole batches; some of their records may not be among the acquired ones.
+    /// Whole batches, which may include records that the member has not acquired.
     pub records: Bytes,
     pub acquired: Vec<AcquiredRange>,
     replica: Arc<Partition>,

@@ -28,7 +28,7 @@ const KNOWS_FENCED: i16 = 2;
 /// First version of EndTxn whose response has a new producer epoch (transaction version 2).
 const BUMPS_EPOCH: i16 = 5;
 
-/// Error code for a client that may know only the older error for a fenced producer.
+/// Returns the error code. Clients that predate PRODUCER_FENCED get the older fencing error.
 pub(crate) fn fenced_code<T>(result: Result<T, ResponseError>, knows_fenced: bool) -> i16 {
     match result {
         Err(ResponseError::ProducerFenced) if !knows_fenced => {
@@ -46,8 +46,8 @@ fn producer(id: &TransactionalId, producer: ProducerId, epoch: i16) -> Transacti
     }
 }
 
-/// From version 4 on, which Kafka's brokers use, a request has several transactions and can be
-/// verify-only.
+/// Handles AddPartitionsToTxn. From version 4 on, which Kafka's brokers use, a request lists
+/// several transactions and can be verify-only.
 pub(crate) async fn add_partitions(
     broker: Arc<Broker>,
     context: Context,
@@ -76,7 +76,7 @@ pub(crate) async fn add_partitions(
     response.with_results_by_transaction(join_all(results).await)
 }
 
-/// Adds all partitions, or none if one does not exist or is internal.
+/// Adds all partitions atomically. Adds nothing if any partition is unknown or internal.
 async fn add_topics(
     broker: &Broker,
     context: &Context,

@@ -181,7 +181,7 @@ fn check_batches(
     Ok(next)
 }
 
-/// Checks a `read_committed` read of `offsets`, from a copy of the source up to `end`.
+/// Checks a `read_committed` read of `offsets` from a mirror that has copied the source to `end`.
 pub(super) fn check_committed(
     log: &SourceLog,
     place: TopicPartition,

@@ -36,7 +36,7 @@ const QUIET_MS: u32 = 500;
 const PROMOTION_TIMEOUT_MS: u32 = 5_000;
 const NEW_RECORDS: u64 = 6;
 
-/// Returns a producer for each promotion, whose ids the source uses too.
+/// Returns one producer for each promotion. Their producer ids collide with ids in the source.
 pub(super) async fn prepare(scenario: Arc<Scenario>) -> Result<[Producer; 2]> {
     let client = &mut Client::new(&scenario.cluster);
     let producers = [
@@ -55,8 +55,8 @@ pub(super) async fn prepare(scenario: Arc<Scenario>) -> Result<[Producer; 2]> {
     Ok(producers)
 }
 
-/// Creates the mirror, and waits until it has copied the records that the source has now.
-/// The source's retention overtakes the first copy of one partition.
+/// Creates the mirror, and waits until it has copied the source's current records. In one
+/// partition, the source deletes records before the mirror has copied them.
 pub(super) async fn create(scenario: Arc<Scenario>) -> Result<()> {
     let client = &mut Client::new(&scenario.cluster);
     let withheld = scenario.withhold();
@@ -90,8 +90,8 @@ pub(super) async fn create(scenario: Arc<Scenario>) -> Result<()> {
     .await
 }
 
-/// Checks that a copy that has caught up stops when it is overtaken. Then resyncs it, and another
-/// partition.
+/// Checks that a caught-up mirror stops if the source deletes records that are not copied yet. Then
+/// resyncs that partition and one other.
 pub(super) async fn resync(scenario: Arc<Scenario>) -> Result<()> {
     let client = &mut Client::new(&scenario.cluster);
     let copy = |mirror| {
@@ -256,7 +256,7 @@ async fn wait_for<T>(client: &mut Client, select: impl Fn(Description) -> Option
     }
 }
 
-/// Producers arrive during the promotion, and consumers after it.
+/// Moves producers to the promoted topics during the promotion, and consumers after it.
 async fn move_clients(scenario: &Scenario, topics: &[&str], producer: &Producer) -> Result<()> {
     let producers = places(topics)
         .into_iter()
@@ -339,7 +339,7 @@ async fn resume(scenario: &Scenario, place: TopicPartition) -> Result<()> {
     .map_err(|error| error.context(format!("a consumer of {place:?}")))
 }
 
-/// A Java consumer hangs if its committed leader epoch is above the partition's.
+/// Fetches the group's offset. A leader epoch above the partition's would hang a Java consumer.
 async fn committed_offset(client: &mut Client, place: TopicPartition) -> Result<i64> {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(topic_name(place.0))

@@ -31,7 +31,7 @@ use crate::trace::{self, now_ms};
 pub(crate) const SEED_BASE: u64 = 1_000_000;
 /// A stage finishes within this time after its last fault has begun.
 const STAGE_MS_MAX: u64 = 40_000;
-/// The interval between two checks of the phases: a crashed broker is down at least this long.
+/// The interval between phase checks. A crashed broker stays down for at least this long.
 const STEP_MS: u64 = 5;
 /// The interval between two comparisons of a random replica with the source.
 const COMPARE_MS: u64 = 200;

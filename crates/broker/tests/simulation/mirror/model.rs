@@ -1,4 +1,4 @@
-//! The source's topics and their workload, and the facts that the checker needs.
+//! The source's topics, their workload, and the state that the checker needs.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -47,7 +47,7 @@ pub(super) struct Model {
     pub down_until_ms: u64,
     /// Whether the source's clients have left the topics of the planned promotion.
     pub is_drained: bool,
-    /// The highest high watermark of any replica. DeleteRecords in the source does not pass it.
+    /// The maximum high watermark of any replica. The source deletes no records beyond it.
     pub copied: BTreeMap<TopicPartition, i64>,
     /// The highest log start offset of any replica.
     pub log_starts: BTreeMap<TopicPartition, i64>,
@@ -106,7 +106,7 @@ impl Scenario {
         end
     }
 
-    /// Deletes the withheld records, sometimes except the last one.
+    /// Deletes the withheld records in the source, but sometimes keeps the last one.
     pub(super) fn overtake(&self) {
         let mut model = self.model();
         let log = model.logs.get_mut(&TRIMMED).unwrap();

@@ -14,7 +14,7 @@ use crate::history::ID_HEADER;
 use crate::nodes::Nodes;
 use crate::trace::now_ms;
 
-/// Higher than any Raft term of a run.
+/// The first leader epoch, which is higher than any Raft term in a run.
 const FIRST_EPOCH: i32 = 570;
 const KEYS: u64 = 12;
 const CODECS: [Compression; 5] = [
@@ -28,8 +28,8 @@ const CODECS: [Compression; 5] = [
 /// A record that the source has accepted.
 pub(super) struct Written {
     pub record: Record,
-    /// The offset of its commit marker, or its own outside a transaction. `None` if its
-    /// transaction is open or aborted.
+    /// The offset of the record's commit marker, or of the record if it is non-transactional.
+    /// `None` if its transaction is open or aborted.
     pub committed_at: Option<i64>,
     pub is_compacted: bool,
 }
@@ -50,7 +50,7 @@ pub(super) struct SourceLog {
     pub withheld_from: Option<i64>,
     /// The accepted records by offset.
     pub written: BTreeMap<i64, Written>,
-    /// Every form of every batch: its base offset, and its bytes after the leader epoch.
+    /// Every version of every batch served: its base offset, and its bytes after the leader epoch.
     pub served: BTreeSet<(i64, Vec<u8>)>,
     /// The batches by last offset.
     batches: BTreeMap<i64, Stored>,
@@ -89,7 +89,7 @@ impl SourceLog {
         self.open.values().map(|it| it[0]).min().unwrap_or(self.end)
     }
 
-    /// Returns a whole first batch. The last one can be incomplete, as in Kafka.
+    /// Reads batches. As in Kafka, the first batch is whole, and the last one may be truncated.
     pub(super) fn read(&self, offset: i64, bytes_max: usize) -> Bytes {
         let end = self.withheld_from.unwrap_or(i64::MAX);
         let mut batches = self

@@ -18,7 +18,7 @@ fn a_migration_is_deterministic() {
 #[test]
 #[cfg(feature = "planted-bugs")]
 fn the_checker_finds_each_planted_bug() {
-    /// Each planted bug, with a part of the violation that it causes.
+    /// Each planted bug, with a substring of the expected violation message.
     const PLANTED_BUGS: [(&str, &str); 5] = [
         ("reset-epoch-at-resync", "reuses leader epoch"),
         ("restart-complete-copy", "was discarded"),

@@ -14,7 +14,7 @@ const HUNG_FAILOVER_MS: u64 = 10_000;
 /// A failover needs a few syncs in sequence: votes, the new leader's first entry, and the record.
 const SYNCS_PER_FAILOVER: u64 = 12;
 
-/// Starts a light producer on partitions that all brokers lead.
+/// Starts a light producer on a topic whose leaders are spread over all brokers.
 fn start_orders(lab: &mut Lab) -> Result<Load> {
     let topic = lab.create("orders", EVERY_ORDER, &[])?;
     let orders = lab.produce(topic, LIGHT);
@@ -23,7 +23,7 @@ fn start_orders(lab: &mut Lab) -> Result<Load> {
     Ok(orders)
 }
 
-/// Starts producers whose requests in flight take every disk 5 s to write.
+/// Starts producers that keep 5 s of writes in flight on every disk.
 fn saturate(lab: &mut Lab) -> Result<Load> {
     let topic = lab.create("bulk", &EVERY_ORDER.repeat(2), &[])?;
     lab.limit_disks(&NODES, SLOW_BYTES_PER_SECOND);
@@ -230,7 +230,7 @@ pub(super) fn idle_write(lab: &mut Lab) -> Result<()> {
     Ok(())
 }
 
-/// Five small requests are in flight, as from an idempotent producer. None may wait for another.
+/// Keeps 5 small requests in flight, like an idempotent producer. No request may wait for another.
 pub(super) fn long_link(lab: &mut Lab) -> Result<()> {
     const ROUND_TRIP_MS: u64 = 70;
     let topic = lab.create("distant", &[&NODES], &[])?;
@@ -250,7 +250,7 @@ pub(super) fn long_link(lab: &mut Lab) -> Result<()> {
     Ok(())
 }
 
-/// Every sync takes longer than a single disk may hang, and the disks are not in step.
+/// Every sync on every disk takes 6 to 8 s, longer than the limit for a single hung disk.
 pub(super) fn equally_slow_disks(lab: &mut Lab) -> Result<()> {
     let orders = start_orders(lab)?;
     lab.set_sync_ms(&NODES, 6_000, 8_000);

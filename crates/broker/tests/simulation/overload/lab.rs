@@ -33,7 +33,7 @@ use crate::run::Run;
 use crate::trace::now_ms;
 
 pub(super) const NODES: [usize; 3] = [0, 1, 2];
-/// Every node leads, and has each other node as its successor.
+/// All replica orders, so that each node leads partitions that fail over to each other node.
 pub(super) const EVERY_ORDER: &[&[usize]] = &[
     &[0, 1, 2],
     &[1, 2, 0],
@@ -44,7 +44,7 @@ pub(super) const EVERY_ORDER: &[&[usize]] = &[
 ];
 /// The rate of a disk or link that the bulk producers saturate.
 pub(super) const SLOW_BYTES_PER_SECOND: u64 = 250_000;
-/// The most bytes that a broker may queue for such a disk or for its peers: 1 s of writes.
+/// The most bytes that a broker may queue for a slow disk or for its peers: 1 s of writes.
 pub(super) const QUEUED_BYTES_MAX: usize = SLOW_BYTES_PER_SECOND as usize;
 /// The default memory budget of flow control. A leader may use it when its disk hangs, because the
 /// followers commit without that disk.
@@ -54,7 +54,7 @@ pub(super) const SETUP_MS_MAX: u64 = 60_000;
 /// Time between two observations.
 const STEP_MS: u64 = 10;
 const BROKER_RESOURCE: i8 = 4;
-/// More than the connections that a scenario starts at once.
+/// The task queue's capacity, which exceeds the connections that a scenario starts at once.
 const TASKS_QUEUED_MAX: usize = 1024;
 
 pub(super) struct Lab {
@@ -64,7 +64,7 @@ pub(super) struct Lab {
     pub(super) links: Arc<Links>,
     /// Starts tasks on the clients' host.
     clients: mpsc::Sender<BoxFuture<'static, ()>>,
-    /// The leader epoch and node of each partition's leaders, the current one last.
+    /// Each partition's leader history as (leader epoch, node), oldest first.
     leaders: BTreeMap<TopicPartition, Vec<(i32, usize)>>,
     /// The longest disk or peer queue of any node since [`Lab::reset_observations`].
     queued_bytes_peak: usize,
@@ -391,7 +391,7 @@ impl Lab {
         health[&node].iter().any(|problem| problem.contains(words))
     }
 
-    /// Records a measurement for the run's summary, which has the largest one of each name.
+    /// Records a measurement. The run's summary shows the maximum for each name.
     pub(super) fn record(&mut self, name: &'static str, value: u64) {
         let known = self.figures.entry(name).or_default();
         *known = value.max(*known);

@@ -50,7 +50,7 @@ pub(super) fn catch_up(lab: &mut Lab) -> Result<()> {
     let mut peak = 0;
     let ms_max = 2 * total * 1_000 / SLOW_BYTES_PER_SECOND;
     let ms = lab.wait_for("the follower to catch up", ms_max, |lab| {
-        // These bytes are in the memory of either broker, or were read in vain.
+        // Bytes that are read but not synced are in either broker's memory, or were discarded.
         let read = lab.traffic(LEADER).read_bytes - read_before;
         peak = peak.max(read.saturating_sub(lab.traffic(LAGGING).synced_bytes));
         lab.log_bytes(LAGGING, topic) >= total
@@ -72,7 +72,7 @@ pub(super) enum Bottleneck {
     Link,
 }
 
-/// Adds a replica beside a producer whose partition has a replica on the same broker.
+/// Adds a replica to a broker that also hosts a replica of a partition being produced to.
 pub(super) fn reassignment(
     lab: &mut Lab,
     round_trip_ms: u64,

@@ -16,7 +16,7 @@ use crate::cluster::TopicPartition;
 use crate::history::records_of;
 use crate::trace::now_ms;
 
-/// More catalogs than are written between three searches of the collector.
+/// The limit on catalogs in the bucket: more than are written during 3 scans of the collector.
 const CATALOGS_MAX: usize = 8;
 
 fn read(store: &State, node: &Node) -> Result<Bytes> {
@@ -47,7 +47,7 @@ pub(super) fn walk(
         let bytes = read(store, node)?;
         if node.level > 0 {
             let mut children: Vec<Node> = drave_raft::codec::decode(VERSION, &bytes)?;
-            // A rewind cuts off the end of a node.
+            // A rewind may have truncated the node.
             children.retain_mut(|it| {
                 it.offsets.end = it.offsets.end.min(node.offsets.end);
                 !it.offsets.is_empty()
@@ -86,7 +86,7 @@ pub(super) fn entry_of(catalog: &Catalog, place: TopicPartition) -> Option<&Part
     topic.partitions.get(place.1 as usize)
 }
 
-/// Checks the replicas that have applied entries which no replica had applied before.
+/// Checks each replica that has applied more entries than any replica checked before.
 pub(super) fn check_replicas(scenario: &Scenario) -> Result<()> {
     let (mut model, store) = (scenario.model(), scenario.store());
     let places: Vec<TopicPartition> = model.logs.keys().copied().collect();

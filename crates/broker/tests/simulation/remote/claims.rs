@@ -14,7 +14,7 @@ use super::store::State;
 use crate::cluster::TopicPartition;
 use crate::history::{ReadRecord, visible};
 
-/// A transaction that has committed an offset, which is greater than those of earlier ones.
+/// A transactional offset commit. Each transaction commits a higher offset than the earlier ones.
 #[derive(Clone, Debug)]
 pub(super) struct Commit {
     pub(super) group: &'static str,
@@ -60,7 +60,7 @@ pub(super) fn check_status(scenario: &Scenario) -> Result<()> {
 }
 
 fn check_catalog(model: &Model, store: &State, catalog: &Catalog, at_ms: u64) -> Result<()> {
-    // The model of a restored cluster has no earlier times.
+    // The model of a restored cluster has no history from before the restore.
     if at_ms < model.restored_ms {
         return Ok(());
     }
@@ -68,7 +68,7 @@ fn check_catalog(model: &Model, store: &State, catalog: &Catalog, at_ms: u64) ->
     for place in PLACES {
         let entry = entry_of(catalog, place).unwrap_or(&absent);
         let (start, mut records) = read_committed(store, entry)?;
-        // The model lacks the restored records that were removed before it has read them.
+        // Ignore restored records that were removed before the model could read them.
         records.retain(|it| model.restored_ms == 0 || model.logs[&place].sent.contains_key(&it.id));
         model.check_backup(place, &records, start, at_ms)?;
         restored.logs.insert(place, (start, records));
@@ -123,8 +123,8 @@ fn read_committed(store: &State, entry: &PartitionBackup) -> Result<(i64, Vec<Re
 }
 
 impl Restored {
-    /// A transaction's records must be visible exactly if its offset is, and both if its commit was
-    /// acknowledged before `at_ms`.
+    /// Checks that a transaction's records and offset are either both visible or both invisible.
+    /// They must be visible if the commit was acknowledged before `at_ms`.
     pub(super) fn check_transactions(&self, model: &Model, at_ms: u64) -> Result<()> {
         for (&place, (start, records)) in &self.logs {
             let log = &model.logs[&place];

@@ -29,9 +29,9 @@ pub(super) const GROUP: &str = "readers";
 pub(super) const TRANSACTORS: [&str; 2] = ["short", "long"];
 pub(super) const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
-/// More than the headers of a record and of its batch.
+/// An upper bound on the size of a record header plus a batch header.
 const OVERHEAD_BYTES: u64 = 100;
-/// No transaction times out.
+/// Long enough that no transaction times out.
 const TRANSACTION_TIMEOUT_MS: u64 = 900_000;
 
 /// Runs all clients until writing ends.
@@ -118,7 +118,7 @@ async fn write(
     Ok(())
 }
 
-/// Writes enough batches for a page.
+/// Writes enough batches to fill an index page.
 pub(super) async fn fill(scenario: Arc<Scenario>, place: TopicPartition) -> Result<()> {
     let client = &mut Client::new(&scenario.cluster);
     let mut producer = Producer::init(client, None).await?;

@@ -21,9 +21,9 @@ const STAGE_MS_MAX: u64 = 60_000;
 const REPLICAS_CHECK_MS: u64 = 50;
 const REFERENCES_CHECK_MS: u64 = 500;
 const POLL_MS: u64 = 200;
-/// Longer than the intervals of flushes, backups and the collector.
+/// The idle period, which exceeds the flush, backup and collector intervals.
 const IDLE_MS: u64 = 2_000;
-/// The calls of the backups and searches in that time.
+/// The maximum store calls by backups and the collector during the idle period.
 const IDLE_CALLS_MAX: u64 = 70;
 
 pub(super) struct Driver<'a> {
@@ -169,7 +169,7 @@ impl<'a> Driver<'a> {
         info!(target: "simulation", health = ?store.health, "object store");
     }
 
-    /// Some steps of a restore make no call to the store.
+    /// Triggers faults by restore step, because some steps make no call to the store.
     fn interrupt_restore(&mut self) {
         if self.armed_restore_steps.is_empty() {
             return;

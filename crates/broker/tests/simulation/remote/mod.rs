@@ -32,7 +32,7 @@ use crate::trace::{self, now_ms};
 /// The seeds above this one run the remote storage scenario.
 pub(crate) const SEED_BASE: u64 = 2_000_000;
 const FAULTS_MS: u64 = 12_000;
-/// Less than the default `remote.log.storage.timeout.ms`.
+/// The longest delay of a held response. Less than the default `remote.log.storage.timeout.ms`.
 const HOLD_MS_MAX: u64 = 18_000;
 /// Without faults of brokers, a write takes at most this long, including its client's retries.
 const PRODUCE_MS_MAX: u64 = 2_000;
@@ -75,7 +75,7 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
     (summary, violation)
 }
 
-/// Any four consecutive seeds run every stage.
+/// Runs the stages that `seed` selects. Any 4 consecutive seeds cover every stage.
 fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
     let scenario = driver.scenario.clone();
     scenario.model().has_short_timeouts = matches!(seed % 4, 0 | 3);
@@ -96,7 +96,7 @@ fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
         1 => commit_late(driver)?,
         2 => fail_store_only(driver)?,
         3 if adopt => {
-            // The second restore has the objects of two clusters.
+            // The second restore reads objects that two different clusters have written.
             restore::recover_from_disaster(driver, adopt, false)?;
             driver.start_clients();
             return restore::recover_from_disaster(driver, scenario.choose(&[false, true]), true);
@@ -120,8 +120,8 @@ fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
     restore::recover_from_disaster(driver, adopt, scenario.choose(&[false, true]))
 }
 
-/// Deletes objects whose records are still local. The leader must upload them again: at the request
-/// of the collector, and without one before it evicts the records.
+/// Deletes objects whose records are still local. The leader must upload them again, both when the
+/// collector requests it and, without a request, before evicting the records.
 fn lose_objects(driver: &mut Driver<'_>) -> Result<()> {
     let scenario = driver.scenario.clone();
     lose_objects_of(driver, TOGGLED, false)?;

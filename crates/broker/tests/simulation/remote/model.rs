@@ -47,7 +47,7 @@ pub(super) struct Scenario {
 pub(super) struct Model {
     /// The bucket of the brokers that start from now on.
     pub(super) url: &'static str,
-    /// Whether those brokers use short store timeouts, so that a run has time for many of them.
+    /// Whether newly started brokers use short store timeouts, so that many occur in a run.
     pub(super) has_short_timeouts: bool,
     /// Whether backup was turned off, and may not have caught up yet.
     pub(super) has_backup_gap: bool,
@@ -90,7 +90,7 @@ pub(super) struct Log {
     pub(super) deletable_end: i64,
     /// Records may be deleted as long as this many bytes remain.
     pub(super) retention_bytes: Option<u64>,
-    /// The newest state that any replica has had.
+    /// The newest tier state seen on any replica.
     pub(super) newest: Option<TierState>,
     /// The last stable offset, by time.
     pub(super) stable_offsets: BTreeMap<u64, i64>,

@@ -104,7 +104,7 @@ async fn undo_deletion(scenario: &Scenario) -> Result<()> {
     Ok(())
 }
 
-/// The catalog to which the original's `latest.json` points. After a late write, it may be deleted.
+/// Returns the catalog named in the original `latest.json`. A late write may name a deleted one.
 fn latest_catalog(scenario: &Scenario) -> Option<Catalog> {
     let mut store = scenario.store();
     let bucket = store.bucket(ORIGINAL);
@@ -243,7 +243,7 @@ fn destroy(driver: &mut Driver<'_>, adopt: bool) -> (Model, Option<Catalog>) {
     (original, latest)
 }
 
-/// Compares the restored cluster with the original. Returns the logs that it continues.
+/// Compares the restored cluster with the original. Returns the models of the restored logs.
 async fn check_restored(
     scenario: Arc<Scenario>,
     original: Model,

@@ -24,7 +24,7 @@ pub(super) const SEPARATE: &str = "file:///simulated/separate";
 /// The driver injects the fault of a trigger within this time.
 pub(super) const STEP_MS: u64 = 10;
 const SLOW_MS: u64 = 30_000;
-/// The upload of an object on a congested link: longer than a round of the backup.
+/// The upload time of an object on a congested link, which exceeds one backup round.
 const CONGESTED_MS: u64 = 1_200;
 const STALE_MS_MAX: u64 = 10_000;
 
@@ -52,11 +52,11 @@ pub(super) type Step = (Method, &'static str, Moment);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
-    /// An error without an effect.
+    /// The call fails and has no effect.
     Unavailable,
-    /// The effect and the response take 30 s.
+    /// The call takes 30 s to take effect and respond.
     Slow,
-    /// An error after the effect.
+    /// The call takes effect, but returns an error.
     LostResponse,
     /// The call times out, and a write takes effect later.
     Late,
@@ -103,7 +103,7 @@ pub(super) enum Hold {
 #[derive(Default)]
 pub(super) struct Bucket {
     pub(super) objects: BTreeMap<String, Bytes>,
-    /// When each key has existed.
+    /// The time range during which each key existed.
     pub(super) lifetimes: BTreeMap<String, Range<u64>>,
     /// Listings show the state at this time.
     pub(super) listed_at_ms: Option<u64>,
@@ -127,14 +127,14 @@ pub(super) struct State {
     pub(super) hold: Hold,
     /// The steps that have yet to trigger a fault of a broker.
     pub(super) armed: Vec<Step>,
-    /// The nodes whose calls have reached such a step.
+    /// The nodes whose calls have reached an armed step.
     pub(super) triggered: Vec<usize>,
     pub(super) calls: u64,
     /// The calls for data objects, except for listings.
     pub(super) data_calls: u64,
     /// How often each fault has had an effect.
     pub(super) injected: BTreeMap<Fault, u64>,
-    /// The keys between their PUT and its HEAD.
+    /// The keys that were written by a PUT and not yet verified by a HEAD.
     unverified: BTreeSet<String>,
     delayed: Vec<(u64, Write)>,
 }

@@ -5,7 +5,7 @@ use super::store::FAULTS;
 use crate::seeds::{assert_all_pass, assert_deterministic, number};
 
 const SEEDS: u64 = 4;
-/// The seeds of CI together must reach each of these.
+/// The seeds that CI runs must together cover all of these events.
 const EVENTS: [&str; 11] = [
     "repacked-page",
     "catalog-delta",
@@ -42,7 +42,7 @@ fn a_restore_is_deterministic() {
 #[test]
 #[cfg(feature = "planted-bugs")]
 fn the_checker_finds_each_planted_bug() {
-    /// Each planted bug, with a seed that runs the stage for it, and a part of the violation.
+    /// Each planted bug, a seed that runs the relevant stage, and part of the violation message.
     const PLANTED_BUGS: [(&str, u64, &str); 6] = [
         ("skip-commit-pause", 1, "is torn"),
         ("evict-before-commit", 1, "are in neither tier"),

@@ -100,7 +100,7 @@ fn sources(partitions: &Partitions, replica: &Partition, preferred: Option<u32>)
 enum Outcome {
     Complete,
     Interrupted,
-    /// The source lacks batches of its prefix.
+    /// The source's prefix has missing batches.
     Corrupt,
 }
 
@@ -131,7 +131,7 @@ impl PrefixCopy<'_> {
             return Ok(Outcome::Interrupted);
         }
         if !self.blocking(matches_digest).await? {
-            // Requested after the transfer, during which the source may have trimmed its prefix.
+            // Request the offset after the transfer, during which the source may trim its prefix.
             let Some(start) = peers::start_offset(self.partitions, replica, broker).await else {
                 return Ok(Outcome::Interrupted);
             };
@@ -139,7 +139,7 @@ impl PrefixCopy<'_> {
             if !is_intact.await? {
                 self.blocking(|log, _| log.discard_copy()).await?;
                 if is_resumed {
-                    // The earlier batches may come from another broker.
+                    // A resumed copy may include another broker's batches, so just retry.
                     return Ok(Outcome::Interrupted);
                 }
                 error!(
@@ -232,7 +232,7 @@ impl PrefixCopy<'_> {
     }
 }
 
-/// The position after the copied batches.
+/// The state of a copy after the batches received so far.
 enum CopyEnd {
     NotYet,
     Complete,
@@ -317,8 +317,8 @@ impl SideData for PrefixCopies {
             let Some(theirs) = peers::prefix(&partitions, &replica, leader.broker).await else {
                 return false;
             };
-            // The leader has purged the entries after this prefix because their records are
-            // deleted, not because a newer prefix replaces them.
+            // The leader has no newer prefix, so it purged the entries after this prefix only
+            // because their records were deleted.
             if theirs.round <= replica.log.prefix().round {
                 return true;
             }
@@ -354,7 +354,7 @@ impl SideData for PrefixCopies {
     }
 }
 
-/// Replaces the prefix if an installed checkpoint needs the next one. Returns whether it did.
+/// Adopts the next prefix if an installed checkpoint needs it. Returns whether it was adopted.
 async fn adopt(partitions: &Arc<Partitions>, replica: &Arc<Partition>) -> Result<bool, ReadError> {
     if !peers::has_to_adopt(partitions, replica).await? {
         return Ok(false);

@@ -40,7 +40,7 @@ pub(super) fn is_only_trimmed<R: RaftLog>(
         Some(offset) => Offset(offset),
         None => match log.store().read_run(copy.round, 0, 1)?.first() {
             Some(first) => Offset(first.position as i64),
-            // A version that can't report the offset keeps at least one batch when it trims.
+            // Versions that can't report the log start offset always keep at least one batch.
             None => return Ok(false),
         },
     };
@@ -51,7 +51,7 @@ pub(super) fn is_only_trimmed<R: RaftLog>(
     let Some(kept) = passed.checked_sub(1).map(|place| copy.points[place]) else {
         return Ok(false);
     };
-    // A trim keeps the batches from that point on, or at least the last one at or before `start`.
+    // A trim keeps the batches from `kept` on, or at least from the last one at or before `start`.
     let (mut first, mut end, mut counted_from, mut bytes) = (None, None, None, 0);
     let scanned = log.scan_prefix(copy, kept.base_offset, CLEANER_READ_BYTES, |stored| {
         if first.is_none() {

@@ -14,7 +14,7 @@ use crate::state::log::ReadError;
 use crate::state::log::prefix::Prefix;
 use crate::state::log::tests::replica::Replica;
 
-/// A replica whose prefix has one batch at each of 600 offsets, and several points.
+/// Returns a replica whose prefix has 600 single-offset batches and several index points.
 fn cleaned() -> (Replica, Prefix) {
     let mut replica = distinct_keys(600);
     let prefix = clean(&mut replica);
@@ -22,7 +22,7 @@ fn cleaned() -> (Replica, Prefix) {
     (replica, prefix)
 }
 
-/// A replica with a copy of those batches of `prefix` whose offsets `keep` accepts.
+/// Returns a replica with a copy of `prefix`, limited to the offsets that `keep` accepts.
 fn copy(source: &Replica, prefix: &Prefix, keep: impl Fn(i64) -> bool) -> Replica {
     let copy = Replica::new();
     let mut records = stored(source, prefix.round);

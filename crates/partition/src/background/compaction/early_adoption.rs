@@ -39,8 +39,8 @@ fn is_reached(next: &Prefix, applied: Option<u64>) -> bool {
     applied.is_some_and(|applied| next.end.index.0 <= applied + 1)
 }
 
-/// A round is confirmed before the following one is ordered. If `next` differs from the majority's
-/// result, so will the result of that following round, which is then replaced with a copy.
+/// A later round on the leader implies that `next` is confirmed. If `next` differs from the
+/// majority's result, the later round's result differs too, and is then replaced with a copy.
 fn is_confirmed(next: &Prefix, leaders: &Prefix) -> bool {
     leaders.round > next.round || (leaders.round, leaders.digest) == (next.round, next.digest)
 }

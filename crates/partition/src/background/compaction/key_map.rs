@@ -92,7 +92,7 @@ impl KeyMap {
         );
     }
 
-    /// Whether a newer record has the key with this hash.
+    /// Whether a record after `offset` has the same key hash.
     pub(super) fn has_newer(&self, hash: Hash128, offset: i64) -> bool {
         self.slots
             .newest(hash)

@@ -85,7 +85,7 @@ pub(super) fn check_space(
 }
 
 /// Returns the end of a round that begins at `start`, has about `records_max` records and ends
-/// before `limit`; `None` if there are no such records.
+/// before `limit`; `None` if that range has no records.
 fn end_of_round<R: RaftLog>(
     log: &PartitionLog<R>,
     start: Position,

@@ -39,7 +39,7 @@ enum Query {
     Digest { round: u64 },
     /// Requests the description of the prefix that the replica serves.
     Prefix,
-    /// Requests that prefix's batches from a position on. The prefix is kept for later requests.
+    /// Requests the served prefix's batches from a position on. Pins the prefix for later requests.
     Batches { round: u64, position: u64 },
     /// Requests the log start offset. Versions without this request respond with `Nothing`.
     StartOffset,
@@ -112,7 +112,7 @@ async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Respo
             Response::StartOffset(start.max(replica.log.prefix_start()))
         }
         Query::ObsoleteEnd => {
-            // Read the offset first: a round ordered after the next check starts there or later.
+            // Read the offset first: a round ordered after the check below can't start earlier.
             let start = replica.view.local_start_offset();
             match replica.view.read().rounds.unconfirmed() {
                 // A majority has yet to run the open round, which reads from an earlier log start
@@ -122,7 +122,7 @@ async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Respo
             }
         }
         Query::Batches { round, position } => {
-            // Lending blocks purges, so it begins only when batches are copied.
+            // Pinning the prefix blocks purges, so pin it only once batches are requested.
             if round == prefix.round {
                 replica.compaction.lend(prefix, Instant::now());
             }
@@ -188,8 +188,8 @@ fn level_max(partitions: &Partitions, broker: u32) -> FeatureLevel {
 /// Interprets the result of a call to a broker with the given [`level_max`].
 fn response_of(called: Result<Response, CallError>, level_max: FeatureLevel) -> Option<Response> {
     match called {
-        // No log is compacted until that broker is upgraded. A newer broker returns the same error
-        // while it starts, and may have a prefix.
+        // The broker predates compaction, so no log is compacted yet. A newer broker returns the
+        // same error during startup, but may have a prefix.
         Err(CallError::UnknownService(..)) if level_max < COMPACTION => {
             Some(Response::Prefix(Prefix::default().encode()))
         }
@@ -249,7 +249,7 @@ fn start_offset_of(response: &Response, level_max: FeatureLevel) -> Option<Optio
     }
 }
 
-/// Returns the offset before which another replica knows the Raft log to be obsolete.
+/// Returns the offset before which, according to another replica, the Raft log is obsolete.
 pub(crate) async fn obsolete_end(
     partitions: &Partitions,
     replica: &Partition,
@@ -261,7 +261,7 @@ pub(crate) async fn obsolete_end(
     }
 }
 
-/// Returns batches of the last requested prefix, from a position on; none after its end.
+/// Returns batches of the last requested prefix from a position on; empty at the end.
 pub(super) async fn batches(
     partitions: &Partitions,
     replica: &Partition,

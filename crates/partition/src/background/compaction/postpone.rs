@@ -46,20 +46,20 @@ pub(super) fn postpone(partitions: &Partitions, replica: &Partition, needed_byte
 
 /// Whether the leader may order a round, as far as disk space is concerned.
 pub(super) enum Fit {
-    /// The round fits, or this partial round does.
+    /// The round fits on disk, possibly after being reduced to a partial round.
     Fits(Order),
     /// A dry run is needed to decide.
     Unknown,
 }
 
-/// The space that a follower has for a round. Its report is 1 s old, and includes a part of the
-/// reserve that a round may not use.
+/// Returns the space that a follower can use for a round. Its disk report is up to 1 s old, and
+/// includes a part of the reserve that a round may not use.
 fn free_space_on(disk: &Disk) -> u64 {
     let free = disk.total.saturating_sub(disk.used);
     free - (free / 2).min(disk.total / MARGIN_FRACTION)
 }
 
-/// The space that enough live followers for a majority have for a round.
+/// Returns the most space that is free on enough live followers to form a majority with the leader.
 fn followers_free_space(partitions: &Partitions, replica: &Partition) -> u64 {
     let (voters, disks) = (
         replica.group.voters(),
@@ -71,7 +71,7 @@ fn followers_free_space(partitions: &Partitions, replica: &Partition) -> u64 {
     let mut free_spaces: Vec<u64> = followers
         .map(|voter| match partitions.count_alive(&[*voter]) {
             0 => 0,
-            // An earlier version sends no report.
+            // Brokers with an older version send no disk report.
             _ => disks.get(&voter.broker).map_or(u64::MAX, free_space_on),
         })
         .collect();
@@ -80,8 +80,8 @@ fn followers_free_space(partitions: &Partitions, replica: &Partition) -> u64 {
     needed.min().unwrap_or(u64::MAX)
 }
 
-/// Checks a round that is due against the disks. Fails with [`ReadError::NoSpace`] if the
-/// round has to wait. A dry run takes as much memory as a round, so it needs `may_dry_run`.
+/// Checks that a due round fits on the disks. Fails with [`ReadError::NoSpace`] if the round has to
+/// wait. A dry run takes as much memory as a round, so it runs only with `may_dry_run`.
 pub(super) async fn check_fit(
     partitions: &Partitions,
     replica: &Arc<Partition>,

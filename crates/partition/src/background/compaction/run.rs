@@ -22,8 +22,8 @@ use crate::state::log::scan::Reach;
 use crate::state::log::{PartitionLog, ReadError};
 use crate::state::view::PartitionView;
 
-/// Returns the offset to which the prefix of `round` is trimmed as it is written: the log start
-/// offset, unless a later round was ordered, which reads the prefix from an earlier one.
+/// Returns the offset to which the prefix of `round` is trimmed as it is written. This is the log
+/// start offset, unless a later round was ordered that reads the prefix from an earlier offset.
 pub(super) fn trim_offset(view: &PartitionView, round: &Round) -> i64 {
     let shared = view.read();
     if shared.rounds.last() == round.order.round {
@@ -136,7 +136,7 @@ impl<R: RaftLog> Job<'_, R> {
         written.inspect_err(|_| self.log.delete_next_run(self.round.order.round))
     }
 
-    /// Returns the dirty part. Fails if the prefix lacks input batches, before or after the read.
+    /// Returns the dirty part of the log. Fails if a trim has deleted input batches of the prefix.
     fn dirty(&self) -> Result<Dirty<'_, R>, ReadError> {
         let offset = Offset(self.round.start_offset);
         self.log.check_untrimmed(self.prefix, offset)?;

@@ -39,8 +39,8 @@ pub(super) fn next_step(
         return (leads && rounds.unconfirmed() == Some(prefix)).then_some(Step::Confirm(prefix));
     };
     if round < rounds.last() {
-        // This round was confirmed before its successor was ordered. If its result differs from the
-        // majority's, so will the last round's.
+        // This round was confirmed before its successor was ordered. A result that differs from the
+        // majority's is detected in the last round, whose result then differs too.
         return Some(Step::Replace);
     }
     match rounds.digest(round) {

@@ -42,9 +42,9 @@ use crate::state::log::prefix::Prefix;
 /// Replicas are checked at this interval, or at `log.cleaner.backoff.ms` if that is shorter.
 const INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
-/// Pause of a replica whose step has failed.
+/// The retry delay after a failed step.
 const RETRY: Duration = Duration::from_secs(10);
-/// Pause of a replica whose step lacks disk space.
+/// The retry delay after a step that lacked disk space.
 const RETRY_POSTPONED: Duration = Duration::from_secs(2);
 const CONFIRMATION: &str = "the confirmation of log compaction";
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,7 +69,7 @@ impl Cleaners {
 
 /// Checks every replica on this broker until the task is aborted.
 pub(crate) async fn run(partitions: Arc<Partitions>) {
-    // At most one per replica. Aborted with this task.
+    // The running steps, at most one per replica. They are aborted with this task.
     let mut steps = JoinSet::new();
     let mut rate = JoinSet::new();
     rate.spawn(follow_rate(Arc::clone(&partitions)));
@@ -132,7 +132,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
                 due.push((replica, step, busy));
             }
         }
-        // The order for which space is kept may have failed.
+        // Release the reserved space if no round uses it, as after a failed order.
         let is_run_due = due.iter().any(|(_, step, _)| matches!(step, Step::Run(_)));
         if !is_run_due && !has_space_users {
             drop(partitions.cleaning.earmark.take());
@@ -185,7 +185,7 @@ async fn follow_rate(partitions: Arc<Partitions>) {
 }
 
 impl Partition {
-    /// Returns the next step. Only with `configs` can that step order a round.
+    /// Returns the replica's next compaction step, which orders a round only if `configs` is set.
     fn next_cleaning_step(&self, configs: Option<Compaction>) -> Option<Step> {
         let rounds = self.view.read().rounds;
         let next = self.compaction.next().map(|next| (next.round, next.digest));
@@ -346,10 +346,10 @@ async fn run_next(
             replica.compaction.set_next(Some(Arc::new(next)));
             Ok(())
         }
-        // The input is stored shortly after the round is known.
+        // The round's input is stored shortly after the round becomes visible.
         Ok(None) if replica.view.read().rounds.unconfirmed() == Some(round) => Ok(()),
         Ok(None) => (copy_from_others(partitions, replica, None, round).await).map(drop),
-        // Other replicas may have purged the entries for a repair, or have a newer, smaller prefix.
+        // Try a copy: peers may have purged the entries to repair from, or have a smaller prefix.
         Err(
             error @ (ReadError::Storage(StorageError::Corrupt { .. })
             | ReadError::Missing { .. }

@@ -27,7 +27,7 @@ pub(crate) struct Estimate {
 
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// A complete prefix that a majority is not yet known to have.
+    /// A complete prefix that a majority has not confirmed yet.
     next: Mutex<Option<Arc<Prefix>>>,
     /// Replaced prefixes, which are deleted once they have no readers.
     former: Mutex<Vec<Arc<Prefix>>>,
@@ -40,7 +40,7 @@ pub(crate) struct Progress {
     ran_at: Mutex<Option<Instant>>,
     /// After a failed step, the earliest time of the next one.
     retry_at: Mutex<Option<Instant>>,
-    /// Size of the next prefix, if the disk could not spare as much as the round reads.
+    /// The estimated size of the next prefix, if the disk lacked space for the round's whole input.
     estimate: Mutex<Option<Estimate>>,
     /// Whether the leader is waiting for a permit to make a dry run.
     pub(crate) wants_dry_run: AtomicBool,
@@ -48,7 +48,7 @@ pub(crate) struct Progress {
     postponement_logged_at: Mutex<Option<Instant>>,
     /// Brokers whose prefix was corrupt, each with the round of that prefix.
     corrupt_sources: Mutex<BTreeMap<u32, u64>>,
-    /// Since when every available source has had a corrupt prefix.
+    /// The time since which all available sources have had a corrupt prefix.
     corrupt_since: Mutex<Option<Instant>>,
     /// Held while prefixes are written or replaced.
     pub busy: Arc<tokio::sync::Mutex<()>>,
@@ -105,7 +105,7 @@ impl Progress {
         (self.corrupt_sources.lock().unpoisoned()).insert(broker, round);
     }
 
-    /// Records that all available prefixes are corrupt, and returns for how long they have been.
+    /// Records that all available prefixes are corrupt. Returns how long this has been the case.
     pub(crate) fn corrupt_for(&self, now: Instant) -> Duration {
         now - *self.corrupt_since.lock().unpoisoned().get_or_insert(now)
     }

@@ -16,7 +16,7 @@ use drave_storage::Unpoisoned;
 use crate::replica::disk::Disk;
 use crate::state::log::ReadError;
 
-/// The store needs up to this fraction more than the batches, for its keys and indexes.
+/// The store's overhead for keys and indexes is at most 1/N of the batch bytes.
 const OVERHEAD_FRACTION: u64 = 4;
 /// An allowance is reserved, and released, in at most this many parts.
 const PARTS_MAX: u64 = 256;
@@ -24,7 +24,7 @@ const PARTS_MAX: u64 = 256;
 /// Reserved space, which is released on drop.
 pub(crate) type Reserved = Box<dyn Send>;
 
-/// The disk as the cleaner sees it, behind a trait for tests.
+/// The cleaner's interface to the disk, which tests can replace.
 pub(crate) trait Space: Send + Sync {
     /// Reserves `bytes`, which may include space that producers can't use.
     fn try_reserve(&self, bytes: u64) -> Option<Reserved>;
@@ -87,12 +87,12 @@ pub(crate) struct Allowance<'a> {
     space: &'a dyn Space,
     /// Reservations and their sizes, in the order of use.
     parts: VecDeque<(u64, Reserved)>,
-    /// Bytes of the parts that were written.
+    /// The reserved bytes that have been written so far.
     used_bytes: u64,
 }
 
 impl<'a> Allowance<'a> {
-    /// Reserves the space for `batch_bytes`, or none of it.
+    /// Reserves the space for `batch_bytes`, all or nothing.
     pub(crate) fn reserve(
         space: &'a dyn Space,
         batch_bytes: u64,

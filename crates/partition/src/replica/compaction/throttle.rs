@@ -30,7 +30,7 @@ struct Limit {
 }
 
 impl Limit {
-    /// When `bytes` more of I/O would complete at the maximum rate.
+    /// Returns when another `bytes` of I/O would complete at the maximum rate.
     fn allowed_after(&self, bytes: u64, now: Instant) -> Instant {
         let seconds = (bytes as f64 / self.bytes_per_second).min(f64::from(u32::MAX));
         self.next_allowed_at.unwrap_or(now).max(now) + Duration::from_secs_f64(seconds)

@@ -50,7 +50,7 @@ impl Grant {
         }
     }
 
-    /// Whether consumers can be redirected. This ends before the lease expires on the follower.
+    /// Whether consumers can be redirected. Becomes false before the follower's lease expires.
     pub(crate) fn is_accepted(&self, now: Instant) -> bool {
         matches!(self.state, State::Accepted { renewed, .. } if now < renewed + LEASE_DURATION / 2)
     }

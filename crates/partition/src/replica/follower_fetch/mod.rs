@@ -13,7 +13,7 @@ use self::grant::Grant;
 
 /// A lease expires this long after its last renewal has arrived.
 pub(crate) const LEASE_DURATION: Duration = Duration::from_secs(2);
-/// A follower lags if it needs longer to apply an entry that its leader has applied.
+/// A follower is lagging if it applies an entry more than this long after its leader.
 pub(crate) const LAG_MAX: Duration = Duration::from_secs(1);
 
 /// The leases of one partition, by the follower's broker.
@@ -36,6 +36,6 @@ pub(crate) struct Lease {
     pub(crate) is_used: bool,
     /// A read has failed, so the next renewal is declined.
     pub(crate) has_failed: bool,
-    /// The lowest offset beyond the log's end that a fetch has waited for, and since when.
+    /// The lowest offset beyond the log end that a fetch has waited for, and when the wait began.
     pub(crate) awaited: Option<(i64, Instant)>,
 }

@@ -104,7 +104,7 @@ pub struct AcquiredRange {
 }
 
 impl AcquiredRange {
-    /// Whether the records have failed so often that the response must contain no others.
+    /// Whether the records have failed so often that they must be alone in a response.
     pub fn is_isolated(&self, deliveries_max: u16) -> bool {
         isolated_count(1, self.deliveries - 1, deliveries_max).is_some()
     }
@@ -349,7 +349,7 @@ impl Acquisitions {
         }
     }
 
-    /// Releases the records for whose holder and lock expiry `due` is true.
+    /// Releases the records for which `due`, given the holder and the lock expiry, returns true.
     fn release(
         &mut self,
         rules: DeliveryRules,
@@ -403,7 +403,7 @@ impl Acquisitions {
     }
 }
 
-/// If the record at `start` must be isolated, the end of the records that may accompany it.
+/// If the record at `start` must be isolated, returns the end of the range to deliver with it.
 fn end_of_isolated(stored: &SharePartition, start: i64, deliveries_max: u16) -> Option<i64> {
     match stored.records.at_or_after(start)? {
         (run, RecordState::Available { deliveries }) if run.start <= start => {
@@ -413,9 +413,9 @@ fn end_of_isolated(stored: &SharePartition, start: i64, deliveries_max: u16) -> 
     }
 }
 
-/// How many of some consecutive records with `failures` deliveries one response may contain; `None`
-/// if they need no isolation. The count shrinks from half the delivery limit, and is 1 for the last
-/// attempt. A record that crashes its consumer therefore never gets another record archived.
+/// Returns how many of `records` consecutive records with `failures` failed deliveries one response
+/// may contain, or `None` for no limit. The count shrinks from half the delivery limit on, and is 1
+/// for the last attempt, so a poison record never causes another record to be archived.
 fn isolated_count(records: i64, failures: u16, deliveries_max: u16) -> Option<i64> {
     if failures > 0 && failures.saturating_add(1) >= deliveries_max {
         return Some(1);

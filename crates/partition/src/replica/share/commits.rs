@@ -19,7 +19,7 @@ use crate::state::command::Command;
 use crate::state::machine::{PartitionMachine, Reply};
 use crate::state::share::stored::{ShareChange, ShareUpdate};
 
-/// Timeout of one proposal, and of a caller that waits for a commit.
+/// The timeout for one proposal, and for a caller's wait for the commit.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state on which an update was decided.

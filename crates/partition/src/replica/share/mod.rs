@@ -103,7 +103,7 @@ pub struct Sharing {
     releases: AtomicU64,
     /// The limit on acquired records is reached, so fetches wait until some are settled.
     is_full: AtomicBool,
-    /// Set if a commit failed, so the settled records are unknown. The next fetch rebuilds them.
+    /// Set if a failed commit left the settled records unknown. The next fetch reloads the state.
     is_over: AtomicBool,
 }
 
@@ -160,7 +160,7 @@ impl Sharing {
 struct Led {
     leader_epoch: i32,
     groups: HashMap<String, Arc<Sharing>>,
-    /// The high watermark at the first fetch of each group whose start is not stored yet.
+    /// The high watermark at each group's first fetch, until the group's start offset is stored.
     first_fetches: HashMap<String, i64>,
 }
 
@@ -200,7 +200,7 @@ impl Shares {
     pub fn get(&self, group: &str, leader_epoch: i32) -> Option<Arc<Sharing>> {
         let mut led = self.led.lock().unpoisoned();
         if led.leader_epoch < leader_epoch {
-            // A fetch that waits for a read still has a reference.
+            // End the old state explicitly, because in-flight fetches may still reference it.
             led.groups.values().for_each(|it| it.end());
             *led = Led {
                 leader_epoch,
@@ -220,7 +220,7 @@ impl Shares {
         })
     }
 
-    /// A group's start offset with `latest`. It does not advance while its commit is retried.
+    /// Returns a group's start offset for the `latest` reset policy. It is stable across retries.
     pub fn latest_start(&self, group: &str) -> i64 {
         let latest = self.view.high_watermark();
         let first_fetches = &mut self.led.lock().unpoisoned().first_fetches;
@@ -332,7 +332,7 @@ impl Shares {
         self.store(sharing, expired).wait().await
     }
 
-    /// The next offset to read for the group; `None` while it is at its limit of acquired records.
+    /// Returns the group's next offset to read; `None` while the group is at its record lock limit.
     pub fn next_offset(
         &self,
         sharing: &Sharing,

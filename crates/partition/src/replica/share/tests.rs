@@ -42,7 +42,7 @@ enum Step {
         count: i64,
         deed: TestAction,
     },
-    /// Commits the oldest pending change, with an entry that may be in the log twice.
+    /// Commits the oldest pending change, possibly with a duplicate of its log entry.
     Commit {
         is_repeated: bool,
     },

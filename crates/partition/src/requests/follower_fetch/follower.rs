@@ -15,7 +15,7 @@ use crate::replica::follower_fetch::{LAG_MAX, LEASE_DURATION};
 use crate::requests::Partitions;
 use crate::requests::registry::PartitionSlot;
 
-/// Time for a declined renewal, the recheck of a waiting fetch, and a consumer's next fetch.
+/// The time to redirect consumers: decline a renewal, recheck waiting fetches and get a new fetch.
 const REDIRECT_TIME: Duration = Duration::from_millis(1_250);
 
 /// Accepts leases from other brokers, if follower fetch is enabled.
@@ -48,8 +48,8 @@ pub(crate) fn serve(partitions: &Arc<Partitions>) {
 }
 
 impl Partitions {
-    /// Redirects the consumers of this broker's followers to the leaders, before a shutdown. Some
-    /// clients keep retrying a follower that has only closed their connection.
+    /// Before a shutdown, redirects consumers from this broker's followers to the leaders. Some
+    /// clients keep retrying a follower that has merely closed their connection.
     pub async fn release_read_leases(&self) {
         self.declines_leases.store(true, Ordering::Relaxed);
         let (registry, mut has_served) = (self.registry(), false);

@@ -20,7 +20,7 @@ use crate::requests::Partitions;
 use crate::requests::registry::{PartitionSlot, Registry};
 
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
-/// The interval while consumers wait for a new lease.
+/// The renewal interval while consumers wait for a new lease.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// The replica that serves a consumer.
@@ -34,7 +34,7 @@ pub enum ReadReplica {
     Pending,
 }
 
-/// The queues of new leases for each broker's task. A queue has a partition at most once.
+/// The queue of new leases for each broker's renewal task. A partition is queued at most once.
 #[derive(Default)]
 pub(crate) struct Renewers(Mutex<BTreeMap<u32, UnboundedSender<Weak<Partition>>>>);
 
@@ -176,7 +176,7 @@ async fn renew_all(
     is_pending
 }
 
-/// Returns the next message about a lease, and whether the lease has ended with it.
+/// Returns the next renewal message for a lease, and whether that message ends the lease.
 fn next_renewal(partition: &Partition, broker: u32, now: Instant) -> (Renewal, bool) {
     let mut grants = partition.read_grants.0.lock().unpoisoned();
     let grant = grants.get_mut(&broker).expect("only this task removes it");

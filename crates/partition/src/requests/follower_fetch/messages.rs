@@ -31,7 +31,7 @@ pub(super) struct Progress {
 }
 
 impl PeerRequest for RenewLeases {
-    /// In the order of the request. `None`: the replica does not serve consumers.
+    /// One entry per lease, in request order; `None` if the replica does not serve consumers.
     type Response = Vec<Option<Progress>>;
     const SERVICE: Service = Service::ReadLeases;
 

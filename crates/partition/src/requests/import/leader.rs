@@ -10,13 +10,13 @@ use crate::requests::registry::{PartitionSlot, Registry};
 use crate::state::command::Command;
 use crate::state::machine::Reply;
 
-/// Why a command had no effect, or may have had none. The caller continues from the log's state.
+/// Why a command failed or has an unknown outcome. The caller resumes from the log's state.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
-    /// The command may not be committed.
+    /// The proposal failed, or its outcome is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The command does not continue the log.
+    /// The command was computed from an outdated state of the log.
     #[error("the batches do not continue the local log")]
     Outdated,
     /// The disk of this broker is full.
@@ -49,7 +49,7 @@ impl Registry {
 }
 
 impl Partitions {
-    /// Reserves disk space for imported batches, which have the priority of produced ones.
+    /// Reserves disk space for imported batches, with the same priority as produced batches.
     pub fn admit_import(&self, slot: &PartitionSlot, bytes: usize) -> Result<(), ImportError> {
         if let Some(broker) = self.blocking_full_broker(slot) {
             return Err(ImportError::DiskFull(broker));

@@ -33,7 +33,7 @@ const DEAD_LETTERS_PAUSE: Duration = Duration::from_millis(50);
 
 /// The result of each partition, from its leader.
 pub type Outcomes = BTreeMap<TopicPartition, Result<(), ResponseError>>;
-/// The ticket of each partition. There are none below [`SHARE_TICKETS`].
+/// The ticket of each partition; `None` below feature level [`SHARE_TICKETS`].
 pub type Prepared = BTreeMap<TopicPartition, Result<Option<Ticket>, ResponseError>>;
 
 /// Sent between brokers: never reorder the variants.
@@ -46,7 +46,7 @@ enum Request {
         group: String,
         changes: Vec<(TopicPartition, ShareChange)>,
     },
-    /// Waits until the group has no dead letters pending in the receiving broker's led partitions.
+    /// Waits until the group has no pending dead letters in the partitions the receiver leads.
     Clear {
         group: String,
         partitions: Vec<TopicPartition>,
@@ -61,7 +61,7 @@ enum Request {
         group: String,
         changes: Vec<(TopicPartition, (ShareChange, Option<Ticket>))>,
     },
-    /// Queries the leader of partition 0 about another partition. Sent from level 11 on.
+    /// Queries partition 0's leader whether another partition was added later. From level 11 on.
     IsAdded {
         group: String,
         partition: TopicPartition,
@@ -336,8 +336,8 @@ impl Partitions {
             .await
     }
 
-    /// The second step. A partition gets [`ResponseError::FencedStateEpoch`] if its ticket is no
-    /// longer valid.
+    /// The second step of an offset change. A partition gets [`ResponseError::FencedStateEpoch`] if
+    /// its ticket is no longer valid.
     pub async fn change_share_group(
         &self,
         group: &str,

@@ -62,8 +62,8 @@ impl ShareSessions {
         self.sessions.lock().unpoisoned()
     }
 
-    /// Opens a session in place of the member's previous one, or continues it. Returns its
-    /// partitions in rotating order, so that none starves.
+    /// Continues the member's session, or replaces it with a new one. Returns the session's
+    /// partitions in rotating order, so that no partition starves.
     pub fn fetch(
         &self,
         key: &SessionKey,

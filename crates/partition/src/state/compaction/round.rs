@@ -9,7 +9,7 @@ use crate::state::list::List;
 use crate::state::log::position::Position;
 
 const VERSION: u8 = 1;
-/// In this version, a round is followed by its [`Order::keys_end`].
+/// In this format version, the encoded round is followed by its [`Order::keys_end`].
 const VERSION_PARTIAL: u8 = 2;
 
 /// A round as the leader orders it. Persisted in the log.
@@ -103,7 +103,7 @@ impl InputBatch<'_> {
         self.source == Source::Log { aborted: true }
     }
 
-    /// The time from which its tombstones or marker may be removed. Producers can't set it.
+    /// The earliest time at which its tombstones or marker may be removed. Producers can't set it.
     pub(crate) fn delete_horizon(&self) -> Option<i64> {
         let horizon = self.batch.delete_horizon();
         horizon.filter(|_| self.source == Source::Compacted)

@@ -32,7 +32,7 @@ impl Rounds {
         self.last
     }
 
-    /// The last round, if a majority has still to finish it.
+    /// The last round, if a majority has not finished it yet.
     pub fn unconfirmed(&self) -> Option<u64> {
         (self.last > 0 && self.confirmed.is_none()).then_some(self.last)
     }

@@ -80,7 +80,7 @@ fn check_produced(
 }
 
 impl Shared {
-    /// Returns `false` if the log is in use.
+    /// Begins an import at `offset`. Returns `false` if the log is in use.
     pub(crate) fn begin_import(&mut self, offset: i64, keys: &mut Keys) -> bool {
         let is_unused = self.import.is_none() && self.log.next_offset() == 0 && offset >= 0;
         if is_unused {
@@ -91,8 +91,8 @@ impl Shared {
         is_unused
     }
 
-    /// Separates an import's batches from the CRC of their predecessor. Offsets alone could join
-    /// the batches from before and after a truncation of the source.
+    /// Splits an import's payload into its batches and the CRC of the preceding batch. Without the
+    /// CRC, batches from before and after a truncation of the source could be joined.
     pub(crate) fn split_import<'a>(&self, payload: &'a [u8]) -> (&'a [u8], Origin) {
         let last = self.import.as_ref().and_then(|it| it.last);
         match payload.strip_suffix(&last.map_or(0, |it| it.crc).to_be_bytes()) {
@@ -133,8 +133,8 @@ impl Shared {
         payload
     }
 
-    /// Describes the end of the import, if `markers` abort exactly the open transactions. An import
-    /// that was committed after they were computed can make them outdated.
+    /// Describes the end of the import, if `markers` abort exactly the open transactions. Batches
+    /// that were imported after the markers were computed can make the markers outdated.
     pub(crate) fn plan_end(&self, markers: &[u8], at_ms: i64) -> Option<Ended> {
         let written_at = Batches::of(markers)
             .next()

@@ -12,7 +12,7 @@ pub struct Import {
     pub last: Option<Fingerprint>,
     /// The offset after the last batch with fewer records than offsets.
     pub sparse_end: i64,
-    /// `None` while producers are refused.
+    /// How the import ended; `None` while it is in progress and producers are rejected.
     pub ended: Option<Ended>,
 }
 

@@ -15,7 +15,7 @@ pub struct LogBatch<'a> {
     pub batch: Batch<'a>,
     /// The payload of its entry.
     pub(super) payload: &'a Bytes,
-    /// Set if the next batch needs another read from disk: the entry at which that read starts.
+    /// The entry at which the next disk read starts, if the next batch needs another read.
     pub(super) next_read: Option<RaftIndex>,
 }
 

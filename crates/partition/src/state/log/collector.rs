@@ -30,7 +30,7 @@ pub(super) struct Collector {
     pub(super) records: Records,
     /// Offset after the last record.
     pub(super) end: Offset,
-    /// The position of `end`, if the read has ended there to stay aligned.
+    /// The position of `end`, if the read stopped early there to stay aligned with disk reads.
     pub(super) cursor: Option<Position>,
 }
 
@@ -60,7 +60,7 @@ impl Collector {
         ControlFlow::Continue(())
     }
 
-    /// Breaks if the records suffice. `next_read` is set if more need another read from disk.
+    /// Breaks once enough records are collected. `next_read` is set at the end of a disk read.
     pub(super) fn proceed(&mut self, next_read: Option<Position>) -> ControlFlow<()> {
         self.cursor = next_read.filter(|next| {
             next.base_offset == self.end
@@ -108,7 +108,7 @@ impl Collector {
     pub(super) fn push_spans(&mut self, block: Block, spans: Vec<Range<usize>>) {
         let is_small = |span: &Range<usize>| span.len() <= FETCH_COPIED_BYTES_MAX;
         let shared = spans.iter().filter(|span| !is_small(span));
-        // A slice keeps the whole buffer, but the fetch budget counts only the records.
+        // A slice keeps the whole buffer in memory, but the fetch budget counts only the records.
         let is_wasteful = shared.map(Range::len).sum::<usize>() < block.heap_bytes() / 4 * 3;
         let is_copied = |span: &Range<usize>| is_wasteful || is_small(span);
         let copied = spans.iter().filter(|span| is_copied(span));

@@ -15,7 +15,7 @@ pub(super) fn epoch_of(term: u64) -> i32 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct EpochStart {
     pub epoch: i32,
-    /// Offset of its first record, or of the next record if it has none.
+    /// Offset of the epoch's first record, or of the next record if the epoch has no records.
     pub offset: Offset,
 }
 

@@ -41,11 +41,11 @@ pub(super) struct Searches {
     compaction_lag: Mutex<Option<Search>>,
 }
 
-/// The time of a batch that has timestamps.
+/// How the time of a batch with timestamps is determined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Age {
     Timestamp,
-    /// The append time, if that is earlier.
+    /// The earlier of the batch's timestamp and its append time.
     Capped,
 }
 
@@ -64,7 +64,7 @@ struct Search {
 }
 
 impl Search {
-    /// Visits a batch that was appended at `appended_at` at the latest.
+    /// Visits a batch that was appended no later than `appended_at`.
     fn visit(&mut self, logged: &LogBatch<'_>, appended_at: i64) -> ControlFlow<()> {
         // A gap expires with the batch after it: a consumer within the gap has missed nothing.
         if logged.end_offset() <= self.end || logged.batch.is_gap() {
@@ -85,9 +85,9 @@ impl Search {
 
     /// Visits a batch of a prefix that was ordered at `ordered_at`.
     ///
-    /// A prefix does not have append times, and `ordered_at` advances with every round. So that a
-    /// batch without timestamps does not stop retention permanently, it also expires together with
-    /// the next batch that has some, as in a segment of Kafka.
+    /// A prefix has no append times, and `ordered_at` advances with every round, so a batch without
+    /// timestamps could block retention permanently. It therefore also expires with the next batch
+    /// that has timestamps, as in a Kafka segment.
     fn visit_compacted(&mut self, logged: &LogBatch<'_>, ordered_at: i64) -> ControlFlow<()> {
         if logged.batch.timestamp_max() < 0 && ordered_at >= self.cutoff {
             self.next_time = Some(ordered_at);
@@ -112,7 +112,7 @@ impl Search {
 }
 
 impl<R: RaftLog> PartitionLog<R> {
-    /// Finds the end of the records from the log start on that are older than `cutoff`. Blocks.
+    /// Returns the end of the expired records at the start of the log, given `cutoff`. Blocks.
     pub(crate) fn end_of_expired(&self, cutoff: i64) -> Result<Expired, ReadError> {
         let start = Offset(self.view.local_start_offset());
         let search = self.search(

@@ -29,7 +29,7 @@ pub struct Exported {
     pub end_offset: i64,
     /// Empty unless the export was `read_committed`.
     pub aborted: Vec<AbortedRange>,
-    /// The round of compaction that the log had at the time.
+    /// The log's compaction round at the time of the export.
     pub round: u64,
 }
 

@@ -73,7 +73,7 @@ struct Patcher<'a> {
 }
 
 impl Patcher<'_> {
-    /// Patches the batches that `collector` admits. Continues with the position after `entries`.
+    /// Patches the batches that `collector` admits. `Continue` holds the position after `entries`.
     fn patch(
         &mut self,
         entries: &[BlockEntry],

@@ -187,7 +187,7 @@ impl OffsetIndex {
     }
 }
 
-/// Distance to the last point, and the end of the dead batches.
+/// The index state in a checkpoint: the distance to the last point, and the end of dead batches.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct IndexCheckpoint {
     has_point: bool,

@@ -29,7 +29,7 @@ pub(super) const PREFIX: &[u8] = b"p";
 pub(super) const PREFIX_START: &[u8] = b"ps";
 /// Key of the next compacted prefix, which will replace the served one.
 pub(super) const NEXT_PREFIX: &[u8] = b"q";
-/// Key of the round and digest of the last next prefix that another replica was serving.
+/// Key of the round and digest of the last prefix known to be served by another replica.
 pub(super) const CONFIRMED_PREFIX: &[u8] = b"qc";
 
 /// Key of the compacted prefix that is being copied from another replica.
@@ -42,12 +42,12 @@ pub(crate) type Keys = Vec<(Bytes, Option<Bytes>)>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Point {
     pub position: Position,
-    /// Greatest timestamp of all records before it, -1 if there is none.
+    /// Maximum timestamp of the records before this position, or -1 if there are none.
     pub timestamp_before: i64,
 }
 
 impl Point {
-    /// Pairs of the point, by offset and by timestamp.
+    /// Returns the point's key-value pairs, one by offset and one by timestamp.
     pub(super) fn keys(&self) -> [(Bytes, Option<Bytes>); 2] {
         let Position { index, base_offset } = self.position;
         let by_offset = codec::encode_fixed(VALUE_VERSION, &(index, self.timestamp_before));
@@ -106,7 +106,7 @@ pub(crate) fn round_key(round: u64) -> Bytes {
     [ROUND, &round.to_be_bytes()].concat().into()
 }
 
-/// Pair of an aborted transaction.
+/// Encodes an aborted transaction as a key-value pair.
 pub(super) fn aborted_pair(aborted: &Aborted) -> (Bytes, Option<Bytes>) {
     let Aborted {
         producer_id,

@@ -29,8 +29,8 @@ impl<R: RaftLog> PartitionLog<R> {
         self.position_after(&self.prefix(), offset)
     }
 
-    /// As [`PartitionLog::position`], for a caller that holds `prefix`. The end of a newer prefix
-    /// would make it skip records.
+    /// As [`PartitionLog::position`], for a caller that holds `prefix`. Using the end of a newer
+    /// prefix would make that caller skip records.
     pub(super) fn position_after(
         &self,
         prefix: &Prefix,

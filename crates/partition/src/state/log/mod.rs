@@ -61,14 +61,14 @@ pub struct PartitionLog<R = Replica> {
     first: ArcSwapOption<Position>,
     /// Readers keep the prefix they started with. A replaced one is deleted after its last reader.
     prefix: ArcSwap<Prefix>,
-    /// The prefix may lack batches before this offset, which a committed deletion has passed.
+    /// Batches of the prefix before this offset may have been removed by a committed deletion.
     prefix_start: AtomicI64,
     searches: expiry::Searches,
     cursors: cursors::Cursors,
 }
 
 impl<R: RaftLog> PartitionLog<R> {
-    /// The log in the store, for its runs.
+    /// The underlying log in the store, which holds the runs of compacted prefixes.
     pub fn store(&self) -> &SharedLog {
         self.raft.store()
     }

@@ -44,9 +44,9 @@ pub struct Prefix {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrefixPoint {
     pub base_offset: Offset,
-    /// Bytes of the batches before it.
+    /// Bytes of the batches before this point.
     pub bytes_before: u64,
-    /// Greatest timestamp before it, -1 if there is none.
+    /// Maximum timestamp of the records before this point, or -1 if there are none.
     pub timestamp_before: i64,
 }
 
@@ -70,13 +70,13 @@ impl Prefix {
         self.offset_of_point(after)
     }
 
-    /// Returns an offset from which on the prefix has at least `bytes`, or its start.
+    /// Returns an offset from which the prefix holds at least `bytes`, or else the prefix's start.
     pub(super) fn offset_by_bytes(&self, bytes: u64) -> Offset {
         let is_enough = |point: &PrefixPoint| self.bytes - point.bytes_before >= bytes;
         self.offset_of_point(self.points.partition_point(is_enough))
     }
 
-    /// Offset of the last of the first `count` points.
+    /// Returns the offset of the point at index `count - 1`, or 0 if `count` is 0.
     fn offset_of_point(&self, count: usize) -> Offset {
         let point = count.checked_sub(1).map(|place| self.points[place]);
         point.map_or(Offset(0), |point| point.base_offset)
@@ -112,7 +112,7 @@ impl Prefix {
 }
 
 impl<R: RaftLog> PartitionLog<R> {
-    /// Bytes of the prefix that the log start offset has not passed.
+    /// Bytes of the prefix that remain after a trim to the log start offset.
     pub(crate) fn prefix_bytes(&self) -> u64 {
         let start_offset = self.view.local_start_offset();
         self.prefix.load().retained_bytes(start_offset)

@@ -78,8 +78,7 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(fills_gap && store.get(keys::CONFIRMED_PREFIX)? == Some(confirmation(next)))
     }
 
-    /// Stores that another replica serves `prefix`, which a majority has therefore confirmed.
-    /// Blocks.
+    /// Records that another replica serves `prefix`, so a majority has confirmed it. Blocks.
     pub(crate) fn store_confirmed(&self, prefix: &Prefix) -> Result<(), ReadError> {
         let key = Bytes::from_static(keys::CONFIRMED_PREFIX);
         let pairs = vec![(key, Some(confirmation(prefix)))];
@@ -218,7 +217,7 @@ impl<R: RaftLog> PartitionLog<R> {
         let (store, prefix) = (self.raft.store(), self.prefix());
         let (run, before) = (prefix.round, prefix.first_retained(start_offset));
         if run > 0 && before > 0 && store.run_position(run, before - 1)?.is_some() {
-            // Recorded first, so that the gap is never mistaken for compacted records.
+            // Record the trim first, so that the gap is never mistaken for compacted records.
             self.prefix_start.fetch_max(start_offset, Ordering::SeqCst);
             let key = Bytes::from_static(keys::PREFIX_START);
             let value = codec::encode_fixed(START_VERSION, &self.prefix_start());

@@ -120,7 +120,7 @@ impl<'a> PrefixWriter<'a> {
             position: base_offset.0 as u64,
             bytes: bytes.into(),
         });
-        // Up to the log start offset, a later point may still trim these batches.
+        // Buffer the batches up to the log start offset, since a later point may still trim them.
         if self.bytes >= PREFIX_WRITE_BYTES && base_offset > self.start {
             self.write(before)?;
         }
@@ -159,7 +159,7 @@ pub(crate) fn delete_run(store: &SharedLog, round: u64) {
 
 /// Deletes the output of an interrupted attempt from a run. Blocks.
 pub(super) fn delete_leftovers(store: &SharedLog, round: u64) -> Result<(), ReadError> {
-    // This is a range deletion, which slows down adding new tables to that range.
+    // Check first, because a range deletion slows down adding new tables to that range.
     if store.run_position(round, u64::MAX)?.is_some() {
         delete_run(store, round);
     }

@@ -8,7 +8,7 @@ use super::position::RaftIndex;
 
 /// Access to the Raft log of a group and to its key-value pairs.
 pub trait RaftLog {
-    /// The log in the store, for its runs.
+    /// The underlying log in the store, which holds the runs of compacted prefixes.
     fn store(&self) -> &SharedLog;
 
     /// Index of the first entry that is not purged.

@@ -23,8 +23,8 @@ pub struct ReadRange {
 }
 
 impl ReadRange {
-    /// A large read ends with a read from disk that has filled half of it. Filling the rest would
-    /// load and verify a pack or a large entry that the next fetch needs again.
+    /// Whether the read is large. Such a read stops at a disk read boundary once it is half full:
+    /// continuing would load and verify a pack or large entry that the next fetch needs again.
     pub fn is_large(&self) -> bool {
         self.bytes_max >= LARGE_BYTES_MIN
     }

@@ -22,7 +22,7 @@ const ENTRY_OVERHEAD_BYTES: u64 = 64;
 const INDEX_RANGE_DELETION_KEYS_MIN: usize = scaled!(64, 3);
 
 impl<R: RaftLog> PartitionLog<R> {
-    /// Bytes from the entry with `offset` on. Blocks.
+    /// Returns the size of the log from the index position at or before `offset`. Blocks.
     pub fn bytes_from(&self, offset: i64) -> Result<u64, ReadError> {
         let (prefix, offset) = (self.prefix(), Offset(offset));
         let position = self.position_after(&prefix, offset)?;
@@ -34,7 +34,7 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(compacted + self.raft.bytes_from(position.index)?)
     }
 
-    /// As [`PartitionLog::bytes_from`], without the entries between the index and `offset`. Blocks.
+    /// As [`PartitionLog::bytes_from`], but from the exact entry that contains `offset`. Blocks.
     pub fn bytes_after(&self, offset: i64) -> Result<u64, ReadError> {
         if offset >= self.view.log_end() {
             return Ok(0);
@@ -81,8 +81,8 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(found.base_offset.0)
     }
 
-    /// Returns the entries with records that start after `from`, and within `bytes` of its records.
-    /// Dead batches and commands are not counted, so an entry can be further away. Blocks.
+    /// Returns the entries with records after `from` that start within `bytes` of it. Only live
+    /// batches are counted, so the distance in the store can be greater. Blocks.
     fn entries_within(&self, from: Position, bytes: u64) -> Result<Vec<Position>, ReadError> {
         let end = self.view.read().log.applied_end();
         let (mut entries, mut skipped) = (Vec::<Position>::new(), 0);
@@ -179,8 +179,8 @@ impl<R: RaftLog> PartitionLog<R> {
     /// Deletes the index of the records before `first`, which becomes the first point. Blocks.
     pub(crate) fn delete_index_before(&self, first: FirstEntry) -> Result<(), ReadError> {
         let Position { index, base_offset } = first.0;
-        // Searches by timestamp start at the log start anyway, so the point needs no such key. The
-        // timestamp only serves to delete the key of a point that this one replaces.
+        // The point needs no timestamp key, because searches by timestamp start at the log start.
+        // Its timestamp is only used to delete the key of the point that it replaces.
         let before = self.stored_point(base_offset)?;
         let point = Point {
             position: first.0,

@@ -44,7 +44,7 @@ impl PartitionLog {
         self.raft.has_lost_entry_before(first.0.index.0)
     }
 
-    /// As [`PartitionLog::checkpoint_before`], without the lost entries.
+    /// As [`PartitionLog::checkpoint_before`], but does not need the lost entries.
     pub(crate) async fn salvage_before(self: &Arc<Self>, first: FirstEntry) -> io::Result<()> {
         let Some(RaftIndex(last)) = first.0.index.previous() else {
             return Ok(());

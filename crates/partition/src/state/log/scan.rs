@@ -46,7 +46,7 @@ pub(super) struct Selection {
     /// Entries from this one on are not applied.
     pub(super) end_index: RaftIndex,
     is_committed: bool,
-    /// Whether a batch has ended after `offset`.
+    /// Whether the scan has reached a batch that ends after `offset`.
     is_reached: Cell<bool>,
 }
 
@@ -65,7 +65,7 @@ impl Selection {
         if offsets.start >= self.end {
             return ControlFlow::Break(());
         }
-        // A reader needs a gap batch only to reach the end.
+        // A gap batch is returned only if the reader needs it to reach the end offset.
         ControlFlow::Continue(!batch.is_gap() || offsets.end >= self.end)
     }
 }
@@ -140,7 +140,7 @@ impl<R: RaftLog> PartitionLog<R> {
         }))
     }
 
-    /// Calls `scan` with a position in the Raft log from which it reaches the selection.
+    /// Calls `scan` with a position in the Raft log at or before the selected batches.
     pub(super) fn scan_located(
         &self,
         prefix: &Prefix,
@@ -251,7 +251,7 @@ impl<R: RaftLog> PartitionLog<R> {
     pub(crate) fn offset_at(&self, index: u64) -> Result<Offset, ReadError> {
         let end = RaftIndex(index);
         let (mut first, mut last) = (self.view.local_start_offset(), self.view.log_end());
-        // The last offset with a known position before `end`: positions ascend with the offsets.
+        // Binary search for the last offset whose indexed position is before `end`.
         while first < last {
             let middle = last - (last - first) / 2;
             if self.position(Offset(middle))?.index < end {

@@ -189,7 +189,7 @@ impl LogState {
         self.start_offset.0
     }
 
-    /// Adds transactions that the entry just appended has aborted.
+    /// Adds the transactions that were aborted by the last appended entry.
     pub(crate) fn add_aborted(&mut self, aborted: Vec<Aborted>, keys: &mut Keys) {
         for aborted in aborted {
             self.aborted.add(aborted, keys);
@@ -235,7 +235,7 @@ impl LogState {
     }
 
     /// Approximates the earlier state in which `first` was the next entry. `replayed` is that state
-    /// without some entries: see [`super::salvage`].
+    /// as replayed without the lost entries: see [`super::salvage`].
     pub(super) fn rewind(&mut self, first: Position, start_offset: i64, replayed: &LogState) {
         (self.applied_end, self.next_offset) = (first.index, first.base_offset);
         self.start_offset = Offset(start_offset).min(first.base_offset);

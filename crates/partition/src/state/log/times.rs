@@ -163,7 +163,7 @@ impl<R: RaftLog> PartitionLog<R> {
     }
 }
 
-/// Returns the first record of a batch with at least this offset and timestamp.
+/// Returns the batch's first record whose offset and timestamp are at least the given values.
 fn record_in(
     batch: &LogBatch<'_>,
     timestamp: i64,

@@ -40,8 +40,8 @@ impl<R: RaftLog> PartitionLog<R> {
         }
     }
 
-    /// Counts the records between two positions, and returns the count with the offset after them.
-    /// Stops after the entry with which the count reaches `records_max`. Blocks.
+    /// Counts the records between two positions. Returns the count and the offset after the counted
+    /// records. Stops at the end of the entry in which the count reaches `records_max`. Blocks.
     pub(crate) fn count_records(
         &self,
         from: Position,

@@ -9,10 +9,10 @@ use super::{ProducerState, Producers};
 use crate::state::recent_batches::RecentBatches;
 use crate::state::transactions::{Aborted, confirmed_at, revision_of};
 
-/// The state that a producer's first batches require.
+/// The earlier producer state that is implied by a producer's first batches.
 struct Required {
     epoch: i16,
-    /// `None` if it wrote only markers in that epoch.
+    /// The expected sequence number; `None` if the producer wrote only markers in that epoch.
     next_sequence: Option<i32>,
     is_in_transaction: bool,
     /// The first transaction revision of its batches in that epoch.

@@ -58,7 +58,7 @@ impl Span {
 }
 
 impl<V: Clone + PartialEq> Ranges<V> {
-    /// Offset after the last one that has a value.
+    /// The offset after the last offset that has a value.
     pub fn end(&self) -> Option<i64> {
         self.0.last_key_value().map(|(_, (end, _))| *end)
     }
@@ -83,7 +83,7 @@ impl<V: Clone + PartialEq> Ranges<V> {
         })
     }
 
-    /// The range that has the offset, or else the first one after it.
+    /// Returns the range that contains `offset`, or else the next range.
     pub(crate) fn at_or_after(&self, offset: i64) -> Option<(Span, &V)> {
         let holds = |(_, (end, _)): &(&i64, &(i64, V))| *end > offset;
         let before = self.0.range(..=offset).next_back().filter(holds);

@@ -36,7 +36,7 @@ pub enum RecordState {
 pub struct SharePartition {
     /// Changes whenever the start offset is set, which invalidates earlier acknowledgements.
     pub revision: u64,
-    /// All records before it are settled.
+    /// The share-partition start offset. All earlier records are settled.
     pub start_offset: i64,
     /// Stored states of the records at or after the start offset.
     pub records: Ranges<RecordState>,
@@ -47,7 +47,7 @@ pub struct SharePartition {
 pub struct SharePartitions {
     last_revision: u64,
     by_group: BTreeMap<String, SharePartition>,
-    /// By group, the count of [`ShareChange::BeginTopic`]. A separate field of the checkpoint.
+    /// Each group's partition count from [`ShareChange::BeginTopic`]. A separate checkpoint field.
     #[serde(skip)]
     pub(crate) initial_partitions: BTreeMap<String, u32>,
 }
@@ -96,8 +96,8 @@ impl SharePartitions {
         self.by_group.get(group)
     }
 
-    /// In partition 0: whether partition `index` was added to a topic that the group already read.
-    /// As in Kafka, that includes the other partitions after an operator has set the first offsets.
+    /// On partition 0: whether partition `index` was added after the group began to read the topic.
+    /// As in Kafka, other partitions also count as added if an operator set the first offsets.
     pub(crate) fn is_added(&self, group: &str, index: i32) -> bool {
         let initial = self.initial_partitions.get(group).copied().unwrap_or(0);
         self.by_group.contains_key(group) && i64::from(index) >= i64::from(initial)
@@ -173,7 +173,7 @@ impl SharePartition {
     fn store(&mut self, records: &Ranges<RecordState>) {
         for (span, state) in records.iter() {
             let known = self.records.within(span);
-            // A record never becomes available again, regardless of the order of the changes.
+            // A settled or archiving record never becomes available again, in any order of changes.
             let kept = known.filter(|(_, before)| match before {
                 RecordState::Available { .. } => false,
                 RecordState::Archiving { .. } => *state != RecordState::Settled,

@@ -17,8 +17,8 @@ impl Shared {
         self.manifest.clone().unwrap_or_else(empty)
     }
 
-    /// The offset up to which remote storage can replace the local log. A chain that predates a
-    /// round of compaction has records that the log no longer has.
+    /// The offset up to which local records can be evicted. Nothing is evictable while the stable
+    /// chain predates a compaction round, because it contains records that the round removed.
     pub fn evictable_end(&self) -> i64 {
         match &self.manifest {
             Some(it)
@@ -88,7 +88,7 @@ impl Shared {
             TierChange::Evict { offset } => {
                 let before = self.log.start_offset();
                 let has_moved = self.log.trim(offset.min(self.evictable_end())) > before;
-                // The stable chain is exact, and a new copy would need the evicted records.
+                // Drop the rebuilt chain, which needs the evicted records and is now redundant.
                 if has_moved && !next.rebuilt.nodes.is_empty() {
                     next.rebuilt = Chain {
                         nodes: Vec::new(),

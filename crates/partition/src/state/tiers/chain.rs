@@ -28,7 +28,7 @@ impl ObjectId {
         }
     }
 
-    /// The time of its creation, in seconds. A wrong clock only makes searches read more pages.
+    /// The object's creation time, in seconds. A wrong clock only makes searches read more pages.
     pub fn stamp(self) -> u32 {
         self.nonce.as_u128() as u32
     }
@@ -54,7 +54,7 @@ pub struct Node {
     pub level: u8,
     /// The offsets of the node; never empty. The first batch can begin earlier or later.
     pub offsets: Range<i64>,
-    /// The size of all its batches. 0 for a page that was cut while it was unreadable.
+    /// The size of the node's batches; 0 for a page that was truncated while it was unreadable.
     pub bytes: u64,
     /// The greatest timestamp of its records, or -1.
     pub timestamp_max: i64,
@@ -71,7 +71,7 @@ pub struct Node {
 pub struct Chain {
     /// The root nodes, ascending by offset.
     pub nodes: Vec<Node>,
-    /// The round of compaction that the log had when the chain was begun.
+    /// The log's compaction round when the chain was started.
     pub first_round: u64,
     /// When the chain was begun, or last reached the uncompacted part of the log.
     pub synced: Synced,
@@ -94,7 +94,7 @@ impl Chain {
             .map_or(start, |it| it.offsets.end.max(start))
     }
 
-    /// The bytes from `start` on. Those of a partly deleted node are estimated by its offsets.
+    /// The chain's bytes from `start` on. A partly deleted node is prorated by its offsets.
     pub fn bytes_from(&self, start: i64) -> u64 {
         let share = |Node { offsets, bytes, .. }: &Node| {
             let kept = (offsets.end - offsets.start.max(start)).max(0) as u128;
@@ -113,7 +113,7 @@ impl Chain {
                 || round.at_ms >= self.synced.at_ms.saturating_add(retention_ms / 2))
     }
 
-    /// Adds a node in place of those that it covers. Returns `false` if the chain would not be
+    /// Adds a node, replacing the nodes that it covers. Returns `false` if the chain would not be
     /// consecutive from `start` on.
     pub(super) fn put(&mut self, node: &Node, start: i64) -> bool {
         let Range {

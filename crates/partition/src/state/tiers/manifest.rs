@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::chain::{Chain, Node, ObjectId, Synced};
 
-/// Uploads of a partition that can be in flight.
+/// The maximum number of in-flight uploads per partition.
 pub const PREPARED_MAX: usize = 3;
 
 /// The records of a partition in remote storage.
@@ -12,13 +12,13 @@ pub const PREPARED_MAX: usize = 3;
 pub struct Manifest {
     /// The log start offset.
     pub start_offset: i64,
-    /// A restore has attached the records before this offset. Their leader epochs are foreign.
+    /// A restore attached the records before this offset, with their original leader epochs.
     pub attached_end: i64,
     /// Records below the last stable offset, with their aborted transactions. Consumers read these.
     pub stable: Chain,
-    /// The backup of later records. They are uploaded again when their transactions have ended.
+    /// The backup of records above the last stable offset. They are uploaded again once stable.
     pub unstable: Chain,
-    /// A new copy of a compacted log. It replaces the stable chain when it is as long.
+    /// A new copy of a compacted log. It replaces the stable chain once it has caught up with it.
     pub rebuilt: Chain,
     /// The least `delete.retention.ms` of the compaction rounds that a chain still lags behind.
     pub tombstone_ms_min: Option<i64>,
@@ -42,7 +42,7 @@ pub enum ChainKind {
 /// A step of a commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Edit {
-    /// Adds a node in place of those that it covers.
+    /// Adds a node, replacing the nodes that it covers.
     Put(ChainKind, Node),
     /// Restarts a chain. The stable chain must be empty.
     Begin(ChainKind, Synced),
@@ -66,7 +66,7 @@ pub struct Upload {
     pub object: ObjectId,
     /// The [`Manifest::last_object`] from which the edits were computed.
     pub after: Option<ObjectId>,
-    /// Applied in order: all or none.
+    /// The edits, which are applied in order and atomically.
     pub edits: Vec<Edit>,
 }
 
@@ -126,7 +126,7 @@ impl Manifest {
         }
     }
 
-    /// The first offset of a chain that is in use. Its first node can begin earlier.
+    /// The first offset in use in a chain. The chain's first node can begin earlier.
     pub fn start(&self, kind: ChainKind) -> i64 {
         match kind {
             ChainKind::Unstable => self.stable.end(self.start_offset),
@@ -150,7 +150,7 @@ impl Manifest {
         })
     }
 
-    /// Applies an edit, unless it would leave a gap or shorten the stable chain: then `false`.
+    /// Applies an edit. Returns `false` if it would leave a gap or shorten the stable chain.
     #[must_use]
     pub fn edit(&mut self, edit: &Edit) -> bool {
         match edit {

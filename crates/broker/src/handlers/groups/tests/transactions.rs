@@ -46,7 +46,7 @@ fn in_transaction(member_id: &str, generation: i32, offset: i64) -> TxnOffsetCom
         .with_topics(vec![topic])
 }
 
-/// Commits in a transaction that the group takes part in; returns the partition's error code.
+/// Commits offsets in a transaction that includes the group. Returns the partition's error code.
 async fn commit_pending(groups: &Groups, request: TxnOffsetCommitRequest) -> i16 {
     let response = commit_in_transaction(groups, request, false, async { Ok(None) }).await;
     response.topics[0].partitions[0].error_code

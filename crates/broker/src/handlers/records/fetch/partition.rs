@@ -46,7 +46,7 @@ impl From<ResponseError> for NotServed {
     }
 }
 
-/// The limits on the rest of a response.
+/// The limits that apply to the remainder of a response.
 pub(super) struct Limit<'a> {
     pub bytes_max: usize,
     /// Whether the next batch may exceed the limits.
@@ -57,7 +57,7 @@ pub(super) struct Limit<'a> {
 
 pub(super) struct PartitionRead {
     pub from: Readable,
-    /// The partition's revision before anything else was read.
+    /// The partition's revision, captured before its offsets and records were read.
     pub revision: Revision,
     /// The end offset for this reader, taken before the records were read.
     pub end_offset: i64,
@@ -155,7 +155,7 @@ impl PartitionReader<'_> {
         else {
             return Ok(result.map(|()| read)?);
         };
-        // A replaced leader lacks the newest records, and this error resets the consumer's offset.
+        // A stale leader lacks the newest records, and OFFSET_OUT_OF_RANGE resets the consumer.
         let confirmed = replica.confirm_leadership(CONFIRMATION_WAIT).await;
         confirmed.map_err(|_| ResponseError::NotLeaderOrFollower)?;
         let mut read = PartitionRead::empty(read.from, self.isolation);
@@ -231,7 +231,7 @@ impl PartitionReader<'_> {
 }
 
 /// Whether the fetch offset is in range, and the client's log does not diverge. Only the leader
-/// responds to other positions, because its response makes the consumer reset its offset.
+/// handles an invalid position, because the response makes the consumer reset its offset.
 fn is_valid_position(view: &PartitionView, requested: &FetchPartition) -> bool {
     let (epoch, offset) = (requested.last_fetched_epoch, requested.fetch_offset);
     (view.log_start_offset()..=view.high_watermark()).contains(&offset)
@@ -257,7 +257,7 @@ fn back_to_leader(partitions: &Partitions, slot: &PartitionSlot, client_epoch: i
     }
 }
 
-/// Where the client's log diverges from this one, if it does (KIP-595).
+/// Returns where the client's log diverges from this replica's log, if it does (KIP-595).
 fn diverging(
     view: &PartitionView,
     last_fetched_epoch: i32,

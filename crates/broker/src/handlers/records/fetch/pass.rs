@@ -23,7 +23,7 @@ pub(super) type PartitionResult = (usize, Result<PartitionRead, NotServed>);
 pub(super) struct Pass {
     pub results: Vec<PartitionResult>,
     pub bytes: usize,
-    /// Bytes that reads have left to the next fetch. They count towards `min_bytes`.
+    /// Available bytes that were deferred to the next fetch. They count towards `min_bytes`.
     pub deferred_bytes: usize,
     /// Whether there is an error, a redirect or a diverging log, which is returned without waiting.
     pub urgent: bool,
@@ -62,8 +62,8 @@ impl Pass {
         }));
     }
 
-    /// The reads of the next fetch in order, if the consumer continues after these records. The
-    /// results must be sorted.
+    /// Predicts the reads of the next fetch, in order, assuming that the consumer continues after
+    /// these records. The results must be sorted.
     pub(super) fn next_reads(
         &self,
         reading: &FetchContext,

@@ -155,7 +155,7 @@ async fn a_replica_that_lost_its_disk_recovers_the_compacted_log() {
     eventually("a leader", || brokers.iter().any(leads)).await;
     let place = brokers.iter().position(leads).expect("a leader");
     let leader = brokers.remove(place);
-    // More than the log between two checkpoints, because a purge ends at a checkpoint.
+    // Write more than one checkpoint interval, because a purge ends at a checkpoint.
     let large = vec![7; 900_000];
     for _ in 0..40 {
         let appended = leader.produce(TOPIC, keyed(&["ann"], &large)).await;

@@ -21,8 +21,8 @@ const PARTITIONS: usize = 4;
 const RECORDS_PER_BATCH: i64 = 5_000;
 const MIB: i32 = 1 << 20;
 
-/// A broker without a tail cache, and a request for its partitions. Each partition has more than
-/// one response may read from disk.
+/// Starts a broker without a tail cache, and builds a request for its partitions. Each partition is
+/// larger than the disk read limit of one response.
 async fn cold_partitions() -> (TempDir, Cluster, FetchRequest) {
     partitions_with_cache(0).await
 }
@@ -68,7 +68,7 @@ async fn the_disk_read_limit_starves_no_partition_and_respects_min_bytes() {
     let mut totals = fetched(&cluster, &context, &request).await;
     assert!((1..=FETCH_DISK_BYTES_MIN).contains(&totals[0]));
     assert_eq!(totals[1..], [0; PARTITIONS - 1]);
-    // Without a session, and always in the same order.
+    // Fetch without a session, always listing the partitions in the same order.
     for _ in 1..PARTITIONS {
         let bytes = fetched(&cluster, &context, &request).await;
         totals

@@ -335,7 +335,7 @@ impl Model {
         }
     }
 
-    /// Mostly moves the consumer to the ends of the returned partitions, so that they become idle.
+    /// Moves most returned partitions' fetch offsets to the log end, so that they become idle.
     fn consume(&mut self, responses: &Responses) {
         for (key, response) in responses {
             let replica = self.brokers[0].partitions.partition(key.0, key.1);
@@ -420,7 +420,7 @@ async fn an_idle_session_reports_the_loss_of_the_quorum() {
     leader.raft.shutdown().await;
 }
 
-/// The fewest partitions that a round reads. A periodic scan or a metadata change adds to a round.
+/// Returns the fewest partitions read in any of 5 rounds, to ignore scans and metadata changes.
 async fn fewest_reads(mut round: impl AsyncFnMut(i32)) -> usize {
     let mut fewest = usize::MAX;
     for number in 0..5 {
@@ -431,7 +431,7 @@ async fn fewest_reads(mut round: impl AsyncFnMut(i32)) -> usize {
     fewest
 }
 
-/// Sends a request that waits, and then a record to one partition.
+/// Starts a long-polling fetch, and then produces a record to one partition.
 async fn woken(cluster: &Cluster, mut request: FetchRequest, index: i32) -> FetchResponse {
     request.max_wait_ms = 600_000;
     let records = batch(plain(now_ms(), 1));

@@ -20,8 +20,8 @@ use crate::handlers::records::produce;
 use crate::handlers::records::record_calls::{Appending, Producing};
 use crate::handlers::transactions::describe_producers;
 
-/// The last version in which clients add partitions to a transaction, and the first in which
-/// brokers do.
+/// The last Produce version in which clients add partitions to a transaction, and the first in
+/// which brokers add them.
 const OLD: i16 = 11;
 const NEW: i16 = 12;
 
@@ -44,7 +44,7 @@ fn marker(producer_id: i64, committed: bool) -> Marker {
     }
 }
 
-/// Sends one batch to each partition from 0 on. Returns when they are queued.
+/// Sends one batch to each partition, starting at 0. Returns when the batches are queued.
 async fn queue(
     cluster: &Cluster,
     version: i16,

@@ -34,7 +34,7 @@ enum Step {
 
 #[derive(Clone, Copy, Debug)]
 enum NewBatch {
-    /// `age` is how much older than the clock its timestamp is; `None` if it has no timestamp.
+    /// `age` is the clock minus the batch's timestamp; `None` if the batch has no timestamp.
     Records {
         count: i32,
         age: Option<i64>,
@@ -49,7 +49,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         3 => records.prop_map(|(count, age)| NewBatch::Records { count, age }),
         1 => Just(NewBatch::Duplicate),
     ];
-    // A long run pushes the older positions out of memory.
+    // Many entries in a row evict the older positions from memory.
     let entries = prop_oneof![15 => 1..4usize, 1 => 65..70usize];
     let append = (entries, prop::collection::vec(batch, 1..3));
     let step = prop_oneof![
@@ -217,8 +217,8 @@ impl Model {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// With the largest batches the index has a point every one or two entries; with the smallest
-    /// ones it has hardly any.
+    /// With the largest batches, the index has a point every 1 or 2 entries. With the smallest
+    /// batches, it has almost no points.
     #[test]
     fn every_offset_from_the_log_start_is_readable_until_it_expires(
         steps in steps(),

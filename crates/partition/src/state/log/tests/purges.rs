@@ -34,7 +34,7 @@ pub(super) fn purge(replica: &mut Replica, checkpoints: &[Checkpoint]) {
     }
 }
 
-/// Purges as version 5ac9468 did: it deleted the point from which the retained records are found.
+/// Purges as version 5ac9468 did, which deleted the index point for the first retained records.
 pub(crate) fn purge_without_first_point(replica: &mut Replica, checkpoints: &[Checkpoint]) {
     let start = Offset(replica.view.log_start_offset());
     let Some(first) = replica.view.read().log.start(start).position else {
@@ -149,7 +149,7 @@ fn a_replica_with_a_checkpoint_but_without_its_prefix_fails_reads() {
     assert_eq!(sequences(&replica, 5), [(5, 5)]);
 }
 
-/// Returns the log of `replica`. During its next read, its index is deleted up to `start_offset`.
+/// Returns the log of `replica`, set up to delete its index up to `start_offset` in the next read.
 fn trimmed_during_read(replica: &Replica, start_offset: i64) -> Arc<PartitionLog<MemoryLog>> {
     let view = Arc::clone(&replica.view);
     let log = Arc::new(PartitionLog::new(

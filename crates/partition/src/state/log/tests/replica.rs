@@ -93,7 +93,7 @@ pub(crate) struct Replica {
     pub(crate) clock: i64,
 }
 
-/// An action of another thread during a read.
+/// Simulates another thread's action during a read.
 pub(crate) type Interruption = Box<dyn FnOnce() + Send>;
 
 #[derive(Clone)]
