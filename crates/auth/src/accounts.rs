@@ -24,7 +24,7 @@ use crate::scram::Hashing;
 pub const ADMIN: &str = "admin";
 /// PBKDF2 iterations for the admin's credential and for decoys. Kafka's default.
 const ITERATIONS: u32 = 4_096;
-/// Size of the number that a salt encodes.
+/// Number of bits in the integer that a salt encodes.
 const SALT_BITS: u32 = 130;
 const PASSWORD_LENGTH_MIN: usize = 8;
 
@@ -79,15 +79,15 @@ impl Accounts {
         }
     }
 
-    /// The credential of a user, or a decoy if the user has none for this mechanism.
+    /// Returns a user's credential, or a decoy if the user has no credential for this mechanism.
     ///
-    /// The time must not reveal which users exist, so every call builds a decoy, searches the users
-    /// and parses one credential. For an unknown name that is the credential of the next user in
-    /// the map, which is then discarded.
+    /// Timing must not reveal which users exist, so every call builds a decoy, searches the users
+    /// and parses one credential. For an unknown name, it parses and discards the credential of the
+    /// next user in the map.
     pub fn credential(&self, image: &Image, user: &str, mechanism: Mechanism) -> Credential {
         let decoy = Accounts::decoy(image, user, mechanism);
         if user == ADMIN {
-            // The name of this user is public.
+            // The admin user's name is public, so timing reveals nothing here.
             let admin = self.admin.iter().find(|(of, _)| *of == mechanism);
             return admin.map_or(decoy, |(_, it)| it.clone());
         }

@@ -117,14 +117,14 @@ impl Authorizer {
         }
     }
 
-    /// Whether a broker that has just started holds back clients until it has the current ACLs. A
-    /// broker with neither ACLs nor authorization settings stays available without a controller.
+    /// Whether a starting broker must delay client requests until it has the current ACLs. A broker
+    /// with neither ACLs nor authorization settings stays available without a controller.
     pub fn needs_current_acls(&self) -> bool {
         self.is_configured || !self.is_open()
     }
 
-    /// Whether requests need no checks at all. `has_caught_up` returns whether the image has all
-    /// ACLs from before this broker started, and is called only until it does.
+    /// Whether authorization can be skipped. `has_caught_up` reports whether the image contains all
+    /// ACLs from before this broker started. It is not called again after it returns `true`.
     pub fn allows_everything(&self, has_caught_up: impl FnOnce() -> bool) -> bool {
         if self.mode == AuthorizerMode::Auto && !self.caught_up.is_completed() {
             if !has_caught_up() {
@@ -139,7 +139,7 @@ impl Authorizer {
         self.mode() == AuthorizerMode::Off
     }
 
-    /// Number of requests that were denied, or would have been outside audit mode.
+    /// Number of denied requests, including those that audit mode allowed anyway.
     pub fn denied(&self) -> u64 {
         self.denials.count.load(Ordering::Relaxed)
     }
@@ -149,8 +149,8 @@ impl Authorizer {
         self.permissions_with_roles(principal, host, Roles::default())
     }
 
-    /// The permissions of a client that has roles from an identity provider. In mode `Auto`, ACLs
-    /// that arrive later apply too, because a broker that has just started may lack them.
+    /// Returns the permissions of a client with roles from an identity provider. In mode `Auto`,
+    /// they also reflect ACLs that arrive later, because a starting broker may lack some ACLs.
     pub fn permissions_with_roles(
         self: &Arc<Self>,
         principal: Arc<str>,
@@ -330,7 +330,7 @@ impl Permissions {
         allowed.map(|it| 1 << it.number()).sum()
     }
 
-    /// The name of a topic with this id.
+    /// Returns the topic's name; `None` if the id is unknown or the permissions are unrestricted.
     pub fn topic_name(&self, id: &Uuid) -> Option<String> {
         let limited = self.0.as_ref()?;
         let image = limited.authorizer.image.borrow();
@@ -343,7 +343,7 @@ impl Permissions {
         name.is_none_or(|name| self.may(operation, Resource::Topic(&name)))
     }
 
-    /// All topics to which the operation is allowed.
+    /// Returns all topics on which the operation is allowed.
     pub fn topics(&self, operation: Operation) -> Vec<String> {
         let Some(limited) = &self.0 else {
             return Vec::new();
@@ -435,7 +435,7 @@ mod tests {
 
     use super::*;
 
-    /// The authorizer of a cluster in which alice may read `orders`.
+    /// Creates an authorizer whose ACLs allow alice to read `orders`.
     fn authorizer(mode: AuthorizerMode, change: impl FnOnce(&mut Config)) -> Arc<Authorizer> {
         let mut config = Config {
             authorizer: Some(mode),

@@ -219,7 +219,7 @@ fn params(name: &str, days: u32) -> anyhow::Result<CertificateParams> {
     Ok(params)
 }
 
-/// The year, month and day that is `days` from today.
+/// Returns the date `days` days from today, as year, month and day.
 fn date(days: i64) -> anyhow::Result<(i32, u8, u8)> {
     let now = DateTime::from_timestamp(UnixTime::now().as_secs() as i64, 0);
     let end = now.and_then(|now| now.checked_add_signed(TimeDelta::try_days(days)?));

@@ -1,4 +1,4 @@
-//! Certificate expiry. The certificates of all brokers are often issued, and so expire, on one day.
+//! Tracks certificate expiry. The certificates of all brokers often expire on the same day.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use rustls::pki_types::UnixTime;
 use tracing::warn;
 
 const DAY_S: i64 = 86_400;
-/// With fewer days left, the broker warns once a day.
+/// The broker warns once a day if a certificate expires within this many days.
 const WARN_DAYS: f64 = 30.0;
 
 /// The expiry of the certificate that is in use from one keystore.
@@ -28,7 +28,7 @@ impl Expiry {
         })
     }
 
-    /// Records that another certificate is in use.
+    /// Updates the expiry time after the certificate has been replaced.
     pub fn renew(&self, certificate: &Certificate) {
         self.not_after_s
             .store(certificate.not_after_s(), Ordering::Relaxed);

@@ -17,7 +17,7 @@ use tracing::warn;
 /// How often files are checked for changes.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Refuses a file with a secret that other users of the machine can read.
+/// Fails if other users of the machine can read this secret file.
 pub fn check_private(path: &Path) -> anyhow::Result<()> {
     let shown = path.display();
     let mode = fs::metadata(path)
@@ -31,8 +31,8 @@ pub fn check_private(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Kubernetes mounts a secret read-only, with a link named `..data` beside its files. A mount with
-/// `subPath` has no link, and shows only in the mount table.
+/// Returns advice for making the file private. Kubernetes mounts secrets read-only, and is detected
+/// by the `..data` link beside the files or, for a `subPath` mount, in the mount table.
 fn remedy(path: &Path) -> String {
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let is_sub_path = |line: &str| {
@@ -63,13 +63,13 @@ pub(crate) fn identity(keystore: &Keystore) -> anyhow::Result<Identity> {
 /// Counts the requests to reload all files.
 static RELOADS: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::channel(0).0);
 
-/// Reloads all files, whether or not they look changed.
+/// Reloads all files, even if no change was detected.
 pub fn reload_all() {
     RELOADS.send_modify(|reloads| *reloads += 1);
 }
 
-/// Reloads all files when a certificate becomes valid, if that is in the future. The clock of a CA
-/// may be ahead, and nothing will touch the file again.
+/// Schedules a reload of all files for the time when the certificate becomes valid. The CA's clock
+/// may be ahead, and no file change would trigger another reload.
 pub(crate) fn reload_when_valid(certificate: &Certificate) {
     let valid_s = u64::try_from(certificate.not_before_s()).unwrap_or(0);
     let wait_s = valid_s.saturating_sub(UnixTime::now().as_secs());
@@ -84,7 +84,7 @@ pub(crate) fn reload_when_valid(certificate: &Certificate) {
 /// The change time and inode of each file that exists. The change time covers permissions too.
 type Stamps = Vec<Option<(i64, i64, u64)>>;
 
-/// Files and their state at one moment.
+/// A set of watched files and their last observed state.
 #[derive(Clone)]
 pub(crate) struct Watched {
     files: Vec<PathBuf>,

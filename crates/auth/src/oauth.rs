@@ -1,7 +1,7 @@
 //! SASL OAUTHBEARER (RFC 7628): a client authenticates with a JWT from an identity provider.
 //!
-//! The JWT library only verifies signatures. Every decision is made here and in the submodules:
-//! `token` parses, `key` and `keys` select the key, and `claims` checks what was signed.
+//! The JWT library only verifies signatures. All other checks are here and in the submodules:
+//! `token` parses the JWT, `key` and `keys` select the key, and `claims` validates the claims.
 
 mod claims;
 mod key;

@@ -78,7 +78,7 @@ impl Stores {
         Ok(Arc::new(Trust::load(&self.truststore, self.crls.as_ref())?))
     }
 
-    /// Reads the keystore, and rejects it if brokers with this `trust` would.
+    /// Reads the keystore. Fails if brokers that use this `trust` would reject its certificate.
     fn identity(&self, broker: u32, trust: &Trust) -> anyhow::Result<Identity> {
         let identity = files::identity(&self.keystore)?;
         files::reload_when_valid(identity.certificate());
@@ -122,8 +122,8 @@ impl Keys {
         })
     }
 
-    /// Whether `trust` drops the CA of a working certificate, which is treated as a mistake. A
-    /// revocation is treated as deliberate.
+    /// Whether `trust` would reject this broker's currently accepted certificate, which is treated
+    /// as a configuration mistake. A revocation is treated as deliberate, and returns `false`.
     fn is_locked_out_by(&self, trust: &Trust) -> bool {
         let verify = |trust| self.identity.verify(trust, Purpose::Client);
         let is_refused = verify(trust).is_err_and(|it| !matches!(it.reason, Reason::Revoked(_)));
@@ -148,7 +148,7 @@ pub struct PeerTls {
 }
 
 impl PeerTls {
-    /// Reads the stores that the settings name. Returns `None` if they name none.
+    /// Reads the configured keystore and truststore. Returns `None` if they are not configured.
     pub fn of(config: &Config) -> anyhow::Result<Option<Arc<PeerTls>>> {
         let (Some(keystore), Some(truststore)) = (
             &config.peer_ssl_keystore_location,
@@ -214,7 +214,7 @@ impl PeerTls {
         watched.follow(files::CHECK_INTERVAL, reload).await;
     }
 
-    /// A bad keystore does not delay a new truststore or CRL, nor the reverse.
+    /// Reloads the keystore and the truststore. An error in one does not block the other.
     fn reload(&self) -> anyhow::Result<()> {
         let current = self.keys.load_full();
         let trust = self.stores.trust().unwrap_or_else(|error| {
@@ -249,7 +249,7 @@ impl Security for PeerTls {
     fn connect(&self, stream: PeerStream) -> BoxFuture<'_, io::Result<Secured>> {
         Box::pin(async {
             let connector = self.keys.load().client.clone();
-            // The name is neither sent nor checked.
+            // The server name is neither sent nor verified.
             let stream = connector.connect("drave", stream).await?;
             Ok(secured(TlsStream::Client(stream)))
         })

@@ -93,7 +93,7 @@ impl From<&str> for Proof {
     }
 }
 
-/// The credential behind a session, which is valid only while the credential exists.
+/// The credential that a session authenticated with. Deleting it invalidates the session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Basis {
     /// The password of this user.
@@ -104,7 +104,7 @@ pub enum Basis {
 
 struct Session {
     proof: Proof,
-    /// The principal including its type, as ACLs name it.
+    /// The principal with its type prefix, as used in ACLs.
     principal: Arc<str>,
     mechanism: Option<Mechanism>,
     since: Instant,
@@ -237,7 +237,7 @@ impl Login {
         }
     }
 
-    /// The client's principal as ACLs name it, including the type.
+    /// The client's principal with its type prefix, as used in ACLs.
     pub fn principal(&self) -> Arc<str> {
         self.principal_and_roles().0
     }
@@ -256,8 +256,8 @@ impl Login {
         }
     }
 
-    /// Whether the client may start a SASL handshake: once, and again to renew a session that
-    /// expires. After a failure, the client must reconnect.
+    /// Whether the client may start a SASL handshake, either to authenticate for the first time or
+    /// to renew an expiring session. After a failure, the client must reconnect.
     pub fn may_begin(&self) -> bool {
         let progress = self.progress.lock().unpoisoned();
         match (&progress.step, &progress.session) {

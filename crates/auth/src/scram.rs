@@ -242,12 +242,12 @@ pub struct Exchange {
     mechanism: Mechanism,
     credential: Credential,
     header: String,
-    /// The messages so far, as both sides sign them.
+    /// The messages exchanged so far, in the form that both sides sign.
     messages: String,
     client_nonce: String,
     nonce: String,
     user: String,
-    /// As in [`First`].
+    /// Whether the user name is the id of a delegation token, as in [`First`].
     pub by_token: bool,
 }
 

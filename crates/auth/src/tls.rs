@@ -1,7 +1,7 @@
 //! TLS on a client listener, which the HTTP listener can share.
 //!
 //! The keystore is reloaded independently of the truststore and the CRLs, so that a bad keystore
-//! never delays a revocation. A file that fails its checks changes nothing.
+//! never delays a revocation. If a file fails its checks, its previous content stays in use.
 
 use std::io;
 use std::num::NonZero;
@@ -36,7 +36,7 @@ struct Served {
     identity: Identity,
     trust: Option<Arc<Trust>>,
     kafka: Arc<ServerConfig>,
-    /// A health check needs no certificate, so HTTP only requests one.
+    /// HTTP requests a client certificate but does not require one, so that health checks work.
     http: Arc<ServerConfig>,
 }
 
@@ -71,14 +71,14 @@ pub struct Tls {
     advertised: String,
     watched: Watched,
     served: ArcSwap<Served>,
-    /// Limits the handshakes that compute at the same time.
+    /// Limits the number of handshakes that use the CPU concurrently.
     turns: Semaphore,
     /// When the served certificate expires.
     pub expiry: Arc<Expiry>,
 }
 
 impl Tls {
-    /// Reads the stores. A certificate that clients will reject is only a warning, because the
+    /// Reads the stores. A certificate that clients will reject causes only a warning, because the
     /// broker must still replicate and serve its other listeners.
     pub fn load(settings: TlsSettings, advertised: &str) -> anyhow::Result<Arc<Tls>> {
         let watched = Watched::new(settings.files());
@@ -181,7 +181,7 @@ impl Tls {
     }
 
     /// Responding to the ClientHello is the most expensive step. It runs on another thread, so that
-    /// many handshakes do not delay requests. A silent client holds no permit.
+    /// handshakes do not delay requests. The permit is acquired only after the ClientHello arrives.
     async fn perform_handshake(
         &self,
         stream: TcpStream,

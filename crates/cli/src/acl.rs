@@ -316,7 +316,7 @@ async fn add(rule: Rule, permission: Permission) -> anyhow::Result<()> {
     )
 }
 
-/// Creates ACLs. Errors name the resource as `about`.
+/// Creates ACLs. `about` describes the resource in error messages.
 pub(crate) async fn create(
     cluster: &Cluster,
     creations: Vec<AclCreation>,

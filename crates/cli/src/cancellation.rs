@@ -33,7 +33,7 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// For a command with child processes, which must also stop when the terminal is closed.
+    /// Also handles SIGHUP, so that a command stops its child processes when the terminal closes.
     pub(crate) fn for_supervisor() -> io::Result<Signals> {
         let mut signals = Signals::without_hangup()?;
         signals.hangup = Some(signal(SignalKind::hangup())?);
@@ -41,7 +41,7 @@ impl Signals {
         Ok(signals)
     }
 
-    /// Leaves SIGHUP alone, so that `nohup` works.
+    /// Does not handle SIGHUP, so that `nohup` works.
     fn without_hangup() -> io::Result<Signals> {
         Ok(Signals {
             interrupt: signal(SignalKind::interrupt())?,
@@ -91,7 +91,7 @@ impl Cancellation {
     }
 }
 
-/// Emulates the default action in the first process of a container, where the kernel omits it.
+/// Exits on a signal when running as PID 1 in a container, where the default action is disabled.
 pub(crate) fn ensure_default_action() -> io::Result<()> {
     if std::process::id() != 1 {
         return Ok(());

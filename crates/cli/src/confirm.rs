@@ -1,4 +1,4 @@
-//! Asks the operator before an irreversible change. Scripts without a terminal are not asked.
+//! Prompts for confirmation before an irreversible change. Without a terminal there is no prompt.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::output::printable;
 use super::waiting::with_timeout;
 
-/// On a terminal, fails unless the operator agrees.
+/// Prompts if there is a terminal, and fails unless the operator confirms.
 pub(crate) fn confirm(question: &str) -> anyhow::Result<()> {
     if !std::io::stdin().is_terminal() {
         return Ok(());
@@ -43,12 +43,12 @@ pub(crate) async fn confirm_topics(
     checked.context("nothing was changed")
 }
 
-/// Topic names with their ids. Most requests name no topic id, so they would also apply to a new
-/// topic with the same name.
+/// Topic names with their ids. Most requests identify a topic only by name, so they would also
+/// apply to a recreated topic.
 pub(crate) struct TopicIds(BTreeMap<String, Uuid>);
 
 impl TopicIds {
-    /// A topic that does not exist has the nil id.
+    /// Looks up the topic ids. A topic that does not exist gets the nil id.
     pub(crate) async fn read(cluster: &Cluster, topics: &[String]) -> anyhow::Result<TopicIds> {
         let names: Vec<&str> = topics.iter().map(String::as_str).collect();
         let metadata = cluster.metadata_with_retry(Some(names.as_slice())).await?;
@@ -57,7 +57,7 @@ impl TopicIds {
         Ok(TopicIds(ids.collect()))
     }
 
-    /// Fails if a name now refers to another topic, or to none.
+    /// Fails if a topic has been deleted or recreated since its id was read.
     pub(crate) async fn check(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let names: Vec<String> = self.0.keys().cloned().collect();
         let now = TopicIds::read(cluster, &names).await?;

@@ -94,8 +94,8 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
 
 impl Connect {
     pub(crate) fn cluster(&self) -> Cluster {
-        // The command must time out before the client does, because its message says what it
-        // was waiting for.
+        // The command must time out before the client does, because only the command's error
+        // reports what it was waiting for.
         let retry_timeout = self.timeout.mul_f64(1.25);
         let security = self.security.clone();
         Cluster::secured(&self.bootstrap, "drave-cli", retry_timeout, security)

@@ -39,7 +39,7 @@ pub struct DrainArgs {
     member: MemberArgs,
 }
 
-/// Moves the replicas, and waits until the broker has none.
+/// Reassigns the broker's replicas, and waits until the broker is empty.
 pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<ExitCode> {
     if args.cancel {
         return cancel(args.member).await;

@@ -1,8 +1,8 @@
-//! Keeps the client error behind an error message that a command has extended.
+//! Preserves the underlying client error when a command replaces it with a longer explanation.
 
 use drave_client::ClientError;
 
-/// An error whose message includes its causes, so it has no source.
+/// An error whose message already includes its causes, so `source` returns `None`.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct Explained {

@@ -70,8 +70,8 @@ async fn other_topic(cluster: &Cluster, missing: &str) -> Option<String> {
     Some(format!("did you mean `{near}`?"))
 }
 
-/// Suggests a name for a misspelled config, if the broker has refused the configs that a command
-/// has `sent` for `owner`.
+/// Suggests a correction for a misspelled config name, if the broker rejected the configs that were
+/// `sent` for `owner`.
 pub(crate) fn print_config(error: Option<&ClientError>, owner: Owner, sent: &[(String, String)]) {
     if error.and_then(ClientError::code) != Some(ResponseError::InvalidConfig.code()) {
         return;

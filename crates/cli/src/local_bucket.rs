@@ -1,5 +1,5 @@
-//! The remote storage of a local cluster. Its URL is kept with the cluster's data, because tiered
-//! records would be unreadable after a start without it.
+//! The remote storage of a local cluster. The URL is saved with the cluster's data, because tiered
+//! records would be unreadable if the cluster were restarted without the URL.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
@@ -17,7 +17,7 @@ use super::output::print_message;
 
 const URL_FILE: &str = "remote-url";
 
-/// The URL of the cluster in `data`.
+/// Returns the remote storage URL that is saved in the cluster directory `data`.
 pub(crate) fn saved(data: &Path) -> anyhow::Result<Option<String>> {
     let path = data.join(URL_FILE);
     let url = path.exists().then(|| drave_base::text::read_file(&path));
@@ -27,12 +27,11 @@ pub(crate) fn saved(data: &Path) -> anyhow::Result<Option<String>> {
     Ok(url.map(|it| it.trim().to_owned()))
 }
 
-/// The broker's flag for a URL.
 pub(crate) fn flag(url: &str) -> String {
     format!("--remote-log-storage-url={url}")
 }
 
-/// Checks the store with the settings that a broker with `flags` would have, and saves the URL.
+/// Tests access to the store with the broker settings from `flags`, and saves the URL.
 pub(crate) async fn set(
     data: &Path,
     url: &str,
@@ -82,7 +81,7 @@ pub(crate) async fn set(
     std::fs::write(data.join(URL_FILE), format!("{url}\n")).context("cannot save the URL")
 }
 
-/// Returns whether a cluster has claimed the store. If so, nothing is written to it.
+/// Returns whether a cluster has claimed the store. Tests write access only if it is unclaimed.
 async fn probe(url: &str, config: &Config) -> Result<bool, StoreError> {
     let store = Store::new(
         drave_object_store::connect(url, config)?,

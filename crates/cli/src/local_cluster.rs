@@ -29,7 +29,7 @@ const PORTS_PER_NODE: u16 = 10;
 /// Retry timeout for this command's own requests.
 const CLIENT_RETRY: Duration = Duration::from_secs(30);
 
-/// A process that was killed holds its ports for a moment.
+/// How long to wait for ports, which a killed process does not release immediately.
 const PORTS_FREED_AFTER: Duration = Duration::from_secs(5);
 
 /// A local cluster in which only some brokers are running.
@@ -253,7 +253,7 @@ impl Plan {
         Ok(partial)
     }
 
-    /// Returns the cluster if only some brokers are running. Fails if all are.
+    /// Returns the cluster's state if only some brokers are running. Fails if all are running.
     fn partial(&self) -> anyhow::Result<Option<Partial>> {
         let Some(mut running) = self.directory.running()? else {
             return Ok(None);

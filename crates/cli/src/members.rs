@@ -103,7 +103,7 @@ pub(crate) async fn forget(cluster: &Cluster, broker: i32) -> anyhow::Result<()>
     )?)
 }
 
-/// Prints the result, the new voters, and how many of them may fail.
+/// Prints the result, the new voters, and the number of voter failures that are tolerated.
 async fn print_result(cluster: &Cluster, output: OutputArgs, done: &str) -> anyhow::Result<()> {
     let voters = voters(cluster).await?;
     let may_fail = voters.len().saturating_sub(1) / 2;

@@ -49,7 +49,7 @@ pub fn print_message(kind: &str, text: &str) {
     drop(writeln!(std::io::stderr(), "{line}"));
 }
 
-/// An error with its causes. Causes that an error already includes in its text are not
+/// Formats an error with its causes. Causes that the error's text already includes are not
 /// repeated.
 pub fn causes(error: &anyhow::Error) -> String {
     let mut text = String::new();

@@ -68,7 +68,7 @@ const TYPES: [(&str, &str); 4] = [
 pub struct QuotaEntity(Vec<(String, Option<String>)>);
 
 impl QuotaEntity {
-    /// The entity that the members of a role share.
+    /// Returns the quota entity that all members of a role share.
     pub(crate) fn role(name: &str) -> QuotaEntity {
         QuotaEntity(vec![("role".to_owned(), Some(name.to_owned()))])
     }
@@ -178,7 +178,6 @@ fn set_ops(quotas: &[(String, f64)]) -> Vec<OpData> {
     ops.collect()
 }
 
-/// Sends no request if there are no `ops`.
 async fn alter(
     cluster: &Cluster,
     who: &QuotaEntity,

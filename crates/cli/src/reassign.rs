@@ -248,7 +248,7 @@ async fn follow(
     }
 }
 
-/// A reassignment also ends when an operator or the balancer cancels it.
+/// Fails if a reassignment ended because an operator or the balancer cancelled it.
 async fn check_not_cancelled(
     cluster: &Cluster,
     topic: &str,

@@ -28,7 +28,7 @@ pub(crate) async fn all(cluster: &Cluster) -> anyhow::Result<Roles> {
     describe(cluster, resources.collect()).await
 }
 
-/// The configs of one role; none if it does not exist.
+/// Returns the configs of a role; empty if the role does not exist.
 pub(crate) async fn one(
     cluster: &Cluster,
     name: &str,

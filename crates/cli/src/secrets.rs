@@ -19,7 +19,7 @@ use super::command_config;
 /// The names and addresses that local clients connect to.
 const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// A local cluster's certificates are never renewed.
+/// The validity period is 100 years, because a local cluster never renews its certificates.
 const DAYS: u32 = 36_500;
 
 /// The security files in a local cluster's directory.
@@ -80,7 +80,7 @@ impl Secrets {
             format!("--sasl-admin-password-file={}", self.password().display()),
         ];
         let (key, trusted) = (self.peer_key(node), self.peer_authority());
-        // The files are missing while brokers that were started without them are still running.
+        // These files don't exist while brokers that started without inter-broker TLS still run.
         if key.exists() && trusted.exists() {
             flags.push(format!("--peer-ssl-keystore-location={}", key.display()));
             flags.push(format!(

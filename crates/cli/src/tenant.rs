@@ -188,7 +188,7 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
     }
 }
 
-/// The config that makes a user a member.
+/// Returns the role config key that makes a user a member of the tenant.
 fn key(user: &str) -> String {
     format!("{MEMBER}{user}")
 }
@@ -236,7 +236,7 @@ async fn change(args: Members, are_in: bool) -> anyhow::Result<()> {
 
 async fn remove(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     let keys: Vec<String> = known(cluster, name).await?.into_keys().collect();
-    // Quotas need other permissions than ACLs and roles, so check them before the first change.
+    // Quotas require different permissions than ACLs and roles, so check them before any change.
     let entity = quota::QuotaEntity::role(name);
     let quotas = quota::of_entity(cluster, &entity).await?;
     quota::validate(cluster, &entity, &quotas).await?;

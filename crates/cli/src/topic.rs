@@ -216,7 +216,7 @@ async fn create_one(cluster: &Cluster, name: &str, args: &CreateArgs) -> anyhow:
         })?,
     };
     let partitions = operate::topics::wait_for_leaders(cluster, name).await?;
-    // The replication factor may be the brokers' default.
+    // Read the replication factor from the metadata, because it may be the brokers' default.
     if !exists && let Ok(metadata) = cluster.metadata(Some(&[name]), false).await {
         for line in topics::list(&metadata) {
             reassign::warn_of_two_replicas(name, line.replication_factor);

@@ -11,8 +11,8 @@ fn is_pattern(name: &str) -> bool {
     name.contains(['*', '?'])
 }
 
-/// Asks whether to apply `action` to the `matched` topics, if a pattern in `names` selected them.
-/// Call it outside of `--timeout`, which must not include the time to answer.
+/// Prompts before `action` is applied to the `matched` topics, if `names` contains a pattern that
+/// selected them. Call this outside of `--timeout`, which must not include the prompt.
 pub(crate) async fn confirm_patterns(
     connect: &Connect,
     action: &str,

@@ -190,10 +190,10 @@ async fn abort(cluster: &Cluster, id: &str, output: OutputArgs) -> anyhow::Resul
         let timeout = Duration::from_millis(timeout_ms);
         TransactionManager::init(cluster.clone(), id, timeout, cluster.retry_timeout())
     };
-    // Keep the timeout, which applies to the id until its producer restarts.
+    // Reuse the transaction timeout, which applies to the id until its producer restarts.
     let timeout_ms = u64::try_from(state.transaction_timeout_ms).unwrap_or(0);
     match init(timeout_ms.max(1)).await {
-        // The brokers' maximum is lower now than when the producer started.
+        // The brokers' maximum transaction timeout was lowered after the producer started.
         Err(error) if error.code() == Some(INVALID_TRANSACTION_TIMEOUT) => init(1).await?,
         outcome => outcome?,
     };

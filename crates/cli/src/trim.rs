@@ -82,7 +82,7 @@ pub(crate) async fn run(args: TrimArgs) -> anyhow::Result<()> {
             continue;
         }
         let apply = async {
-            // DeleteRecords names no topic id, and the offsets belong to the planned topic.
+            // DeleteRecords has no topic id, so check that the topic was not recreated.
             ids.check(&cluster).await?;
             anyhow::Ok(trim::apply(&cluster, &planned).await?)
         };

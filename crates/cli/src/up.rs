@@ -23,7 +23,7 @@ use super::secrets::Secrets;
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit for the brokers to transfer leadership and stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// A broker that exits sooner after its start is not restarted.
+/// A broker that exits within this time after its start is not restarted.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 const RESTART_AFTER: Duration = Duration::from_secs(5);
 const REFRESH: Duration = Duration::from_secs(1);
@@ -232,7 +232,7 @@ async fn run(
             _ = signals.any() => return Ok(()),
         }
         if supervise(plan, nodes)? {
-            // The messages are above the table, so it must not be overwritten.
+            // Messages were printed after the table, so the next table must not overwrite them.
             lines_shown = 0;
         }
     }

@@ -98,9 +98,9 @@ struct Supported {
 struct Status {
     /// Feature level of the cluster; `None` if no broker responds.
     level: Option<i16>,
-    /// Highest level that all brokers support; `None` while one does not respond.
+    /// Highest level that all brokers support; `None` if any broker does not respond.
     highest: Option<i16>,
-    /// By broker id; `None` for a broker that does not respond.
+    /// The supported levels by broker id; `None` for a broker that does not respond.
     brokers: BTreeMap<i32, Option<Supported>>,
 }
 
@@ -174,7 +174,7 @@ async fn fetch_levels(cluster: &Cluster, address: &str) -> Option<(Supported, i1
     Some(levels(&response))
 }
 
-/// Reads the supported levels and the cluster's level. Versions that return none support level 1.
+/// Reads the supported levels and the cluster's level. Each is 1 if the broker does not report it.
 fn levels(response: &ApiVersionsResponse) -> (Supported, i16) {
     let mut supported = response.supported_features.iter();
     let supported = supported.find(|feature| feature.name.as_str() == FEATURE);

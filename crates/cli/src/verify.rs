@@ -269,7 +269,7 @@ fn describe(difference: &Difference) -> String {
 }
 
 impl Report {
-    /// Counts a partition. A long run prints each finding as soon as it is known.
+    /// Adds a partition's result. In a long run, prints each finding as soon as it is known.
     fn add(&mut self, bytes: u64, finding: Finding, output: Output) -> anyhow::Result<()> {
         self.partitions += 1;
         self.bytes += bytes;

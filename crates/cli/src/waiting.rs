@@ -150,7 +150,7 @@ async fn explain_wait(cluster: &Cluster, reason: &WaitReason) -> String {
     explain(cluster, reason.to_string(), reason.error()).await
 }
 
-/// If the cluster has no controller, appends the cause of that to `reason`.
+/// Appends the cause of a controller outage, if there is one, to `reason`.
 async fn explain(cluster: &Cluster, reason: String, cause: Option<&ClientError>) -> String {
     // The reason already names the missing brokers.
     if cause.is_some_and(ClientError::names_offline_replicas) {

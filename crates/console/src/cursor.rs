@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// The offsets that remain to be searched in each partition, as a half-open range.
 pub(crate) type Ranges = BTreeMap<i32, (i64, i64)>;
 
-/// The range of a partition whose leader has not returned its offsets.
+/// Sentinel range for a partition whose leader has not returned its offsets.
 pub(crate) const UNAVAILABLE: (i64, i64) = (i64::MAX, i64::MAX);
 
 /// The direction of a search, and the remaining ranges.

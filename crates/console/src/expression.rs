@@ -219,8 +219,8 @@ fn parts(expression: &IdedExpr) -> Vec<&IdedExpr> {
     }
 }
 
-/// Rejects constructs that could use much time or memory: nested loops, patterns that are compiled
-/// for each item, and lists of copies. `item` is the variable of the enclosing loop.
+/// Rejects constructs that could use much time or memory: nested loops, regexes in a loop, and
+/// lists that copy values in a loop. `item` is the variable of the enclosing loop.
 fn check(expression: &IdedExpr, item: Option<&str>) -> Result<(), String> {
     match &expression.expr {
         Expr::Comprehension(it) => {
@@ -252,7 +252,7 @@ fn check(expression: &IdedExpr, item: Option<&str>) -> Result<(), String> {
         .try_for_each(|part| check(part, item))
 }
 
-/// The variables of loops.
+/// Returns the names of the loop variables.
 fn own_names(expression: &IdedExpr) -> Vec<String> {
     let mut names = Vec::new();
     if let Expr::Comprehension(it) = &expression.expr {

@@ -28,7 +28,7 @@ pub(crate) struct Filter {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Unread {
     pub(crate) count: usize,
-    /// Why the first of them could not be read.
+    /// The error for the first such record.
     because: String,
 }
 

@@ -86,7 +86,7 @@ impl Totals {
     }
 }
 
-/// The upper bound of the p99 bucket of the durations recorded since `before`.
+/// Returns the upper bound of the p99 bucket for the durations recorded since `before`.
 fn p99_ms(now: &DurationCounts, before: &DurationCounts) -> Option<f64> {
     let pairs = now.buckets.iter().zip(&before.buckets);
     let new = pairs.map(|((bound, now), (_, before))| (*bound, now.saturating_sub(*before)));

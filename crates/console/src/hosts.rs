@@ -107,7 +107,7 @@ fn is_name_of(broker: &Broker, name: &str) -> bool {
     own.any(|own| own.eq_ignore_ascii_case(name)) || is_added(broker, name)
 }
 
-/// Whether `console.hosts` lists the name, such as that of a proxy which rewrites `Host`.
+/// Whether `console.hosts` lists the name, for example for a proxy that rewrites `Host`.
 fn is_added(broker: &Broker, name: &str) -> bool {
     let mut added = (broker.config.console_hosts.iter()).flat_map(|names| names.split(','));
     added.any(|added| added.trim().eq_ignore_ascii_case(name))

@@ -32,7 +32,7 @@ pub(crate) struct LagHistory(Mutex<Samples>);
 
 #[derive(Default)]
 struct Samples {
-    /// Time of the last round.
+    /// Time of the most recent sample.
     newest_ms: i64,
     /// The samples of each group, oldest first.
     groups: HashMap<Arc<str>, VecDeque<(i64, Unread)>>,
@@ -41,7 +41,7 @@ struct Samples {
 impl Samples {
     fn add(&mut self, at_ms: i64, groups: HashMap<Arc<str>, Unread>) {
         self.newest_ms = at_ms;
-        // The clock may jump backwards.
+        // Also drop samples from the future, because the clock may jump backwards.
         let kept = at_ms - INTERVAL_MS * (SAMPLES_MAX as i64 - 1)..at_ms;
         self.groups.retain(|group, samples| {
             samples.retain(|(at_ms, _)| kept.contains(at_ms));

@@ -56,13 +56,13 @@ struct Console {
     cache: Arc<ResponseCache>,
     older: Older,
     forged: Arc<RejectedRequests>,
-    /// A permit for each search.
+    /// Limits the number of concurrent record searches.
     searches: Arc<Semaphore>,
     schemas: Schemas,
 }
 
-/// Why the console is disabled; `None` if it is enabled. It may run without authentication only if
-/// Kafka clients need none either, since it would otherwise expose their data.
+/// Returns why the console is disabled, or `None` if it is enabled. To protect the data, the
+/// console may run without authentication only if Kafka clients also need no authentication.
 fn why_off(config: &Config, has_sasl: bool, is_loopback: bool) -> Option<&'static str> {
     let listeners = listeners::of(config).unwrap_or_default();
     match config.console_enable {
@@ -85,7 +85,7 @@ fn why_off(config: &Config, has_sasl: bool, is_loopback: bool) -> Option<&'stati
 
 /// The console of a broker.
 pub struct Started {
-    /// If the console is disabled, serves only the reason.
+    /// The HTTP routes. A disabled console serves only the reason why it is disabled.
     pub router: Router,
     /// The tasks that sample metrics and lag, which other brokers' consoles use too.
     pub tasks: [JoinHandle<()>; 2],

@@ -2,7 +2,7 @@
 //!
 //! Searches fetch with `read_uncommitted`, so that an open transaction hides no records. Brokers
 //! list aborted transactions only for `read_committed` fetches, so the batches of the shown records
-//! are fetched once more. Records outside transactions cost nothing.
+//! are fetched once more. Non-transactional records need no second fetch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +24,7 @@ type Offsets = BTreeMap<i32, BTreeSet<i64>>;
 /// Outcomes by partition and offset.
 type Outcomes = BTreeMap<(i32, i64), Outcome>;
 
-/// Replaces [`Outcome::Unknown`] in the records, as far as the leaders respond in time.
+/// Replaces [`Outcome::Unknown`] in the records whose leaders respond in time.
 pub(crate) async fn resolve(cluster: &Cluster, topic: &str, records: &mut [RecordView]) {
     if records.iter().all(|it| it.transaction.is_none()) {
         return;
@@ -80,7 +80,7 @@ async fn from_leader(
     outcomes
 }
 
-/// A `read_committed` fetch at the first offset of each partition.
+/// Builds a `read_committed` fetch at the first unresolved offset of each partition.
 fn fetch_request(topic: &str, offsets: &Offsets) -> FetchRequest {
     let partitions = offsets.iter().filter_map(|(partition, offsets)| {
         let partition = FetchPartition::default()

@@ -73,7 +73,6 @@ pub(crate) struct SearchResult {
     unread: Option<Unread>,
 }
 
-/// Reads the records of a request.
 pub(crate) async fn find(
     cluster: &Cluster,
     schemas: &Schemas,
@@ -189,7 +188,7 @@ async fn begin(cluster: &Cluster, topic: &str, wanted: &SearchParams) -> Result<
         from.parse()
             .map_err(|why| ApiError::bad(format!("from: {why}")))?
     };
-    // A search by time can wait for remote storage. That must not count as a missing leader.
+    // A timestamp lookup can time out in remote storage, so check the leaders separately.
     let mut led = match position {
         StartPosition::Time(_) => available_offsets(cluster, topic, LATEST).await?,
         _ => BTreeMap::new(),
@@ -216,7 +215,7 @@ async fn begin(cluster: &Cluster, topic: &str, wanted: &SearchParams) -> Result<
     })
 }
 
-/// Unless the partition's leader has responded, returns an error with the cause.
+/// Fails unless the leader has responded: with 404 for an unknown partition, otherwise 503.
 async fn check_available(
     cluster: &Cluster,
     topic: &str,
@@ -375,7 +374,7 @@ async fn newest(
         .max(1);
     let kept_max = (CONSOLE_CANDIDATES_MAX / unread).clamp(1, count);
     let mut found = ByPartition::new();
-    // Each partition is searched back to this time.
+    // The timestamp back to which each partition has been searched.
     let mut reached: BTreeMap<i32, i64> = BTreeMap::new();
     let mut window = match *last_window {
         0 => kept_max as i64,

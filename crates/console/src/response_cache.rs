@@ -22,7 +22,7 @@ use super::error::ApiError;
 
 /// Cache time per partition in the cluster, because the cost of a response grows with partitions.
 const SHARED_PER_PARTITION: Duration = Duration::from_micros(500);
-/// Bounds of the cache time. The page polls every 5 s.
+/// Lower and upper bounds of the cache time. The page polls every 5 s.
 const SHARED_MIN: Duration = Duration::from_secs(1);
 const SHARED_MAX: Duration = Duration::from_secs(5);
 /// Cache time multiplier for responses about all partitions, while the cluster is healthy and its

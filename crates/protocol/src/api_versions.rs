@@ -99,7 +99,7 @@ pub const APIS: &[Api] = &[
     api(ApiKey::DeleteShareGroupOffsets, 0, 0, 0),
 ];
 
-/// `None` if the API is not served.
+/// Looks up an API by its key; `None` if the API is not served.
 pub fn find(key: i16) -> Option<&'static Api> {
     APIS.iter().find(|api| api.key as i16 == key)
 }
@@ -110,8 +110,8 @@ impl Api {
         (self.min..=self.max).contains(&version)
     }
 
-    /// Lowest version in ApiVersions. It is 0 for Produce, though 3 is the lowest one served: if
-    /// it is 3, librdkafka 2.0 silently sends gzip, snappy and lz4 batches uncompressed.
+    /// Lowest advertised version. Produce advertises 0 but serves only 3 and later, because
+    /// librdkafka 2.0 otherwise silently sends gzip, snappy and lz4 batches uncompressed.
     pub fn advertised_min(&self) -> i16 {
         if self.key == ApiKey::Produce {
             0
@@ -125,8 +125,8 @@ impl Api {
         version >= self.flexible_from
     }
 
-    /// Whether a response's header has tagged fields. The header of ApiVersions never has, so that
-    /// clients can read it before they know the served versions.
+    /// Whether the response header has tagged fields. The ApiVersions response header never has
+    /// any, so that clients can read it before they know the served versions.
     pub fn has_flexible_response_header(&self, version: i16) -> bool {
         self.is_flexible(version) && self.key != ApiKey::ApiVersions
     }
@@ -138,7 +138,7 @@ mod tests {
 
     use super::*;
 
-    /// Newest versions of Kafka 4.4 where kafka-protocol knows an older one.
+    /// The newest versions in Kafka 4.4, for the APIs where kafka-protocol lags behind.
     const NEWER: &[(ApiKey, i16)] = &[
         (ApiKey::ListOffsets, 11),
         (ApiKey::ApiVersions, 5),

@@ -42,7 +42,7 @@ fn good() -> Vec<u8> {
     sealed(batch.to_vec())
 }
 
-/// Corrects length and CRC, so that the checks after them run.
+/// Recomputes the length and the CRC, so that validation reaches the later checks.
 fn sealed(mut batch: Vec<u8>) -> Vec<u8> {
     if batch.len() >= HEADER_BYTES {
         let length = (batch.len() - LENGTH_OVERHEAD) as i32;
@@ -53,7 +53,7 @@ fn sealed(mut batch: Vec<u8>) -> Vec<u8> {
     batch
 }
 
-/// Checks a batch, and uses an accepted one as the broker does.
+/// Validates a batch and, if it is accepted, processes it as the broker does.
 fn is_accepted(records: &[u8]) -> bool {
     walk(records);
     let Ok(header) = validate(records, 9, MESSAGE_BYTES_MAX) else {

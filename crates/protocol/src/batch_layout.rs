@@ -18,12 +18,12 @@ pub const HEADER_BYTES: usize = 61;
 pub const LENGTH_OVERHEAD: usize = 12;
 /// The length of the prefix with the fields that the broker patches: base offset and leader epoch.
 pub const PATCHED_BYTES: usize = 16;
-/// The CRC covers everything from here on.
+/// Position of the first byte that the CRC covers.
 pub const CHECKED_FROM: usize = 21;
 
 /// Offset of the first record; 0 in a produced batch.
 pub const BASE_OFFSET: Field<i64> = Field::at(0);
-/// Bytes after this field.
+/// Size of the rest of the batch after this field.
 pub const BATCH_LENGTH: Field<i32> = Field::at(8);
 /// Epoch of the leader that appended the batch; meaningless in a produced batch.
 pub const LEADER_EPOCH: Field<i32> = Field::at(12);
@@ -33,13 +33,13 @@ pub const MAGIC: Field<i8> = Field::at(16);
 pub const CRC: Field<u32> = Field::at(17);
 /// Compression, timestamp type, transactional, control.
 pub const ATTRIBUTES: Field<i16> = Field::at(21);
-/// Offset of the last record, from the base offset.
+/// Offset of the last record, relative to the base offset.
 pub const LAST_OFFSET_DELTA: Field<i32> = Field::at(23);
-/// Time of the first record, ms since 1970.
+/// Timestamp of the first record, in ms since 1970.
 pub const BASE_TIMESTAMP: Field<i64> = Field::at(27);
-/// Greatest time of any record, ms since 1970; -1 if they have none.
+/// Maximum record timestamp, in ms since 1970; -1 if the records have no timestamps.
 pub const MAX_TIMESTAMP: Field<i64> = Field::at(35);
-/// The idempotent producer, -1 for none.
+/// The producer id; -1 if the producer is not idempotent.
 pub const PRODUCER_ID: Field<i64> = Field::at(43);
 /// The producer's epoch.
 pub const PRODUCER_EPOCH: Field<i16> = Field::at(51);

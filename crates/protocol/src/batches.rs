@@ -10,7 +10,7 @@ use super::batch_layout::{
 };
 use super::record_batch::{CONTROL, DELETE_HORIZON, TRANSACTIONAL};
 
-/// One batch of a payload: at least a header.
+/// One batch of a payload. It contains at least a complete header.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch<'a> {
     /// Position in the payload.
@@ -30,7 +30,7 @@ impl Batch<'_> {
         crc_fast::crc32_iscsi(&self.bytes[CHECKED_FROM..]) == CRC.of(self.bytes)
     }
 
-    /// The leader epoch in its header, which only compacted batches have.
+    /// The leader epoch in the header, which is set only in compacted batches.
     pub fn leader_epoch(&self) -> i32 {
         LEADER_EPOCH.of(self.bytes)
     }
@@ -52,7 +52,7 @@ impl Batch<'_> {
         is_set.then(|| BASE_TIMESTAMP.of(self.bytes))
     }
 
-    /// Number of offsets that the batch takes in the log.
+    /// Number of offsets that the batch spans in the log.
     #[inline]
     pub fn offset_count(&self) -> i64 {
         i64::from(LAST_OFFSET_DELTA.of(self.bytes)) + 1
@@ -68,7 +68,7 @@ impl Batch<'_> {
         BASE_TIMESTAMP.of(self.bytes)
     }
 
-    /// Greatest timestamp of the records in ms, -1 if they have none.
+    /// Maximum record timestamp in ms; -1 if the records have no timestamps.
     pub fn timestamp_max(&self) -> i64 {
         MAX_TIMESTAMP.of(self.bytes)
     }
@@ -98,7 +98,7 @@ impl Batch<'_> {
         head
     }
 
-    /// Sequence number of the last record; they wrap from `i32::MAX` to 0.
+    /// Sequence number of the last record. Sequence numbers wrap from `i32::MAX` to 0.
     pub fn sequence_last(&self) -> i32 {
         let delta = i64::from(LAST_OFFSET_DELTA.of(self.bytes));
         let last = (i64::from(self.sequence_first()) + delta) & i64::from(i32::MAX);

@@ -12,7 +12,7 @@ use crate::limits::ZSTD_WINDOW_LOG_MAX;
 /// Magic of Java's snappy streams, their version, and the oldest version that can read them.
 const SNAPPY_HEADER: &[u8] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
-/// The level at which Kafka uses lz4's fast compressor, which has no levels.
+/// The level at which Kafka uses lz4's fast compressor instead of the high-compression one.
 const LZ4_FAST: u32 = 9;
 /// The highest level of zstd whose window is not above [`ZSTD_WINDOW_LOG_MAX`].
 const ZSTD_NARROW_LEVEL_MAX: i32 = 19;
@@ -22,7 +22,7 @@ const ZSTD_NARROW_LEVEL_MAX: i32 = 19;
 pub enum Compression {
     /// Records are stored uncompressed.
     Uncompressed,
-    /// gzip; `None` is its default level.
+    /// gzip with this level; `None` selects the default level.
     Gzip(Option<u32>),
     /// Snappy blocks in the framing of Java's clients.
     Snappy,
@@ -33,7 +33,7 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// Its number in a batch's attributes.
+    /// The codec id in a batch's attributes.
     pub fn number(self) -> i16 {
         match self {
             Compression::Uncompressed => 0,

@@ -15,7 +15,7 @@ use crate::header::{self, Request, RequestHeader};
 use crate::produce::ProduceRequest;
 use crate::{control, request_guard};
 
-/// The CPU time limit for all mutated requests. Allocating for a single wrong count takes longer.
+/// CPU time limit for all mutated requests. One allocation for an invalid count would exceed it.
 const ALL_LENGTHS_MAX: Duration = Duration::from_secs(15);
 
 /// CPU time of this thread, which does not depend on the machine's load.

@@ -34,7 +34,7 @@ pub struct Decompressor<'a> {
     left: u64,
 }
 
-/// Decompresses to at most `bytes_max`. `compression` is Kafka's compression type, and not 0.
+/// Decompresses at most `bytes_max` bytes. `compression` is Kafka's codec id, and must not be 0.
 pub fn records(compression: i16, compressed: &[u8], bytes_max: u64) -> io::Result<Records<'_>> {
     let from: Box<dyn Read + '_> = match compression {
         1 => Box::new(flate2::bufread::MultiGzDecoder::new(compressed)),

@@ -25,15 +25,15 @@ pub struct FetchRequest {
     pub replica_id: i32,
     /// How long to wait for `min_bytes`.
     pub max_wait_ms: i32,
-    /// Record bytes that end the wait before `max_wait_ms`.
+    /// The broker responds before `max_wait_ms` once this many record bytes are available.
     pub min_bytes: i32,
-    /// Record bytes in the response; its first batch may exceed it.
+    /// Maximum record bytes in the response. The first batch may exceed this limit.
     pub max_bytes: i32,
     /// Whether to leave out records of open and aborted transactions.
     pub read_committed: bool,
     /// Fetch session, 0 for none (version 7 and later).
     pub session_id: i32,
-    /// 0 opens a session, -1 closes it or fetches without one; else the request's number in it.
+    /// 0 opens a session, -1 closes it or uses no session. Other values number its requests.
     pub session_epoch: i32,
     /// Partitions to read; within a session, only added and changed ones.
     pub topics: Vec<FetchTopic>,
@@ -65,7 +65,7 @@ pub struct FetchPartition {
     pub last_fetched_epoch: i32,
     /// -1 from consumers; only Kafka's followers send it.
     pub log_start_offset: i64,
-    /// Record bytes of this partition in the response; one batch may exceed it.
+    /// Maximum record bytes for this partition. A single batch may exceed this limit.
     pub max_bytes: i32,
 }
 
@@ -96,7 +96,7 @@ pub struct FetchResponse {
 /// Kafka's FetchableTopicResponse.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchTopicResponse {
-    /// As in the request.
+    /// The topic name or id, as in the request.
     pub topic: TopicRef,
     /// Records by partition.
     pub partitions: Vec<FetchPartitionResponse>,
@@ -128,7 +128,7 @@ pub struct FetchPartitionResponse {
 }
 
 impl FetchPartitionResponse {
-    /// A response without records and offsets.
+    /// Creates an error response, which has no records or offsets.
     pub fn refused(index: i32, error_code: i16) -> Self {
         Self {
             index,
@@ -155,7 +155,7 @@ impl FetchPartitionResponse {
 pub struct EpochEndOffset {
     /// Leader epoch.
     pub epoch: i32,
-    /// Offset after its last record.
+    /// Offset after the epoch's last record.
     pub end_offset: i64,
 }
 
@@ -164,7 +164,7 @@ pub struct EpochEndOffset {
 pub struct AbortedTransaction {
     /// Producer id.
     pub producer_id: i64,
-    /// Offset of its first record in the partition.
+    /// Offset of the transaction's first record in the partition.
     pub first_offset: i64,
 }
 

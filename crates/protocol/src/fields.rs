@@ -16,9 +16,9 @@ pub(crate) struct Field {
 pub(crate) enum Kind {
     /// A scalar of this many bytes.
     Fixed(usize),
-    /// A string that may be null, or whose null the decoder refuses.
+    /// A string that is nullable, or that the decoder itself rejects if it is null.
     String,
-    /// A string whose null the decoder wrongly accepts in some versions.
+    /// A non-nullable string for which the decoder wrongly accepts null in some versions.
     Name,
     Bytes,
     /// A topic name, which a topic id replaces from this version on.

@@ -22,7 +22,7 @@ use crate::limits::DECOMPRESSED_BYTES_MAX;
 
 /// Calls `visitor` with each record of a batch and a copy of `hasher` that has hashed its key.
 ///
-/// Fails if the records can't be read, or if their offsets don't ascend within those of the batch.
+/// Fails if the records can't be read, or if their offsets are out of order or outside the batch.
 pub fn visit<H: Hasher + Clone>(
     batch: &[u8],
     hasher: &H,
@@ -62,7 +62,7 @@ fn walk<H: Hasher + Clone>(
     Ok(())
 }
 
-/// The timestamp of a record: Java's clients calculate with wrapping integers.
+/// Returns a record's timestamp. The addition wraps on overflow, as in Java's clients.
 pub(crate) fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
     if header.is_log_append_time() {
         header.max_timestamp
@@ -74,7 +74,7 @@ pub(crate) fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
 /// The records of a batch that are retained.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
-    /// A bit for each record.
+    /// One bit per record, set if the record is retained.
     stays: Vec<u8>,
     visited: i32,
     selected: i32,
@@ -82,8 +82,8 @@ pub struct Selection {
     timestamp_first: i64,
     timestamp_max: i64,
     delete_horizon: i64,
-    /// The size of the retained records, with timestamps relative to the first timestamp and to the
-    /// delete horizon.
+    /// The size of the retained records for each possible base timestamp: the first timestamp, and
+    /// the delete horizon.
     bytes: [u64; 2],
 }
 
@@ -207,7 +207,7 @@ struct RetainedRecords<'a, R> {
     from: R,
     /// The index of the next record.
     next: i32,
-    /// The first fields of the current record, and how many of their bytes were read.
+    /// The re-encoded first fields of the current record. `start_read` bytes are consumed.
     start: Vec<u8>,
     start_read: usize,
     /// The unread bytes of the record's other fields.
@@ -302,7 +302,7 @@ pub fn without_records(batch: &[u8]) -> Vec<u8> {
     written
 }
 
-/// Corrects the CRC of a batch.
+/// Recomputes the CRC of a batch.
 fn seal(batch: &mut [u8]) {
     let crc = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
     CRC.put(batch, crc);

@@ -10,13 +10,13 @@ use super::wire::{Malformed, Reader, Writer};
 /// Fields of a request's header that the broker acts on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// Kafka's number of the API; only served ones pass [`decode`].
+    /// Kafka's API key. [`decode`] accepts only the keys of served APIs.
     pub api_key: i16,
     /// Version of the request and its response.
     pub api_version: i16,
     /// The id that the response echoes.
     pub correlation_id: i32,
-    /// Name that the client was configured with.
+    /// The client's `client.id`.
     pub client_id: Option<StrBytes>,
 }
 
@@ -25,7 +25,7 @@ pub struct RequestHeader {
 pub struct Request {
     /// Decoded fields of the header.
     pub header: RequestHeader,
-    /// A slice of the frame.
+    /// The request body, as a slice of the frame.
     pub body: Bytes,
 }
 
@@ -38,13 +38,13 @@ pub enum HeaderError {
     /// An unknown API, or one that is not served.
     #[error("unsupported API key {0}")]
     UnsupportedApi(i16),
-    /// An API and a version of it that is not served.
+    /// The API is served, but not in this version.
     #[error("unsupported version {1} of {0:?}")]
     UnsupportedVersion(ApiKey, i16),
 }
 
-/// Splits a frame into header and body. ApiVersions passes in any version, with an
-/// empty body if the version is unknown: its response tells newer clients which versions to use.
+/// Splits a frame into header and body. ApiVersions is accepted in any version, so that newer
+/// clients can learn the supported versions. Its body is empty if the version is unknown.
 pub fn decode(frame: &Bytes) -> Result<Request, HeaderError> {
     let mut reader = Reader::new(frame, false);
     let api_key = reader.i16()?;

@@ -31,7 +31,7 @@ impl TimeRange {
         latest: i64::MAX,
     };
 
-    /// From `before_ms_max` before `now_ms` to `after_ms_max` after it.
+    /// Accepts timestamps from `now_ms - before_ms_max` to `now_ms + after_ms_max`.
     pub fn around(now_ms: i64, before_ms_max: i64, after_ms_max: i64) -> TimeRange {
         TimeRange {
             earliest: now_ms.saturating_sub(before_ms_max),
@@ -120,13 +120,12 @@ pub fn check_records(
     })
 }
 
-/// The summary of the records, independent of the header.
 struct Walked {
     timestamp_max: i64,
     record_bytes_max: u64,
 }
 
-/// The outer error concerns the stream, and the inner error its records.
+/// The outer error is a failure to read the stream. The inner error is an invalid record.
 fn walk(
     from: &mut impl BufRead,
     header: &BatchHeader,

@@ -39,7 +39,7 @@ struct Message<'a> {
     value: Option<&'a [u8]>,
 }
 
-/// Takes one whole message or batch. All formats have the length and the magic at the same place.
+/// Consumes one complete message or batch. Length and magic have fixed positions in all formats.
 fn take<'a>(records: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(BATCH_LENGTH.of(records.get(..PATCHED_BYTES)?)).ok()?;
     let size = Some(length + LENGTH_OVERHEAD).filter(|it| *it > PATCHED_BYTES)?;
@@ -212,7 +212,7 @@ mod tests {
         seal(offset, &[&body, value].concat())
     }
 
-    /// The offsets 101 and 105 of a compacted message.
+    /// Builds a compressed message with records at offsets 101 and 105, as after compaction.
     fn compressed(magic: u8, attributes: u8) -> Vec<u8> {
         let base = if magic == 0 { 100 } else { 0 };
         let inner = [

@@ -2,8 +2,8 @@
 
 const MIB: u64 = 1 << 20;
 
-/// Array elements and tagged fields in one request. Decoding allocates a bounded number of bytes
-/// for each, so this bounds the memory of a decoded request.
+/// Maximum number of array elements and tagged fields in a request. Decoding allocates a bounded
+/// number of bytes for each, so this bounds the memory of a decoded request.
 pub const REQUEST_ELEMENTS_MAX: usize = 1 << 19;
 /// Byte strings up to this size are copied into a response's buffer. Larger ones become chunks.
 pub const WRITE_COPY_BYTES_MAX: usize = 128;
@@ -13,12 +13,12 @@ pub const DECOMPRESSED_BYTES_BASE: u64 = 16 * MIB;
 pub const DECOMPRESSION_RATIO_MAX: u64 = 256;
 /// The upper bound of the decompression limit.
 pub const DECOMPRESSED_BYTES_MAX: u64 = 1024 * MIB;
-/// Decompressed bytes of a message in format v0 or v1, which is converted in memory.
+/// Maximum decompressed size of a message in format v0 or v1, which is converted in memory.
 pub(crate) const LEGACY_DECOMPRESSED_BYTES_MAX: u64 = 32 * MIB;
 /// The base-2 logarithm of the zstd window for recompression. With a larger window, the highest
 /// levels use up to 700 MB, and decoders need not support it (RFC 8878).
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 23;
-/// Records of one batch that an error response lists.
+/// Maximum number of invalid records per batch that an error response lists.
 pub const RECORD_ERRORS_MAX: usize = 100;
 
 const _: () = assert!(DECOMPRESSED_BYTES_BASE < DECOMPRESSED_BYTES_MAX);

@@ -48,7 +48,7 @@ impl Marker {
         PRODUCER_EPOCH.put(&mut batch, self.producer_epoch);
         BASE_SEQUENCE.put(&mut batch, -1);
         RECORD_COUNT.put(&mut batch, 1);
-        // Lengths are zigzag numbers: twice their value.
+        // Lengths are zigzag varints, which encode a positive number as twice its value.
         batch.put_u8(2 * (RECORD_BYTES as u8 - 1));
         batch.put_slice(&[0, 0, 0, 2 * 4]);
         batch.put_i16(0);
@@ -62,7 +62,7 @@ impl Marker {
         batch.freeze()
     }
 
-    /// Decodes a marker, also one that a log cleaner has rewritten; `None` for any other batch.
+    /// Decodes a marker, even if a log cleaner has rewritten it; `None` for any other batch.
     pub fn decode(batch: &Batch<'_>) -> Option<Marker> {
         let mut record = batch.bytes.get(HEADER_BYTES..)?;
         if ATTRIBUTES.of(batch.bytes) & MARKER_ATTRIBUTES != MARKER_ATTRIBUTES {

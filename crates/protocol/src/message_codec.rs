@@ -9,13 +9,11 @@ use kafka_protocol::protocol::buf::ByteBuf;
 
 use crate::wire::{Malformed, Reader, Writer};
 
-/// Type of a field.
 pub(crate) trait Value: Sized {
     fn read(reader: &mut Reader<'_>, version: i16) -> Result<Self, Malformed>;
     fn write(&self, writer: &mut Writer, version: i16);
 }
 
-/// Type of a field that can be null.
 pub(crate) trait NullableValue: Value {
     fn read_nullable(reader: &mut Reader<'_>, version: i16) -> Result<Option<Self>, Malformed>;
     fn write_nullable(value: Option<&Self>, writer: &mut Writer, version: i16);

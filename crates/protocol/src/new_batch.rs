@@ -12,11 +12,11 @@ use super::records::{Start, write_varint};
 /// A record to be written.
 #[derive(Clone, Copy, Debug)]
 pub struct NewRecord<'a> {
-    /// `None` for null.
+    /// The key; `None` for a null key.
     pub key: Option<&'a [u8]>,
-    /// `None` for null.
+    /// The value; `None` for a null value.
     pub value: Option<&'a [u8]>,
-    /// Names and values.
+    /// The headers, as pairs of name and value.
     pub headers: &'a [(&'a str, &'a [u8])],
 }
 

@@ -25,9 +25,9 @@ use super::fields::*;
 use super::request_guard;
 use super::wire::{Malformed, Reader, Writer};
 
-/// Tag of an added field that is the first of its structure. Kafka's own tags are small.
+/// Base of the tags for added fields. It is far above Kafka's own tags.
 const FIRST: u32 = 1 << 20;
-// Each tag adds the field's position in its table.
+// Each tag is the base plus the field's position in its table.
 const CLUSTER_ID: u32 = FIRST + 2;
 const NODE_ID: u32 = FIRST + 3;
 const ERROR_MESSAGE: u32 = FIRST + 2;
@@ -37,7 +37,7 @@ const ACKNOWLEDGE_RENEWS: u32 = FIRST + 3;
 const LOCK_TIMEOUT_MS: u32 = FIRST + 3;
 const LAG: u32 = FIRST + 3;
 
-/// Responses whose newest version has other fields than the newest one that kafka-protocol knows.
+/// Responses whose fields have changed since the newest version that kafka-protocol implements.
 const RESPONSES: &[(ApiKey, &[Field])] = &[
     (
         ApiKey::OffsetCommit,
@@ -137,7 +137,7 @@ pub fn fetch_renews(request: &ShareFetchRequest) -> bool {
     is_one(&request.unknown_tagged_fields, FETCH_RENEWS)
 }
 
-/// As [`fetch_renews`].
+/// Like [`fetch_renews`], for ShareAcknowledge.
 pub fn acknowledge_renews(request: &ShareAcknowledgeRequest) -> bool {
     is_one(&request.unknown_tagged_fields, ACKNOWLEDGE_RENEWS)
 }
@@ -171,7 +171,7 @@ pub fn lag(partition: &DescribeShareGroupOffsetsResponsePartition) -> Option<i64
     Some(lag).filter(|lag| *lag >= 0)
 }
 
-/// Whether the newest response version has other fields than kafka-protocol's newest one.
+/// Whether the response has changed since the newest version that kafka-protocol implements.
 pub(crate) fn has_other_fields(key: i16) -> bool {
     RESPONSES.iter().any(|(api, _)| *api as i16 == key)
 }

@@ -24,7 +24,7 @@ const LEADER_HINTS: i16 = 10;
 pub struct ProduceRequest {
     /// `None` unless the producer is transactional.
     pub transactional_id: Option<StrBytes>,
-    /// 0: no response; 1 and -1: response after a quorum has synced.
+    /// With 0, the broker sends no response. With 1 or -1, it responds after a quorum has synced.
     pub acks: i16,
     /// How long to wait for the quorum.
     pub timeout_ms: i32,
@@ -53,7 +53,7 @@ pub struct ProducePartition {
 /// Kafka's ProduceResponse.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProduceResponse {
-    /// In the order of the request.
+    /// The results by topic, in request order.
     pub topics: Vec<ProduceTopicResponse>,
     /// How long the client should wait before its next request.
     pub throttle_time_ms: i32,
@@ -64,9 +64,9 @@ pub struct ProduceResponse {
 /// Kafka's TopicProduceResponse.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProduceTopicResponse {
-    /// As in the request.
+    /// The topic name or id, as in the request.
     pub topic: TopicRef,
-    /// In the order of the request.
+    /// The results by partition, in request order.
     pub partitions: Vec<ProducePartitionResponse>,
 }
 
@@ -83,7 +83,7 @@ pub struct ProducePartitionResponse {
     pub log_append_time_ms: i64,
     /// First offset that can be read (version 5 and later).
     pub log_start_offset: i64,
-    /// Invalid records that the batch was refused for (version 8 and later).
+    /// The invalid records that caused the batch to be rejected (version 8 and later).
     pub record_errors: Vec<RecordError>,
     /// Why the batch was refused (version 8 and later).
     pub error_message: Option<String>,

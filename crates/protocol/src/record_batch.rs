@@ -27,7 +27,7 @@ const ZSTD: i16 = 4;
 pub struct BatchHeader {
     /// Offset of the first record; 0 in a produced batch.
     pub base_offset: i64,
-    /// Bytes after this field.
+    /// Size of the rest of the batch after this field.
     pub batch_length: i32,
     /// Epoch of the leader that appended the batch; meaningless in a produced batch.
     pub partition_leader_epoch: i32,
@@ -37,7 +37,7 @@ pub struct BatchHeader {
     pub crc: u32,
     /// Compression, timestamp type, transactional, control.
     pub attributes: i16,
-    /// Offset of the last record, from the base offset.
+    /// Offset of the last record, relative to the base offset.
     pub last_offset_delta: i32,
     /// Timestamp of the first record, ms since 1970.
     pub base_timestamp: i64,
@@ -58,7 +58,7 @@ pub struct BatchHeader {
 pub struct RecordError {
     /// Position in the batch, from 0.
     pub index: i32,
-    /// Description for the producer's user.
+    /// The error message for the producer.
     pub message: String,
 }
 
@@ -193,7 +193,7 @@ impl BatchHeader {
         self.attributes & COMPRESSION_MASK
     }
 
-    /// Whether all records have `max_timestamp`, the time of the broker.
+    /// Whether the timestamp type is LogAppendTime, so that all records have `max_timestamp`.
     pub fn is_log_append_time(&self) -> bool {
         self.attributes & LOG_APPEND_TIME != 0
     }

@@ -7,8 +7,8 @@ use super::batch_layout::HEADER_BYTES;
 use super::record_batch::BatchHeader;
 use super::{decompress, records};
 
-/// Returns the offset delta and timestamp of the first record from `delta_min` on that is not
-/// earlier than `timestamp`. A batch that can't be decompressed counts as only its first record.
+/// Returns the offset delta and timestamp of the first record at or after both `delta_min` and
+/// `timestamp`. A batch that can't be decompressed is treated as a single record.
 pub fn first_at(batch: &[u8], timestamp: i64, delta_min: i64) -> Option<(i64, i64)> {
     let header = BatchHeader::parse(batch)?;
     let delta_min = delta_min.max(0);

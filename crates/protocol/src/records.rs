@@ -13,7 +13,7 @@ pub struct RecordHead {
     pub has_key: bool,
     /// Whether the value is not null.
     pub has_value: bool,
-    /// Bytes of the fields after its timestamp.
+    /// Size of the record's fields after the timestamp.
     pub(crate) bytes_left: u64,
 }
 
@@ -23,12 +23,12 @@ pub fn next(from: &mut impl BufRead) -> io::Result<RecordHead> {
     next_with_key(from, |_| {})
 }
 
-/// As [`next`], and calls `key` with the bytes of the record's key, part by part.
+/// Like [`next`], but also passes the record's key to `key` in chunks.
 pub fn next_with_key(from: &mut impl BufRead, key: impl FnMut(&[u8])) -> io::Result<RecordHead> {
     next_with_fields(from, key, |_| {})
 }
 
-/// As [`next`], and passes the record's key and value to `key` and `value` in chunks.
+/// Like [`next`], but also passes the record's key and value to `key` and `value` in chunks.
 pub fn next_with_fields(
     from: &mut impl BufRead,
     key: impl FnMut(&[u8]),
@@ -64,8 +64,8 @@ pub fn next_with_fields(
     }
 }
 
-/// Reads the next record, and calls `rest` with its encoded key, value and headers, part by part.
-/// Returns its offset delta and its timestamp delta.
+/// Reads the next record, and passes its encoded key, value and headers to `rest` in chunks.
+/// Returns the record's offset delta and timestamp delta.
 pub(crate) fn next_raw(from: &mut impl BufRead, rest: impl FnMut(&[u8])) -> io::Result<(i64, i64)> {
     let start = Start::read(from)?;
     let left = start.bytes_left;
@@ -75,12 +75,12 @@ pub(crate) fn next_raw(from: &mut impl BufRead, rest: impl FnMut(&[u8])) -> io::
     Ok((offset_delta, start.timestamp_delta))
 }
 
-/// The first fields of a record. Those after its timestamp are unread.
+/// The fields of a record up to and including its timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Start {
     pub(crate) attributes: u8,
     pub(crate) timestamp_delta: i64,
-    /// Bytes of the other fields.
+    /// Size of the remaining fields, which have not been read.
     pub(crate) bytes_left: u64,
 }
 
@@ -111,7 +111,7 @@ impl Start {
     }
 }
 
-/// Bytes of a record with this timestamp delta, and with `bytes_left` after it.
+/// Returns the size of a record with this timestamp delta and `bytes_left` bytes after the delta.
 pub(crate) fn record_bytes(timestamp_delta: i64, bytes_left: u64) -> u64 {
     let length = 1 + varint_bytes(timestamp_delta) + bytes_left;
     varint_bytes(length as i64) + length
@@ -146,7 +146,7 @@ impl<R: BufRead> Fields<'_, R> {
         self.visit(bytes, |_| {})
     }
 
-    /// Passes the next bytes to `visitor`, part by part.
+    /// Passes the next `bytes` bytes to `visitor` in chunks.
     fn visit(&mut self, mut bytes: u64, mut visitor: impl FnMut(&[u8])) -> io::Result<()> {
         self.left = self.left.checked_sub(bytes).ok_or(ErrorKind::InvalidData)?;
         while bytes > 0 {
@@ -167,7 +167,7 @@ impl<R: BufRead> Fields<'_, R> {
         self.visit_nullable(|_| {})
     }
 
-    /// Passes a nullable byte string to `visitor`, part by part. Returns `false` if it is null.
+    /// Passes a nullable byte string to `visitor` in chunks. Returns `false` if it is null.
     fn visit_nullable(&mut self, visitor: impl FnMut(&[u8])) -> io::Result<bool> {
         let length = self.varint()?;
         if length == -1 {

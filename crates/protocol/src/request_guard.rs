@@ -422,8 +422,8 @@ pub(crate) fn knows(key: ApiKey) -> bool {
     fields(key).is_some()
 }
 
-/// Fails if a count, length or tagged field in `body` exceeds its bytes, or
-/// [`REQUEST_ELEMENTS_MAX`](crate::limits::REQUEST_ELEMENTS_MAX).
+/// Fails if a count, length or tagged field exceeds the size of `body`, or if `body` has more than
+/// [`REQUEST_ELEMENTS_MAX`](crate::limits::REQUEST_ELEMENTS_MAX) elements.
 pub(crate) fn check(api: &Api, version: i16, body: &Bytes) -> Result<(), Malformed> {
     let fields = fields(api.key).ok_or(Malformed::NoSchema)?;
     let mut reader = Reader::new(body, api.is_flexible(version));

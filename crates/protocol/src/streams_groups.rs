@@ -34,7 +34,7 @@ structures! {
         standby_tasks: Option<Vec<TaskIds>>;
         /// Warm-up tasks that the member owns.
         warmup_tasks: Option<Vec<TaskIds>>;
-        /// Members with the same id are threads of one process.
+        /// The process id, which the members of one process share.
         process_id: Option<StrBytes>;
         /// `application.server`: the endpoint for interactive queries.
         user_endpoint: Option<Endpoint>;
@@ -58,7 +58,7 @@ structures! {
 
     /// A part of a topology.
     Subtopology {
-        /// Unique in the topology.
+        /// The subtopology id, which is unique within the topology.
         subtopology_id: StrBytes;
         /// Topics that the subtopology reads.
         source_topics: Vec<StrBytes>;
@@ -90,7 +90,7 @@ structures! {
         name: StrBytes;
         /// The partition count; 0 if it is derived from other topics.
         partitions: i32;
-        /// 0 for the broker's default.
+        /// The replication factor; 0 for the broker's default.
         replication_factor: i16;
         /// Configs of the topic.
         topic_configs: Vec<KeyValue>;
@@ -138,7 +138,7 @@ structures! {
         error_code: i16;
         /// Explains the error.
         error_message: Option<StrBytes>;
-        /// As in the request.
+        /// The member id from the request.
         member_id: StrBytes;
         /// The member's new epoch.
         member_epoch: i32;
@@ -178,9 +178,9 @@ structures! {
     EndpointToPartitions {
         /// The member's endpoint for interactive queries.
         user_endpoint: Endpoint;
-        /// The partitions of its active tasks.
+        /// The partitions of the member's active tasks.
         active_partitions: Vec<TopicPartition>;
-        /// The partitions of its other tasks.
+        /// The partitions of the member's other tasks.
         standby_partitions: Vec<TopicPartition>;
     }
 
@@ -206,7 +206,7 @@ structures! {
     StreamsGroupDescribeResponse {
         /// The throttle time due to a quota.
         throttle_time_ms: i32;
-        /// In the order of the request.
+        /// The groups, in request order.
         groups: Vec<DescribedGroup>;
     }
 
@@ -224,13 +224,13 @@ structures! {
         group_epoch: i32;
         /// Epoch of the target assignment.
         assignment_epoch: i32;
-        /// `None` with an error.
+        /// The group's topology; `None` if there is an error.
         topology: Option<DescribedTopology>;
         /// Members of the group.
         members: Vec<DescribedMember>;
         /// The client's authorized operations, as a bit field.
         authorized_operations: i32;
-        /// -1, for null: drave keeps no descriptions of topologies.
+        /// Always -1 (null), because drave does not store topology descriptions.
         topology_description: i8 => 1..;
         /// 0 if no description was requested, 1 if none is stored.
         topology_description_status: i8 => 1..;
@@ -246,9 +246,9 @@ structures! {
         subtopologies: Option<Vec<DescribedSubtopology>>;
     }
 
-    /// A part of a topology, whose internal topics have their numbers of partitions.
+    /// A subtopology with the partition counts of its internal topics resolved.
     DescribedSubtopology {
-        /// Unique in the topology.
+        /// The subtopology id, which is unique within the topology.
         subtopology_id: StrBytes;
         /// Topics that the subtopology reads.
         source_topics: Vec<StrBytes>;
@@ -270,13 +270,13 @@ structures! {
         instance_id: Option<StrBytes>;
         /// Rack of the member.
         rack_id: Option<StrBytes>;
-        /// Client id of its connection.
+        /// The member's client id.
         client_id: StrBytes;
-        /// Host of its connection.
+        /// The member's host.
         client_host: StrBytes;
         /// Epoch of the topology that the member runs.
         topology_epoch: i32;
-        /// Members with the same id are threads of one process.
+        /// The process id, which the members of one process share.
         process_id: StrBytes;
         /// The member's endpoint for interactive queries.
         user_endpoint: Option<Endpoint>;

@@ -89,7 +89,7 @@ mod tests {
         }
     }
 
-    /// Compares the field as written here with the codec's, in all versions. Returns the API.
+    /// Checks in all versions that `set` writes the same bytes as the codec. Returns the API key.
     fn check<Req: ControlRequest>(set_field: impl Fn(&mut Req::Response)) -> i16
     where
         Req::Response: Default,

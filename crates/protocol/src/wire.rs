@@ -31,7 +31,7 @@ pub enum Malformed {
     /// More array elements and tagged fields than [`REQUEST_ELEMENTS_MAX`].
     #[error("the message has more than {REQUEST_ELEMENTS_MAX} array elements")]
     TooManyElements,
-    /// The guard lacks the schema of this API.
+    /// The request guard has no field table for this API.
     #[error("the request's API has no schema")]
     NoSchema,
 }
@@ -375,7 +375,7 @@ impl Writer {
         self.chunks
     }
 
-    /// Buffer for the next fields, for other encoders.
+    /// Returns the current buffer, so that other encoders can append fields.
     pub(crate) fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
@@ -485,7 +485,7 @@ impl Writer {
         }
     }
 
-    /// Starts a tagged field whose content has `bytes`.
+    /// Writes the header of a tagged field whose content is `bytes` bytes long.
     pub(crate) fn tag_header(&mut self, tag: u32, bytes: usize) {
         self.unsigned_varint(tag);
         self.unsigned_varint(bytes as u32);
@@ -498,7 +498,7 @@ impl Writer {
         self.no_tags();
     }
 
-    /// Ends a structure with the tagged field NodeEndpoints, or without it if there are none.
+    /// Ends a structure with the tagged field NodeEndpoints, which is omitted if it is empty.
     pub(crate) fn node_endpoints_tag(&mut self, tag: u32, endpoints: &[NodeEndpoint]) {
         if endpoints.is_empty() {
             return self.no_tags();

@@ -1,9 +1,9 @@
 //! Proposes certification paths to the validator.
 //!
-//! AWS-LC takes the first CA with a matching name and key identifier, and never tries another. That
+//! AWS-LC uses the first CA with a matching name and key identifier, and never tries another. That
 //! fails during a CA rotation without key identifiers, and with cross-signed CAs. This search
-//! follows the signatures instead (exception `any-path`). It accepts nothing: the validator decides
-//! on each path.
+//! follows the signatures instead (exception `any-path`). It only proposes paths: the validator
+//! accepts or rejects each one.
 
 use crate::certificate::Certificate;
 use crate::rejection::{Reason, Refusal, printable};
@@ -73,7 +73,7 @@ impl Search<'_> {
     }
 }
 
-/// The minimum strength is checked first, which also bounds the cost of a signature.
+/// Checks that `ca` issued the certificate. The strength check comes first, to bound the CPU cost.
 fn check_issuer(certificate: &Certificate, ca: &Certificate) -> Result<(), Reason> {
     if !certificate.has_strong_signature || !ca.key.is_supported() {
         Err(Reason::UnsupportedSignature)

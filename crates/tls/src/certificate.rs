@@ -154,7 +154,7 @@ impl Certificate {
         let is_only = self.name.common_names().count() == 1;
         let applies = common_name.is_some_and(|it| is_only || it.eq_ignore_ascii_case(relative));
         let is_for = |name: &str| self.x509.is_for_host(name, applies);
-        // Exception `underscore`. AWS-LC compares a wildcard with such a host only literally.
+        // Exception `underscore`: AWS-LC does not match wildcards against hosts with an underscore.
         let wildcard = relative.split_once('.').filter(|(label, domain)| {
             relative.contains('_') && !label.is_empty() && domain.contains('.')
         });
@@ -215,7 +215,8 @@ impl Certificate {
         self.x509.issuer() == ca.x509.subject()
     }
 
-    /// Accepts signatures that cannot be verified here, such as MD5. Never use it to decide trust.
+    /// Whether `ca` appears to be the issuer. Accepts unverifiable signatures, such as MD5, so
+    /// never use it to decide trust.
     pub(crate) fn seems_issued_by(&self, ca: &Certificate) -> bool {
         let is_verifiable = self.has_strong_signature && ca.key.is_supported();
         self.has_issuer_name_of(ca) && (!is_verifiable || self.x509.is_signed_by(&ca.x509))

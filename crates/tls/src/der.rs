@@ -9,7 +9,7 @@ pub(crate) const OCTET_STRING: u8 = 0x04;
 pub(crate) const OID: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
 pub(crate) const CONSTRUCTED: u8 = 0x20;
-/// Formatting a longer OID would take quadratic time.
+/// Maximum length of an OID, because formatting an OID takes quadratic time.
 const OID_LENGTH_MAX: usize = 64;
 
 /// The bytes are not the expected structure.

@@ -78,7 +78,7 @@ pub fn server_config(
             let verifier = Arc::new(ClientVerifier { trust, is_required });
             let builder = builder.with_client_cert_verifier(verifier);
             let mut config = builder.with_cert_resolver(identity.resolver());
-            // A resumed session skips the certificate, which may have expired or been revoked.
+            // Resumption skips certificate validation, which would miss an expiry or a revocation.
             config.send_tls13_tickets = 0;
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config
@@ -121,13 +121,13 @@ impl Connector {
             Some(identity) => builder.with_client_cert_resolver(identity.resolver()),
             None => builder.with_no_client_auth(),
         };
-        // A resumed session skips the certificate, which may have expired.
+        // Resumption skips certificate validation, which would miss an expiry.
         config.resumption = Resumption::disabled();
         config.enable_sni = check != ServerCheck::Peer;
         Connector(Arc::new(config).into())
     }
 
-    /// A client without a certificate that checks the host name.
+    /// Creates a connector that verifies the host name and presents no client certificate.
     pub fn trusting(trust: Trust) -> Connector {
         Connector::new(
             Arc::new(trust),
@@ -167,7 +167,7 @@ fn verify_handshake(
     let mut schemes = ALGORITHMS.mapping.iter();
     let found = schemes.find(|(scheme, _)| *scheme == signed.scheme);
     let algorithms = found.map_or(&[][..], |(_, algorithms)| algorithms);
-    // TLS 1.3 forbids PKCS#1 v1.5, and binds a scheme to one curve: that of the first algorithm.
+    // TLS 1.3 forbids PKCS#1 v1.5, and allows only the curve of a scheme's first algorithm.
     let count = match (version, signed.scheme) {
         (Version::Tls12, _) => algorithms.len(),
         (Version::Tls13, RSA_PKCS1_SHA256 | RSA_PKCS1_SHA384 | RSA_PKCS1_SHA512) => 0,

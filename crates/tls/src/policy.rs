@@ -1,5 +1,5 @@
-//! Where drave departs from AWS-LC's verdict on a path: the exceptions that it makes, and the
-//! restrictions that it adds. docs/CERTIFICATES.md lists both, with the names used here.
+//! drave's deviations from AWS-LC's path validation: exceptions that accept more paths, and
+//! restrictions that reject more. docs/CERTIFICATES.md lists both, with the names used here.
 
 use drave_x509::{Fault, Finding, Purpose, Validation};
 
@@ -7,11 +7,11 @@ use crate::certificate::Certificate;
 use crate::rejection::{Reason, Refusal};
 use crate::revocation::Crls;
 
-/// The circumstances in which paths are validated.
+/// The parameters of path validation.
 pub(crate) struct Policy<'a> {
     pub crls: &'a Crls,
     pub purpose: Purpose,
-    /// The expected host, if only the leaf's common name has it.
+    /// The expected host, if it matches only the leaf's common name.
     pub host_in_common_name: Option<&'a str>,
     pub now_s: i64,
 }
@@ -74,9 +74,9 @@ impl Policy<'_> {
         }
     }
 
-    /// The restrictions of `ca` on the certificates `below` it that AWS-LC does not enforce.
+    /// Enforces the constraints of `ca` on the certificates `below` it that AWS-LC ignores.
     fn restrict(&self, below: &[&Certificate], ca: &Certificate) -> Result<(), Refusal> {
-        // AWS-LC ignores the limit of a self-issued CA, and so of every root.
+        // AWS-LC ignores the path length limit of a self-issued CA, which includes every root.
         let between = below[1..].iter().filter(|it| !it.has_issuer_name_of(it));
         if ca
             .x509
@@ -85,8 +85,8 @@ impl Policy<'_> {
         {
             return Err(ca.refusal(Reason::PathLength));
         }
-        // The constraints must have been checked on the name that becomes the principal or the
-        // host. AWS-LC does not take a common name without a dot for a host.
+        // Reject a principal or host name that AWS-LC may not have checked against the name
+        // constraints. AWS-LC does not treat a common name without a dot as a host name.
         let is_short = self
             .host_in_common_name
             .is_some_and(|it| !it.trim_end_matches('.').contains('.'));
@@ -127,8 +127,8 @@ impl Policy<'_> {
     }
 }
 
-/// Exception `named-like-its-ca`. AWS-LC takes such a leaf for self-signed and looks for no issuer,
-/// so it validates the leaf alone. That is enough below an unconstrained trust anchor.
+/// Exception `named-like-its-ca`. AWS-LC treats a leaf with its CA's name as self-signed, and
+/// validates the leaf alone. That is sufficient if the CA is an unconstrained trust anchor.
 fn is_named_like_its_ca(path: &[&Certificate]) -> bool {
     matches!(path, [leaf, ca] if leaf.x509.looks_self_signed()
         && ca.x509.is_ca()

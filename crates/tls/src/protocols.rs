@@ -9,13 +9,13 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SignatureAlgorithm, SupportedCipherSuite, SupportedProtocolVersion};
 
-/// Versions that Java knows by name, and that current JDKs disable as well.
+/// Protocol versions that Java recognizes, but that current JDKs also disable.
 const OBSOLETE: [&str; 4] = ["TLSv1.1", "TLSv1", "SSLv3", "SSLv2Hello"];
 
-/// The settings leave nothing to negotiate.
+/// The settings enable no usable protocol version or cipher suite.
 #[derive(Debug, thiserror::Error)]
 pub enum ProtocolsError {
-    /// A name that Java does not know either.
+    /// A protocol version that neither drave nor Java recognizes.
     #[error("ssl.enabled.protocols has the unknown protocol `{0}`: use TLSv1.3 or TLSv1.2")]
     UnknownVersion(String),
     /// The list has only obsolete versions.
@@ -35,7 +35,7 @@ pub enum ProtocolsError {
 /// The TLS versions and cipher suites that may be negotiated.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Protocols {
-    /// Never empty. A version is enabled if one of its suites is.
+    /// Never empty. A protocol version is enabled if at least one of its suites is listed here.
     suites: Vec<SupportedCipherSuite>,
     /// Whether the operator listed the suites, so that a server prefers them in that order.
     pub(crate) is_ordered: bool,
@@ -63,8 +63,8 @@ impl Protocols {
         protocols
     }
 
-    /// Parses two lists. Suites have Java's names, or OpenSSL's as in librdkafka's files. An empty
-    /// list allows all.
+    /// Parses the lists of versions and suites. Suites can have Java's names or, as in librdkafka,
+    /// OpenSSL's. An empty list allows all supported values.
     pub fn parse(versions: &str, suites: &str) -> Result<Protocols, ProtocolsError> {
         let mut protocols = Protocols::default();
         let mut enabled = Vec::new();

@@ -29,19 +29,19 @@ pub enum Reason {
     /// The certificate is not valid yet; holds the start of its validity, in seconds since 1970.
     #[error("is not valid before {}: wait until then, or correct the clock", date(*.0))]
     NotYetValid(i64),
-    /// No trusted or presented certificate has the name of its issuer.
+    /// No trusted or presented certificate matches the certificate's issuer name.
     #[error(
         "has the unknown issuer \"{0}\": add that CA to the truststore, or add the intermediate \
          CAs to the keystore that holds the certificate"
     )]
     UnknownIssuer(String),
-    /// A CA has the name of its issuer, but another key.
+    /// A known CA matches the issuer name, but its key did not sign the certificate.
     #[error(
         "was not signed with the key of the known CA \"{0}\": add the CA certificate that signed \
          it to the truststore"
     )]
     OtherIssuerKey(String),
-    /// Its issuer may not issue certificates.
+    /// The certificate's issuer is not a CA.
     #[error(
         "was issued by \"{0}\", which is not a CA: a CA certificate needs \
          basicConstraints=CA:TRUE, and keyCertSign if it has a keyUsage"
@@ -59,10 +59,10 @@ pub enum Reason {
          permitted names only"
     )]
     NameConstraints(String),
-    /// Its extended key usage excludes this purpose.
+    /// The certificate's extended key usage excludes this purpose.
     #[error("lacks {0} in its extendedKeyUsage: reissue it with {0}")]
     WrongPurpose(Purpose),
-    /// Its Netscape certificate type excludes this purpose.
+    /// The Netscape certificate type excludes this purpose.
     #[error("has an nsCertType that excludes {0}: reissue it without nsCertType")]
     NetscapeType(Purpose),
     /// No certificate policy is valid for the whole path.
@@ -71,7 +71,7 @@ pub enum Reason {
          it with a policy that all of its CAs have"
     )]
     Policy,
-    /// This CA signed it, but the validator cannot link the two.
+    /// This CA signed the certificate, but the authority key identifier does not match the CA.
     #[error(
         "has no authorityKeyIdentifier that matches its CA \"{0}\": reissue it with \
          authorityKeyIdentifier=keyid"
@@ -80,19 +80,19 @@ pub enum Reason {
     /// A rare defect; holds the validator's description.
     #[error("is invalid ({0}): reissue it")]
     Invalid(&'static str),
-    /// Its key usage excludes signatures.
+    /// The certificate's key usage excludes digital signatures.
     #[error("lacks digitalSignature in its keyUsage: reissue it with digitalSignature")]
     NoDigitalSignature,
     /// The certificate has an unsupported critical extension; holds its OID.
     #[error("has the unsupported critical extension {0}: reissue it without that extension")]
     CriticalExtension(String),
-    /// Its own key is too weak or unknown.
+    /// The certificate's key is too weak or unsupported.
     #[error(
         "has a weak or unsupported key: reissue it for a key of RSA (2048 to 8192 bits), ECDSA \
          (P-256, P-384, P-521) or Ed25519"
     )]
     UnsupportedKey,
-    /// Its signature algorithm, or the key of its issuer, is too weak or unknown.
+    /// The signature algorithm or the issuer's key is too weak or unsupported.
     #[error(
         "has a weak or unsupported signature: sign it with SHA-256, SHA-384 or SHA-512 and a CA \
          key of RSA (2048 to 8192 bits), ECDSA or Ed25519"

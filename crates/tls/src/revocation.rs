@@ -1,8 +1,8 @@
 //! Certificate revocation lists (CRLs).
 //!
-//! AWS-LC applies one CRL to each certificate of a path, and reports when none fits. drave accepts
-//! a certificate without a CRL, so a revocation in a CRL that AWS-LC passes over would be lost.
-//! [`Crls::check`] closes that gap: every listing counts unless the CA has withdrawn it.
+//! AWS-LC applies one CRL to each certificate of a path, and reports an error if no CRL matches.
+//! drave accepts a certificate without a CRL, so a revocation in a CRL that AWS-LC skips would be
+//! lost. [`Crls::check`] therefore enforces every CRL entry unless the CA has withdrawn it.
 
 use std::cmp::Reverse;
 use std::sync::OnceLock;
@@ -18,10 +18,10 @@ use crate::signature::PublicKey;
 use crate::store_error::Problem;
 use crate::subject::Subject;
 
-/// The validator hashes a CRL in every handshake. A larger one is verified once and then only
-/// searched.
+/// Maximum size of a CRL that is passed to the validator, which hashes it in every handshake. A
+/// larger CRL is verified once, and then only searched.
 const REHASHED_LENGTH_MAX: usize = 256 << 10;
-/// Serial numbers of this length are random, and do not collide.
+/// Serial numbers of at least this length are assumed to be random, and thus unique.
 const RANDOM_SERIAL_LENGTH_MIN: usize = 7;
 
 #[derive(Debug)]
@@ -32,7 +32,7 @@ struct Crl {
     issuer_key_id: Option<Vec<u8>>,
     /// The key that verified the signature.
     signer: OnceLock<PublicKey>,
-    /// The length and the digits, which sort as the number does.
+    /// The CRL number as its length and bytes, so that the tuples sort numerically.
     number: Option<(usize, Vec<u8>)>,
     this_update_s: i64,
     next_update_s: Option<i64>,
@@ -113,7 +113,7 @@ impl Crl {
         self.next_update_s.is_some_and(|it| it < now_s)
     }
 
-    /// Whether a CRL that `ca` did not sign is from another key, as opposed to corrupt.
+    /// Whether a CRL that `ca` did not sign was signed by another key, rather than being corrupt.
     fn is_of_other_key(&self, ca: &Certificate) -> bool {
         let ids = self.issuer_key_id.as_deref().zip(ca.key_id());
         self.signer.get().is_some() || ids.is_some_and(|(own, other)| own != other)
@@ -133,8 +133,8 @@ impl Crl {
 pub(crate) struct Crls(Vec<Crl>);
 
 impl Crls {
-    /// Parses CRLs, and verifies those of the truststore's `entries`. Those of other CAs are
-    /// verified when a peer presents the CA's certificate.
+    /// Parses CRLs, and verifies the CRLs issued by the truststore's `entries`. A CRL from another
+    /// CA is verified when a peer presents that CA's certificate.
     pub(crate) fn add(&mut self, crls: &[Vec<u8>], entries: &[Certificate]) -> Result<(), Problem> {
         for der in crls {
             let crl = Crl::parse(der)?;
@@ -188,8 +188,8 @@ impl Crls {
         self.0.is_empty()
     }
 
-    /// The CRLs of the CAs in `path`, including corrupt ones. Without key identifiers, the
-    /// validator would treat a CRL from another key of the same CA as corrupt.
+    /// Returns the CRLs of the CAs in `path`, including corrupt ones. Omits CRLs from another key
+    /// of the same CA, which the validator would treat as corrupt if they lack key identifiers.
     pub(crate) fn for_validator(&self, path: &[&Certificate]) -> Vec<&drave_x509::Crl> {
         let applies = |crl: &&Crl| {
             path[1..].iter().filter(|ca| crl.has_name_of(ca)).any(|ca| {
@@ -220,7 +220,7 @@ impl Crls {
             if is_own(listing) {
                 own.any(|it| it.supersedes(listing))
             } else {
-                // Exception `reused-serial`: each of two keys may number its certificates from 1.
+                // Exception `reused-serial`: two keys of a CA may both start at serial number 1.
                 certificate.x509.serial().len() < RANDOM_SERIAL_LENGTH_MIN
                     && own.any(|it| !it.is_stale(now_s) && it.scope == listing.scope)
             }

@@ -1,5 +1,5 @@
-//! The minimum strength of keys and signatures, which is that of rustls's crypto provider, and the
-//! verification of handshake signatures.
+//! Verifies handshake signatures, and defines the minimum strength of keys and signatures. The
+//! minimum is the same as in rustls's crypto provider.
 
 use std::sync::LazyLock;
 

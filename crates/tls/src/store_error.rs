@@ -33,7 +33,7 @@ pub(crate) enum Problem {
          AES-256-CBC and HMAC-SHA256, the defaults of keytool and OpenSSL 3"
     )]
     Algorithm(String),
-    /// A decoder does not know which setting its password came from.
+    /// A password error from a decoder, which does not know the name of the password's setting.
     #[error("the password is missing or wrong")]
     Password,
     #[error("the password is missing or wrong, or the store is corrupt: check {0}")]

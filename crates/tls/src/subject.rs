@@ -35,7 +35,7 @@ impl Subject {
         attributes.collect::<Result<_, _>>().map(Subject)
     }
 
-    /// The last part of the name comes first.
+    /// Formats the name with its relative distinguished names in reverse order.
     pub(crate) fn text(&self) -> String {
         let parts = self.0.chunk_by(|(_, a), (_, b)| a.part == b.part).rev();
         let parts = parts.map(|part| part.iter().map(formatted).collect::<Vec<_>>().join("+"));
@@ -47,14 +47,14 @@ impl Subject {
         names.filter_map(|(_, it)| it.text.as_deref())
     }
 
-    /// Whether no common name can be a host name, as with `John Q. Public`.
+    /// Whether all common names look like personal names, such as `John Q. Public`, not hosts.
     pub(crate) fn is_personal(&self) -> bool {
         self.common_names()
             .all(|it| it.trim().contains(' ') || !it.is_ascii())
     }
 
-    /// Whether the text can equal that of a name which the validator considers different. Java
-    /// reads the bytes of every string as UTF-8, so a BMPString appears with NUL characters.
+    /// Whether this name can format to the same text as a name that the validator considers
+    /// different. Java reads every string as UTF-8, so a BMPString appears with NUL characters.
     pub(crate) fn is_ambiguous(&self) -> bool {
         self.0.iter().any(|(_, it)| match string(it) {
             Some(_) if it.der.starts_with(&[BMP_STRING]) => false,
@@ -76,7 +76,7 @@ fn formatted((kind, value): &(String, Attribute)) -> String {
     }
 }
 
-/// Java replaces invalid UTF-8, so that two names can become one. Here such a value is not text.
+/// Returns `None` for invalid UTF-8. Java replaces invalid bytes, so that two names can collide.
 fn string(value: &Attribute) -> Option<&str> {
     let is_string = match *value.der.first()? {
         // UTF-16 without a NUL byte could be read as another client's ASCII name.

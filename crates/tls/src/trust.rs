@@ -1,7 +1,7 @@
 //! A loaded truststore: the one entry point for validating a peer's certificate.
 //!
-//! Every truststore entry is trusted as itself. For any other certificate, [`candidates`] proposes
-//! paths to the entries that are CAs, and AWS-LC validates them under the [`Policy`].
+//! A certificate in the truststore is trusted directly. For any other certificate, [`candidates`]
+//! proposes paths to the entries that are CAs, and AWS-LC validates them under the [`Policy`].
 
 use drave_x509::Purpose;
 use rustls::DistinguishedName;
@@ -16,7 +16,7 @@ use crate::revocation::Crls;
 use crate::store::{Identity, Source, Truststore};
 use crate::store_error::StoreError;
 
-/// Java rejects handshake messages of more than 32 KiB.
+/// Size limit for the CA hints, because Java rejects handshake messages above 32 KiB.
 const HINTS_LENGTH_MAX: usize = 24 << 10;
 
 /// Trusted certificates and CRLs.
@@ -24,7 +24,7 @@ const HINTS_LENGTH_MAX: usize = 24 << 10;
 pub struct Trust {
     entries: Vec<Certificate>,
     crls: Crls,
-    /// Public CAs must put host names in subject alternative names.
+    /// False for the system's CAs, because public CAs must put host names in alternative names.
     allows_common_name: bool,
     /// The issuers from which a client should choose its certificate.
     pub(crate) hints: Vec<DistinguishedName>,
@@ -127,7 +127,7 @@ impl Trust {
         host.map_or(Ok(()), check_host)
     }
 
-    /// A truststore entry can be revoked too, and so can the entries that issued it.
+    /// Checks that neither a truststore entry nor any of its issuers in the truststore is revoked.
     fn check_entry(&self, entry: &Certificate, now_s: i64) -> Result<(), Refusal> {
         if self.crls.is_empty() {
             return Ok(());

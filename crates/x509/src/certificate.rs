@@ -24,7 +24,7 @@ pub struct Extension {
     pub oid: Vec<u8>,
     /// The value in DER.
     pub value: Vec<u8>,
-    /// Whether it is critical and unknown to the validator.
+    /// Whether the extension is critical and unknown to the validator.
     pub is_unsupported: bool,
 }
 
@@ -146,17 +146,17 @@ impl Certificate {
         self.has_flag(sys::EXFLAG_INVALID)
     }
 
-    /// Whether it has X.509 version 1, which has no extensions.
+    /// Whether the certificate is X.509 version 1, which has no extensions.
     pub fn is_version_1(&self) -> bool {
         self.has_flag(sys::EXFLAG_V1)
     }
 
-    /// Whether the validator takes it for self-signed. This does not depend on the signature.
+    /// Whether the validator treats the certificate as self-signed. The signature is not checked.
     pub fn looks_self_signed(&self) -> bool {
         self.has_flag(sys::EXFLAG_SS)
     }
 
-    /// Whether it may issue certificates. A self-issued version 1 certificate may.
+    /// Whether the certificate is a CA. A self-issued version 1 certificate counts as a CA.
     pub fn is_ca(&self) -> bool {
         // SAFETY: The certificate is valid.
         unsafe { sys::X509_check_ca(self.get()) == 1 }
@@ -168,7 +168,7 @@ impl Certificate {
         unsafe { sys::X509_get_pathlen(self.get()) }.try_into().ok()
     }
 
-    /// Whether its keyUsage is absent or has digitalSignature.
+    /// Whether the keyUsage extension is absent or includes digitalSignature.
     pub fn allows_signatures(&self) -> bool {
         // SAFETY: The certificate is valid.
         unsafe {
@@ -176,7 +176,7 @@ impl Certificate {
         }
     }
 
-    /// Whether its issuer and its authorityKeyIdentifier describe `ca`.
+    /// Whether the certificate's issuer name and authorityKeyIdentifier match `ca`.
     pub fn refers_to(&self, ca: &Certificate) -> bool {
         // SAFETY: Both certificates are valid.
         unsafe { sys::X509_check_issued(ca.get(), self.get()) == sys::X509_V_OK }
@@ -191,8 +191,8 @@ impl Certificate {
         }
     }
 
-    /// Whether it is for a DNS name or an IP address. With `allows_common_name`, the common names
-    /// apply to a DNS name if there is none among the subject alternative names.
+    /// Whether the certificate is valid for `host`, a DNS name or an IP address. If it has no DNS
+    /// alternative name and `allows_common_name` is set, its common names are matched instead.
     pub fn is_for_host(&self, host: &str, allows_common_name: bool) -> bool {
         // SAFETY: The length is that of the slice.
         let has_address =

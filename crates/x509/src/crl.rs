@@ -43,7 +43,7 @@ impl Crl {
         }
     }
 
-    /// Whether it has the issuer and the serial number of the certificate.
+    /// Whether the CRL has an entry with the certificate's issuer and serial number.
     pub fn lists(&self, certificate: &Certificate) -> bool {
         // SAFETY: Both objects are valid. The first lookup sorts the entries under a lock.
         unsafe { sys::X509_CRL_get0_by_cert(self.get(), &mut null_mut(), certificate.get()) != 0 }

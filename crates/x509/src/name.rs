@@ -32,7 +32,7 @@ impl<'a> Name<'a> {
         Name(name, PhantomData)
     }
 
-    /// The encoding.
+    /// Returns the name in DER.
     pub fn der(self) -> Option<Vec<u8>> {
         // SAFETY: The name is valid. A parsed name has a cached encoding, so this only reads.
         unsafe { ffi::written(|out| sys::i2d_X509_NAME(self.0, out)) }

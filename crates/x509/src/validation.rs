@@ -115,15 +115,15 @@ pub struct Finding {
 
 /// The input of the validator.
 pub struct Validation<'a> {
-    /// From the leaf to the trust anchor. Only the last certificate is trusted.
+    /// The path from the leaf to the trust anchor. Only the last certificate is trusted.
     pub path: &'a [&'a Certificate],
-    /// The validator uses the first of several equally suitable CRLs.
+    /// The CRLs. If several are equally suitable, the validator uses the first.
     pub crls: &'a [&'a Crl],
     /// The purpose of the leaf certificate.
     pub purpose: Purpose,
     /// Whether DNS name constraints apply to the common names of a leaf without DNS names.
     pub constrains_common_name: bool,
-    /// Seconds since 1970.
+    /// The validation time, in seconds since 1970.
     pub now_s: i64,
     /// Whether validation continues after a finding. A panic here aborts the process.
     pub tolerates: &'a dyn Fn(Finding) -> bool,
@@ -216,7 +216,7 @@ impl Validation<'_> {
     }
 }
 
-/// AWS-LC calls this for each finding, and for each CA that it passes over as an issuer.
+/// AWS-LC calls this for each finding, and for each CA that it rejects as an issuer.
 unsafe extern "C" fn callback(is_ok: c_int, context: *mut sys::X509_STORE_CTX) -> c_int {
     if is_ok == 1 {
         return 1;

@@ -30,8 +30,8 @@ impl From<CleaningStatus> for Cleaning {
     }
 }
 
-/// Returns the state of each compacted partition whose leader responded. Empty if the cluster does
-/// not report it.
+/// Returns the compaction state of each partition whose leader responded. The result is empty if
+/// the cluster does not report compaction progress.
 pub(crate) async fn of_topic(
     cluster: &Cluster,
     topic: &str,

@@ -17,7 +17,7 @@ pub enum Owner<'a> {
     Topic(&'a str),
     /// One broker, by id.
     Broker(u32),
-    /// Defaults of all brokers.
+    /// The cluster-wide defaults for all brokers.
     Brokers,
     /// A role, by name.
     Role(&'a str),
@@ -106,14 +106,14 @@ pub struct EffectiveConfig {
     pub source: Source,
 }
 
-/// All configs of `owner` that are not at their defaults, by name.
+/// Returns the configs of `owner` that differ from their defaults, sorted by name.
 pub async fn changed(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<EffectiveConfig>> {
     let mut configs = all(cluster, owner).await?;
     configs.retain(|config| config.source != Source::Default);
     Ok(configs)
 }
 
-/// All configs of `owner`, including defaults, by name.
+/// Returns all configs of `owner`, including defaults, sorted by name.
 pub async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<EffectiveConfig>> {
     let (kind, name) = owner.resource();
     let resource = DescribeConfigsResource::default()

@@ -39,7 +39,7 @@ pub(crate) fn state(described: &DescribeClusterResponse) -> Option<MetadataState
     MetadataState::decode(fields.get(&metadata_state::TAG)?)
 }
 
-/// Describes that there is no controller, since when, and why.
+/// Returns a message with the duration and the cause of a controller outage.
 pub(crate) fn sentence(age_ms: Option<u64>, reason: &str) -> String {
     let since = age_ms.map_or_else(String::new, |age| format!(" for {} s", age / 1_000));
     match reason {
@@ -48,8 +48,8 @@ pub(crate) fn sentence(age_ms: Option<u64>, reason: &str) -> String {
     }
 }
 
-/// Explains why the cluster has no controller. `None` if any broker knows a controller, or if
-/// none responds. Uses separate connections.
+/// Explains why the cluster has no controller. Returns `None` if any broker knows a controller, or
+/// if no broker responds. Uses separate connections.
 pub async fn outage(cluster: &Cluster, within: Duration) -> Option<String> {
     let cluster = &cluster.with_own_connections();
     let query_broker = |address: String| async move {
@@ -67,8 +67,8 @@ pub async fn outage(cluster: &Cluster, within: Duration) -> Option<String> {
                 return;
             }
             let state = state(&response).unwrap_or_default();
-            // A broker that knows the voters is better informed than one that has not joined
-            // yet.
+            // Prefer the explanation of a broker that knows the voters to that of a broker that has
+            // not joined the cluster yet.
             if explanation.is_none() || !state.voters.is_empty() {
                 explanation = Some(sentence(state.age_ms, &state.reason));
             }

@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::overview::{Overview, State, named};
 use super::plural::count;
 
-/// Health of a cluster. The values are exit codes as monitoring plugins use them.
+/// Health of a cluster. The values are the conventional exit codes of monitoring plugins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Health {
@@ -17,7 +17,7 @@ pub enum Health {
     NotAvailable = 2,
 }
 
-/// Derives the health from the overview, with all reasons for it.
+/// Returns the cluster's health according to the overview, and the reasons for that rating.
 pub fn health_of(overview: &Overview) -> (Health, Vec<String>) {
     let mut found = Vec::new();
     if let Some(reason) = overview.no_controller() {

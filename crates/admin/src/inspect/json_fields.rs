@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::json_record::Content;
 
-/// Name and value; a name may occur more than once.
+/// A header's name and value. A record can have several headers with the same name.
 type Header = (String, Option<Bytes>);
 
 /// A record from JSON input. The fields that describe its origin, such as topic and offset, are
@@ -20,7 +20,7 @@ type Header = (String, Option<Bytes>);
     expecting = r#"a record like {"key": "a", "value": "b"}"#
 )]
 pub struct JsonFields {
-    /// The target partition; `None` if the input names none.
+    /// The target partition; `None` if the input does not specify a partition.
     #[serde(default)]
     pub partition: Option<i32>,
     /// Milliseconds since the Unix epoch; `None` if the input has no timestamp.
@@ -167,7 +167,7 @@ impl<'de> Visitor<'de> for ItemVisitor {
     }
 }
 
-/// The values of all headers with one name: one, or a list.
+/// The values of the headers that share a name, given as a single value or as a list.
 struct Values(Vec<Option<Bytes>>);
 
 impl<'de> Deserialize<'de> for Values {

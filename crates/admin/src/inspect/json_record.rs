@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// UTF-8 is a string, other bytes are `{"base64": "…"}`.
+/// Bytes in JSON: a string if they are valid UTF-8, and `{"base64": "…"}` otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum Content {

@@ -19,7 +19,7 @@ use super::plural::count;
 /// Describes one mirror, or all mirrors if `name` is empty. Retries with other brokers.
 pub async fn describe(cluster: &Cluster, name: &str) -> Result<Vec<Description>, ClientError> {
     let attempt = || async {
-        // Discovers the other brokers, and moves away from one that does not respond.
+        // Refreshes the broker list, and fails over if the current broker does not respond.
         cluster.metadata(Some(&[]), false).await?;
         query(cluster, &cluster.any().await?, name, &Query::Describe).await
     };
@@ -76,7 +76,7 @@ pub struct Summary<'a> {
     pub description: &'a Description,
     /// The state of the whole mirror.
     pub state: State,
-    /// The lag of the topics that follow the source.
+    /// The total lag of the topics that are still being mirrored.
     #[serde(flatten)]
     pub lag: Lag,
 }
@@ -138,12 +138,13 @@ impl fmt::Display for State {
     }
 }
 
-/// The last known lag of some partitions; `None` without partitions, or if any lag is unknown.
+/// The last known lag of a set of partitions. The fields are `None` if the set is empty or if any
+/// partition's lag is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Lag {
-    /// The sum over the partitions.
+    /// The sum of the partitions' lags, in records.
     pub lag_records: Option<i64>,
-    /// The maximum over the partitions.
+    /// The largest lag of any partition, in seconds.
     pub lag_seconds: Option<f64>,
 }
 
@@ -178,7 +179,7 @@ pub fn following(mirror: &Description) -> impl Iterator<Item = &TopicStatus> {
     mirror.topics.iter().filter(|it| it.phase.follows_source())
 }
 
-/// The problems of promoted topics whose source has received more records.
+/// Returns the problems that report writes to a source topic after its promotion.
 pub fn late_writes(mirror: &Description) -> impl Iterator<Item = &Problem> {
     mirror
         .problems
@@ -189,7 +190,7 @@ pub fn late_writes(mirror: &Description) -> impl Iterator<Item = &Problem> {
 /// A problem of a mirror, or the problems of partitions that have the same kind and remedy.
 #[derive(Debug, Serialize)]
 pub struct Fault {
-    /// The problem of the first partition. The problems of the other partitions can have other
+    /// The problem of the first affected partition. The other partitions can report different
     /// offsets.
     #[serde(flatten)]
     pub problem: Problem,

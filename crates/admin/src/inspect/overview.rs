@@ -1,8 +1,8 @@
 //! An overview of the cluster, combined from the responses of all reachable brokers.
 //!
-//! Data about the cluster comes from a broker that knows the controller. If none does, the
-//! metadata group has no majority: the overview then shows the last known state of one broker,
-//! and its age.
+//! Cluster-wide data comes from a broker that knows the controller. If no broker knows one, the
+//! metadata group has no majority. The overview then shows one broker's last known state, and the
+//! age of that state.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -41,8 +41,8 @@ pub struct Overview {
     pub(crate) no_controller_because: Option<String>,
     /// Voters of the metadata group; empty if unknown.
     pub voters: Vec<u32>,
-    /// How long the broker that provided the data has known no controller; 0: the data is
-    /// current.
+    /// How long the broker that provided the data has been without a controller. 0 means that the
+    /// data is current.
     pub(crate) age_ms: Option<u64>,
     /// Number of topics.
     pub topics: usize,
@@ -77,7 +77,7 @@ pub struct Overview {
     pub not_enough_capacity: Vec<String>,
     /// The known brokers, including those that are down.
     pub brokers: Vec<BrokerLine>,
-    /// The part of the cluster that authorization has removed from this overview.
+    /// The part of the cluster that is omitted because the principal may not describe it.
     #[serde(skip)]
     pub hidden: Option<Hidden>,
 }
@@ -108,7 +108,7 @@ pub struct BrokerLine {
     pub alive: bool,
     /// Whether the broker is alive and responds.
     pub state: State,
-    /// Error of the connection or request, in state [`State::NoAnswer`].
+    /// The connection or request error, if the state is [`State::NoAnswer`].
     pub no_answer_because: Option<String>,
     /// Number of partitions that the broker leads.
     pub leads: usize,
@@ -118,9 +118,9 @@ pub struct BrokerLine {
     pub behind: usize,
     /// Number of Raft groups on the broker: partitions and internal groups.
     pub groups: Option<u32>,
-    /// Number of groups in which its replica is catching up or knows no leader. `None` while
-    /// the broker is down or starting, and while there is no controller, since replicas then
-    /// wait for a leader and not for data.
+    /// Number of the broker's replicas that are catching up or have no known leader. `None` while
+    /// the broker is down or starting. Also `None` while there is no controller, because replicas
+    /// are then waiting for a leader and not for data.
     pub catching_up: Option<u32>,
     /// The reasons why the broker rejects records, one sentence each.
     pub refuses_because: Vec<String>,
@@ -187,7 +187,7 @@ impl BrokerLine {
 }
 
 impl Overview {
-    /// Describes topics and partitions in one sentence.
+    /// Summarizes the state of the topics and partitions in one sentence.
     pub fn sentence(&self) -> String {
         let (topics, partitions) = (
             count(self.topics, "topic"),
@@ -207,7 +207,7 @@ impl Overview {
         sentence + "."
     }
 
-    /// One sentence for each reason why a broker refuses records.
+    /// Returns one message for each reason why a broker rejects produce requests.
     pub fn refusals(&self) -> impl Iterator<Item = String> {
         self.brokers.iter().flat_map(|broker| {
             let reasons = broker.refuses_because.iter();
@@ -221,7 +221,7 @@ impl Overview {
         known.sum::<u32>() as usize
     }
 
-    /// Describes why there is no controller and how old the data is; `None` if there is one.
+    /// Describes the controller outage and the age of the data; `None` if a controller exists.
     pub fn no_controller(&self) -> Option<String> {
         if self.controller_id.is_some() {
             return None;
@@ -356,8 +356,8 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
     let bootstrap = cluster.bootstrap().iter().cloned();
     let first = Arc::new(preferred(bootstrap.map(query_broker).collect()).await?);
     let mut brokers = first.brokers();
-    // Skip fenced brokers, which would only time out. Without a controller, that information
-    // may be outdated.
+    // Skip fenced brokers, whose requests would only time out. Without a controller, the list of
+    // fenced brokers may be stale.
     let others = brokers.values();
     let others = others.filter(|broker| broker.alive || first.controller().is_none());
     let others = others.map(|broker| {
@@ -481,7 +481,7 @@ pub fn named(names: &[String], total: usize) -> String {
     format!("{}{more}", shown.join(", "))
 }
 
-/// Returns the first response with a controller, or any response if there is none.
+/// Returns the first response that names a controller, or else any response.
 async fn preferred(
     mut responses: FuturesUnordered<impl Future<Output = Result<BrokerResponses, ClientError>>>,
 ) -> anyhow::Result<BrokerResponses> {
@@ -542,8 +542,8 @@ fn count_partitions(
         }
         for (at, partition) in topic.partitions.iter().enumerate() {
             let index = partition.partition_index;
-            // drave lists partitions in order. Kafka may not, but all its brokers return the same
-            // state.
+            // Look the partition up by position: drave lists partitions in order. Kafka may not,
+            // but then the fallback is correct, because all Kafka brokers return the same state.
             let known = own
                 .get(&(*partition.leader_id, name))
                 .and_then(|all| all.get(at));

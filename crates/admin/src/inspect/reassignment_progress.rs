@@ -43,7 +43,7 @@ impl ReassignmentProgress {
     }
 }
 
-/// Number of replicas that are leaving a broker.
+/// Returns the number of replicas that are being reassigned away from a broker.
 pub async fn leaving(cluster: &Cluster, broker: i32) -> anyhow::Result<usize> {
     let topics = list(cluster).await?;
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
@@ -65,7 +65,7 @@ async fn list(cluster: &Cluster) -> anyhow::Result<Vec<OngoingTopicReassignment>
     Ok(response.topics)
 }
 
-/// Every reassignment in flight without its progress, by topic and partition.
+/// Returns all ongoing reassignments by topic and partition, without their progress.
 pub(crate) async fn by_partition(
     cluster: &Cluster,
 ) -> anyhow::Result<BTreeMap<(String, i32), ReassignmentProgress>> {

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::plural::count;
 
-/// Describes the tiers of one topic, or of all.
+/// Returns the remote storage status of one topic, or of all topics if `topic` is `None`.
 pub async fn status(
     cluster: &Cluster,
     topic: Option<&str>,
@@ -32,7 +32,7 @@ pub async fn query<T: DeserializeOwned>(
     })
 }
 
-/// Returns the address of the broker that has responded, and its message.
+/// Returns the address of the broker that responded, and the response message.
 async fn call(
     cluster: &Cluster,
     address: Option<&str>,
@@ -65,7 +65,7 @@ pub(crate) async fn connect(
     if let Some(address) = address {
         return cluster.connection(address).await;
     }
-    // Discovers the other brokers, and moves away from one that does not respond.
+    // Refreshes the broker list, and fails over if the current broker does not respond.
     cluster.metadata(Some(&[]), false).await?;
     cluster.any().await
 }
@@ -74,7 +74,7 @@ pub(crate) fn check_response(code: i16, message: Option<&str>) -> Result<(), Cli
     check(code, || "remote storage".to_owned(), message)
 }
 
-/// Lists an overdue backup, problems and missing responses. Brokers with one problem share a line.
+/// Lists an overdue backup, broker problems and unresponsive brokers. Merges identical problems.
 pub fn faults(status: &Status) -> Vec<String> {
     let mut grouped: Vec<(String, Vec<String>)> = Vec::new();
     for broker in &status.brokers {

@@ -13,7 +13,7 @@ pub enum StartPosition {
     Beginning,
     /// Log end offset.
     End,
-    /// This offset, limited to the log's range.
+    /// An absolute offset, clamped to the log's range.
     Offset(i64),
     /// This many offsets before the log end.
     Last(i64),

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use chrono::{DateTime, NaiveDate, NaiveDateTime};
 pub use drave_base::utc::text as utc;
 
-/// Formats without a time zone, which are taken as UTC.
+/// Formats without a time zone, which are interpreted as UTC.
 const LOCAL_FORMATS: &[&str] = &[
     "%Y-%m-%dT%H:%M:%S%.f",
     "%Y-%m-%d %H:%M:%S%.f",

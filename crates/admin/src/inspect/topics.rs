@@ -55,7 +55,7 @@ impl TopicLine {
     }
 }
 
-/// All topics, by name.
+/// Returns all topics, sorted by name.
 pub fn list(metadata: &MetadataResponse) -> Vec<TopicLine> {
     let mut lines: Vec<TopicLine> = metadata.topics.iter().map(TopicLine::new).collect();
     lines.sort_by(|a, b| a.name.cmp(&b.name));

@@ -20,7 +20,7 @@ pub const ONGOING: &str = "Ongoing";
 const OPEN: [&str; 3] = [ONGOING, "PrepareCommit", "PrepareAbort"];
 /// Maximum number of open transactions that are described on each broker.
 const DESCRIBED_MAX: usize = 2_000;
-/// Maximum number of topics that are named for each transaction.
+/// Maximum number of topics that are listed for each transaction.
 const TOPICS_MAX: usize = 10;
 
 /// One row of `drave txn list`.
@@ -46,9 +46,9 @@ pub struct OpenTransaction {
     pub started_ms: Option<i64>,
     /// The producer's `transaction.timeout.ms`.
     pub timeout_ms: i32,
-    /// Number of partitions, in the topics that the principal may describe.
+    /// Number of the transaction's partitions in topics that the principal may describe.
     pub partitions: usize,
-    /// The first of these topics.
+    /// The names of the transaction's topics, truncated to a fixed limit.
     pub topics: Vec<String>,
     /// Number of topics that `topics` omits.
     pub more_topics: usize,

@@ -8,7 +8,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 
 use crate::inspect::configs::Owner;
 
-/// Sets configs, and resets others to their defaults.
+/// Sets the configs in `set`, and resets the configs in `delete` to their defaults.
 pub async fn alter(
     cluster: &Cluster,
     owner: Owner<'_>,

@@ -43,7 +43,7 @@ pub enum To {
 }
 
 impl IdleGroup {
-    /// Fails if the group has members: they would overwrite new offsets.
+    /// Looks up a group. Fails if it has members, which would overwrite the new offsets.
     pub async fn find(cluster: &Cluster, name: &str) -> anyhow::Result<IdleGroup> {
         let is_share = match members::describe(cluster, name).await {
             Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => false,

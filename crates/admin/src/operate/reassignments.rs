@@ -85,7 +85,7 @@ pub async fn elect_preferred(cluster: &Cluster, topic: &str) -> anyhow::Result<u
     Ok(counted)
 }
 
-/// Waits for the preferred leaders of these partitions, except those that are down or full.
+/// Elects the preferred leaders of these partitions, skipping brokers that are down or full.
 pub(crate) async fn elect_available(
     cluster: &Cluster,
     topic: &str,

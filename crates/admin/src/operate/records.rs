@@ -18,8 +18,8 @@ pub struct NoPartition {
     partition: usize,
 }
 
-/// Produces one record to an existing topic, and waits until a majority has it on disk. Returns its
-/// partition and offset.
+/// Produces one record to an existing topic, and waits until a majority of the replicas has synced
+/// it. Returns the record's partition and offset.
 pub async fn write(
     cluster: &Cluster,
     topic: &str,
@@ -36,8 +36,8 @@ pub async fn write(
     };
     let timeout = cluster.retry_timeout();
     let config = ProducerConfig {
-        // The operator can see and delete a duplicate, and should not need the permission for
-        // idempotent writes.
+        // Idempotence is off, so that the operator needs no permission for idempotent writes. The
+        // operator can see and delete a duplicate.
         idempotent: false,
         linger: Duration::ZERO,
         request_timeout: timeout,

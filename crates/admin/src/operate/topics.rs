@@ -46,7 +46,7 @@ pub async fn create(cluster: &Cluster, name: &str, wanted: &Wanted) -> Result<()
     Ok(())
 }
 
-/// Waits until all partitions of a new topic have leaders. Returns their number.
+/// Waits until all partitions of a new topic have leaders. Returns the partition count.
 pub async fn wait_for_leaders(cluster: &Cluster, topic: &str) -> anyhow::Result<usize> {
     let all = cluster.all_leaders(topic, false).await;
     let leaders = all.with_context(|| format!("topic {topic} exists, but is not available yet"))?;

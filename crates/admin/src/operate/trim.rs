@@ -51,8 +51,8 @@ pub async fn plan(
     boundary: Boundary,
 ) -> anyhow::Result<Vec<Trim>> {
     let starts = list_offsets_of(cluster, topic, partitions, EARLIEST).await?;
-    // The ends are read before the search by time. If the search finds nothing, all records
-    // before these ends are therefore older.
+    // Read the end offsets before the timestamp lookup. If the lookup finds no record, all records
+    // below these offsets are older than the timestamp.
     let ends = list_offsets_of(cluster, topic, partitions, LATEST).await?;
     let found = match boundary {
         Boundary::Time(time) => {

@@ -12,7 +12,7 @@ use super::input::{InputOptions, RecordReader};
 /// larger batches.
 const RECORDS_PER_TURN: u64 = 500;
 const RECORDS_PER_PROGRESS: u64 = 1_024;
-/// Advice for input that names a partition which the topic lacks.
+/// The hint for an input record whose partition does not exist in the topic.
 const MORE_PARTITIONS: &str =
     ": use a topic with as many partitions as the source, or pass --repartition";
 
@@ -27,7 +27,7 @@ pub fn copy_records<'a>(
     Box::pin(async move {
         let mut input = RecordReader::open(options).await?;
         let (start, partitions) = (Instant::now(), producer.partitions());
-        // Many short runs would otherwise all write to partition 0.
+        // Start at a random partition, or many short invocations would all write to partition 0.
         let first = rand::random_range(0..partitions);
         let mut number = 0;
         while let Some(record) = input.next().await? {

@@ -25,7 +25,7 @@ pub enum InputFormat {
     Json,
 }
 
-/// The input, and the fields that apply to all its records.
+/// The input source, and the options that apply to all of its records.
 #[derive(Debug, Default)]
 pub struct InputOptions {
     /// `None` for standard input.
@@ -40,17 +40,17 @@ pub struct InputOptions {
     pub keep_bytes: bool,
     /// Whether the partitions in the input are ignored.
     pub repartition: bool,
-    /// Replaces the key.
+    /// Overrides the key of every record.
     pub key: Option<String>,
     /// Headers to append to the record's own headers.
     pub headers: Vec<(String, Option<Bytes>)>,
-    /// Replaces the timestamp.
+    /// Overrides the timestamp of every record.
     pub timestamp: Option<i64>,
-    /// Replaces the partition.
+    /// Overrides the partition of every record.
     pub partition: Option<usize>,
 }
 
-/// A record from the input, completed by the options.
+/// An input record with the command-line options applied.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct InputRecord<'a> {
     /// The input line on which the record begins.
@@ -233,7 +233,7 @@ fn split<'a>(line: &'a [u8], separator: Option<&str>) -> (Option<&'a [u8]>, &'a 
 mod tests {
     use super::*;
 
-    /// The only record in `text`.
+    /// Parses `text`, which must contain exactly one record.
     fn made(options: InputOptions, text: &str) -> anyhow::Result<InputRecord<'static>> {
         let file = tempfile::NamedTempFile::new()?;
         std::fs::write(file.path(), text)?;

@@ -64,7 +64,7 @@ impl JsonInput {
         self.text.extend_from_slice(text);
     }
 
-    /// Returns the next whole record with its first line; `None` if more text is needed.
+    /// Returns the next complete record and its line number; `None` if more text is needed.
     pub(super) fn next(&mut self) -> anyhow::Result<Option<(u64, JsonFields)>> {
         while let Some(byte) = self.text.get(self.at).copied() {
             let is_whole = match &mut self.begun {
@@ -194,7 +194,7 @@ impl PartialRecord {
 mod tests {
     use super::*;
 
-    /// Lines and values of all records, read in pieces of `piece` bytes.
+    /// Parses `text` in chunks of `piece` bytes. Returns each record's line number and value.
     fn read(text: &[u8], piece: usize) -> anyhow::Result<Vec<(u64, String)>> {
         let mut input = JsonInput::default();
         let mut found = Vec::new();

@@ -23,7 +23,7 @@ struct RecordAt<'a> {
     record: drave_client::RecordRef<'a>,
 }
 
-/// Appends a decimal number, in less time than `write!`.
+/// Appends a decimal number. Faster than `write!`.
 fn push_number(output: &mut Vec<u8>, number: i64) {
     serde_json::to_writer(output, &number).expect("a vector accepts all bytes");
 }

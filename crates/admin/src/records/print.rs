@@ -8,10 +8,10 @@ use super::escaping::Escaping;
 use super::format::Format;
 use super::{RecordAt, json_line, push_number};
 
-/// Text for missing keys and values. Only JSON distinguishes them from records with this text.
+/// Placeholders for null keys and values. Only JSON output distinguishes null from this text.
 const NO_KEY: &[u8] = b"<no key>";
 const TOMBSTONE: &[u8] = b"<tombstone>";
-/// Buffered bytes that are written without waiting for the end of the fetched records.
+/// Buffer size at which output is written before all fetched records have been formatted.
 const WRITE_BYTES: usize = 64 << 10;
 
 /// The output for each record.
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
     use crate::records::batch_of;
 
-    /// Prints the offsets 1 to 3 of a response that ends at 9. Returns the success and next offset.
+    /// Prints offsets 1 to 3 of a response that ends at 9. Returns `(succeeded, next_offset)`.
     fn print(value: &[u8], records_max: Option<u64>, output: &mut dyn Write) -> (bool, i64) {
         let record = NewRecord {
             value: Some(value),

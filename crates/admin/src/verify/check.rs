@@ -2,7 +2,7 @@
 //!
 //! The comparison covers the records that were committed when it began. Offsets that retention has
 //! deleted on any replica are skipped. Compacted offsets are compared only between replicas that
-//! serve the same compaction round, so a replica that is still compacting is waited for.
+//! serve the same compaction round, so the check waits for a replica that is still compacting.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,12 +28,12 @@ pub struct Checked {
     pub bytes: u64,
     /// Offset ranges in which replicas differ; empty if none was found.
     pub differences: Vec<Difference>,
-    /// Replicas that were not compared, or not to the end, by broker.
+    /// Replicas that were not compared completely, by broker id.
     pub unverified: BTreeMap<i32, Unavailable>,
     /// Brokers that found corrupt log entries and repaired them, with the first affected offset.
     pub repaired_on_read: BTreeMap<i32, i64>,
     pub(super) can_add_replicas: bool,
-    /// A replica's broker that refuses producers for lack of disk space.
+    /// A broker that hosts a replica and rejects produce requests because its disk is full.
     pub(super) full_broker: Option<i32>,
 }
 
@@ -109,8 +109,8 @@ impl<'a> Checker<'a> {
         self.request_all(None, behind).await
     }
 
-    /// Sends a request to all replicas until none is `lagging` or the timeout has passed. Replicas
-    /// that are unavailable or still lagging are left out from then on.
+    /// Repeats a request to all replicas until no replica is `lagging` or the timeout expires.
+    /// Replicas that are unavailable or still lagging are excluded from later requests.
     async fn request_all(
         &mut self,
         scan: Option<ScanRequest>,
@@ -162,7 +162,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Scans `offsets` on all replicas, at the same compaction round if that matters.
+    /// Scans `offsets` on all replicas. Compacted offsets require the same compaction round.
     async fn scan_all(
         &mut self,
         offsets: &Range<i64>,
@@ -174,7 +174,7 @@ impl<'a> Checker<'a> {
                     && other.compacted_end > offsets.start
             };
             if state.high_watermark < offsets.end {
-                // The broker has restarted, and applies its log again.
+                // The broker has restarted and is replaying its log.
                 return Some(Unavailable::Behind);
             }
             (all.values().any(is_ahead)).then_some(Unavailable::CompactionBehind)
@@ -201,7 +201,7 @@ impl<'a> Checker<'a> {
             return Ok(offsets.end);
         };
         if shortest.end <= offsets.start {
-            // A high watermark was lower during the scan than after it.
+            // A replica's high watermark had not reached the window when it was scanned, so retry.
             sleep(POLL_INTERVAL).await;
             return Ok(offsets.start);
         }
@@ -248,8 +248,8 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Replicas that have applied the same entries must end at the same offset. One that applied a
-    /// wrong entry may not, even after retention has deleted that entry.
+    /// Checks that replicas that have applied the same entries have the same log end offset. This
+    /// detects a wrongly applied entry even after retention has deleted it.
     fn compare_log_ends(&mut self, responses: &Responses) {
         let states = || responses.values().map(|(state, _)| state);
         let applied = states().map(|state| state.applied).max();

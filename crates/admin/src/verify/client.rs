@@ -1,4 +1,4 @@
-//! Sends the requests of `drave cluster verify` to single brokers.
+//! Sends the requests of `drave cluster verify` to individual brokers.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -12,7 +12,7 @@ use kafka_protocol::messages::DescribeLogDirsRequest;
 
 use crate::operate::reassignments;
 
-/// The interval of checks whether a replica or a reassignment has made progress.
+/// Interval for polling the progress of a replica or a reassignment.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A partition and the brokers that it is assigned to, the preferred leader first.
@@ -52,9 +52,9 @@ pub enum Unavailable {
 /// Requests replica digests from brokers, and remembers which brokers are unreachable.
 pub struct Client<'a> {
     pub(super) cluster: &'a Cluster,
-    /// The limit of each wait for a broker or a replica, not of the whole command.
+    /// Timeout for each wait for a broker or a replica, not for the whole command.
     pub(super) timeout: Duration,
-    /// Brokers that stayed unreachable for the whole timeout. Other partitions don't wait for them.
+    /// Brokers that were unreachable for a whole timeout. Later checks don't wait for them.
     unreachable: Mutex<BTreeMap<i32, ClientError>>,
 }
 
@@ -68,8 +68,8 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// The outer error ends the command, for example because it is not authorized. The inner error
-    /// concerns only this broker.
+    /// The outer error, such as an authorization failure, aborts the command. The inner error
+    /// affects only this broker.
     pub(super) async fn request(
         &self,
         broker: i32,

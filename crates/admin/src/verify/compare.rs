@@ -11,7 +11,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// The replica has other records than the majority.
+    /// The replica's records differ from the majority's.
     Different,
     /// The replica lacks compacted records that the majority has.
     Missing,
@@ -63,7 +63,7 @@ pub(super) fn compare(
             };
             add(differences, difference);
         };
-        // The brokers by the digest of their batch; `None` is a gap that compaction has left.
+        // Groups the brokers by the digest of their batch. `None` is a gap left by compaction.
         let mut versions: BTreeMap<Option<u64>, Vec<i32>> = BTreeMap::new();
         for (&broker, spans) in replicas {
             match content_at(spans, start) {
@@ -97,7 +97,8 @@ fn content_at(spans: &[Span], offset: i64) -> Option<&Content> {
     span.offsets.contains(&offset).then_some(&span.content)
 }
 
-/// Extends the broker's last difference of the same kind if the two touch, or if the list is full.
+/// Adds a difference, or extends the broker's last difference of the same kind if the ranges are
+/// adjacent or the list is full.
 fn add(differences: &mut Vec<Difference>, next: Difference) {
     let is_full = differences.len() >= VERIFY_DIFFERENCES_MAX;
     let mut earlier = differences.iter_mut().rev();
@@ -120,8 +121,8 @@ pub enum NoSafeSource {
     WouldDeleteRecords(i32),
 }
 
-/// Returns the replicas without any difference, in their order, if the others may be rebuilt from
-/// them.
+/// Returns the intact replicas in assignment order. Fails if it is unsafe to rebuild the other
+/// replicas from them.
 pub(super) fn repair_sources(
     replicas: &[i32],
     differences: &[Difference],

@@ -2,9 +2,9 @@
 //!
 //! The command drives the comparison and brokers keep no state for it. A broker reads a window of
 //! offsets as a Fetch request would and returns a digest ([`drave_metadata::verify_message`]). The
-//! command ([`client`]) walks through the partition window by window ([`check`]). Where the digests
-//! differ it requests one digest per batch, which names the offsets and the minority ([`compare`]).
-//! On request it rebuilds the minority's replicas from the majority ([`repair`]).
+//! command ([`client`]) scans the partition window by window ([`check`]). If the digests differ, it
+//! requests one digest per batch to identify the offsets and the minority ([`compare`]). On request
+//! it rebuilds the minority's replicas from the majority ([`repair`]).
 //!
 //! The metadata group and the coordinators have no records and are not compared.
 

@@ -38,10 +38,10 @@ pub enum Refusal {
     Reassigned,
 }
 
-/// A repair that is safe according to a comparison.
+/// A repair that a comparison has shown to be safe.
 pub struct Plan {
     assignment: Assignment,
-    /// The replicas that stay.
+    /// The intact replicas, which are kept.
     majority: Vec<i32>,
     /// The replicas that are rebuilt.
     pub minority: Vec<i32>,
@@ -52,7 +52,7 @@ impl Plan {
     pub fn of(checked: &Checked) -> Result<Plan, Refusal> {
         let assignment = checked.assignment.clone();
         let majority = repair_sources(&assignment.replicas, &checked.differences)?;
-        // A replica that was not compared could become the leader and fill the new ones.
+        // An unverified replica could become the leader and replicate bad data to the new ones.
         if let Some(broker) = checked.unverified.keys().next() {
             return Err(Refusal::Unverified(*broker));
         }

@@ -11,7 +11,7 @@ use super::event::{Event, Repeated, time};
 const SUM_MS: i64 = 60_000;
 /// Maximum number of distinct authentication events tracked per interval.
 const LOGINS_MAX: usize = 4_096;
-/// Maximum distinct failures or denials per interval. Lower, because any client can invent names.
+/// Maximum distinct failures or denials per interval. It is low because any client can vary names.
 const REFUSALS_MAX: usize = 500;
 
 /// The number of occurrences of an event since `since_ms`.

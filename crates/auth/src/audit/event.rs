@@ -18,7 +18,7 @@ pub fn text(text: &str) -> String {
     format!("{kept}{rest}")
 }
 
-/// Describes an ACL in a change.
+/// Formats an ACL for a change event.
 pub fn acl_text(acl: &Acl) -> String {
     let (permission, operation) = (acl.permission.name(), acl.operation.name());
     let (of, pattern, name) = (
@@ -116,7 +116,7 @@ pub struct Change {
     pub resource_type: &'static str,
     /// Name of the changed resource.
     pub resource: String,
-    /// The ACL that allows the change, or why none is needed.
+    /// The ACL that allows the change, or the reason why no ACL is needed.
     pub allowed_by: String,
     /// The previous value; omitted from the record if null.
     #[serde(skip_serializing_if = "Value::is_null")]
@@ -149,7 +149,7 @@ pub enum Event {
         /// Number of lost records.
         records: u64,
     },
-    /// Events that were too varied to be recorded individually.
+    /// A count of the events that exceeded the limit on distinct events per interval.
     Others {
         /// Name of the event type.
         kind: &'static str,

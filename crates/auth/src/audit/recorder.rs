@@ -174,7 +174,7 @@ impl Recorder {
         }
     }
 
-    /// Records events and waits until all are in the topic. Returns whether they are.
+    /// Records events and waits until they are written to the topic. Returns `true` on success.
     pub async fn write(&self, events: &[Event]) -> bool {
         let Some((last, others)) = events.split_last().filter(|_| self.is_on) else {
             return true;

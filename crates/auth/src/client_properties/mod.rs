@@ -1,9 +1,9 @@
 //! The security settings of a Kafka client, under Kafka's or librdkafka's names. Other settings are
 //! ignored, and no error contains a secret.
 //!
-//! The command line reads local properties, which may name files and config providers. It converts
-//! them to [`portable`] properties for a mirror. The broker accepts only those, so that a request
-//! cannot make it read its own files or environment.
+//! The CLI reads local properties, which may refer to files and config providers, and converts them
+//! to [`portable`] properties for a mirror. The broker accepts only portable properties, so that a
+//! request cannot make the broker read its own files or environment.
 
 mod oauth;
 mod sasl;

@@ -32,7 +32,7 @@ pub(super) struct OAuth {
     scope: String,
     encodes_header: bool,
     extensions: Properties,
-    /// Verifies the token endpoint, not the brokers.
+    /// The truststore for the token endpoint, not for the brokers.
     truststore: Option<Truststore>,
 }
 

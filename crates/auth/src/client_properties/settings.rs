@@ -12,10 +12,10 @@ pub type Properties = BTreeMap<String, String>;
 /// Returns the value of the named property with its placeholders resolved; empty if it is not set.
 pub type Resolve<'a> = &'a dyn Fn(&Properties, &str) -> anyhow::Result<String>;
 
-/// Portable properties. An empty value is the same as none.
+/// Portable properties. An empty value is treated as unset.
 pub(super) type Pairs = Vec<(&'static str, String)>;
 
-/// Shortens a value for an error. After a lost line break, it may contain the next line's password.
+/// Truncates a value for an error message, in case a missing line break appended a password.
 pub(super) fn quoted(value: &str) -> String {
     match value.trim().split_once(['=', ':', ' ', '\t']) {
         Some((word, _)) => format!("{word}…"),
@@ -26,7 +26,7 @@ pub(super) fn quoted(value: &str) -> String {
 #[derive(Clone, Copy)]
 pub(super) struct Settings<'a> {
     pub properties: &'a Properties,
-    /// `None` if the properties come from a request, and must not name files.
+    /// `None` if the properties come from a request, which must not refer to local files.
     pub local: Option<Resolve<'a>>,
 }
 
@@ -51,7 +51,7 @@ impl Settings<'_> {
         Ok(self.get(&[name])?.map(Secret::new))
     }
 
-    /// Returns the first of these settings with PEM text, or else with a path.
+    /// Returns the first `inline` setting that is set, or else the first of the `files` settings.
     pub(super) fn source(
         &self,
         inline: &[&'static str],
@@ -59,7 +59,7 @@ impl Settings<'_> {
     ) -> anyhow::Result<Option<Source>> {
         for name in inline {
             if let Some(text) = self.secret(name)? {
-                // The sender would choose the cost of the key derivation.
+                // An encrypted key would let the client choose the CPU cost of key derivation.
                 ensure!(
                     self.local.is_some() || !text.expose().contains("ENCRYPTED PRIVATE KEY"),
                     "{name}: an encrypted key is not allowed in a request: use --mirror-config"

@@ -22,7 +22,7 @@ fn properties(text: &str) -> Properties {
         .collect()
 }
 
-/// Also asserts that the conversion loses nothing that the broker reads.
+/// Converts `text` to portable properties, and asserts that no setting in use is lost.
 fn converted(text: &str) -> Properties {
     let literal = |all: &Properties, name: &str| Ok(all.get(name).cloned().unwrap_or_default());
     let once = portable(&properties(text), &literal).unwrap();

@@ -12,7 +12,7 @@ const SUITES: &str = "ssl.cipher.suites";
 const HOSTNAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
 const CAS: &str = "ssl.truststore.certificates";
 const KEY: &str = "ssl.keystore.key";
-/// Neither Kafka nor librdkafka has a property for inline CRLs.
+/// drave's own property for inline CRLs, which neither Kafka nor librdkafka supports.
 const CRLS: &str = "ssl.crl.pem";
 
 pub(super) struct Tls {
@@ -94,7 +94,7 @@ impl Tls {
     }
 }
 
-/// Java keeps the key and the certificates in one file, librdkafka in one or two.
+/// Java stores the key and certificates in one file. librdkafka also accepts separate files.
 fn keystore(settings: Settings<'_>) -> anyhow::Result<Option<Keystore>> {
     let inline = [KEY, "ssl.key.pem"];
     let key = settings.source(&inline, &["ssl.key.location", "ssl.keystore.location"])?;

@@ -10,16 +10,16 @@ use tokio::time::Instant;
 
 use super::token_endpoint::TokenEndpoint;
 
-/// The share of its lifetime after which a token is renewed; Kafka's default.
+/// The fraction of a token's lifetime after which it is renewed. This is Kafka's default.
 const RENEWAL: f64 = 0.8;
-/// Connections that waited for a failed request share its error instead of repeating it.
+/// After a failed token request, connections reuse its error for this long instead of retrying.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Limits the token requests while the brokers reject every token.
+/// Minimum interval between token requests while the brokers reject every token.
 const REJECTED_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) struct TokenCache {
     endpoint: TokenEndpoint,
-    /// Locked during a request.
+    /// Locked for the duration of a token request.
     state: Mutex<State>,
     is_rejected: AtomicBool,
 }

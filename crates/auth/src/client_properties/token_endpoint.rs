@@ -1,7 +1,7 @@
 //! Requests access tokens with the client credentials grant (RFC 6749, section 4.4).
 //!
-//! The creator of a mirror chooses the URL, so errors contain nothing of a response except its
-//! status code.
+//! The creator of a mirror chooses the URL, so errors include only the status code of a response,
+//! never its content.
 
 use std::time::Duration;
 

@@ -12,13 +12,13 @@ use super::token::Refused;
 pub(super) struct Expected {
     /// `None` only if the operator has opted out of the check.
     issuer: Option<String>,
-    /// A token must name one of them. `None` only if the operator has opted out of the check.
+    /// A token must list one of these audiences. `None` only if the operator disabled the check.
     audiences: Option<Vec<String>>,
     clock_skew_s: f64,
 }
 
 impl Expected {
-    /// An expected value is checked even if its opt-out is set too. With neither, no token passes.
+    /// An expected value overrides the opt-out. If neither is set, every token is rejected.
     pub(super) fn of(config: &Config) -> Expected {
         let required = |claim: &str, value: &Option<String>, is_optional: bool| {
             if value.is_none() && is_optional {

@@ -132,7 +132,7 @@ fn point(json: &Value, coordinate_bytes: usize) -> Result<Public, Unusable> {
     Ok(Public::Ec(point))
 }
 
-/// Returns a big-endian number without leading zeros, which Java's `BigInteger` adds and omits.
+/// Returns a big-endian number. Strips leading zeros, which Java's `BigInteger` sometimes adds.
 fn number(json: &Value, field: &str) -> Result<Vec<u8>, Unusable> {
     let bytes = bytes(json, field)?.into_iter();
     Ok(bytes.skip_while(|byte| *byte == 0).collect())

@@ -1,8 +1,8 @@
 //! The cached key set of an identity provider (JWKS, RFC 7517).
 //!
-//! The set is fetched periodically, and when no cached key verifies a token. Any client can cause
-//! the latter, so only one fetch runs at a time and fetches are [`FETCH_PAUSE`] apart. A failed
-//! fetch keeps the cached keys. A successful one replaces them, even with none.
+//! The set is fetched periodically, and when no cached key verifies a token. Any client can trigger
+//! such a fetch, so only one runs at a time and fetches are [`FETCH_PAUSE`] apart. A failed fetch
+//! keeps the cached keys. A successful fetch replaces them, even if the new set is empty.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use super::source::Source;
 use super::token::{Refused, Token};
 use crate::files;
 
-/// The minimum time from the end of one fetch that a token caused to the start of the next.
+/// Minimum pause between two fetches that are triggered by tokens.
 pub(super) const FETCH_PAUSE: Duration = Duration::from_secs(1);
 /// A failed periodic fetch is retried after this time, so that a withdrawn key does not linger.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -71,7 +71,7 @@ pub(super) struct Keys {
     source: Source,
     refresh_interval: Duration,
     cached: ArcSwap<KeySet>,
-    /// When a token may cause the next fetch. Locked during every fetch.
+    /// The earliest time at which a token may trigger a fetch. Locked during every fetch.
     pub(super) next_fetch: Arc<Mutex<Instant>>,
 }
 
@@ -92,7 +92,7 @@ impl Keys {
             (Ok(()), Source::File(_)) if keys.cached.load().keys.is_empty() => {
                 bail!("{url} has no public key that can verify a token")
             }
-            // The broker has other clients too, and fetches again when a token arrives.
+            // Start anyway to serve non-OAuth clients. The next token triggers another fetch.
             (Err(error), Source::Https(_)) => warn!("no token can be verified yet: {error:#}"),
             (Ok(()), _) => {}
         }

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use crate::accounts::ADMIN;
 
-/// Why a token is refused, for the log. Quotes nothing that the provider has not signed.
+/// Why a token is rejected, for the log. Messages quote only data that the provider signed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     #[error("malformed OAUTHBEARER message")]
@@ -51,8 +51,8 @@ pub(super) struct KeyName {
 }
 
 impl KeyName {
-    /// Whether a token with this header can refer to `key`. Without a `kid`, as AD FS issues
-    /// tokens, that is every key whose certificate thumbprint does not contradict the header.
+    /// Whether a token with this header can refer to `key`. A header without a `kid`, as from AD
+    /// FS, matches every key whose certificate thumbprint does not contradict the header.
     pub(super) fn selects(&self, key: &KeyName) -> bool {
         if self.kid.is_some() {
             return self.kid == key.kid;
@@ -114,7 +114,7 @@ fn decode(part: &str) -> Result<Vec<u8>, Refused> {
     bytes.map_err(|_| Refused::MalformedToken)
 }
 
-/// Drops the parser's error, which can quote the token.
+/// Parses JSON. Discards the parser's error, which can quote the token.
 fn json<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Refused> {
     serde_json::from_slice(bytes).map_err(|_| Refused::MalformedToken)
 }

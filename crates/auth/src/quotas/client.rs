@@ -45,7 +45,7 @@ impl Limited<Rate> {
 /// The quotas of a client, against which each request records its usage.
 #[derive(Debug)]
 pub struct Client {
-    /// The user under which throttling is counted in metrics.
+    /// The user label for the throttling metrics.
     pub user: Arc<str>,
     pub(super) produced: Option<Limited<Rate>>,
     pub(super) fetched: Option<Limited<Rate>>,
@@ -102,7 +102,7 @@ impl Client {
         }
     }
 
-    /// The most record bytes that the quota can ever allow in one Fetch response.
+    /// The maximum record bytes that the quota can ever allow in one Fetch response.
     pub fn fetch_bytes_max(&self) -> usize {
         let fetched = self.fetched.as_ref();
         fetched.map_or(usize::MAX, |limited| {

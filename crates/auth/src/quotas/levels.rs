@@ -15,7 +15,7 @@ pub(super) struct Found {
     pub used_by: Entity,
 }
 
-/// Number of levels that name the user.
+/// Number of precedence levels that are specific to the user.
 const OWN_LEVELS: usize = 3;
 
 /// The names by which quotas are looked up, most specific first.
@@ -60,7 +60,7 @@ impl<'a> Levels<'a> {
         Levels { names, levels }
     }
 
-    /// The address precedes the default for all addresses.
+    /// The quota of a specific address takes precedence over the default for all addresses.
     pub(super) fn of_address(address: &'a str) -> Levels<'a> {
         let levels = [Some(address.to_owned()), None];
         Levels {

@@ -35,7 +35,7 @@ pub use self::throttled::{Throttled, ThrottledUser};
 
 /// How often expired usages are removed.
 const FORGET_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum delay before an address may connect.
+/// Maximum delay that the connection rate quota imposes on a new connection.
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Kafka's names of the quotas.
@@ -133,8 +133,8 @@ impl ClientQuotas {
         are_set
     }
 
-    /// The client with these names, if it has any quota. `roles` are the principals of its roles
-    /// from an identity provider.
+    /// Returns the client with these names, or `None` if no quota applies. `roles` are the role
+    /// principals from an identity provider.
     pub fn client(
         &self,
         cached: &Cached,
@@ -160,7 +160,7 @@ impl ClientQuotas {
         })
     }
 
-    /// How long the address must wait before connecting. Zero admits and counts the connection.
+    /// Returns the delay before the address may connect. If it is zero, the connection is counted.
     pub fn connect(&self, address: IpAddr, now: Instant) -> Duration {
         if self.version.load(Ordering::Acquire) == 0 {
             return Duration::ZERO;
@@ -218,7 +218,7 @@ impl<U: Usage> Usages<U> {
         };
         let tracked = usages.entry(who).or_default();
         if found.quota > tracked.quota_max {
-            // A more specific entity has a higher quota now.
+            // A higher quota from a more specific entity now applies, so reset the usage.
             *tracked.usage.lock().unpoisoned() = U::default();
             tracked.quota_max = found.quota;
         }

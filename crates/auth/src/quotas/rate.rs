@@ -90,7 +90,7 @@ pub(crate) struct Bucket(Option<Level>);
 
 #[derive(Debug)]
 struct Level {
-    /// Can be negative.
+    /// The token count, which is negative if the bucket is overdrawn.
     tokens: f64,
     quota: f64,
     at: Instant,

@@ -216,7 +216,6 @@ impl DurabilityArgs {
 }
 
 impl Target {
-    /// Name on the command line.
     pub(super) fn name(self) -> String {
         let value = self
             .to_possible_value()

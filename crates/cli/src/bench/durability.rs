@@ -128,8 +128,8 @@ impl Benchmark<'_> {
         });
     }
 
-    /// Adds a scenario to the report and writes the report, so that an interrupted run leaves
-    /// one too.
+    /// Adds a scenario and rewrites the report, so that an interrupted run still leaves a partial
+    /// report.
     fn add(&mut self, scenario: ScenarioReport) -> anyhow::Result<()> {
         let target = self
             .report

@@ -15,9 +15,9 @@ use crate::output::{Output, OutputArgs, print_json, print_line};
 use crate::produce::Acks;
 use crate::waiting::{with_messages, with_timeout};
 
-/// Measured time without `--seconds` and `--records`.
+/// Duration of the measurement if neither `--seconds` nor `--records` is given.
 const SECONDS_DEFAULT: u64 = 15;
-/// Warm-up time without `--warm-up` and `--records`.
+/// Duration of the warm-up if neither `--warm-up` nor `--records` is given.
 const WARM_UP_SECONDS_DEFAULT: u64 = 3;
 /// Minimum bytes for which CPU time per GB is shown.
 const BYTES_COMPARED_MIN: u64 = 1_000_000;

@@ -5,7 +5,7 @@ use drave_bench::checker::judge;
 use drave_bench::durability::ScenarioOutcome;
 use drave_bench::report::{ScenarioReport, ScenarioResult};
 
-/// Longer times without an acknowledgement are listed as outages.
+/// A period without acknowledgements that is longer than this is reported as an outage.
 const OUTAGE_US: u64 = 500_000;
 
 /// Reports a scenario that can't run on this machine.
@@ -44,7 +44,7 @@ pub(super) fn checked_report(
     }
 }
 
-/// One line about a scenario, printed when it ends.
+/// Returns the summary line that is printed when a scenario ends.
 pub(super) fn summary(target: &str, report: &ScenarioReport) -> String {
     let name = &report.name;
     if let Some(why) = &report.skipped {

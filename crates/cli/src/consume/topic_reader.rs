@@ -126,8 +126,8 @@ impl TopicReader {
         Ok((self.consumers[at].0.clone(), fetched?))
     }
 
-    /// Fails if a partition is not read to its end after `waited` without a record, so that
-    /// incomplete output is noticed.
+    /// Called after `waited` has passed without a record. Fails if a partition has not been read to
+    /// its end, so that incomplete output is noticed.
     pub(super) fn check_end(&self, waited: Duration) -> anyhow::Result<()> {
         let mut consumers = self.consumers.iter();
         let unfinished =
@@ -135,7 +135,7 @@ impl TopicReader {
         let Some((topic, partition)) = unfinished else {
             return Ok(());
         };
-        // Shorter waits are Fetch requests at the end of a partition.
+        // Ignore shorter waits, which are normal long polls at the end of a partition.
         let reason = self.cluster.waits().longest(self.config.wait);
         let reason = reason.map_or_else(String::new, |reason| format!(": {reason}"));
         let seconds = waited.as_secs_f64();

@@ -150,7 +150,7 @@ fn names(files: &Files, known: &KnownNames) -> HashMap<String, String> {
     names
 }
 
-/// Shorter numbers identify nothing, and occur everywhere.
+/// Numbers with fewer digits are not anonymized: they are common and identify nothing.
 const NUMBER_DIGITS_MIN: usize = 5;
 
 /// Extracts the name from a field's value, unless the value is a keyword or a plain number.
@@ -174,7 +174,7 @@ fn is_part(letter: char) -> bool {
     letter.is_alphanumeric() || matches!(letter, '_' | '-' | '.' | '/')
 }
 
-/// Replaces names where they stand alone, and `orders` in `orders-0`.
+/// Replaces whole-word names, including the topic in a partition name such as `orders-0`.
 fn replaced(text: &str, names: &HashMap<String, String>) -> String {
     // The few names that contain other characters are searched for individually.
     let mut text = Cow::Borrowed(text);

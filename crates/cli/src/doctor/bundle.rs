@@ -21,7 +21,7 @@ use tar::{Builder, Header};
 
 use super::anonymize::{KnownNames, anonymize};
 
-/// A broker samples itself for 1 s, and then sends several megabytes.
+/// Timeout for a broker's report, which takes 1 s of sampling and can be several megabytes.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 const README: &str = "\
 Diagnostic bundle, written by `drave doctor --bundle`.

@@ -8,8 +8,8 @@ use drave_protocol::refusals;
 use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeClusterRequest;
 
-/// Returns the name of each exposed directory, with the advice. Both omit the path, which a bundle
-/// cannot anonymize.
+/// Returns the name of each exposed directory and the advice for it. The path is omitted, because
+/// it cannot be anonymized in a bundle.
 pub(super) async fn check(cluster: &Cluster, brokers: &[BrokerLine]) -> Vec<(String, String)> {
     let request = &DescribeClusterRequest::default()
         .with_unknown_tagged_field(EXPOSED_DIRECTORIES, Vec::new().into());

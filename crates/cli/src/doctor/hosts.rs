@@ -2,7 +2,7 @@
 
 use drave_admin::inspect::overview::BrokerLine;
 
-/// Clients and brokers tolerate a smaller clock skew.
+/// A clock skew above this threshold is reported. Clients and brokers tolerate smaller skews.
 const CLOCK_OFF_MS: i64 = 5_000;
 /// With a lower file descriptor limit, a broker accepts fewer clients than expected.
 const OPEN_FILES_MIN: u64 = 4_096;

@@ -6,10 +6,10 @@ use drave_admin::inspect::mirrors::{self, State, Summary, faults};
 use drave_client::Cluster;
 use drave_metadata::mirror_api::{Description, Query};
 
-/// A broker waits up to 2 s for the other brokers' parts of a description.
+/// Exceeds the 2 s that a broker waits for the other brokers when it describes a mirror.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns `None` for Kafka, for an older drave, and without permission.
+/// Returns `None` if the cluster is Kafka or an older drave, or if the client is not authorized.
 pub(super) async fn describe(cluster: &Cluster) -> Option<Vec<Description>> {
     let cluster = cluster.with_own_connections();
     let broker = cluster.any().await.ok()?;
@@ -20,8 +20,8 @@ pub(super) async fn describe(cluster: &Cluster) -> Option<Vec<Description>> {
         .ok()
 }
 
-/// Returns the finding and the advice. Both omit the messages of problems, which contain names of
-/// the source cluster that a bundle cannot anonymize.
+/// Returns the finding and the advice. Problem messages are omitted, because they contain names
+/// from the source cluster that cannot be anonymized in a bundle.
 pub(super) fn check(mirror: &Description) -> (String, Option<String>) {
     let (name, Summary { state, lag, .. }) = (&mirror.name, Summary::of(mirror));
     if state == State::Promoted && mirrors::late_writes(mirror).next().is_none() {

@@ -43,7 +43,7 @@ use super::output::{
 const HINT_TIMEOUT: Duration = Duration::from_secs(8);
 /// Kafka's resource type for brokers.
 const BROKER: i8 = 4;
-/// Less free disk space is reported as a problem.
+/// A disk with less free space than this is reported as a problem.
 const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// Arguments of `drave doctor`.
@@ -359,7 +359,7 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<Broke
         found.note(format!("disk of broker {}", broker.id), free, advice);
     }
     let (_, reasons) = health_of(&overview);
-    // Only a broker that is down needs a next step; the other reasons include their fix.
+    // Append a next step only if a broker is down. The other reasons already include a fix.
     let is_missing = overview.brokers.iter().any(|it| it.state == State::Down);
     let step = next_steps::of(&overview)
         .into_iter()

@@ -70,7 +70,7 @@ pub(super) async fn probe(address: &str) -> Port {
     }
 }
 
-/// Returns the names in the server's certificate; `None` if it presents none.
+/// Returns the names in the server's certificate; `None` if it presents no certificate.
 async fn names_by_tls(socket: TcpStream) -> Option<Vec<String>> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let config = ClientConfig::builder_with_provider(provider.clone())

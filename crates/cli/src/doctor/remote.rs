@@ -6,14 +6,14 @@ use std::time::Duration;
 use drave_admin::inspect::remote;
 use drave_client::Cluster;
 
-/// A broker waits up to 3 s for the other brokers' parts of the status.
+/// Exceeds the 3 s that a broker waits for the other brokers when it collects the status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Returns the finding and the advice; `None` without remote storage or without permission. Both
 /// omit the URL and the store's messages, which a bundle cannot anonymize.
 pub(super) async fn check(cluster: &Cluster) -> Option<(String, Option<String>)> {
     let cluster = cluster.with_own_connections();
-    // No topic has the empty name.
+    // The empty name matches no topic, so the response omits the topics.
     let status = tokio::time::timeout(STATUS_TIMEOUT, remote::status(&cluster, Some(""), false));
     let status = status
         .await

@@ -8,7 +8,7 @@ use drave_client::Cluster;
 
 use crate::output::{Output, OutputArgs, count, print_json, print_line, table};
 
-/// An active consumer fetches several times per second.
+/// Time without a fetch before a warning. An active consumer fetches several times per second.
 const SILENCE: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::Result<()> {

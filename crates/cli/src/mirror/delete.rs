@@ -75,9 +75,9 @@ pub(super) async fn run(args: DeleteArgs) -> anyhow::Result<()> {
     )
 }
 
-/// Below feature level 11, the cluster has no conditional deletion.
+/// Deletes the mirrored topics below feature level 11, which lacks conditional deletion.
 async fn delete_topics(session: &Session) -> anyhow::Result<Vec<String>> {
-    // Metadata from before the pause could list a topic as mirrored that is promoted by now.
+    // Describe the mirror again, because a topic may have been promoted just before the pause.
     let mirror = session.describe().await?;
     ensure!(
         mirror.paused,

@@ -148,7 +148,7 @@ fn or_unknown(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "unknown".to_owned(), |it| it.to_string())
 }
 
-/// The state and the two lag cells of some partitions of a topic.
+/// Returns the state cell and the two lag cells for the given partitions of a topic.
 fn status_cells(topic: &TopicStatus, partitions: &[Option<PartitionStatus>]) -> Vec<String> {
     let phase = format!("{:?}", topic.phase).to_lowercase();
     if !topic.phase.follows_source() {

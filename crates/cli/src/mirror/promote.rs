@@ -21,7 +21,7 @@ use crate::confirm::confirm_topics;
 use crate::output::{Output, count, print_done, print_json, print_line, print_message, table};
 use crate::unsafe_change::UnsafeChange;
 
-/// Extra time for 2 passes of the controller and for ending the imports.
+/// Extra time for 2 sync passes of the controller and for the partitions to end their imports.
 const ARMED_MARGIN_SECONDS: u32 = 15;
 const CONTINUES: &str = "the promotion continues in the cluster: repeat the command to follow it";
 
@@ -76,7 +76,7 @@ struct Aborted<'a> {
 pub(super) async fn run(args: PromoteArgs) -> anyhow::Result<()> {
     let session = args.mirror.session();
     let mut before = session.describe().await?;
-    // The cluster does not know the pattern, which can match topics that have no copy.
+    // The pattern is evaluated only here, and can match source topics that are not mirrored.
     let has_left_out = !readiness::left_out(&before, &args.selection).is_empty();
     if args.dry_run || args.arm || (has_left_out && !args.now && !args.disarm) {
         before = readiness::wait(&session, &args.selection)
@@ -118,7 +118,7 @@ pub(super) async fn run(args: PromoteArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Completes `--dry-run`, `--arm` and `--disarm`.
+/// Implements `--dry-run`, `--arm` and `--disarm`.
 async fn prepare(
     session: &Session,
     args: &PromoteArgs,
@@ -210,14 +210,14 @@ fn among<'a>(mirror: &'a Description, names: &[String]) -> impl Iterator<Item = 
     mirror.topics.iter().filter(|it| names.contains(&it.name))
 }
 
-/// The selected topics whose promotion is not decided.
+/// Returns the selected topics that still follow the source.
 fn undecided<'a>(mirror: &'a Description, selected: &[String]) -> Vec<&'a TopicStatus> {
     among(mirror, selected)
         .filter(|it| it.phase.follows_source())
         .collect()
 }
 
-/// Returns the last known lag, unless all topics were promoted before.
+/// Forces a promotion. Returns the last known lag, or `None` if all topics were already promoted.
 async fn force(
     session: &Session,
     args: &PromoteArgs,
@@ -262,8 +262,8 @@ async fn force(
     Ok(Some(lag))
 }
 
-/// Follows a promotion that is in progress, then starts one for the remaining topics. Returns the
-/// warnings.
+/// Waits for any promotion in progress, then starts a promotion for the remaining topics. Returns
+/// the warnings.
 async fn plan(
     session: &Session,
     args: &PromoteArgs,
@@ -338,8 +338,8 @@ async fn verdict(
     }
 }
 
-/// Waits until the promoted topics are writable, and for every leader's status, which lists the
-/// aborted transactions.
+/// Waits until the promoted topics are writable and every leader has reported its status, which
+/// lists the aborted transactions.
 async fn wait_until_writable(
     session: &Session,
     selected: &[String],

@@ -1,4 +1,4 @@
-//! Waits until the controller finds a mirror ready, while the source may still be written to.
+//! Waits until the controller reports a mirror as ready, while the source may still receive writes.
 //!
 //! The partitions of a busy source never have zero lag and no open transaction at the same instant.
 //! Each partition must therefore reach a recent end offset, and each open transaction must end.
@@ -14,15 +14,15 @@ use tokio::time::Instant;
 use super::session::{Selection, Session, progress_bar, show_lag};
 use crate::output::print_message;
 
-/// Maximum number of obstacles that an error lists.
+/// Maximum number of blocking findings that an error lists.
 const SHOWN_MAX: usize = 5;
 
-/// The controller has found an obstacle to a promotion.
+/// The controller has reported a finding that blocks a promotion.
 #[derive(Debug, thiserror::Error)]
 #[error("mirror {0} is not ready: {1}")]
 pub(super) struct NotReady(String, String);
 
-/// Whether an event of this age has happened after `time`.
+/// Whether an event that occurred `ms_ago` milliseconds ago is later than `time`.
 pub(super) fn is_after(ms_ago: Option<u64>, time: Instant) -> bool {
     ms_ago.is_some_and(|ms| Duration::from_millis(ms) <= time.elapsed())
 }
@@ -31,7 +31,7 @@ pub(super) fn findings(mirror: &Description) -> &[Finding] {
     mirror.readiness.as_ref().map_or(&[], |it| &it.findings)
 }
 
-/// The messages of one kind about the selected topics.
+/// Returns the messages of the findings of this kind that concern the selected topics.
 pub(super) fn messages(
     mirror: &Description,
     selection: &Selection,
@@ -43,7 +43,7 @@ pub(super) fn messages(
     found.map(|it| it.message.clone()).collect()
 }
 
-/// The obstacles of selected source topics that have no copy.
+/// Returns the blocking findings for selected source topics that are not mirrored.
 pub(super) fn left_out<'a>(mirror: &'a Description, selection: &Selection) -> Vec<&'a Finding> {
     let is_left_out =
         |topic: &str| selection.matches(topic) && mirror.topics.iter().all(|it| it.name != topic);
@@ -72,7 +72,7 @@ fn not_ready(mirror: &Description, reasons: impl IntoIterator<Item = String>) ->
     )
 }
 
-/// Fails on an obstacle that waiting cannot resolve.
+/// Fails if the promotion is blocked by a problem that waiting cannot resolve.
 fn check(mirror: &Description, selection: &Selection, started: Instant) -> anyhow::Result<()> {
     let name = &mirror.name;
     ensure!(
@@ -134,7 +134,7 @@ pub(super) async fn wait(session: &Session, selection: &Selection) -> anyhow::Re
     Ok(mirror)
 }
 
-/// Waits until every partition has the records that its source had at the previous poll.
+/// Waits until every partition has reached its source's end offset from the previous poll.
 async fn catch_up(
     session: &Session,
     selection: &Selection,

@@ -44,7 +44,7 @@ impl MirrorArgs {
 pub(super) struct Session {
     pub name: String,
     pub cluster: Cluster,
-    /// Limits each step, not the whole command.
+    /// Timeout for each step, not for the whole command.
     pub timeout: Duration,
     pub output: OutputArgs,
 }
@@ -96,7 +96,7 @@ impl Selection {
         self.topics.as_ref().is_none_or(|it| it.matches(topic))
     }
 
-    /// Fails if no topic is selected.
+    /// Returns the selected topics of the mirror. Fails if no topic matches.
     pub(super) fn of<'a>(&self, mirror: &'a Description) -> anyhow::Result<Vec<&'a TopicStatus>> {
         let mut topics = Vec::from_iter(&mirror.topics);
         topics.retain(|topic| self.matches(&topic.name));
@@ -132,7 +132,7 @@ pub(crate) fn progress_bar() -> ProgressBar {
         .with_finish(ProgressFinish::AndClear)
 }
 
-/// Shows how much of the greatest lag so far has been copied.
+/// Updates the progress bar, with the largest lag seen so far as the total.
 pub(super) fn show_lag(bar: &ProgressBar, lag: inspect::mirrors::Lag) {
     if let Some(left) = lag.lag_records.map(i64::unsigned_abs) {
         let total = bar.length().unwrap_or(1).max(left);

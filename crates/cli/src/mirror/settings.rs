@@ -127,7 +127,7 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<()> {
     report(&session, "Updated", started).await
 }
 
-/// Prints the result of the first pass after `started`. The change has succeeded in any case.
+/// Prints the result of the first sync pass after `started`. The change is already applied.
 async fn report(session: &Session, done: &str, started: Instant) -> anyhow::Result<()> {
     let (name, is_json) = (&session.name, session.output.output == Output::Json);
     if !is_json {

@@ -98,13 +98,13 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// Stops at its first failure, so that a lost source does not cost a timeout for every partition.
+/// Compares partitions until one fails, so that an unreachable source times out only once.
 async fn work(
     session: &Session,
     next: impl Fn() -> Option<Compared>,
     bar: &ProgressBar,
 ) -> Vec<Compared> {
-    // A broker responds to the requests of one connection in order.
+    // Use separate connections, because a broker responds in order on each connection.
     let cluster = session.cluster.with_own_connections();
     let mut done: Vec<Compared> = Vec::new();
     while done.last().is_none_or(|it| it.error.is_none())

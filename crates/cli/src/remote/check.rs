@@ -87,7 +87,7 @@ fn print(report: &CheckReport, is_quick: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the number of distinct objects.
+/// Prints the findings, and returns the number of distinct objects among them.
 fn print_findings(kind: &str, findings: &[Finding]) -> anyhow::Result<usize> {
     let mut keys = std::collections::BTreeSet::new();
     for Finding {

@@ -24,7 +24,7 @@ use crate::unsafe_change::UnsafeChange;
 
 const CONTINUES: &str = "the restore continues in the cluster: repeat the command to follow it, or \
                          run `drave remote restore --cancel`";
-/// Lets the brokers notice a repaired object before the command reports its gap.
+/// Delay before a gap is reported, so that the brokers can notice a repaired object.
 const GAPS_WAIT: Duration = Duration::from_secs(2);
 
 /// Arguments of `drave remote list`.
@@ -198,7 +198,7 @@ async fn describe(session: &Session) -> anyhow::Result<Progress> {
     progress.context("the cluster has no restore")
 }
 
-/// Waits for the end of the restore. Fails if a problem stops all progress for the timeout.
+/// Waits until the restore ends. Fails if a problem blocks all progress for the whole timeout.
 async fn follow(session: &Session) -> anyhow::Result<Progress> {
     let (bar, mut furthest, mut since) = (progress_bar(), (Step::Waiting, 0), Instant::now());
     let mut note =
@@ -246,8 +246,8 @@ async fn follow(session: &Session) -> anyhow::Result<Progress> {
     }
 }
 
-/// Whether each partition is copied or waits at a gap. The controller cancels a point-in-time
-/// restore in that state.
+/// Whether every partition is fully copied or blocked by a gap. Always `false` for a point-in-time
+/// restore, which the controller cancels in that state.
 fn is_blocked(progress: &Progress) -> bool {
     let is_copied = |it: &PartitionProgress| it.restored.as_ref().is_some_and(|it| it.is_copied);
     progress.request.until_ms.is_none()

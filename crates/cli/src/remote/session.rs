@@ -34,7 +34,7 @@ impl RemoteArgs {
 
 pub(super) struct Session {
     pub cluster: Cluster,
-    /// Limits each request, not the whole command.
+    /// Timeout for each request, not for the whole command.
     pub timeout: Duration,
     pub output: OutputArgs,
 }

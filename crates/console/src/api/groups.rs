@@ -68,7 +68,7 @@ pub(super) async fn of_topic(
         // Fails unless the topic exists and the caller may describe it.
         let partitions = cluster.leaders_with_retry(&topic).await?.len();
         let mut listed = groups::list(&cluster).await?;
-        // Describe on the cluster lists all groups. Fetching their offsets would log denials.
+        // Describe on the cluster lists all groups. Filter them, or OffsetFetch would log denials.
         let permissions = console.permissions(&caller);
         (listed.lines)
             .retain(|it| permissions.have(Operation::Describe, Resource::Group(&it.group)));
@@ -81,7 +81,7 @@ pub(super) async fn of_topic(
     Ok(Fresh(page.of(&*shared.await?, "groups", "group")))
 }
 
-/// Returns a row for each group. The lag is unknown unless all its partitions report theirs.
+/// Returns a row for each group. A group's lag is unknown if any partition's lag is unknown.
 async fn with_lag(broker: &Broker, topic: &str, groups: &[TopicGroup]) -> Vec<Value> {
     let Some(topic) = broker.metadata.image().topic(topic).map(|it| it.id) else {
         return Vec::new();
@@ -128,7 +128,7 @@ pub(super) async fn describe(
     Ok(Fresh(page.or_all_of(&*shared.await?, "offsets", "topic")))
 }
 
-/// A group may have committed an offset beyond the end.
+/// Treats negative lag as 0, because a group may have committed an offset beyond the log end.
 fn add_lag(sum: i64, lag: i64) -> i64 {
     sum.saturating_add(lag.max(0))
 }
@@ -153,7 +153,7 @@ async fn add_ages(broker: &Broker, read: &mut GroupLag) {
     }
 }
 
-/// Describe on the cluster suffices, because it also exposes all groups in `/metrics`.
+/// Whether the caller may see the group. Describe on the cluster suffices, as for `/metrics`.
 fn may_see(permissions: &Permissions, group: &str) -> bool {
     permissions.have(Operation::Describe, Resource::Cluster)
         || permissions.have(Operation::Describe, Resource::Group(group))

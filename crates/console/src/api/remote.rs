@@ -42,7 +42,8 @@ fn topic_row(topic: &TopicStatus) -> Value {
     row
 }
 
-/// One topic with its partitions, or all topics. Empty without remote storage or permission.
+/// Returns the status of one topic with its partitions, or of all topics. The result is empty if
+/// remote storage is not used or the caller is not authorized.
 pub(super) async fn tiers(
     console: &Console,
     caller: &Caller,

@@ -92,7 +92,7 @@ pub(super) async fn describe(
     Ok(Fresh(page.or_all_of(&response, "partitions", "partition")))
 }
 
-/// Sums a value over the partitions; `None` if it is unknown for any of them.
+/// Sums a value over the partitions; `None` if any partition's value is unknown.
 fn sum(partitions: &[PartitionLine], value: fn(&PartitionLine) -> Option<i64>) -> Option<i64> {
     (partitions.iter()).try_fold(0, |sum: i64, it| sum.checked_add(value(it)?))
 }

@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 const DEPTH_MAX: usize = 64;
-/// The sum of the nesting depths of a schema and its references, which the parser recurses into.
+/// Limit on the total nesting depth of a schema and its references. The parser is recursive.
 const SCHEMA_DEPTH_MAX: usize = 1_000;
 
 pub(super) struct Avro {
@@ -226,7 +226,7 @@ impl<'a> Reader<'a> {
             }
             Schema::Float => {
                 let number = f32::from_le_bytes(self.take(4)?.try_into().ok()?);
-                // The shortest text of the smaller type, such as 0.1.
+                // Convert through text, so that the `f32` 0.1 is not shown as 0.10000000149011612.
                 let number = number.to_string().parse().unwrap_or(f64::from(number));
                 self.float(number)
             }
@@ -433,7 +433,7 @@ mod tests {
         let avro = Avro::parse(cart, &[item.to_owned()]).unwrap();
         assert_eq!(avro.read(&[6]).unwrap(), r#"{"item":{"n":3}}"#);
 
-        // 2^62 zero-length items, and endlessly nested lists.
+        // 2^62 zero-length items, and infinitely nested lists.
         let nothings = Avro::parse(r#"{"type":"array","items":"null"}"#, &[]).unwrap();
         let many = [&[0xff; 8][..], &[0x7e]].concat();
         assert_eq!(nothings.read(&many), None);

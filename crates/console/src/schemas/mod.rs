@@ -33,7 +33,7 @@ enum Schema {
 }
 
 impl Schema {
-    /// `header` is what follows the id in the record's header, if the id is there.
+    /// If the schema id is in a record header, `header` holds the bytes that follow the id.
     fn decode(&self, header: Option<&[u8]>, payload: &[u8]) -> Option<String> {
         match self {
             Schema::Avro(avro) => avro.read(payload),
@@ -102,7 +102,7 @@ impl Schemas {
                 let malformed = anyhow::anyhow!("the schema id header is malformed");
                 return Some(Read::new(None, Err(malformed)));
             }
-            // No registry assigns id 0, and small 8-byte integers start like this.
+            // No registry assigns id 0, and a small 8-byte integer would parse as that id.
             None => match SchemaId::split(bytes)? {
                 (SchemaId::Id(0) | SchemaId::Guid(_), _) => return None,
                 (id, payload) => (id, None, payload),

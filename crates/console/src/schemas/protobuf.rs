@@ -27,7 +27,7 @@ impl Protobuf {
         references: BTreeMap<String, String>,
     ) -> anyhow::Result<Protobuf> {
         let (file, notes) = compile::compile(schema, references)?;
-        // The indexes of a file without messages refer to the file that it re-exports.
+        // If the file has no messages, the message indexes refer to the file that it re-exports.
         let is_wrapper = file.messages().len() == 0;
         let exported = file.public_dependencies().next().filter(|_| is_wrapper);
         let file = exported.unwrap_or(file);

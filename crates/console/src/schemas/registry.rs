@@ -31,7 +31,7 @@ const LOOKUPS_MAX: usize = 100;
 const REFERENCES_MAX: usize = 100;
 /// Time limit for loading a schema and all its references.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// The parsers recurse, within limits that `avro` and `protobuf` check first.
+/// Stack size for the recursive parsers. `avro` and `protobuf` limit the nesting depth first.
 const PARSER_STACK_BYTES: usize = 64 << 20;
 
 pub(super) struct Registry {
@@ -44,14 +44,14 @@ struct Cache {
     schemas: HashMap<SchemaId, Arc<Schema>>,
     failures: HashMap<SchemaId, String>,
     lookups: usize,
-    /// Whether a lookup has timed out, so that a page of records does not wait for each schema.
+    /// Set after a lookup times out, so that a page of records does not wait for each schema.
     is_unresponsive: bool,
     /// When everything but `schemas` was last reset.
     since: Option<Instant>,
 }
 
 impl Cache {
-    /// Returns `None` if the caller may look the schema up.
+    /// Returns the cached schema or error, or `None` if the caller should query the registry.
     fn get(&mut self, id: SchemaId) -> anyhow::Result<Option<Arc<Schema>>> {
         if let Some(schema) = self.schemas.get(&id) {
             return Ok(Some(schema.clone()));
@@ -93,7 +93,7 @@ struct Description {
 
 #[derive(Deserialize)]
 struct Reference {
-    /// The name under which the schema imports it.
+    /// The name by which the referencing schema imports this schema.
     name: String,
     subject: String,
     version: i32,
@@ -166,7 +166,7 @@ impl Registry {
         Ok(Arc::new(schema))
     }
 
-    /// Fetches references and their references. Returns the schemas by name.
+    /// Fetches the referenced schemas transitively, and returns them by name.
     async fn references(
         &self,
         mut pending: Vec<Reference>,
@@ -185,7 +185,7 @@ impl Registry {
                 schemas.len() < REFERENCES_MAX,
                 "the schema has too many references"
             );
-            // Records outlive the soft deletion of their schemas.
+            // Include soft-deleted schemas, because existing records can still use them.
             let path = format!(
                 "subjects/{}/versions/{version}?deleted=true",
                 escaped(&subject)

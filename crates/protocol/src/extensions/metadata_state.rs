@@ -18,12 +18,12 @@ const HEAD_BYTES: usize = 12;
 pub struct MetadataState {
     /// Whether the image has everything that was committed before the broker started.
     pub caught_up: bool,
-    /// Time without a known controller: 0 while there is one, `None` if there was none since the
-    /// broker started.
+    /// Time since the broker last knew a controller: 0 if it knows one now, `None` if it has not
+    /// known a controller since it started.
     pub age_ms: Option<u64>,
     /// Broker ids of the metadata group's voters.
     pub voters: Vec<u32>,
-    /// Why there is no controller; empty while there is one.
+    /// Why there is no controller; empty if there is a controller.
     pub reason: String,
 }
 

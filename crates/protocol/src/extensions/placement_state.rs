@@ -15,9 +15,9 @@ const FORMAT: u8 = 1;
 pub struct PlacementState {
     /// The broker's `balancer.disk.max.load`.
     pub disk_load_max: f64,
-    /// Free bytes of its disk that only a privileged user may write.
+    /// Free bytes on the broker's disk that are reserved for privileged users.
     pub privileged_bytes: u64,
-    /// Whether an operator has reassigned all its partitions to other brokers.
+    /// Whether an operator has reassigned all of the broker's partitions to other brokers.
     pub is_emptied: bool,
     /// The balancer's capacity shortages. Only the controller reports any.
     pub shortages: Vec<String>,

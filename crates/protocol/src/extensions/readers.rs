@@ -16,9 +16,9 @@ const FORMAT: u8 = 1;
 pub struct Reader {
     /// The client id in its requests.
     pub client_id: String,
-    /// Its IP address.
+    /// The client's IP address.
     pub host: String,
-    /// Milliseconds since its last Fetch response.
+    /// Milliseconds since the last Fetch response to the client.
     pub fetched_ms_ago: i64,
 }
 

@@ -21,7 +21,7 @@ pub fn encode(refusals: &[String]) -> Bytes {
     bytes.into()
 }
 
-/// Decodes the field's content; no reasons for an unknown format.
+/// Decodes the field's content. Returns an empty list for an unknown format.
 pub fn decode(bytes: &[u8]) -> Vec<String> {
     let text = bytes
         .strip_prefix(&[FORMAT])

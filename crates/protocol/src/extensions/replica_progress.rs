@@ -15,7 +15,7 @@ const FORMAT: u8 = 1;
 pub struct ReplicaProgress {
     /// Replicas placed on the broker.
     pub placed: u32,
-    /// Replicas that are not voters yet, or know no leader.
+    /// Number of replicas that are not voters yet, or have no known leader.
     pub catching_up: u32,
 }
 

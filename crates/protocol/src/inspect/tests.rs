@@ -38,7 +38,7 @@ fn batch(compression: Compression, times: &[i64], values: &Bytes) -> Bytes {
     encoded.freeze()
 }
 
-/// The greatest timestamp of the records.
+/// Validates the records, and returns their maximum timestamp.
 fn check(
     batch: &[u8],
     header: &BatchHeader,

@@ -18,7 +18,7 @@ fn files(names: &[&str]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Without a password, no checksum hides an edit from the parsers behind it.
+/// Also decodes without a password, so that mutations are not stopped by the integrity check.
 fn fuzz_stores(format: &str, names: &[&str]) {
     let password = Some(Secret::new("keypass"));
     let keystore = Keystore {

@@ -94,7 +94,7 @@ impl<'a> Reader<'a> {
         Ok(bytes.fold(0, |sum, byte| sum << 8 | usize::from(*byte)))
     }
 
-    /// Bytes that follow their length.
+    /// Reads a byte string with a length prefix of `width` bytes.
     fn sized(&mut self, width: usize) -> Result<&'a [u8], Malformed> {
         let length = self.number(width)?;
         self.take(length)

@@ -77,12 +77,12 @@ enum StoredKey {
 #[derive(Default)]
 struct Contents {
     keys: Vec<StoredKey>,
-    /// Each certificate in DER, with whether it is trusted when the store is a truststore. The CAs
-    /// in the chain of a key entry are not.
+    /// Each certificate in DER, and whether it is trusted if the store is used as a truststore. The
+    /// CAs in the chain of a key entry are not trusted.
     certificates: Vec<(Vec<u8>, bool)>,
     crls: Vec<Vec<u8>>,
-    /// The certificates that are stored as the chain of the first key: those of its JKS entry, or
-    /// all of a PEM file. PKCS#12 does not record chains.
+    /// The indexes of the first key's certificate chain: the certificates of its JKS entry, or all
+    /// certificates of a PEM file. PKCS#12 does not record chains.
     chain: Option<Range<usize>>,
 }
 
@@ -127,7 +127,7 @@ fn decode(bytes: &[u8], password: Option<&Secret>) -> Result<Contents, Problem> 
     if bytes.starts_with(&jks::MAGIC) {
         return jks::read(bytes, password);
     }
-    // The length of any binary store has the long form, and such a byte is not ASCII.
+    // A binary store starts with a long-form ASN.1 length, whose first byte is not ASCII.
     if !matches!(bytes, [SEQUENCE, 0x80..=0x84, ..]) {
         return pem::read(&pem::text(bytes)?, pem::Start::OfLine);
     }
@@ -198,13 +198,13 @@ impl Truststore {
 /// The location and passwords of a private key and its certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keystore {
-    /// The key, and the certificates unless `chain` has them.
+    /// The location of the key, and of the certificates unless `chain` is set.
     pub source: Source,
     /// The certificates, if they are stored apart from the key.
     pub chain: Option<Source>,
     /// The password of the store.
     pub password: Option<Secret>,
-    /// The password of the key, if it differs.
+    /// The password of the key, if it differs from the store's password.
     pub key_password: Option<Secret>,
 }
 
@@ -272,8 +272,8 @@ impl Keystore {
     }
 }
 
-/// The certificate of `key`, followed by its CAs. Other entries of the store only complete the
-/// key's own chain, and of those the currently valid ones are preferred.
+/// Returns the certificate of `key`, followed by its CAs. Other entries of the store are used only
+/// to complete the key's own chain, and currently valid entries are preferred.
 fn chain_of(key: &PublicKey, contents: &Contents) -> Result<Vec<Certificate>, Problem> {
     let mut others = Vec::new();
     for (at, (der, _)) in contents.certificates.iter().enumerate() {

@@ -18,7 +18,7 @@ use sha1::Sha1;
 use super::{Problem, jks};
 use crate::der::{Element, Malformed, SEQUENCE};
 
-/// Java's limit.
+/// Maximum key derivation iterations, as in Java.
 const ITERATIONS_MAX: u32 = 5_000_000;
 const PBKDF2: &str = "1.2.840.113549.1.5.12";
 /// The block length of DES and RC2.
@@ -46,7 +46,7 @@ pub(super) fn decrypt(
         "1.2.840.113549.1.12.1.6" => legacy::<Rc2>(5, parameters()?, encrypted, password)?,
         other => return Err(Problem::Algorithm(other.to_owned())),
     };
-    // There is no authentication tag. A wrong password shows in the padding or the structure.
+    // There is no authentication tag. A wrong password yields invalid padding or invalid ASN.1.
     let is_sequence = Element::parse(&plain).is_ok_and(|it| it.tag == SEQUENCE);
     is_sequence.then_some(plain).ok_or(Problem::Password)
 }
@@ -77,7 +77,7 @@ fn modern(parameters: Element<'_>, encrypted: &[u8], password: &str) -> Result<V
         .map_err(|_| Problem::Password)
 }
 
-/// PBES2 with a salt that `pkcs5` cannot hold.
+/// Decrypts PBES2 data whose salt is too long for the `pkcs5` crate.
 fn with_long_salt(
     inputs: Element<'_>,
     encryption: Element<'_>,
@@ -95,7 +95,7 @@ fn with_long_salt(
         Some(other) => return Err(Problem::Algorithm(other.to_owned())),
     };
     let count = std::num::NonZeroU32::new(count.number()?).ok_or(Malformed)?;
-    // A shorter key is a prefix of a longer one.
+    // Derive the longest key. PBKDF2's shorter keys are prefixes of it.
     let mut key = [0; 32];
     pbkdf2::derive(hash, count, salt.content, password.as_bytes(), &mut key);
     let (aes, key) = match algorithm.oid()?.as_str() {
@@ -146,7 +146,7 @@ pub(super) fn iterations(count: Element<'_>) -> Result<i32, Malformed> {
     }
 }
 
-/// A password as PKCS#12 hashes it.
+/// Encodes a password as null-terminated UTF-16, the form that PKCS#12 hashes.
 pub(super) fn terminated(password: &str) -> Vec<u8> {
     [jks::utf16(password), vec![0, 0]].concat()
 }

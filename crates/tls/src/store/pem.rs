@@ -16,7 +16,7 @@ const DASHES: &str = "-----";
 pub(super) enum Start {
     /// After white space only, so that a block that is commented out is not trusted.
     OfLine,
-    /// A value in a properties file has lost its line breaks.
+    /// At any position, because a value in a properties file has no line breaks.
     Anywhere,
 }
 
@@ -49,7 +49,7 @@ pub(super) fn read(text: &str, start: Start) -> Result<Contents, Problem> {
             continue;
         }
         let (label, block) = block.split_once(DASHES).ok_or(Problem::Malformed)?;
-        // A label without its closing dashes runs into the body, which may be a key.
+        // Truncate the label for errors: without its closing dashes, it could include key material.
         let name = label.split(|it: char| it.is_control() || it == '-').next();
         let name = name.filter(|it| it.len() < 32).unwrap_or_default();
         let malformed = || Problem::MalformedPem(printable(name));

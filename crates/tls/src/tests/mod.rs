@@ -64,7 +64,7 @@ pub(crate) fn with_subject(subject: &[u8], by: &Issued) -> Vec<u8> {
     })
 }
 
-/// `edit` joins the fields of the certificate's signed part.
+/// Re-signs `model` after `edit` has rebuilt the signed part from its fields.
 fn signed_again(model: &Issued, by: &Issued, edit: impl Fn(&[&[u8]]) -> Vec<u8>) -> Vec<u8> {
     let [body, algorithm] = der::Element::parse(model.certificate.der())
         .unwrap()

@@ -420,7 +420,7 @@ fn name_constraints_match_each_name_type_and_reject_ambiguous_names() {
     }
 }
 
-/// AWS-LC takes a self-issued version 1 certificate for a CA.
+/// AWS-LC treats a self-issued version 1 certificate as a CA.
 #[test]
 fn a_version_1_leaf_with_the_name_of_its_ca_cannot_act_as_a_ca() {
     let root = ca("same", None);

@@ -9,7 +9,7 @@ use rcgen::{
 
 use super::*;
 
-/// The CRL with this number, issued in that year.
+/// Returns the parameters of a CRL with this `number`, issued in `year`.
 fn params(number: u64, year: i32, revoked: &[&Issued]) -> CertificateRevocationListParams {
     let entry = |it: &&Issued| RevokedCertParams {
         serial_number: Certificate::parse(it.certificate.der())

@@ -85,7 +85,7 @@ fn every_truststore_format_yields_the_certificates_that_java_trusts() {
         ("trust.jks", password, "CN=ca"),
         ("trust.p12", password, "CN=ca"),
         ("openssl-trust.p12", password, "CN=ca"),
-        // Not the CA in the chain of a key entry.
+        // The CA in the chain of a key entry is not trusted.
         ("keytool.jks", password, "CN=localhost"),
         ("keytool.p12", password, "CN=localhost"),
     ] {

@@ -20,7 +20,7 @@ pub struct Member {
     pub instance_id: Option<String>,
     /// The member's `client.id`.
     pub client_id: String,
-    /// IP address.
+    /// The member's IP address.
     pub host: String,
     /// The assigned partitions, as topic name and index.
     #[serde(skip)]
@@ -39,7 +39,7 @@ impl Description {
     }
 }
 
-/// Removes the leading slash, which brokers add as Java does.
+/// Removes the leading slash that brokers add to a host, as in Java's address format.
 pub(crate) fn address(host: &str) -> String {
     host.trim_start_matches('/').to_owned()
 }

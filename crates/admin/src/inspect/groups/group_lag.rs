@@ -14,7 +14,7 @@ use super::share::Progress;
 use super::{Member, fetch_offsets, members, share};
 use crate::inspect::controller::REQUEST_TIMEOUT;
 
-/// Client id of this module's fetches, which must not be mistaken for those of a member.
+/// A separate client id, so that this module's fetches are not attributed to a group member.
 const CLIENT_ID: &str = "drave-describe";
 
 /// A group with its offsets and lag.
@@ -47,7 +47,7 @@ pub struct Line {
     pub lag: Option<i64>,
     /// Age of the first record that is not committed.
     pub lag_seconds: Option<f64>,
-    /// Id of the leader: negative if there is none, `None` if the partition is unknown.
+    /// The leader's id: negative if there is no leader, `None` if the partition is unknown.
     #[serde(skip)]
     pub leader: Option<i32>,
     /// The member that the partition is assigned to, if any.
@@ -159,8 +159,8 @@ async fn query_leaders(cluster: &Cluster, topic: &str) -> Topic {
 }
 
 impl Topic {
-    /// `reported_lag` comes from the leader: a share group may have finished records after its
-    /// start offset.
+    /// `reported_lag` is the leader's value, which excludes the records that a share group has
+    /// already processed beyond its start offset.
     fn line(
         &self,
         (topic, partition): (String, i32),

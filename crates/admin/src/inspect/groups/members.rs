@@ -111,8 +111,8 @@ async fn describe_consumer_group(
 }
 
 /// Decodes the partitions of a consumer assignment: a version, a count, and topics with their
-/// partitions. Returns `None` for other formats, such as a Connect worker's. An invalid count
-/// causes no allocation.
+/// partitions. Returns `None` for other formats, such as a Connect worker's. No memory is allocated
+/// for an invalid count.
 fn assigned(mut assignment: Bytes) -> Option<Vec<(String, i32)>> {
     assignment.try_get_i16().ok()?;
     let mut assigned = Vec::new();

@@ -1,6 +1,6 @@
 //! Finds the groups that have offsets in a topic.
 //!
-//! Kafka has no request for this, so each coordinator is asked for its groups' offsets in it.
+//! Kafka has no request for this, so the module fetches each group's offsets for the topic.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::inspect::all_brokers::Listed;
 use crate::inspect::controller::REQUEST_TIMEOUT;
 use crate::inspect::plural::count;
 
-/// First version of OffsetFetch that takes several groups.
+/// First version of OffsetFetch that supports several groups in one request.
 const BATCHED_VERSION: i16 = 8;
 /// Maximum number of groups in one OffsetFetch request.
 const BATCH: usize = 100;
@@ -25,7 +25,6 @@ const BATCH: usize = 100;
 /// partition and group, even without a committed offset.
 const BATCH_OFFSETS_MAX: usize = 10_000;
 
-/// Partition indexes, each with an offset.
 type Offsets = Vec<(i32, i64)>;
 
 /// A group that has offsets in the topic.

@@ -62,10 +62,10 @@ pub(crate) async fn describe_group(
 
 /// The start offsets and lag of a share group.
 pub struct Progress {
-    /// Start offsets, below which the group has finished all records.
+    /// The share-partition start offsets. The group has processed all records below them.
     pub offsets: Vec<TopicOffsets>,
-    /// The lag of each partition, if the broker reports it. It excludes finished records after the
-    /// start offset.
+    /// The lag of each partition, if the broker reports it. The lag excludes processed records
+    /// beyond the start offset.
     pub(crate) lags: BTreeMap<(String, i32), i64>,
 }
 
@@ -74,7 +74,7 @@ pub async fn fetch_progress(cluster: &Cluster, name: &str) -> Result<Progress, C
     fetch_progress_in(cluster, name, None).await
 }
 
-/// Like [`fetch_progress`] for these topics; `None` for all.
+/// Like [`fetch_progress`], but only for the given topics. `None` selects all topics.
 pub(super) async fn fetch_progress_in(
     cluster: &Cluster,
     name: &str,

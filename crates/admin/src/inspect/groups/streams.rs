@@ -29,7 +29,7 @@ fn subtopologies(group: &mut DescribedGroup) -> Vec<DescribedSubtopology> {
     subtopologies.unwrap_or_default()
 }
 
-/// Topics that exist only for this streams group. A group of another protocol has none.
+/// Returns the internal topics of a streams group; empty for a group of another protocol.
 pub async fn internal_topics(cluster: &Cluster, name: &str) -> Result<Vec<String>, ClientError> {
     let mut group = match describe(cluster, name).await {
         // The group is not a streams group, or the cluster does not support streams groups.
@@ -73,7 +73,7 @@ pub(crate) async fn describe_group(
     })
 }
 
-/// The partitions that tasks read. Task N reads partition N of each topic of its subtopology.
+/// Returns the tasks' input partitions. Task N reads partition N of its subtopology's topics.
 fn read(tasks: &TaskIds, subtopologies: &[DescribedSubtopology]) -> Vec<(String, i32)> {
     let mut subtopologies = subtopologies.iter();
     let subtopology = subtopologies.find(|it| it.subtopology_id == tasks.subtopology_id);

@@ -18,10 +18,10 @@ use super::reassignments::{self, Placements, elect_available};
 use crate::inspect::plural::count;
 use crate::inspect::reassignment_progress;
 
-/// Partitions that are reassigned at a time, which limits the impact on clients.
+/// Maximum number of concurrent reassignments, which limits the impact on clients.
 const AT_ONCE: usize = 2;
 const POLL: Duration = Duration::from_millis(200);
-/// How often a running plan is checked against the disks, which producers fill too.
+/// How often a running plan is checked against free disk space, which producers also consume.
 const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const REMEDY: &str = "add a broker, delete data, or raise balancer.disk.max.load";
 
@@ -56,7 +56,7 @@ impl Change {
         (self.topic.clone(), self.partition)
     }
 
-    /// Brokers that get a replica.
+    /// Returns the brokers that receive a new replica.
     pub fn added(&self) -> impl Iterator<Item = u32> {
         let replicas = self.replicas.iter();
         let added = replicas.filter(|id| !self.replicas_before.contains(id));
@@ -67,15 +67,15 @@ impl Change {
 /// The purpose of a plan.
 #[derive(Clone, Debug)]
 pub enum Goal {
-    /// Brokers have about the same load.
+    /// Spread the load evenly across the brokers.
     Rebalance,
-    /// Other brokers host the replicas of these brokers, which are down.
+    /// Move the replicas of these brokers, which are down, to other brokers.
     Repair(BTreeSet<u32>),
-    /// The broker's disk is below `balancer.disk.max.load`.
+    /// Reduce this broker's disk usage to below `balancer.disk.max.load`.
     Relieve(u32),
 }
 
-/// Reassignments towards a goal.
+/// The reassignments that are planned for a goal.
 pub struct Plan {
     /// One entry for each partition to reassign.
     pub changes: Vec<Change>,
@@ -88,7 +88,7 @@ pub struct Plan {
 pub enum Outcome {
     /// All reassignments have completed.
     Done,
-    /// The caller stopped it, or one of its reassignments was cancelled.
+    /// The caller stopped the plan, or one of its reassignments was cancelled.
     Interrupted,
     /// The disks have filled up since the plan was made.
     NoCapacity,
@@ -250,7 +250,7 @@ fn cannot_finish(survey: &Survey, ceiling: Ceiling) -> BTreeSet<PartitionName> {
 }
 
 /// Cancels every reassignment, regardless of its origin, that adds a replica to a `lost` broker or
-/// to a disk that cannot hold it. Returns the partitions.
+/// to a disk with too little free space. Returns the affected partitions.
 pub async fn cancel_stuck(
     cluster: &Cluster,
     lost: &BTreeSet<u32>,

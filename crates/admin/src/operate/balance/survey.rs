@@ -1,4 +1,4 @@
-//! Describes a running cluster to the placement planner, using Kafka's protocol.
+//! Collects the cluster state that the placement planner needs, using Kafka's protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,6 @@ use crate::inspect::controller::REQUEST_TIMEOUT;
 use crate::inspect::overview::{BrokerLine, Overview, State, is_coordinators, overview};
 use crate::inspect::reassignment_progress::{self, ReassignmentProgress};
 
-/// A topic and the index of one of its partitions.
 pub(super) type PartitionName = (String, i32);
 
 /// The origin of a reassignment.
@@ -21,7 +20,7 @@ pub(super) type PartitionName = (String, i32);
 pub enum Initiator {
     /// `drave cluster balance`, which also uses a broker that an operator emptied earlier.
     Operator,
-    /// The automatic balancer, which leaves such a broker empty.
+    /// The automatic balancer, which places no replicas on a broker that an operator emptied.
     Balancer,
 }
 
@@ -37,14 +36,15 @@ pub(super) struct Survey {
     pub in_flight: BTreeMap<PartitionName, Reassignment>,
     /// Bytes that the reassignments in flight will remove, by broker.
     pub leaving_bytes: BTreeMap<u32, u64>,
-    /// A broker that is up and did not report its disk.
+    /// A live broker that did not report its disk usage, if any.
     pub silent_broker: Option<i32>,
 }
 
 impl Survey {
     pub(super) async fn take(cluster: &Cluster, initiator: Initiator) -> anyhow::Result<Survey> {
         let overview = overview(cluster).await?;
-        // Metadata lists old and new replicas of a reassignment, which may start or end meanwhile.
+        // List reassignments before and after the Metadata request: they can start or end
+        // meanwhile.
         let mut moving = reassignment_progress::by_partition(cluster).await?;
         let metadata = cluster.metadata_with_retry(None).await?;
         moving.extend(reassignment_progress::by_partition(cluster).await?);

@@ -34,9 +34,9 @@ const IMPLICIT: u64 = 2;
 /// Information that the compiled descriptors lack, by full name.
 #[derive(Default)]
 pub(super) struct Notes {
-    /// The entry messages of `map<>` fields in a text.
+    /// The entry messages that the parser generated for `map<>` fields in a text schema.
     pub(super) generated: HashSet<String>,
-    /// The fields of an edition that have `field_presence = IMPLICIT`.
+    /// The fields with `field_presence = IMPLICIT` in files that use editions.
     pub(super) implicit_presence: HashSet<String>,
 }
 
@@ -108,7 +108,7 @@ impl Notes {
         Ok(file)
     }
 
-    /// `encoded` is the message's descriptor, unless it was parsed from text.
+    /// `encoded` is the message's encoded descriptor, or `None` if the schema was given as text.
     fn simplify(
         &mut self,
         message: &mut DescriptorProto,
@@ -168,7 +168,7 @@ fn simplify_enum(choice: &mut EnumDescriptorProto) {
     choice.value.iter_mut().for_each(|it| it.options = None);
 }
 
-/// Reads `features.field_presence` from the options of a text, or from an encoded descriptor.
+/// Reads `features.field_presence` from a text schema's options, or from an encoded descriptor.
 fn is_implicit(options: &[UninterpretedOption], encoded: &[u8], path: [u32; 2]) -> Option<bool> {
     let in_text = options.iter().find_map(|option| {
         if is_named(option, &["features", "field_presence"]) {

@@ -1,7 +1,7 @@
 //! Decodes a Protobuf message to its standard JSON mapping, except that 64-bit integers stay
 //! numbers.
 //!
-//! The library's decoder is not used, because it does not limit what a few bytes can expand to.
+//! The library's decoder is not used, because it does not limit the size of its output.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write;
@@ -214,7 +214,7 @@ fn one(
         (Kind::Double, Wire::Number(number)) => real(f64::from_bits(number)),
         (Kind::Float, Wire::Number(number)) => {
             let number = f32::from_bits(number as u32);
-            // The shortest text of the smaller type, such as 0.1.
+            // Convert through text, so that the `f32` 0.1 is not shown as 0.10000000149011612.
             real(number.to_string().parse().unwrap_or(f64::from(number)))
         }
         (Kind::Enum(choice), Wire::Number(number)) => match choice.get_value(number as i32) {

@@ -82,7 +82,7 @@ fn check_brackets(tokens: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Replaces what proto3 lacks. `rest` follows the edition's name.
+/// Rewrites editions syntax as proto3. `rest` holds the tokens after the edition's name.
 fn as_proto3<'a>(mut rest: &[&'a str]) -> Vec<&'a str> {
     let mut tokens = vec!["syntax", "=", "\"proto3\""];
     while let [token, after @ ..] = rest {
