@@ -16,41 +16,6 @@ fn rows(list: &Value, fields: &[&str]) -> Value {
 }
 
 #[test]
-fn listing_the_groups_of_a_topic_fetches_no_offsets_of_other_topics() {
-    let cluster = Cluster::start();
-    let bootstrap = ["--bootstrap", &cluster.bootstrap()];
-    let drave = |line: String| {
-        let arguments: Vec<&str> = line.split(' ').chain(bootstrap).collect();
-        succeeds(&run(cluster::drave(), &arguments, ""))
-    };
-    // The name is long, so the response size shows whether a response includes this topic.
-    let other = "x".repeat(240);
-    for topic in ["orders", other.as_str()] {
-        drave(format!("topic create {topic} --partitions 1"));
-        drave(format!(
-            "group reset-offsets both --topic {topic} --to-earliest"
-        ));
-    }
-    let fetched_bytes = || -> f64 {
-        let name = "drave_response_bytes_total{api=\"OffsetFetch\"}";
-        (1..=3).map(|id| cluster.node(id).metric(name)).sum()
-    };
-    // The metric omits the console's own requests, so the test runs the query as a client.
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let client = drave_client::Cluster::new(bootstrap[1], "test");
-    let before = eventually("the group", || {
-        let before = fetched_bytes();
-        let listed = runtime.block_on(groups::list(&client)).ok()?;
-        let found = runtime.block_on(groups::of_topic::select(&client, listed, "orders", 1));
-        (found.lines.first()?.offsets == [(0, 0)]).then_some(before)
-    });
-    let bytes = eventually("the response to be counted", || {
-        Some(fetched_bytes() - before).filter(|bytes| *bytes > 0.0)
-    });
-    assert!(bytes < other.len() as f64, "{bytes} bytes");
-}
-
-#[test]
 fn a_topic_reports_its_record_count_and_the_lag_of_its_groups() {
     let cluster = Cluster::start();
     let bootstrap = ["--bootstrap", &cluster.bootstrap()];

@@ -66,13 +66,13 @@ pub(super) async fn of_topic(
     let load = async {
         let cluster = console.cluster(&caller);
         // Fails unless the topic exists and the caller may describe it.
-        let partitions = cluster.leaders_with_retry(&topic).await?.len();
+        cluster.leaders_with_retry(&topic).await?;
         let mut listed = groups::list(&cluster).await?;
         // Describe on the cluster lists all groups. Filter them, or OffsetFetch would log denials.
         let permissions = console.permissions(&caller);
         (listed.lines)
             .retain(|it| permissions.have(Operation::Describe, Resource::Group(&it.group)));
-        let found = select(&cluster, listed, &topic, partitions).await;
+        let found = select(&cluster, listed, &topic).await;
         let rows = with_lag(&console.broker, &topic, &found.lines).await;
         let lacks = found.check_complete().err().map(|lacks| lacks.to_string());
         Ok(json!({ "lacks": lacks, "groups": rows }))

@@ -1,14 +1,11 @@
 //! Finds the groups that have offsets in a topic.
 //!
-//! Kafka has no request for this, so the module fetches each group's offsets for the topic.
+//! Kafka has no request for this, so the module fetches the offsets of every group.
 
 use std::collections::BTreeMap;
 
-use drave_client::{ClientError, Cluster, str_bytes, topic_name};
-use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic;
-use kafka_protocol::messages::offset_fetch_request::{
-    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-};
+use drave_client::{ClientError, Cluster, str_bytes};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest};
 use tokio::time::{Instant, timeout_at};
 
@@ -19,11 +16,8 @@ use crate::inspect::plural::count;
 
 /// First version of OffsetFetch that supports several groups in one request.
 const BATCHED_VERSION: i16 = 8;
-/// Maximum number of groups in one OffsetFetch request.
+/// Number of groups in one OffsetFetch request.
 const BATCH: usize = 100;
-/// Maximum number of offsets in a request for several groups. The response has a row for each
-/// partition and group, even without a committed offset.
-const BATCH_OFFSETS_MAX: usize = 10_000;
 
 type Offsets = Vec<(i32, i64)>;
 
@@ -41,16 +35,7 @@ pub async fn select(
     cluster: &Cluster,
     groups: Listed<GroupLine>,
     topic: &str,
-    partitions: usize,
 ) -> Listed<TopicGroup> {
-    let indexes: Vec<i32> = (0..).take(partitions).collect();
-    let batch_size = (BATCH_OFFSETS_MAX / partitions.max(1)).clamp(1, BATCH);
-    let wanted = OffsetFetchRequestTopics::default()
-        .with_name(topic_name(topic))
-        .with_partition_indexes(indexes.clone());
-    let share_wanted = DescribeShareGroupOffsetsRequestTopic::default()
-        .with_topic_name(topic_name(topic))
-        .with_partitions(indexes);
     let deadline = Instant::now() + REQUEST_TIMEOUT;
     let mut by_coordinator: BTreeMap<i32, Vec<String>> = BTreeMap::new();
     let mut share_groups = Vec::new();
@@ -64,23 +49,21 @@ pub async fn select(
     }
     let mut found: BTreeMap<String, Offsets> = BTreeMap::new();
     for (broker, names) in by_coordinator {
-        for batch in names.chunks(batch_size) {
-            match timeout_at(deadline, committed(cluster, broker, batch, &wanted)).await {
+        for batch in names.chunks(BATCH) {
+            match timeout_at(deadline, committed(cluster, broker, batch, topic)).await {
                 Ok(Ok(offsets)) => found.extend(offsets),
                 _ => break,
             }
         }
     }
     for name in share_groups {
-        let topics = Some(vec![share_wanted.clone()]);
-        let Ok(progress) =
-            timeout_at(deadline, share::fetch_progress_in(cluster, &name, topics)).await
-        else {
+        let Ok(progress) = timeout_at(deadline, share::fetch_progress(cluster, &name)).await else {
             break;
         };
         if let Ok(progress) = progress {
-            let topics = progress.offsets.into_iter();
-            found.insert(name, topics.flat_map(|(_, offsets)| offsets).collect());
+            let mut topics = progress.offsets.into_iter();
+            let own = topics.find(|(it, _)| it.as_str() == topic);
+            found.insert(name, own.map(|(_, offsets)| offsets).unwrap_or_default());
         }
     }
     let Listed { lines, mut missing } = groups;
@@ -104,13 +87,14 @@ async fn committed(
     cluster: &Cluster,
     coordinator: i32,
     names: &[String],
-    topic: &OffsetFetchRequestTopics,
+    topic: &str,
 ) -> Result<Vec<(String, Offsets)>, ClientError> {
     let mut request = OffsetFetchRequest::default();
     for name in names {
+        // A request that names the topic returns a row for each partition of each group.
         let group = OffsetFetchRequestGroup::default()
             .with_group_id(GroupId(str_bytes(name)))
-            .with_topics(Some(vec![topic.clone()]));
+            .with_topics(None);
         request.groups.push(group);
     }
     let connection = cluster.broker(coordinator).await?;
@@ -118,7 +102,8 @@ async fn committed(
     let mut groups = pending.answer(REQUEST_TIMEOUT).await?.groups;
     groups.retain(|it| matches!(it.error_code, 0 | GROUP_ID_NOT_FOUND));
     let offsets = groups.iter().map(|group| {
-        let partitions = group.topics.iter().flat_map(|it| &it.partitions);
+        let own = group.topics.iter().filter(|it| it.name.as_str() == topic);
+        let partitions = own.flat_map(|it| &it.partitions);
         let offsets = partitions.map(|it| (it.partition_index, it.committed_offset));
         (group.group_id.to_string(), offsets.collect())
     });

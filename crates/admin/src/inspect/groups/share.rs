@@ -8,9 +8,7 @@ use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
 use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
-use kafka_protocol::messages::describe_share_group_offsets_request::{
-    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
-};
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest,
@@ -71,18 +69,9 @@ pub struct Progress {
 
 /// Requests a share group's start offsets and lag from its coordinator.
 pub async fn fetch_progress(cluster: &Cluster, name: &str) -> Result<Progress, ClientError> {
-    fetch_progress_in(cluster, name, None).await
-}
-
-/// Like [`fetch_progress`], but only for the given topics. `None` selects all topics.
-pub(super) async fn fetch_progress_in(
-    cluster: &Cluster,
-    name: &str,
-    topics: Option<Vec<DescribeShareGroupOffsetsRequestTopic>>,
-) -> Result<Progress, ClientError> {
     let group = DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(GroupId(str_bytes(name)))
-        .with_topics(topics);
+        .with_topics(None);
     let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
     let check = |response: &DescribeShareGroupOffsetsResponse| {
         let about = || format!("offsets of group {name}");
