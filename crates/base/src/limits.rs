@@ -333,7 +333,7 @@ pub const SHARE_SESSION_PARTITIONS_MAX: usize = 1_000_000;
 pub const STORE_READS_MAX: usize = 128;
 /// Compacted logs that are cleaned at the same time.
 pub const CLEANERS_MAX: usize = 8;
-/// Replicas that are opened or closed at the same time.
+/// Replicas that are opened at the same time. The same limit applies separately to closing.
 pub const REPLICAS_CHANGING_MAX: usize = 16;
 /// Batches retained per idempotent producer; clients have at most as many in flight.
 pub const PRODUCER_BATCHES_MAX: usize = 5;

@@ -117,7 +117,10 @@ pub(crate) struct Manager {
     /// Groups whose local replica has no log. They are opened once the image has caught up.
     unfounded: HashSet<GroupId>,
     work: JoinSet<Finished>,
+    /// Limits the replicas that are closed at the same time.
     permits: Arc<Semaphore>,
+    /// Limits the replicas that are opened at the same time. Opening does not wait for deletions.
+    open_permits: Arc<Semaphore>,
     /// State shared by all append queues of this broker.
     appenders: Arc<Appenders>,
     /// Whether the image has all changes from before this process started. An older image may lack
@@ -145,6 +148,7 @@ impl Manager {
             unfounded: HashSet::new(),
             work: JoinSet::new(),
             permits: Arc::new(Semaphore::new(REPLICAS_CHANGING_MAX)),
+            open_permits: Arc::new(Semaphore::new(REPLICAS_CHANGING_MAX)),
             appenders: Arc::new(Appenders::new(queued_bytes_max, queued_bytes)),
             caught_up: false,
         }
@@ -165,7 +169,7 @@ impl Manager {
                         Ok(finished) => self.handle_finished(finished),
                         Err(error) => error!(%error, "a task that opens or closes a replica failed"),
                     },
-                    Ok(permit) = Arc::clone(&self.permits).acquire_owned(),
+                    Ok(permit) = Arc::clone(&self.open_permits).acquire_owned(),
                         if !self.queue.waiting.is_empty() => self.open_next(permit),
                 }
             }

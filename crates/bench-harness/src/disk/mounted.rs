@@ -17,6 +17,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -216,8 +217,8 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        self.set_hung(false);
-        if self.running.is_poisoned() {
+        let resumed = catch_unwind(AssertUnwindSafe(|| self.set_hung(false)));
+        if resumed.is_err() || self.running.is_poisoned() {
             // A panic here would leave the mount behind.
             if let Err(error) = detach(&self.at) {
                 warn!(%error, at = %self.at.display(), "can't unmount a disk");

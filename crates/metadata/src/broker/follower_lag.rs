@@ -160,7 +160,8 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
             } else {
                 pause
             };
-        earliest = Instant::now() + INTERVAL_PER_REPLICA * checked.out_of_sync.len() as u32;
+        let interval_min = INTERVAL_PER_REPLICA * checked.out_of_sync.len() as u32;
+        earliest = Instant::now() + interval_min.min(pause);
         next = next.max(earliest);
         metadata.in_sync.set_lagging(checked.lagging);
         let findings = Findings {
