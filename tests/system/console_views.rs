@@ -1,6 +1,5 @@
 //! The console's API for a topic's groups, transactions, ACLs and users.
 
-use drave_admin::inspect::groups;
 use serde_json::{Value, json};
 
 use crate::cluster::kafka::{code, eventually};
