@@ -105,6 +105,9 @@ fn help(secure: bool) -> Vec<Example> {
 #[test]
 fn the_help_examples_have_the_documented_results() {
     let shell = Shell::start(false);
+    // `drave up` can return before every coordinator has a leader, which `drave doctor` reports.
+    let is_healthy = || shell.run("drave cluster health").status.success();
+    crate::cluster::kafka::eventually("a healthy cluster", || is_healthy().then_some(()));
     shell.output("echo secret-password > alice.txt; echo orders,0,0 > offsets.csv");
     help(false).iter().for_each(|it| plan::run(&shell, it));
     assert!(plan::values(&shell, "copy").contains(&"committed".to_owned()));
