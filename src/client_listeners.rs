@@ -99,10 +99,10 @@ fn access(
         );
     }
     let login = match protocol.has_sasl() {
-        false => Rule::Nobody,
+        false => Rule::Disabled,
         true if !listener.mechanisms.is_empty() => Rule::only(&listener.mechanisms),
         true if is_private => Rule::Private,
-        true => Rule::Readable,
+        true => Rule::Unencrypted,
     };
     Ok(Access {
         tls: tls.transpose()?,

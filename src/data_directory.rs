@@ -141,7 +141,7 @@ async fn quarantine(
         reason = "timestamps the quarantined directory, before the broker has peers"
     )]
     let time = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-    Ok(held.set_aside(time)?)
+    Ok(held.quarantine(time)?)
 }
 
 /// Waits for a stop signal. No other signal handler exists before the broker runs.

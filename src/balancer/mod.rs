@@ -18,7 +18,7 @@ use drave_admin::operate::balance::{
 };
 use drave_auth::authorizer::broker_principal;
 use drave_broker::broker::Broker;
-use drave_broker::envelope::{self, Older, Sender};
+use drave_broker::envelope::{self, OlderBrokers, Sender};
 use drave_broker::handlers::admin::reassignments::BALANCER_CLIENT_ID;
 use drave_client::Cluster;
 use drave_config::Config;
@@ -43,7 +43,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         address: Ipv4Addr::LOCALHOST.into(),
         client_id: BALANCER_CLIENT_ID,
     };
-    let cluster = envelope::cluster_for(&broker, sender, &Older::default());
+    let cluster = envelope::cluster_for(&broker, sender, &OlderBrokers::default());
     let mut balancer = Balancer {
         broker: &broker,
         triggers: Triggers::default(),
@@ -59,7 +59,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
                 return;
             }
             let image = images.borrow_and_update().clone();
-            let registered = newcomers(&mut known, &image);
+            let registered = new_brokers(&mut known, &image);
             // Registrations that are replayed after a restart are not new.
             if broker.metadata.has_caught_up() {
                 new.extend(registered);
@@ -72,7 +72,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 }
 
 /// Brokers that have registered since the last call. The initial brokers of a cluster are not new.
-fn newcomers(known: &mut Option<BTreeSet<u32>>, image: &Image) -> Vec<u32> {
+fn new_brokers(known: &mut Option<BTreeSet<u32>>, image: &Image) -> Vec<u32> {
     if image.coordinators.is_empty() {
         return Vec::new();
     }
@@ -288,12 +288,12 @@ mod tests {
     fn only_a_broker_that_joins_a_formed_cluster_is_new() {
         let mut known = None;
         let mut image = image(&[(1, false), (2, false)], &[1]);
-        assert!(newcomers(&mut known, &image).is_empty() && known.is_none());
+        assert!(new_brokers(&mut known, &image).is_empty() && known.is_none());
         image.coordinators = Arc::new(vec![Placement::new(16, Vec::new())]);
-        assert!(newcomers(&mut known, &image).is_empty());
+        assert!(new_brokers(&mut known, &image).is_empty());
         let third = image.brokers[&1].clone();
         image.brokers.insert(3, third);
-        assert_eq!(newcomers(&mut known, &image), [3]);
-        assert!(newcomers(&mut known, &image).is_empty());
+        assert_eq!(new_brokers(&mut known, &image), [3]);
+        assert!(new_brokers(&mut known, &image).is_empty());
     }
 }

@@ -111,7 +111,7 @@ impl Triggers {
         self.limits = limits;
     }
 
-    fn lasting(&self, config: &Config, now: Instant) -> impl Iterator<Item = (Trigger, &State)> {
+    fn sustained(&self, config: &Config, now: Instant) -> impl Iterator<Item = (Trigger, &State)> {
         let active = self.active.iter().map(|(trigger, state)| (*trigger, state));
         active.filter(move |(trigger, state)| now - state.since >= trigger.delay(config))
     }
@@ -119,7 +119,7 @@ impl Triggers {
     /// The most urgent trigger that is due. Starts its cooldown.
     pub(super) fn fire(&mut self, config: &Config, now: Instant) -> Option<Trigger> {
         let is_due = |(_, state): &(Trigger, &State)| state.next.is_none_or(|next| next <= now);
-        let (trigger, _) = self.lasting(config, now).find(is_due)?;
+        let (trigger, _) = self.sustained(config, now).find(is_due)?;
         self.postpone(trigger, now + COOLDOWN);
         Some(trigger)
     }
@@ -137,13 +137,14 @@ impl Triggers {
             Trigger::Lost(broker) => Some(broker),
             _ => None,
         };
-        self.lasting(config, now).filter_map(lost).collect()
+        self.sustained(config, now).filter_map(lost).collect()
     }
 
     /// Whether a broker is lost that the balancer has not acted on yet.
     pub(super) fn has_new_loss(&self, config: &Config, now: Instant) -> bool {
-        let mut lasting = self.lasting(config, now);
-        lasting.any(|(trigger, state)| matches!(trigger, Trigger::Lost(_)) && state.next.is_none())
+        let mut sustained = self.sustained(config, now);
+        sustained
+            .any(|(trigger, state)| matches!(trigger, Trigger::Lost(_)) && state.next.is_none())
     }
 
     /// Records the capacity shortage of a trigger's plan. Returns whether the shortage is new.

@@ -299,7 +299,7 @@ impl DataDirectory {
     }
 
     /// Directories of other brokers, each with its last seen incarnation.
-    pub fn met(&self) -> Vec<(u32, u128, u64)> {
+    pub fn peer_directories(&self) -> Vec<(u32, u128, u64)> {
         let identity = self.identity();
         let met = identity.met.iter();
         met.map(|met| (met.broker_id, met.directory_id.as_u128(), met.incarnation))
@@ -335,7 +335,7 @@ impl DataDirectory {
 
 fn recovery_mark_error(source: io::Error) -> StorageError {
     StorageError::Io {
-        doing: "accessing the recovery mark of the data directory",
+        operation: "accessing the recovery mark of the data directory",
         source,
     }
 }
@@ -370,7 +370,7 @@ fn refuse_foreign(path: &Path) -> Result<(), StorageError> {
 fn sync_parent(path: &Path) -> Result<(), StorageError> {
     let parent = path.parent().unwrap_or(path);
     sync_directory(parent).map_err(|source| StorageError::Io {
-        doing: "syncing the parent of the data directory",
+        operation: "syncing the parent of the data directory",
         source,
     })
 }

@@ -148,7 +148,7 @@ impl Parts {
             path: path.display().to_string(),
             reason,
         };
-        let io = |doing| move |source: io::Error| StorageError::Io { doing, source };
+        let io = |operation| move |source: io::Error| StorageError::Io { operation, source };
         // Each of these files is deleted only if the startup still lacks space.
         let [ballast, startup_reserve] = [BALLAST, STARTUP_RESERVE].map(|name| {
             let (bytes, is_wanted) = (sizes.ballast_bytes, options.keeps_ballast);
@@ -168,9 +168,11 @@ impl Parts {
         })?;
         let database = path.join(DATABASE);
         if let Some(known) = watermark {
-            manifest::check(&database, known.manifest).map_err(|error| StorageError::Damaged {
-                path: database.display().to_string(),
-                reason: error.to_string(),
+            manifest::check(&database, known.manifest).map_err(|error| {
+                StorageError::DatabaseCorrupt {
+                    path: database.display().to_string(),
+                    reason: error.to_string(),
+                }
             })?;
         }
         let synced = watermark.map(|known| known.synced);
@@ -267,7 +269,7 @@ impl Parts {
 impl Engine {
     /// Opens the store in `path`, and creates it if it does not exist.
     pub fn open(path: &Path, options: EngineOptions) -> Result<Arc<Engine>, StorageError> {
-        let io = |doing| move |source: io::Error| StorageError::Io { doing, source };
+        let io = |operation| move |source: io::Error| StorageError::Io { operation, source };
         fs::create_dir_all(path).map_err(io("creating the store's directory"))?;
         let device = Arc::new(FileSystem(path.to_owned()));
         let disk_bytes = match device.space().map_err(io("measuring disk space"))?.total {
@@ -369,7 +371,7 @@ pub(crate) fn finish(shared: &Shared) {
 impl Engine {
     /// Calls `on_corruption` if the result shows that the database is corrupt. Returns the result.
     fn report_corruption<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
-        if let Err(error @ StorageError::Damaged { .. }) = &result {
+        if let Err(error @ StorageError::DatabaseCorrupt { .. }) = &result {
             (self.on_corruption)(error);
         }
         result
@@ -458,7 +460,7 @@ impl LogStore for Engine {
             .recv()
             .unwrap_or_else(|_| Err(io::Error::other("the store is closed")))
             .map_err(|source| StorageError::Io {
-                doing: "flushing",
+                operation: "flushing",
                 source,
             })
     }

@@ -10,10 +10,10 @@ use crate::group_id::GroupId;
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The disk or the database failed. The store is not usable afterwards.
-    #[error("storage failed while {doing}: {source}")]
+    #[error("storage failed while {operation}: {source}")]
     Io {
         /// The operation that failed.
-        doing: &'static str,
+        operation: &'static str,
         /// The cause.
         source: io::Error,
     },
@@ -35,7 +35,7 @@ pub enum StorageError {
         "the database in {path} is corrupt: {reason}; {advice}",
         advice = StorageError::RECOVERY_ADVICE
     )]
-    Damaged {
+    DatabaseCorrupt {
         /// Path of the database.
         path: String,
         /// Description of the corruption, with the file's name if known.
@@ -88,7 +88,7 @@ impl StorageError {
     /// Describes the corruption if it requires [`StorageError::RECOVERY_ADVICE`].
     pub fn unrecoverable_corruption(&self) -> Option<String> {
         match self {
-            StorageError::Damaged { path, reason } => {
+            StorageError::DatabaseCorrupt { path, reason } => {
                 Some(format!("the database in {path} is corrupt: {reason}"))
             }
             StorageError::Lost { path, reason } => Some(format!("data directory {path} {reason}")),
@@ -195,8 +195,8 @@ mod tests {
             io::Error::from(Errno::IO)
         ));
         assert_eq!(unreadable_table(&source.to_string()), Some(12));
-        let doing = "reading";
-        assert!(!StorageError::Io { doing, source }.is_unreadable_table());
+        let operation = "reading";
+        assert!(!StorageError::Io { operation, source }.is_unreadable_table());
     }
 
     #[test]

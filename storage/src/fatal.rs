@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use drave_primitives::abort;
 
 /// Logs the error and aborts, because the state on disk is no longer known.
-pub(crate) fn fatal(doing: &'static str, error: &dyn Display) -> ! {
+pub(crate) fn fatal(operation: &'static str, error: &dyn Display) -> ! {
     // Several threads may fail for the same reason: the first one logs it and aborts.
     static ABORTING: AtomicBool = AtomicBool::new(false);
     while ABORTING.swap(true, Ordering::AcqRel) {
         std::thread::park();
     }
-    abort(&format_args!("storage failed while {doing}: {error}"))
+    abort(&format_args!("storage failed while {operation}: {error}"))
 }
 
 /// Aborts the process when a storage thread panics, since other threads would wait for it forever.

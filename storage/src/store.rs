@@ -81,7 +81,7 @@ pub trait LogStore: Send + Sync + 'static {
     }
 
     /// Reads the tables again for which the device has returned an I/O error. Returns a
-    /// [`StorageError::Damaged`] for each one that is still unreadable. May block.
+    /// [`StorageError::DatabaseCorrupt`] for each one that is still unreadable. May block.
     fn unreadable_tables(&self) -> Vec<StorageError> {
         Vec::new()
     }

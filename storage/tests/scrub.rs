@@ -144,7 +144,7 @@ fn a_scrub_reports_a_corrupt_run_or_checkpoint_and_continues() {
         flip(&directory.path().join("rocksdb"), &corrupt);
         let found = pass(&*engine, || ());
         assert!(
-            matches!(found, Err(StorageError::Damaged { .. })),
+            matches!(found, Err(StorageError::DatabaseCorrupt { .. })),
             "{found:?}"
         );
     }

@@ -16,7 +16,7 @@ use drave_metadata::state::image::Image;
 use tokio::sync::Semaphore;
 
 use super::failures::Failures;
-use super::sasl::Basis;
+use super::sasl::SessionCredential;
 use super::scram::{Credential, Mechanism};
 use crate::scram::Hashing;
 
@@ -72,10 +72,12 @@ impl Accounts {
     }
 
     /// Whether the credential that a session authenticated with still exists.
-    pub fn know(&self, image: &Image, basis: &Basis) -> bool {
+    pub fn credential_exists(&self, image: &Image, basis: &SessionCredential) -> bool {
         match basis {
-            Basis::Password(user) => **user == *ADMIN || image.clients.users.contains_key(&**user),
-            Basis::Token(id) => image.tokens.get(id).is_some(),
+            SessionCredential::Password(user) => {
+                **user == *ADMIN || image.clients.users.contains_key(&**user)
+            }
+            SessionCredential::Token(id) => image.tokens.get(id).is_some(),
         }
     }
 

@@ -10,7 +10,7 @@ use drave_base::limits::DENIALS_REMEMBERED_MAX;
 use drave_config::authorization::mode_of;
 use drave_config::{AuthorizerMode, Config};
 use drave_metadata::schemas_topic::{self, SCHEMAS_TOPIC};
-use drave_metadata::state::acls::{Answer, CLUSTER, Operation, ResourceType, Subject};
+use drave_metadata::state::acls::{AclDecision, CLUSTER, Operation, ResourceType, Subject};
 use drave_metadata::state::image::Image;
 use drave_storage::Unpoisoned;
 use tokio::sync::watch;
@@ -160,7 +160,7 @@ impl Authorizer {
     ) -> Permissions {
         let is_super = principal.starts_with(BROKER) || self.super_users.contains(&*principal);
         if self.mode == AuthorizerMode::Off || is_super {
-            return Permissions::everything();
+            return Permissions::unrestricted();
         }
         let host = host.to_canonical();
         Permissions(Some(Limited {
@@ -195,11 +195,11 @@ impl Authorizer {
         let because = match answer {
             _ if reveals_schemas && !is_requested => return false,
             _ if reveals_schemas => "no ACL allows describing every topic".to_owned(),
-            Answer::Allowed(_) => return true,
-            Answer::WithoutAcls if self.allows_without_acls => return true,
+            AclDecision::Allowed(_) => return true,
+            AclDecision::WithoutAcls if self.allows_without_acls => return true,
             _ if !is_requested => return false,
-            Answer::Denied(acl) => acl.to_string(),
-            Answer::NoMatchingAcl | Answer::WithoutAcls => "no ACL allows it".to_owned(),
+            AclDecision::Denied(acl) => acl.to_string(),
+            AclDecision::NoMatchingAcl | AclDecision::WithoutAcls => "no ACL allows it".to_owned(),
         };
         drop(image);
         let (of, name) = resource.name();
@@ -217,7 +217,7 @@ impl Authorizer {
         let image = self.image.borrow();
         let roles = image.roles.of(&subject.principal);
         let answer = (image.acls).decide(subject, roles, operation, resource.name());
-        matches!(answer, Answer::Allowed(_))
+        matches!(answer, AclDecision::Allowed(_))
     }
 
     /// Whether the operation may be allowed on at least one topic.
@@ -250,7 +250,7 @@ impl std::fmt::Debug for Permissions {
 
 impl Permissions {
     /// Permissions that allow every operation.
-    pub fn everything() -> Permissions {
+    pub fn unrestricted() -> Permissions {
         Permissions(None)
     }
 
@@ -265,13 +265,13 @@ impl Permissions {
     }
 
     /// Authorizes an operation that the client has requested.
-    pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, true)
     }
 
     /// Checks a permission that the client did not request explicitly: when filtering a list of
     /// resources, or when another permission would also suffice.
-    pub fn have(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, false)
     }
 
@@ -289,7 +289,7 @@ impl Permissions {
     }
 
     /// Whether the operation is allowed on at least one topic. Always true in audit mode.
-    pub fn have_any_topic(&self, operation: Operation) -> bool {
+    pub fn allows_any_topic(&self, operation: Operation) -> bool {
         let Some(Limited {
             authorizer,
             subject,
@@ -301,7 +301,7 @@ impl Permissions {
     }
 
     /// Whether the operation is allowed on all existing and future topics.
-    pub fn have_every_topic(&self, operation: Operation) -> bool {
+    pub fn allows_every_topic(&self, operation: Operation) -> bool {
         let Some(Limited {
             authorizer,
             subject,
@@ -331,10 +331,10 @@ impl Permissions {
     }
 
     /// The allowed subset of `operations`, which is Kafka's bit field of authorized operations.
-    pub fn among(&self, operations: i32, resource: Resource<'_>) -> i32 {
+    pub fn authorized_operations(&self, operations: i32, resource: Resource<'_>) -> i32 {
         let all = Operation::ALL.iter();
         let allowed =
-            all.filter(|it| operations & (1 << it.number()) != 0 && self.have(**it, resource));
+            all.filter(|it| operations & (1 << it.number()) != 0 && self.allows(**it, resource));
         allowed.map(|it| 1 << it.number()).sum()
     }
 
@@ -348,7 +348,7 @@ impl Permissions {
     /// Authorizes an operation on a topic by id. An unknown id is left for the handler to reject.
     pub fn authorize_topic_id(&self, operation: Operation, id: &Uuid) -> bool {
         let name = self.topic_name(id);
-        name.is_none_or(|name| self.may(operation, Resource::Topic(&name)))
+        name.is_none_or(|name| self.authorize(operation, Resource::Topic(&name)))
     }
 
     /// Returns all topics on which the operation is allowed.
@@ -359,7 +359,7 @@ impl Permissions {
         let image = limited.authorizer.image.borrow().clone();
         let names = image.all_topics().map(|topic| topic.name.clone());
         names
-            .filter(|name| self.have(operation, Resource::Topic(name)))
+            .filter(|name| self.allows(operation, Resource::Topic(name)))
             .collect()
     }
 
@@ -479,9 +479,9 @@ mod tests {
         use AuthorizerMode::{Auto, Off};
         for (setting, is_open) in [(None, false), (Some(Auto), false), (Some(Off), true)] {
             let authorizer = authorizer(Off, |config| config.authorizer = setting);
-            assert!(permissions(&authorizer, "alice").may(Operation::Read, ORDERS));
+            assert!(permissions(&authorizer, "alice").authorize(Operation::Read, ORDERS));
             assert_eq!(
-                permissions(&authorizer, "bob").may(Operation::Read, ORDERS),
+                permissions(&authorizer, "bob").authorize(Operation::Read, ORDERS),
                 is_open
             );
         }
@@ -495,12 +495,19 @@ mod tests {
             config.super_users = Some("User:root; User:bob".to_owned());
         });
         let alice = permissions(&authorizer, "alice");
-        assert!(alice.may(Operation::Read, ORDERS) && !alice.may(Operation::Write, ORDERS));
-        assert!(!alice.may(Operation::Read, BILLS));
+        assert!(
+            alice.authorize(Operation::Read, ORDERS) && !alice.authorize(Operation::Write, ORDERS)
+        );
+        assert!(!alice.authorize(Operation::Read, BILLS));
         assert_eq!(authorizer.denied(), 2);
-        assert!(alice.have_any_topic(Operation::Read) && !alice.have_any_topic(Operation::Write));
-        assert_eq!(alice.among(0b1_0001_1000, ORDERS), 0b1_0000_1000);
-        assert!(!permissions(&authorizer, "eve").may(Operation::Read, ORDERS));
+        assert!(
+            alice.allows_any_topic(Operation::Read) && !alice.allows_any_topic(Operation::Write)
+        );
+        assert_eq!(
+            alice.authorized_operations(0b1_0001_1000, ORDERS),
+            0b1_0000_1000
+        );
+        assert!(!permissions(&authorizer, "eve").authorize(Operation::Read, ORDERS));
         for user in ["admin", "root", "bob"] {
             assert!(permissions(&authorizer, user).is_unrestricted(), "{user}");
         }
@@ -525,7 +532,7 @@ mod tests {
     #[test]
     fn audit_mode_counts_denials_without_enforcing_them() {
         let audit = authorizer(AuthorizerMode::Audit, |_| ());
-        assert!(permissions(&audit, "eve").may(Operation::Read, ORDERS));
+        assert!(permissions(&audit, "eve").authorize(Operation::Read, ORDERS));
         assert_eq!(audit.denied(), 1);
         let off = authorizer(AuthorizerMode::Off, |_| ());
         assert!(permissions(&off, "eve").is_unrestricted());
@@ -537,7 +544,7 @@ mod tests {
             config.allow_everyone_if_no_acl_found = true;
         });
         let eve = permissions(&open, "eve");
-        assert!(eve.may(Operation::Read, BILLS) && !eve.may(Operation::Read, ORDERS));
-        assert!(eve.have_any_topic(Operation::Write));
+        assert!(eve.authorize(Operation::Read, BILLS) && !eve.authorize(Operation::Read, ORDERS));
+        assert!(eve.allows_any_topic(Operation::Write));
     }
 }

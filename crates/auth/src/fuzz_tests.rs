@@ -9,13 +9,13 @@ use drave_config::Config;
 use drave_config::principal_rules::PrincipalRules;
 use drave_corpus::fuzz;
 use drave_metadata::state::acls::{
-    Acl, Acls, AddressRange, Answer, Operation, PatternType, Permission, ResourceType, Subject,
+    Acl, AclDecision, Acls, AddressRange, Operation, PatternType, Permission, ResourceType, Subject,
 };
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode, get_current_timestamp};
 use serde_json::json;
 
 use super::oauth::Provider;
-use super::scram::{Credential, First, Mechanism};
+use super::scram::{ClientFirst, Credential, Mechanism};
 
 const CASES: u64 = 20_000;
 
@@ -33,7 +33,7 @@ fn arbitrary_scram_messages_cause_no_panic() {
         "c=biws,r=rOprNGfwEbeRWgbNEkqOnonce,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
     ]);
     let begin = |first: &[u8]| {
-        let first = First::parse(first).ok()?;
+        let first = ClientFirst::parse(first).ok()?;
         Some(
             first
                 .answer(Mechanism::Sha256, credential.clone(), "nonce")
@@ -170,7 +170,7 @@ fn arbitrary_acl_names_and_hosts_cause_no_panic() {
             Operation::Read,
             (ResourceType::Topic, resource),
         );
-        let is_allowed = matches!(answer, Answer::Allowed(_));
+        let is_allowed = matches!(answer, AclDecision::Allowed(_));
         let is_named = resource.starts_with(&*text) || text == "*";
         assert_eq!(is_allowed, is_named, "{text:?}");
     });

@@ -21,7 +21,7 @@ use self::claims::Expected;
 use self::keys::Keys;
 use self::token::{Refused, Token};
 use super::accounts::ADMIN;
-use super::sasl::{Proof, Roles};
+use super::sasl::{ClientIdentity, Roles};
 use super::scram::unescape;
 
 /// A session lasts at least this long, so that the client has time to re-authenticate.
@@ -64,7 +64,7 @@ impl Provider {
     }
 
     /// Authenticates a client's message. Returns the user and the lifetime of the session.
-    pub async fn check(&self, message: &[u8]) -> Result<(Proof, Duration), Refused> {
+    pub async fn check(&self, message: &[u8]) -> Result<(ClientIdentity, Duration), Refused> {
         let (acts_as, token) = parse(message).ok_or(Refused::MalformedMessage)?;
         let (proof, lifetime) = self.check_token(token).await?;
         if acts_as.is_some_and(|acts_as| *acts_as != *proof.user) {
@@ -74,7 +74,7 @@ impl Provider {
     }
 
     /// Validates a JWT. Returns the user and the token's remaining lifetime.
-    pub async fn check_token(&self, token: &str) -> Result<(Proof, Duration), Refused> {
+    pub async fn check_token(&self, token: &str) -> Result<(ClientIdentity, Duration), Refused> {
         let token = Token::parse(token)?;
         self.keys.verify(&token).await?;
         let claims = token.claims()?;
@@ -89,9 +89,9 @@ impl Provider {
         }
         let roles = self.roles_claim.as_deref();
         let roles = roles.and_then(|path| claim(&claims, path));
-        let proof = Proof {
+        let proof = ClientIdentity {
             roles: roles.map_or_else(Roles::default, read_roles),
-            ..Proof::of(name)
+            ..ClientIdentity::of(name)
         };
         Ok((proof, lifetime.clamp(LIFETIME_MIN, LIFETIME_MAX)))
     }

@@ -240,7 +240,7 @@ impl PeerTls {
 fn secured(stream: TlsStream<PeerStream>) -> Secured {
     let certificates = stream.get_ref().1.peer_certificates();
     Secured {
-        proved: identities_in(certificates.unwrap_or_default()),
+        identities: identities_in(certificates.unwrap_or_default()),
         stream: Box::new(stream),
     }
 }

@@ -30,11 +30,11 @@ pub const ANY_MECHANISM: &str = "?";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
     /// SASL is disabled.
-    Nobody,
+    Disabled,
     /// The connection is private, so every mechanism is accepted.
     Private,
     /// The connection is not private, so only mechanisms that don't reveal a secret are accepted.
-    Readable,
+    Unencrypted,
     /// Only the mechanisms in `sasl.enabled.mechanisms`, whether or not the connection is private.
     Only([Option<Mechanism>; Mechanism::ALL.len()]),
 }
@@ -55,16 +55,16 @@ pub enum Step {
     /// The client has sent its first SCRAM message.
     Named(Box<scram::Exchange>),
     /// The client is authenticated.
-    Proven(Proof),
+    Proven(ClientIdentity),
     /// The broker has rejected the client's token and waits for the acknowledgement.
-    Told,
+    TokenRejected,
     /// Authentication has failed.
     Failed,
 }
 
 /// The identity of an authenticated client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proof {
+pub struct ClientIdentity {
     /// User name, without the principal type.
     pub user: Arc<str>,
     /// Id of the delegation token that took the place of a password.
@@ -76,10 +76,10 @@ pub struct Proof {
 /// Role principals, such as `Role:billing`.
 pub(crate) type Roles = Arc<[String]>;
 
-impl Proof {
+impl ClientIdentity {
     /// The identity of a user without a delegation token or roles.
-    pub fn of(user: impl Into<Arc<str>>) -> Proof {
-        Proof {
+    pub fn of(user: impl Into<Arc<str>>) -> ClientIdentity {
+        ClientIdentity {
             user: user.into(),
             token: None,
             roles: Roles::default(),
@@ -87,15 +87,15 @@ impl Proof {
     }
 }
 
-impl From<&str> for Proof {
-    fn from(user: &str) -> Proof {
-        Proof::of(user)
+impl From<&str> for ClientIdentity {
+    fn from(user: &str) -> ClientIdentity {
+        ClientIdentity::of(user)
     }
 }
 
 /// The credential that a session authenticated with. Deleting it invalidates the session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Basis {
+pub enum SessionCredential {
     /// The password of this user.
     Password(Arc<str>),
     /// The delegation token with this id.
@@ -103,7 +103,7 @@ pub enum Basis {
 }
 
 struct Session {
-    proof: Proof,
+    proof: ClientIdentity,
     /// The principal with its type prefix, as used in ACLs.
     principal: Arc<str>,
     mechanism: Option<Mechanism>,
@@ -172,9 +172,9 @@ impl Login {
     pub fn mechanisms(&self) -> impl Iterator<Item = Mechanism> {
         let rule = self.rule;
         let allowed = move |mechanism: &Mechanism| match rule {
-            Rule::Nobody => false,
+            Rule::Disabled => false,
             Rule::Private => true,
-            Rule::Readable => !mechanism.exposes_credentials(),
+            Rule::Unencrypted => !mechanism.exposes_credentials(),
             Rule::Only(enabled) => enabled.contains(&Some(*mechanism)),
         };
         Mechanism::ALL.into_iter().filter(allowed)
@@ -183,7 +183,8 @@ impl Login {
     /// Whether the client must still authenticate or re-authenticate.
     pub fn is_missing(&self) -> bool {
         // This runs for every request, so read the clock only if SASL is enabled.
-        self.rule != Rule::Nobody && !(self.progress.lock().unpoisoned()).is_current(Instant::now())
+        self.rule != Rule::Disabled
+            && !(self.progress.lock().unpoisoned()).is_current(Instant::now())
     }
 
     /// The reason to reject a request of this API in the current state, if any.
@@ -204,7 +205,7 @@ impl Login {
 
     /// The authenticated user.
     pub fn user(&self) -> Option<Arc<str>> {
-        if self.rule == Rule::Nobody {
+        if self.rule == Rule::Disabled {
             return None;
         }
         let progress = self.progress.lock().unpoisoned();
@@ -215,8 +216,8 @@ impl Login {
     }
 
     /// The credential that the client authenticated with, if the cluster manages it.
-    pub fn basis(&self) -> Option<Basis> {
-        if self.rule == Rule::Nobody {
+    pub fn basis(&self) -> Option<SessionCredential> {
+        if self.rule == Rule::Disabled {
             return None;
         }
         let progress = self.progress.lock().unpoisoned();
@@ -224,15 +225,15 @@ impl Login {
         let session = session.filter(|it| it.mechanism != Some(Mechanism::OAuthBearer))?;
         let proof = &session.proof;
         Some(match &proof.token {
-            Some(token) => Basis::Token(token.clone()),
-            None => Basis::Password(proof.user.clone()),
+            Some(token) => SessionCredential::Token(token.clone()),
+            None => SessionCredential::Password(proof.user.clone()),
         })
     }
 
     /// The client's principal, or `None` if it is not authenticated.
     pub fn authenticated_principal(&self) -> Option<Arc<str>> {
         match self.rule {
-            Rule::Nobody => self.certified.clone(),
+            Rule::Disabled => self.certified.clone(),
             _ => self.user().map(|_| self.principal()),
         }
     }
@@ -245,7 +246,7 @@ impl Login {
     /// The client's principal and its roles from the identity provider.
     pub fn principal_and_roles(&self) -> (Arc<str>, Roles) {
         static ANONYMOUS: LazyLock<Arc<str>> = LazyLock::new(|| "User:ANONYMOUS".into());
-        if self.rule == Rule::Nobody {
+        if self.rule == Rule::Disabled {
             let certified = self.certified.as_ref().unwrap_or(&ANONYMOUS);
             return (certified.clone(), Roles::default());
         }
@@ -261,7 +262,7 @@ impl Login {
     pub fn may_begin(&self) -> bool {
         let progress = self.progress.lock().unpoisoned();
         match (&progress.step, &progress.session) {
-            (Step::Silent, _) => self.rule != Rule::Nobody,
+            (Step::Silent, _) => self.rule != Rule::Disabled,
             (Step::Proven(_), Some(session)) => {
                 session.until.is_some() && session.since.elapsed() >= REAUTHENTICATION_INTERVAL_MIN
             }
@@ -294,7 +295,7 @@ impl Login {
 
     /// Whether the client's next message is a raw SASL token.
     pub fn uses_raw_tokens(&self) -> bool {
-        if self.rule == Rule::Nobody {
+        if self.rule == Rule::Disabled {
             return false;
         }
         let progress = self.progress.lock().unpoisoned();
@@ -331,7 +332,7 @@ impl Login {
 
     /// Waits until the client is authenticated, if authentication is required.
     pub async fn proven(&self) {
-        while self.rule != Rule::Nobody && self.user().is_none() {
+        while self.rule != Rule::Disabled && self.user().is_none() {
             self.proven.notified().await;
         }
     }
@@ -360,11 +361,11 @@ mod tests {
         drop(login.take());
         assert!(!login.choose(Mechanism::Plain), "only one attempt");
         assert!(!allowed(ApiKey::Metadata), "authentication is incomplete");
-        assert!(login.put(Step::Proven(Proof::of("alice")), None));
+        assert!(login.put(Step::Proven(ClientIdentity::of("alice")), None));
         assert!(allowed(ApiKey::Metadata));
         assert_eq!(login.user().as_deref(), Some("alice"));
         assert_eq!(&*login.principal(), "User:alice");
-        let without_sasl = Login::new(Rule::Nobody);
+        let without_sasl = Login::new(Rule::Disabled);
         assert_eq!(without_sasl.refuses(ApiKey::Metadata as i16), None);
     }
 
@@ -380,7 +381,7 @@ mod tests {
             session.since -= by;
             session.until = session.until.map(|until| until - by);
         };
-        let proven = |user: &str| Step::Proven(Proof::of(user));
+        let proven = |user: &str| Step::Proven(ClientIdentity::of(user));
         assert!(login.put(proven("alice"), lifetime));
         assert!(!login.is_missing());
         assert!(!login.choose(Mechanism::Plain), "too early");
@@ -406,7 +407,7 @@ mod tests {
             names(Rule::Private),
             ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN", "OAUTHBEARER"]
         );
-        assert_eq!(names(Rule::Readable), ["SCRAM-SHA-512", "SCRAM-SHA-256"]);
-        assert!(names(Rule::Nobody).is_empty());
+        assert_eq!(names(Rule::Unencrypted), ["SCRAM-SHA-512", "SCRAM-SHA-256"]);
+        assert!(names(Rule::Disabled).is_empty());
     }
 }

@@ -142,7 +142,7 @@ pub enum Refused {
 
 /// The client's first message.
 #[derive(Debug, PartialEq, Eq)]
-pub struct First<'a> {
+pub struct ClientFirst<'a> {
     /// The unescaped user name.
     pub user: String,
     /// Whether `user` is the id of a delegation token (Kafka's `tokenauth` extension).
@@ -153,9 +153,9 @@ pub struct First<'a> {
     nonce: &'a str,
 }
 
-impl<'a> First<'a> {
+impl<'a> ClientFirst<'a> {
     /// Parses a `client-first-message`. Channel binding is not supported.
-    pub fn parse(message: &'a [u8]) -> Result<First<'a>, Refused> {
+    pub fn parse(message: &'a [u8]) -> Result<ClientFirst<'a>, Refused> {
         let text = std::str::from_utf8(message).map_err(|_| Refused::Malformed)?;
         let mut parts = text.splitn(3, ',');
         let (binding, authorized, bare) = (parts.next(), parts.next(), parts.next());
@@ -185,7 +185,7 @@ impl<'a> First<'a> {
         if user.is_empty() || acts_as_other || fields.next().is_some() {
             return Err(Refused::Malformed);
         }
-        Ok(First {
+        Ok(ClientFirst {
             user,
             by_token,
             header: &text[..text.len() - bare.len()],
@@ -247,7 +247,7 @@ pub struct Exchange {
     client_nonce: String,
     nonce: String,
     user: String,
-    /// Whether the user name is the id of a delegation token, as in [`First`].
+    /// Whether the user name is the id of a delegation token, as in [`ClientFirst`].
     pub by_token: bool,
 }
 
@@ -309,7 +309,7 @@ mod tests {
             credential.is_of(Mechanism::Sha256, b"pencil")
                 && !credential.is_of(Mechanism::Sha256, b"pen")
         );
-        First::parse(first)
+        ClientFirst::parse(first)
             .unwrap()
             .answer(Mechanism::Sha256, credential, NONCE)
     }
@@ -347,10 +347,11 @@ mod tests {
 
     #[test]
     fn a_malformed_or_unsupported_first_message_is_rejected() {
-        let user = |first: &str| First::parse(first.as_bytes()).map(|first| first.user);
+        let user = |first: &str| ClientFirst::parse(first.as_bytes()).map(|first| first.user);
         assert_eq!(user("y,a=a=2Cb,n=a=2Cb,r=x"), Ok("a,b".to_owned()));
         assert_eq!(user("n,,n=a=3D,r=x"), Ok("a=".to_owned()));
-        let by_token = |first: &str| First::parse(first.as_bytes()).map(|first| first.by_token);
+        let by_token =
+            |first: &str| ClientFirst::parse(first.as_bytes()).map(|first| first.by_token);
         assert_eq!(by_token("n,,n=a,r=x"), Ok(false));
         assert_eq!(by_token("n,,n=a,r=x,tokenauth=true"), Ok(true));
         for bad in [

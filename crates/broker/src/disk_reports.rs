@@ -46,7 +46,7 @@ async fn report(broker: Arc<Broker>, request: DescribeDisk) -> Option<DiskReport
     }
     // Measure the disk after the replicas, so that bytes copied in between are never missed.
     let disk = &broker.partitions.disk;
-    let room = disk.room();
+    let room = disk.space();
     let disk = Disk::new(
         room.total.saturating_sub(privileged_bytes(&broker)),
         room.free,

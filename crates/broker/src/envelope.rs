@@ -70,7 +70,7 @@ pub fn serve(broker: &Arc<Broker>) {
 async fn handle_request(broker: Arc<Broker>, envelope: Envelope) -> Option<Bytes> {
     let request = header::decode(&envelope.request).ok()?;
     let from = SocketAddr::new(envelope.address, 0);
-    let mut connection = Connection::new(from).through(Arc::new(listener(&broker)), Rule::Nobody);
+    let mut connection = Connection::new(from).through(Arc::new(listener(&broker)), Rule::Disabled);
     connection.login.certify(Some(envelope.principal.into()));
     let handlers = Throttling {
         quotas: broker.quotas.clone(),
@@ -104,7 +104,7 @@ fn listener(broker: &Broker) -> ClientListener {
 }
 
 /// Brokers that run an older version without support for envelopes.
-pub type Older = Arc<Mutex<BTreeSet<u32>>>;
+pub type OlderBrokers = Arc<Mutex<BTreeSet<u32>>>;
 
 /// The identity on whose behalf requests are forwarded.
 #[derive(Clone)]
@@ -118,7 +118,7 @@ pub struct Sender {
 }
 
 /// Returns a cluster client whose requests are authorized as the sender.
-pub fn cluster_for(broker: &Arc<Broker>, sender: Sender, older: &Older) -> Cluster {
+pub fn cluster_for(broker: &Arc<Broker>, sender: Sender, older: &OlderBrokers) -> Cluster {
     let (broker, older, client_id) = (broker.clone(), older.clone(), sender.client_id);
     let own = address_of(&broker, broker.config.node_id).unwrap_or_else(|| THIS_BROKER.to_owned());
     let bootstrap = own.clone();
@@ -160,7 +160,7 @@ fn is_older(peers: &[PeerStatus], broker: u32) -> bool {
 
 /// Forwards a connection's requests in order, until the client or the broker closes it.
 async fn carry(
-    (broker, older): (Arc<Broker>, Older),
+    (broker, older): (Arc<Broker>, OlderBrokers),
     sender: Sender,
     to: u32,
     mut stream: DuplexStream,

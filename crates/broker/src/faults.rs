@@ -17,7 +17,7 @@ pub(crate) fn disk_stall(broker: &Broker) -> Option<String> {
 }
 
 /// Describes an unreadable table, lost remote objects and stuck tasks, in one sentence each.
-pub(crate) fn lasting(broker: &Broker) -> Vec<String> {
+pub(crate) fn persistent(broker: &Broker) -> Vec<String> {
     let (id, image) = (broker.config.node_id, broker.metadata.image());
     let table = broker.unreadable_table.lock().unpoisoned().clone();
     let stuck = broker.raft.retries().stuck().into_iter();

@@ -47,7 +47,7 @@ pub(crate) fn can_be_rebuilt(broker: &Broker, stored_bytes: u64) -> bool {
         let voters = replica.voters();
         voters.iter().filter(is_other_live).count() * 2 > voters.len()
     });
-    let disk = broker.partitions.disk.room();
+    let disk = broker.partitions.disk.space();
     broker.config.on_corruption == OnCorruption::Replace
         && broker.metadata.has_caught_up()
         && is_redundant

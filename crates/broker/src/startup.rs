@@ -251,10 +251,10 @@ pub fn health(broker: &Broker, readiness: Readiness) -> Health {
         brokers_alive: alive.iter().map(|peer| peer.broker).collect(),
         brokers_dead: dead.iter().map(|peer| peer.broker).collect(),
         degraded: [
-            broker.metadata.weak_points(),
+            broker.metadata.single_points_of_failure(),
             broker.metadata.stalled_replicas(),
             broker.remote.degraded(),
-            faults::lasting(broker),
+            faults::persistent(broker),
         ]
         .concat(),
         refuses_records: broker.partitions.refusal_reasons(),

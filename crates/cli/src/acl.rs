@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use drave_admin::inspect::acls::{self, ANYTHING};
 use drave_client::{Cluster, check, str_bytes};
 use drave_metadata::state::acls::{
-    ANY, Acl, Acls, AddressRange, Answer, CLUSTER, Operation, PatternType, Permission,
+    ANY, Acl, AclDecision, Acls, AddressRange, CLUSTER, Operation, PatternType, Permission,
     ResourceType, Subject,
 };
 use drave_metadata::state::roles::{self, Roles};
@@ -276,12 +276,12 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
             };
             let requested = (resource.of, &*resource.name);
             match acls.decide(&subject, roles, operation, requested) {
-                Answer::Allowed(acl) => {
+                AclDecision::Allowed(acl) => {
                     let done = json!({ "allowed": true, "by": acl.to_string() });
                     print_done(output, &format!("allowed by {acl}"), done)
                 }
-                Answer::Denied(acl) => bail!("denied by {acl}"),
-                Answer::NoMatchingAcl | Answer::WithoutAcls => {
+                AclDecision::Denied(acl) => bail!("denied by {acl}"),
+                AclDecision::NoMatchingAcl | AclDecision::WithoutAcls => {
                     bail!(
                         "denied: no ACL allows it (this check ignores super.users and \
                          allow.everyone.if.no.acl.found)"

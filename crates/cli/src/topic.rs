@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use drave_admin::inspect::configs::{self, EffectiveConfig};
 use drave_admin::inspect::topics::{self, PartitionLine};
 use drave_admin::operate;
-use drave_admin::operate::topics::Wanted;
+use drave_admin::operate::topics::TopicSpec;
 use drave_client::Cluster;
 use drave_metadata::state::internal_topic::OFFSETS_TOPIC;
 use serde::Serialize;
@@ -204,7 +204,7 @@ async fn create(cluster: &Cluster, args: CreateArgs) -> anyhow::Result<()> {
 }
 
 async fn create_one(cluster: &Cluster, name: &str, args: &CreateArgs) -> anyhow::Result<()> {
-    let wanted = Wanted {
+    let wanted = TopicSpec {
         partitions: args.partitions,
         replication_factor: args.replication_factor,
         configs: args.config.iter().cloned().collect(),

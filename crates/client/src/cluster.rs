@@ -31,12 +31,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Tag of an empty field in MetadataRequest. It signals that this client understands a response
 /// without brokers, which a drave broker returns just after it has started. Other brokers ignore
 /// the tag.
-const KNOWS_STARTING_BROKERS: i32 = 7_287;
+const SUPPORTS_STARTING_BROKERS_TAG: i32 = 7_287;
 
 /// A Metadata request to which a drave broker responds immediately, even if it has just started and
 /// knows no brokers.
 pub fn metadata_request() -> MetadataRequest {
-    MetadataRequest::default().with_unknown_tagged_field(KNOWS_STARTING_BROKERS, Bytes::new())
+    MetadataRequest::default()
+        .with_unknown_tagged_field(SUPPORTS_STARTING_BROKERS_TAG, Bytes::new())
 }
 
 /// A client for one cluster, bootstrapped from any broker. Clones share connections.

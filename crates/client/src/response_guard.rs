@@ -27,7 +27,7 @@ pub(super) fn decode<R: Decodable + HeaderVersion>(
 ) -> Result<R, String> {
     let header_version = R::header_version(version);
     let run = |caps_integers| {
-        let mut guarded = Guarded {
+        let mut guarded = GuardedBuf {
             bytes: bytes.clone(),
             caps_integers,
             integers_left: integers_max,
@@ -45,13 +45,13 @@ pub(super) fn decode<R: Decodable + HeaderVersion>(
     run(false)
 }
 
-struct Guarded {
+struct GuardedBuf {
     bytes: Bytes,
     caps_integers: bool,
     integers_left: usize,
 }
 
-impl Guarded {
+impl GuardedBuf {
     fn count_integer(&mut self) -> Result<(), TryGetError> {
         let exhausted = TryGetError {
             requested: 1,
@@ -62,7 +62,7 @@ impl Guarded {
     }
 }
 
-impl Buf for Guarded {
+impl Buf for GuardedBuf {
     fn remaining(&self) -> usize {
         self.bytes.len()
     }
@@ -110,7 +110,7 @@ impl Buf for Guarded {
     }
 }
 
-impl ByteBuf for Guarded {
+impl ByteBuf for GuardedBuf {
     fn peek_bytes(&mut self, range: Range<usize>) -> Bytes {
         self.bytes.slice(range)
     }

@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::Console;
-use super::api::{ApiResult, Fresh};
+use super::api::{ApiResult, UncachedJson};
 use super::error::{ApiError, PathParams};
 
 pub(crate) fn routes() -> Router<Console> {
@@ -95,7 +95,7 @@ async fn create_topic(
 ) -> ApiResult<Value> {
     console.check(ConsoleChange::Topics)?;
     let name = new.name;
-    let wanted = topics::Wanted {
+    let wanted = topics::TopicSpec {
         partitions: new.partitions,
         replication_factor: new.replication_factor,
         configs: new.configs,
@@ -103,7 +103,9 @@ async fn create_topic(
     let cluster = console.cluster(&caller);
     topics::create(&cluster, &name, &wanted).await?;
     let partitions = topics::wait_for_leaders(&cluster, &name).await?;
-    Ok(Fresh(json!({ "topic": name, "partitions": partitions })))
+    Ok(UncachedJson(
+        json!({ "topic": name, "partitions": partitions }),
+    ))
 }
 
 async fn delete_topic(
@@ -113,7 +115,7 @@ async fn delete_topic(
 ) -> ApiResult<Value> {
     console.check(ConsoleChange::Topics)?;
     topics::delete(&console.cluster(&caller), &topic).await?;
-    Ok(Fresh(json!({ "topic": topic })))
+    Ok(UncachedJson(json!({ "topic": topic })))
 }
 
 /// New value of each config; null resets it.
@@ -152,7 +154,7 @@ async fn alter_topic(
     if has_configs {
         configs::alter(&cluster, owner(), &set, &reset).await?;
     }
-    Ok(Fresh(json!({ "topic": topic })))
+    Ok(UncachedJson(json!({ "topic": topic })))
 }
 
 /// Splits the configs into those to set and those to reset.
@@ -192,7 +194,7 @@ async fn alter_broker(
 ) -> ApiResult<Value> {
     console.check_broker(broker)?;
     alter(&console, &caller, Owner::Broker(broker), change.configs).await?;
-    Ok(Fresh(json!({ "broker": broker })))
+    Ok(UncachedJson(json!({ "broker": broker })))
 }
 
 async fn alter_brokers(
@@ -201,7 +203,7 @@ async fn alter_brokers(
     Body(change): Body<BrokerChange>,
 ) -> ApiResult<Value> {
     alter(&console, &caller, Owner::Brokers, change.configs).await?;
-    Ok(Fresh(json!({ "broker": null })))
+    Ok(UncachedJson(json!({ "broker": null })))
 }
 
 async fn write_record(
@@ -221,7 +223,7 @@ async fn write_record(
     }
     let written = records::write(&console.cluster(&caller), &topic, record).await?;
     let (partition, offset) = written;
-    Ok(Fresh(
+    Ok(UncachedJson(
         json!({ "topic": topic, "partition": partition, "offset": offset }),
     ))
 }
@@ -270,7 +272,7 @@ async fn reset_offsets(
         group.set(&cluster, &after).await?;
     }
     let lines = group.lines(&after);
-    Ok(Fresh(json!({ "group": name, "offsets": lines })))
+    Ok(UncachedJson(json!({ "group": name, "offsets": lines })))
 }
 
 /// Brokers of each partition, the preferred leader first.
@@ -291,7 +293,7 @@ async fn begin_moves(
     let placements = placements.map(|(partition, replicas)| (partition, Some(replicas)));
     let topics = BTreeMap::from([(&*topic, placements.collect())]);
     reassignments::begin(&console.cluster(&caller), &topics).await?;
-    Ok(Fresh(json!({ "topic": topic })))
+    Ok(UncachedJson(json!({ "topic": topic })))
 }
 
 async fn cancel_moves(
@@ -307,5 +309,7 @@ async fn cancel_moves(
     if cancelled > 0 {
         reassignments::begin(&cluster, &BTreeMap::from([(&*topic, placements)])).await?;
     }
-    Ok(Fresh(json!({ "topic": topic, "partitions": cancelled })))
+    Ok(UncachedJson(
+        json!({ "topic": topic, "partitions": cancelled }),
+    ))
 }

@@ -37,7 +37,7 @@ use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 use drave_base::limits::CONSOLE_SEARCHES_MAX;
 use drave_broker::broker::Broker;
-use drave_broker::envelope::Older;
+use drave_broker::envelope::OlderBrokers;
 use drave_broker::http_server::Access;
 use drave_config::Config;
 use drave_config::listeners::{self, Listener};
@@ -56,7 +56,7 @@ use self::schemas::Schemas;
 struct Console {
     broker: Arc<Broker>,
     cache: Arc<ResponseCache>,
-    older: Older,
+    older: OlderBrokers,
     forged: Arc<RejectedRequests>,
     /// Limits the number of concurrent record searches and schema diffs.
     searches: Arc<Semaphore>,
@@ -66,7 +66,7 @@ struct Console {
 
 /// Returns why the console is disabled, or `None` if it is enabled. To protect the data, the
 /// console may run without authentication only if Kafka clients also need no authentication.
-fn why_off(config: &Config, has_sasl: bool, is_loopback: bool) -> Option<&'static str> {
+fn disabled_reason(config: &Config, has_sasl: bool, is_loopback: bool) -> Option<&'static str> {
     let listeners = listeners::of(config).unwrap_or_default();
     match config.console_enable {
         Some(false) => Some("console.enable is false"),
@@ -99,7 +99,7 @@ pub struct Started {
 /// Starts this broker's console, and registers the peer services that other consoles query.
 pub fn start(broker: &Arc<Broker>, access: &Access, is_loopback: bool) -> anyhow::Result<Started> {
     let forged = Arc::<RejectedRequests>::default();
-    let router = match why_off(
+    let router = match disabled_reason(
         &broker.config,
         access.requires_authentication(),
         is_loopback,

@@ -54,10 +54,10 @@ impl CachedQuery {
     fn is_all_seen_with(&self, permissions: &Permissions) -> bool {
         let has_resource_permission = match self {
             CachedQuery::Topic(name) => {
-                permissions.have(Operation::DescribeConfigs, Resource::Topic(name))
+                permissions.allows(Operation::DescribeConfigs, Resource::Topic(name))
             }
             CachedQuery::Group(name) => {
-                permissions.have(Operation::Describe, Resource::Group(name))
+                permissions.allows(Operation::Describe, Resource::Group(name))
             }
             // The rows depend on the permissions for each group, transactional id or subject.
             CachedQuery::TopicGroups(_) | CachedQuery::Transactions | CachedQuery::Subjects => {
@@ -66,8 +66,8 @@ impl CachedQuery {
             _ => true,
         };
         has_resource_permission
-            && permissions.have(Operation::Describe, Resource::Cluster)
-            && permissions.have_every_topic(Operation::Describe)
+            && permissions.allows(Operation::Describe, Resource::Cluster)
+            && permissions.allows_every_topic(Operation::Describe)
     }
 }
 

@@ -52,7 +52,7 @@ impl Group {
     }
 
     /// Whether the broker can read the subscriptions of all members.
-    pub(crate) fn knows_subscriptions(&self) -> bool {
+    pub(crate) fn can_read_subscriptions(&self) -> bool {
         match self {
             Group::Classic(group) => !group.has_members() || group.protocol_type() == CONSUMER,
             Group::Assigned(_) => true,

@@ -22,7 +22,7 @@ pub(crate) struct Committer<'a> {
     pub epoch: i32,
     pub is_transactional: bool,
     /// The request version supports member epochs and their error codes.
-    pub knows_epochs: bool,
+    pub supports_epochs: bool,
 }
 
 impl<'a> Committer<'a> {
@@ -32,7 +32,7 @@ impl<'a> Committer<'a> {
             identity,
             epoch,
             is_transactional: false,
-            knows_epochs: true,
+            supports_epochs: true,
         }
     }
 }

@@ -76,7 +76,7 @@ impl Connection {
         Self {
             peer,
             id: CONNECTIONS.fetch_add(1, Ordering::Relaxed),
-            login: Login::new(Rule::Nobody),
+            login: Login::new(Rule::Disabled),
             quotas: quotas::Cached::default(),
             mute: Mute::new(),
             fetch_pace: Arc::default(),

@@ -56,7 +56,7 @@ impl Access {
     /// Whether the listener authenticates clients.
     fn authenticates_clients(&self) -> bool {
         let has_certificates = |tls: &Arc<Tls>| tls.needs_certificates();
-        self.login != Rule::Nobody || self.tls.as_ref().is_some_and(has_certificates)
+        self.login != Rule::Disabled || self.tls.as_ref().is_some_and(has_certificates)
     }
 }
 
@@ -196,7 +196,7 @@ async fn accept(
         };
         let access = &listeners[last].1;
         // The client still has to complete a TLS handshake or authenticate.
-        let needs_login = access.tls.is_some() || access.login != Rule::Nobody;
+        let needs_login = access.tls.is_some() || access.login != Rule::Disabled;
         let login_permit = needs_login.then(|| login_quotas.try_acquire(peer.ip()));
         if login_permit.as_ref().is_some_and(Option::is_none) {
             if let Some(withheld) = log_message_rate::pass("too many logins") {

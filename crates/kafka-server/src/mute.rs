@@ -37,14 +37,14 @@ impl Mute {
     /// Waits until the connection is unmuted, at most for `limit`. Returns `false` on a timeout.
     pub async fn wait(&self, limit: Duration) -> bool {
         let lifted = self.lifted.notified();
-        let rest = self.rest();
+        let rest = self.remaining();
         rest.is_zero()
             || tokio::time::timeout(rest.min(limit), lifted).await.is_ok()
             || rest <= limit
     }
 
     /// The remaining mute time.
-    pub fn rest(&self) -> Duration {
+    pub fn remaining(&self) -> Duration {
         let until = self.until_ms.load(Ordering::Relaxed);
         if until == 0 {
             return Duration::ZERO;

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{BufMut, BytesMut};
-use drave_auth::sasl::{Proof, Rule, Step};
+use drave_auth::sasl::{ClientIdentity, Rule, Step};
 use drave_storage::Unpoisoned;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -38,7 +38,9 @@ impl Dispatch for Arc<Echo> {
         self.order.lock().unpoisoned().push(correlation_id);
         if let Some(user) = request.body.strip_prefix(b"log in") {
             let user = String::from_utf8(user.trim_ascii().to_vec()).unwrap();
-            connection.login.put(Step::Proven(Proof::of(user)), None);
+            connection
+                .login
+                .put(Step::Proven(ClientIdentity::of(user)), None);
         }
         if &request.body[..] == b"who am I" {
             request.body = Bytes::copy_from_slice(connection.login.principal().as_bytes());
@@ -85,7 +87,7 @@ fn options() -> Options {
 async fn start(options: Options) -> (Server, Arc<Echo>) {
     let access = Access {
         tls: None,
-        login: Rule::Nobody,
+        login: Rule::Disabled,
         listener: Arc::default(),
     };
     start_with(options, access).await

@@ -175,7 +175,7 @@ pub struct Finding {
 
 impl Finding {
     /// Whether the finding applies to a promotion of the selected topics.
-    pub fn concerns(&self, is_selected: impl Fn(&str) -> bool) -> bool {
+    pub fn applies_to(&self, is_selected: impl Fn(&str) -> bool) -> bool {
         self.topic.as_deref().is_none_or(is_selected)
     }
 }

@@ -74,7 +74,7 @@ async fn complete(broker: &Mirroring, image: &Image, name: &str, mirror: &Mirror
     if ids.is_empty() {
         return;
     }
-    let Ok(description) = broker.gather(name).await else {
+    let Ok(description) = broker.collect_description(name).await else {
         return;
     };
     let have_ended = (description.topics.iter())

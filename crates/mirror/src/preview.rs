@@ -92,7 +92,7 @@ async fn local(broker: &Mirroring, (topic, index): &TopicPartition) -> Option<Pr
 }
 
 /// Collects previews from the partition leaders. Omits partitions whose leader does not respond.
-pub(crate) async fn gather(
+pub(crate) async fn collect(
     broker: &Mirroring,
     places: Vec<TopicPartition>,
 ) -> BTreeMap<TopicPartition, Preview> {

@@ -189,8 +189,12 @@ impl Mirroring {
                 .await
                 .ok()
         };
-        let (checked, schemas, description) =
-            join3(checked, self.schema_status(name), self.gather(name)).await;
+        let (checked, schemas, description) = join3(
+            checked,
+            self.schema_status(name),
+            self.collect_description(name),
+        )
+        .await;
         let is_supported = self.metadata.image().feature_level >= MIRROR_COPIES;
         Ok(Description {
             readiness: checked.or(is_supported.then(Readiness::default)),
@@ -215,7 +219,7 @@ impl Mirroring {
     }
 
     /// Collects a mirror's description, without the readiness and the schemas.
-    pub(crate) async fn gather(&self, name: &str) -> Result<Description, MirrorError> {
+    pub(crate) async fn collect_description(&self, name: &str) -> Result<Description, MirrorError> {
         let image = self.metadata.image();
         let mirror = image
             .mirrors

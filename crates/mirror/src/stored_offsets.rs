@@ -74,7 +74,7 @@ pub(crate) fn serve(broker: &Arc<Mirroring>) {
 }
 
 /// Collects the stored offsets of `topics`. The flag is true if every coordinator has responded.
-pub(crate) async fn gather(broker: &Mirroring, topics: &BTreeSet<Uuid>) -> (ByGroup, bool) {
+pub(crate) async fn collect(broker: &Mirroring, topics: &BTreeSet<Uuid>) -> (ByGroup, bool) {
     let coordinators = Vec::from_iter(
         broker
             .metadata

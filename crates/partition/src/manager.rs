@@ -41,12 +41,12 @@ const ERASE_RETRY: Duration = Duration::from_millis(200);
 struct Erasure {
     group: GroupId,
     /// Whether the partition still exists on other brokers.
-    is_elsewhere: bool,
+    exists_on_other_brokers: bool,
 }
 
 async fn erase(raft: &RaftNode, erasure: Confirmed<Erasure>) {
     let erasure = erasure.into_action();
-    let data = if erasure.is_elsewhere {
+    let data = if erasure.exists_on_other_brokers {
         DataAfterClose::Left
     } else {
         DataAfterClose::Deleted
@@ -61,7 +61,7 @@ enum Finished {
     /// The replica is closed, but its erasure was not confirmed.
     Kept(Erasure),
     /// The replica has no log yet, and was not opened.
-    Unfounded(GroupId),
+    NoLog(GroupId),
 }
 
 /// A partition with a replica on this broker.
@@ -116,7 +116,7 @@ pub(crate) struct Manager {
     /// Groups placed on this broker, but on another data directory.
     displaced: HashSet<GroupId>,
     /// Groups whose local replica has no log. They are opened once the image has caught up.
-    unfounded: HashSet<GroupId>,
+    without_log: HashSet<GroupId>,
     work: JoinSet<Finished>,
     /// Limits the replicas that are closed at the same time.
     permits: Arc<Semaphore>,
@@ -146,7 +146,7 @@ impl Manager {
             queue: OpenQueue::new(),
             placed: HashMap::new(),
             displaced: HashSet::new(),
-            unfounded: HashSet::new(),
+            without_log: HashSet::new(),
             work: JoinSet::new(),
             permits: Arc::new(Semaphore::new(REPLICAS_CHANGING_MAX)),
             open_permits: Arc::new(Semaphore::new(REPLICAS_CHANGING_MAX)),
@@ -236,7 +236,7 @@ impl Manager {
             self.open(group);
         }
         if is_first {
-            for group in std::mem::take(&mut self.unfounded) {
+            for group in std::mem::take(&mut self.without_log) {
                 self.open(group);
             }
             self.erase_orphans(image).await;
@@ -314,12 +314,12 @@ impl Manager {
             }
             Finished::Kept(erasure) if self.is_removed(erasure.group) => self.erase(erasure),
             Finished::Kept(erasure) => self.handle_finished(Finished::Closed(erasure.group)),
-            Finished::Unfounded(group) => {
+            Finished::NoLog(group) => {
                 self.changing.remove(&group);
                 if self.caught_up {
                     self.open(group);
                 } else {
-                    self.unfounded.insert(group);
+                    self.without_log.insert(group);
                 }
             }
         }
@@ -362,7 +362,7 @@ impl Manager {
                 raft.open_own_group(spec, machine).await
             };
             let Some(opened) = opened.transpose() else {
-                return Finished::Unfounded(group);
+                return Finished::NoLog(group);
             };
             let partition = opened.map(|open| {
                 open.set_placement(placed.placement.holders().copied().collect());
@@ -402,7 +402,7 @@ impl Manager {
         partition.close();
         self.erase(Erasure {
             group,
-            is_elsewhere: slot.is_some_and(|slot| slot.group == group),
+            exists_on_other_brokers: slot.is_some_and(|slot| slot.group == group),
         });
     }
 
@@ -426,7 +426,8 @@ impl Manager {
         let (group, broker) = (erasure.group, self.raft.replica().broker);
         self.changing.insert(group);
         let image = Arc::clone(self.partitions.registry().image());
-        let decision = Decision::new(erasure, image).given([Premise::NotPlaced { group, broker }]);
+        let decision =
+            Decision::new(erasure, image).with_premises([Premise::NotPlaced { group, broker }]);
         let (partitions, permits) = (Arc::clone(&self.partitions), Arc::clone(&self.permits));
         self.work.spawn(async move {
             let confirmed = partitions.confirm(decision).await;
@@ -467,7 +468,7 @@ impl Manager {
             orphans += 1;
             self.erase(Erasure {
                 group,
-                is_elsewhere: elsewhere.contains(&group.0),
+                exists_on_other_brokers: elsewhere.contains(&group.0),
             });
         }
         if orphans > 0 {

@@ -111,7 +111,7 @@ const RESPONSES: &[(ApiKey, &[Field])] = &[
 
 /// The cluster and broker that the client expects. `None` before version 5, or if the client does
 /// not know them yet.
-pub fn meant_broker(request: &ApiVersionsRequest) -> Option<(StrBytes, i32)> {
+pub fn expected_broker(request: &ApiVersionsRequest) -> Option<(StrBytes, i32)> {
     let field = |tag: u32| request.unknown_tagged_fields.get(&(tag as i32));
     let cluster_id = Reader::new(field(CLUSTER_ID)?, true).nullable_string();
     let node_id = Reader::new(field(NODE_ID)?, true).i32();
@@ -334,9 +334,9 @@ mod tests {
     fn added_fields_are_read_and_written() {
         let body = "026a0231096e6f742d6d696e650000000700";
         let request = ApiVersionsRequest::read(bytes(body), 5).unwrap();
-        let meant = meant_broker(&request).unwrap();
+        let meant = expected_broker(&request).unwrap();
         assert_eq!((&meant.0[..], meant.1), ("not-mine", 7));
-        assert_eq!(meant_broker(&ApiVersionsRequest::default()), None);
+        assert_eq!(expected_broker(&ApiVersionsRequest::default()), None);
 
         let result = with_message(DeletableGroupResult::default(), "why");
         let response =

@@ -19,7 +19,7 @@ const PARTS: [RecordPart; 2] = [RecordPart::Key, RecordPart::Value];
 
 /// Selects the data that a scan collects from a batch, according to the topic's configs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct ScanOptions {
     /// Whether to read the expected base offset from the record headers.
     pub expected_offset: bool,
     /// The schema ids of the keys.
@@ -40,7 +40,7 @@ pub struct Scanned {
 /// The state of a scan of one batch.
 #[derive(Debug)]
 pub struct Scan {
-    wanted: Wanted,
+    wanted: ScanOptions,
     condition: Condition,
     schema_ids: SchemaIds,
     /// The first error.
@@ -68,8 +68,8 @@ impl Prefix {
 
 impl Scan {
     /// Returns `None` if `wanted` requests no data.
-    pub fn of(wanted: Wanted) -> Option<Scan> {
-        (wanted != Wanted::default()).then(|| Scan {
+    pub fn of(wanted: ScanOptions) -> Option<Scan> {
+        (wanted != ScanOptions::default()).then(|| Scan {
             wanted,
             condition: Condition::default(),
             schema_ids: SchemaIds::default(),

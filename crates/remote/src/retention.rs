@@ -262,7 +262,7 @@ impl Check {
             let trim = self
                 .remote
                 .partitions
-                .confirm(decision.given(self.now_ms.map(Premise::Time)))
+                .confirm(decision.with_premises(self.now_ms.map(Premise::Time)))
                 .await?;
             drop(self.replica.delete_before(trim, TRIM_TIMEOUT).await);
         }

@@ -26,7 +26,7 @@ const HUNG_POLL: Duration = Duration::from_millis(10);
 
 /// A deliberate bug, to show that the oracle finds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Breakage {
+pub enum InjectedBug {
     /// No bug.
     None,
     /// Writes are acknowledged when they are submitted, not when they are durable.
@@ -37,23 +37,28 @@ pub enum Breakage {
     ReusesReplicaIds,
 }
 
-impl Breakage {
+impl InjectedBug {
     /// Every breakage, and its name in `SIM_BREAK`.
-    const NAMES: [(&str, Breakage); 4] = [
-        ("none", Breakage::None),
-        ("acknowledges-before-sync", Breakage::AcknowledgesBeforeSync),
-        ("forgets-votes", Breakage::ForgetsVotes),
-        ("reuses-replica-ids", Breakage::ReusesReplicaIds),
+    const NAMES: [(&str, InjectedBug); 4] = [
+        ("none", InjectedBug::None),
+        (
+            "acknowledges-before-sync",
+            InjectedBug::AcknowledgesBeforeSync,
+        ),
+        ("forgets-votes", InjectedBug::ForgetsVotes),
+        ("reuses-replica-ids", InjectedBug::ReusesReplicaIds),
     ];
 
     pub fn name(self) -> &'static str {
-        let named = Self::NAMES.iter().find(|(_, breakage)| *breakage == self);
+        let named = Self::NAMES
+            .iter()
+            .find(|(_, injected_bug)| *injected_bug == self);
         named.map_or("none", |(name, _)| name)
     }
 
-    pub fn named(name: &str) -> Option<Breakage> {
+    pub fn named(name: &str) -> Option<InjectedBug> {
         let named = Self::NAMES.iter().find(|(known, _)| *known == name);
-        named.map(|(_, breakage)| *breakage)
+        named.map(|(_, injected_bug)| *injected_bug)
     }
 }
 
@@ -92,17 +97,17 @@ struct Queue {
 pub struct Disk {
     node: usize,
     memory: MemoryDisk,
-    breakage: Breakage,
+    injected_bug: InjectedBug,
     queue: Arc<Mutex<Queue>>,
     written: Arc<Notify>,
 }
 
 impl Disk {
-    pub fn new(node: usize, breakage: Breakage) -> Disk {
+    pub fn new(node: usize, injected_bug: InjectedBug) -> Disk {
         Disk {
             node,
             memory: MemoryDisk::new(Sync::Manual),
-            breakage,
+            injected_bug,
             queue: Arc::default(),
             written: Arc::default(),
         }
@@ -177,7 +182,7 @@ impl Disk {
     pub fn after_crash(&self, kept: usize) -> Disk {
         Disk {
             memory: self.memory.power_cut(kept),
-            ..Disk::new(self.node, self.breakage)
+            ..Disk::new(self.node, self.injected_bug)
         }
     }
 }
@@ -229,9 +234,10 @@ struct DiskLog {
 impl DiskLog {
     fn enqueue(&self, write: Write, mut done: Option<Completion>) {
         log_write(self.disk.node, self.group, &write);
-        let breakage = self.disk.breakage;
-        let is_lost = breakage == Breakage::ForgetsVotes && matches!(write, Write::Vote(_));
-        let early = done.take_if(|_| is_lost || breakage == Breakage::AcknowledgesBeforeSync);
+        let injected_bug = self.disk.injected_bug;
+        let is_lost = injected_bug == InjectedBug::ForgetsVotes && matches!(write, Write::Vote(_));
+        let early =
+            done.take_if(|_| is_lost || injected_bug == InjectedBug::AcknowledgesBeforeSync);
         if !is_lost {
             let size = WRITE_OVERHEAD_BYTES + content_bytes(&write);
             self.disk.queue().sizes.push_back(size);

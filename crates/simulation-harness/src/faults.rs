@@ -86,7 +86,7 @@ impl Faults {
 
     /// Clears the expired faults, and injects the next fault if it is due.
     pub fn step(&mut self, sim: &mut Sim<'_>, now_ms: u64) {
-        self.mend(sim, now_ms);
+        self.clear_expired(sim, now_ms);
         if let Some((nodes, _)) = self.failing.take_if(|(_, at)| *at <= now_ms) {
             let end = now_ms + self.rng.random_range(5..=DOWN_MS_MAX);
             self.power_cut(sim, &nodes, now_ms, end);
@@ -99,7 +99,7 @@ impl Faults {
     }
 
     /// Clears every fault that has expired at `now_ms`. `u64::MAX` clears all faults.
-    pub fn mend(&mut self, sim: &mut Sim<'_>, now_ms: u64) {
+    pub fn clear_expired(&mut self, sim: &mut Sim<'_>, now_ms: u64) {
         let over = self.links.iter().filter(|(_, (_, end))| *end <= now_ms);
         let over: Vec<_> = over.map(|(link, (cut, _))| (*link, *cut)).collect();
         for ((a, b), cut) in over {

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::Notify;
 use turmoil::{Builder, Sim};
 
-use super::disk::{Breakage, Disk, Speed};
+use super::disk::{Disk, InjectedBug, Speed};
 use super::trace;
 
 /// The rate of a disk without a fault.
@@ -64,9 +64,9 @@ pub fn name(node: usize) -> String {
 }
 
 impl Nodes {
-    pub fn new(seed: u64, shape: Shape, breakage: Breakage) -> Nodes {
+    pub fn new(seed: u64, shape: Shape, injected_bug: InjectedBug) -> Nodes {
         let new = |node| Node {
-            disk: Mutex::new(Arc::new(Disk::new(node, breakage))),
+            disk: Mutex::new(Arc::new(Disk::new(node, injected_bug))),
             disk_speed: Mutex::new(shape.disk_speed()),
             stop: Notify::new(),
             process: Process::default(),

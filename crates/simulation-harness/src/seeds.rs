@@ -10,7 +10,7 @@ use std::time::Duration;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::disk::Breakage;
+use super::disk::InjectedBug;
 use super::trace;
 
 /// A run that takes more CPU time is considered hung. Wall-clock time depends on the machine's
@@ -49,10 +49,10 @@ impl Ended {
 }
 
 /// Command line that replays a seed.
-fn replay(seed: u64, breakage: Breakage) -> String {
-    let broken = match breakage {
-        Breakage::None => String::new(),
-        _ => format!("SIM_BREAK={} ", breakage.name()),
+fn replay(seed: u64, injected_bug: InjectedBug) -> String {
+    let broken = match injected_bug {
+        InjectedBug::None => String::new(),
+        _ => format!("SIM_BREAK={} ", injected_bug.name()),
     };
     // Cargo sets this variable when it runs a test.
     let package = std::env::var("CARGO_PKG_NAME").unwrap_or_else(|_| "PACKAGE".to_owned());
@@ -71,7 +71,7 @@ fn cpu_time(pid: u32) -> Option<Duration> {
 }
 
 /// Runs one seed in another process. `filter` selects the log lines of its trace.
-fn run_in_subprocess(seed: u64, breakage: Breakage, filter: Option<&str>) -> Ended {
+fn run_in_subprocess(seed: u64, injected_bug: InjectedBug, filter: Option<&str>) -> Ended {
     let mut file = tempfile::tempfile().unwrap();
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
@@ -79,7 +79,7 @@ fn run_in_subprocess(seed: u64, breakage: Breakage, filter: Option<&str>) -> End
         // simulated clock.
         .args([ONE_SEED, "--exact", "--nocapture", "--test-threads=1"])
         .env("SIM_SEED", seed.to_string())
-        .env("SIM_BREAK", breakage.name())
+        .env("SIM_BREAK", injected_bug.name())
         .env_remove("SIM_LOG")
         .env_remove("SIM_TRACE")
         .stdin(Stdio::null())
@@ -126,7 +126,7 @@ pub fn assert_all_pass(base: u64, count: u64) -> String {
     let count = number("SIM_SEEDS").unwrap_or(count);
     let first = base + number("SIM_FIRST").unwrap_or(1);
     let outcomes = Mutex::new(Vec::new());
-    let (passed, failed) = run_until(first, count, Breakage::None, |ended| {
+    let (passed, failed) = run_until(first, count, InjectedBug::None, |ended| {
         outcomes.lock().unwrap().push(ended.outcome().to_owned());
         !ended.passed
     });
@@ -135,7 +135,7 @@ pub fn assert_all_pass(base: u64, count: u64) -> String {
             "seed {}: {}\nreplay: {}\n{}",
             failed.seed,
             failed.violation(),
-            replay(failed.seed, Breakage::None),
+            replay(failed.seed, InjectedBug::None),
             failed.output
         );
     }
@@ -162,8 +162,8 @@ pub fn finds_bug(test: &str, bug: &str, violation: &str, variables: &[(&str, &st
 pub fn assert_deterministic(seeds: std::ops::RangeInclusive<u64>) {
     for seed in seeds {
         let everything = Some("trace");
-        let one = run_in_subprocess(seed, Breakage::None, everything);
-        let two = run_in_subprocess(seed, Breakage::None, everything);
+        let one = run_in_subprocess(seed, InjectedBug::None, everything);
+        let two = run_in_subprocess(seed, InjectedBug::None, everything);
         assert!(one.outcome().contains("trace"), "{}", one.output);
         assert_eq!(one.outcome(), two.outcome());
     }
@@ -171,14 +171,14 @@ pub fn assert_deterministic(seeds: std::ops::RangeInclusive<u64>) {
 
 /// Runs `SIM_SEED` in this process; every other test runs its seeds this way. `SIM_LOG` selects log
 /// lines to print. `run` returns the summary line and the first violation.
-pub fn run_here(run: fn(u64, Breakage) -> (String, Option<String>)) {
+pub fn run_here(run: fn(u64, InjectedBug) -> (String, Option<String>)) {
     let Some(seed) = number("SIM_SEED") else {
-        let ended = run_in_subprocess(0, Breakage::None, None);
+        let ended = run_in_subprocess(0, InjectedBug::None, None);
         assert!(ended.passed, "{}", ended.output);
         return;
     };
-    let breakage = std::env::var("SIM_BREAK").unwrap_or_default();
-    let breakage = Breakage::named(&breakage).unwrap_or(Breakage::None);
+    let injected_bug = std::env::var("SIM_BREAK").unwrap_or_default();
+    let injected_bug = InjectedBug::named(&injected_bug).unwrap_or(InjectedBug::None);
     let run = move || {
         // From here on, all randomness comes from the seed, including that of the standard library
         // and tokio, and every clock is simulated.
@@ -193,7 +193,7 @@ pub fn run_here(run: fn(u64, Breakage) -> (String, Option<String>)) {
             eprintln!("\nviolation: {panic}");
             std::process::exit(1);
         }));
-        let outcome = run(seed, breakage);
+        let outcome = run(seed, injected_bug);
         drop(std::panic::take_hook());
         outcome
     };
@@ -202,7 +202,7 @@ pub fn run_here(run: fn(u64, Breakage) -> (String, Option<String>)) {
     println!("\noutcome: {outcome}");
     if let Some(violation) = violation {
         println!("violation: {violation}");
-        panic!("seed {seed}: {violation}\n{}", replay(seed, breakage));
+        panic!("seed {seed}: {violation}\n{}", replay(seed, injected_bug));
     }
 }
 
@@ -211,7 +211,7 @@ pub fn run_here(run: fn(u64, Breakage) -> (String, Option<String>)) {
 pub fn run_until(
     first: u64,
     count: u64,
-    breakage: Breakage,
+    injected_bug: InjectedBug,
     is_match: impl Fn(&Ended) -> bool + Sync,
 ) -> (u64, Option<Ended>) {
     let next = AtomicU64::new(first);
@@ -226,7 +226,7 @@ pub fn run_until(
                     if seed >= first + count {
                         return;
                     }
-                    let ended = run_in_subprocess(seed, breakage, None);
+                    let ended = run_in_subprocess(seed, injected_bug, None);
                     passed.fetch_add(u64::from(ended.passed), Ordering::Relaxed);
                     if !is_match(&ended) {
                         continue;

@@ -46,7 +46,7 @@ pub(crate) struct LogStorage {
     lifecycle: Lifecycle,
     pending_commit: Arc<PendingCommitIndex>,
     commit_index_writer: Arc<CommitIndexWriter>,
-    pulse: Arc<ActivityReporter>,
+    activity_reporter: Arc<ActivityReporter>,
     flow: Arc<Flow>,
     head: Arc<Mutex<Head>>,
     unsynced: Arc<Unsynced>,
@@ -97,7 +97,7 @@ impl LogStorage {
             lifecycle,
             pending_commit,
             commit_index_writer: services.commit_index_writer,
-            pulse: Arc::new(ActivityReporter::new(group, services.activity)),
+            activity_reporter: Arc::new(ActivityReporter::new(group, services.activity)),
             flow: services.flow,
             head: Arc::new(Mutex::new(head)),
             unsynced: Arc::default(),
@@ -219,7 +219,7 @@ impl RaftLogStorage<Types> for LogStorage {
         head.applied_end = head.applied_end.max(index + 1);
         drop(head);
         self.commit_index_writer.add(&self.pending_commit, index);
-        self.pulse.beat();
+        self.activity_reporter.beat();
         Ok(())
     }
 
@@ -267,7 +267,7 @@ impl RaftLogStorage<Types> for LogStorage {
         let write = Write::Append(entries);
         blocking::submit(&self.log, write, Some(done)).await?;
         self.head().last = last;
-        self.pulse.beat();
+        self.activity_reporter.beat();
         Ok(())
     }
 

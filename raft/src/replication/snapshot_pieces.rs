@@ -30,7 +30,7 @@ const PIECE_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// Identifies the snapshot that a piece belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Whole {
+struct SnapshotIdentity {
     header: SnapshotHeader,
     bytes: u64,
     /// CRC-32C of all bytes.
@@ -40,13 +40,13 @@ struct Whole {
 /// Header of a [`kind::SNAPSHOT_PIECE`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PieceHeader {
-    whole: Whole,
+    whole: SnapshotIdentity,
     offset: u64,
 }
 
 /// Splits a snapshot into messages. The state is not copied.
 pub(crate) fn split(group: GroupId, header: &SnapshotHeader, state: &Bytes) -> Vec<Message> {
-    let whole = Whole {
+    let whole = SnapshotIdentity {
         header: header.clone(),
         bytes: state.len() as u64,
         checksum: crc_fast::crc32_iscsi(state),
@@ -74,14 +74,14 @@ enum PieceError {
 
 /// The pieces of one snapshot that have arrived.
 struct Assembly {
-    whole: Whole,
+    whole: SnapshotIdentity,
     /// The received bytes. The buffer is never preallocated from the announced size.
     state: Vec<u8>,
     checksum: u32,
 }
 
 impl Assembly {
-    fn new(whole: Whole) -> Assembly {
+    fn new(whole: SnapshotIdentity) -> Assembly {
         Assembly {
             whole,
             state: Vec::new(),

@@ -79,7 +79,7 @@ pub(crate) struct Peer {
     start_by_its_clock: AtomicI64,
     alive: AtomicBool,
     /// Whether the peer also sends heartbeats on the connection that this node dialed.
-    beats_on_both: AtomicBool,
+    heartbeats_on_both: AtomicBool,
     /// The processes that the peer reports as reachable.
     reaches: ArcSwap<Arc<[Identity]>>,
     /// The broker's current process, if this node or a live peer reaches it.
@@ -127,7 +127,7 @@ impl Peer {
             sync_age_ms: AtomicU64::new(0),
             start_by_its_clock: AtomicI64::new(i64::MIN),
             alive: AtomicBool::new(false),
-            beats_on_both: AtomicBool::new(false),
+            heartbeats_on_both: AtomicBool::new(false),
             reaches: ArcSwap::default(),
             present: ArcSwapOption::empty(),
         }
@@ -208,7 +208,7 @@ impl Peer {
         self.start_by_its_clock.store(start, Ordering::Relaxed);
         self.sync_age_ms
             .store(heartbeat.sync_age_ms, Ordering::Relaxed);
-        (self.beats_on_both).store(!heartbeat.report.is_empty(), Ordering::Relaxed);
+        (self.heartbeats_on_both).store(!heartbeat.report.is_empty(), Ordering::Relaxed);
         if **self.reaches.load() != heartbeat.reaches {
             self.reaches.store(Arc::new(heartbeat.reaches));
         }
@@ -353,7 +353,7 @@ impl Peer {
     /// again. Returns whether any connection was closed.
     pub(crate) fn close_silent_links(&self, since_ms: u64) -> bool {
         let is_silent = |received_ms: &AtomicU64| received_ms.load(Ordering::Relaxed) < since_ms;
-        let expects_beats = self.beats_on_both.load(Ordering::Relaxed);
+        let expects_beats = self.heartbeats_on_both.load(Ordering::Relaxed);
         let outgoing = self.outgoing.load_full();
         let outgoing = outgoing.filter(|link| expects_beats && is_silent(&link.received_ms));
         // This node stops reading while its replies fill half of the outbox.

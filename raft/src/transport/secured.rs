@@ -52,7 +52,7 @@ pub struct Secured {
     /// The byte stream between the peer and this node.
     pub stream: Box<dyn Duplex>,
     /// The authenticated identities of the peer.
-    pub proved: Vec<PeerIdentity>,
+    pub identities: Vec<PeerIdentity>,
 }
 
 /// A broker identity that a peer is authenticated for.
@@ -137,7 +137,7 @@ impl Channel {
         match self {
             Channel::Plain(_) => true,
             Channel::Secured(secured) => {
-                let mut proved = secured.proved.iter();
+                let mut proved = secured.identities.iter();
                 proved.any(|proved| proved.covers(broker, cluster_id))
             }
         }

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use tracing::info;
 use turmoil::net::TcpListener;
 
-use super::disk::{Breakage, Disk};
+use super::disk::{Disk, InjectedBug};
 use super::nodes::{Nodes, Shape};
 use super::oracle::{CommandId, Oracle};
 use super::placed_replicas;
@@ -122,15 +122,15 @@ impl Cluster {
     pub(crate) fn new(
         seed: u64,
         (shape, groups): (Shape, Groups),
-        breakage: Breakage,
+        injected_bug: InjectedBug,
     ) -> Arc<Cluster> {
-        let nodes = Nodes::new(seed, shape, breakage);
+        let nodes = Nodes::new(seed, shape, injected_bug);
         let initial_voters = groups.placed().map(|group| {
             // A group with replicas on all nodes could not be reassigned.
             let count = PLACED_REPLICAS[nodes.random(0..4) as usize].min(shape.nodes - 1);
             (group, (0..count).collect())
         });
-        let placements = Placements::new(initial_voters.collect(), breakage);
+        let placements = Placements::new(initial_voters.collect(), injected_bug);
         Arc::new(Cluster {
             nodes: Arc::new(nodes),
             groups,

@@ -22,7 +22,7 @@ mod run;
 
 use drave_simulation_harness::{disk, faults, nodes, seeds, trace};
 
-use self::disk::Breakage;
+use self::disk::InjectedBug;
 use self::seeds::{Ended, assert_all_pass, assert_deterministic, run_here, run_until};
 
 /// Seeds of an ordinary run. `SIM_SEEDS` sets their number, and `SIM_FIRST` the first seed.
@@ -40,36 +40,36 @@ fn the_same_seed_gives_the_same_trace() {
     assert_deterministic(1..=4);
 }
 
-/// Asserts that the oracle detects `breakage`. `words` identify the oracle's own messages.
-fn assert_caught(breakage: Breakage, words: &[&str]) {
+/// Asserts that the oracle detects `injected_bug`. `words` identify the oracle's own messages.
+fn assert_caught(injected_bug: InjectedBug, words: &[&str]) {
     let caught = |ended: &Ended| words.iter().any(|word| ended.violation().contains(word));
-    let (passed, caught) = run_until(1, BROKEN_SEEDS, breakage, caught);
+    let (passed, caught) = run_until(1, BROKEN_SEEDS, injected_bug, caught);
     let caught = caught.unwrap_or_else(|| panic!("the oracle saw nothing, {passed} seeds passed"));
-    let (name, seed) = (breakage.name(), caught.seed);
+    let (name, seed) = (injected_bug.name(), caught.seed);
     println!("{name} was caught by seed {seed}: {}", caught.violation());
 }
 
 #[test]
 fn the_oracle_detects_an_acknowledgement_before_the_sync() {
     let lost = ["was applied before", "is not there", "acknowledged before"];
-    assert_caught(Breakage::AcknowledgesBeforeSync, &lost);
+    assert_caught(InjectedBug::AcknowledgesBeforeSync, &lost);
 }
 
 #[test]
 fn the_oracle_detects_a_lost_vote() {
-    assert_caught(Breakage::ForgetsVotes, &["has two leaders"]);
+    assert_caught(InjectedBug::ForgetsVotes, &["has two leaders"]);
 }
 
 #[test]
 fn the_oracle_detects_a_reused_replica_id() {
     let lost = ["was applied before", "is not there", "acknowledged before"];
-    assert_caught(Breakage::ReusesReplicaIds, &lost);
+    assert_caught(InjectedBug::ReusesReplicaIds, &lost);
 }
 
 #[test]
 fn the_simulation_covers_writes_to_parked_leaders() {
     let has_wakes = |ended: &Ended| ended.passed && !ended.outcome().contains(" wakes 0 ");
-    assert!(run_until(1, 10, Breakage::None, has_wakes).1.is_some());
+    assert!(run_until(1, 10, InjectedBug::None, has_wakes).1.is_some());
 }
 
 #[test]
@@ -82,8 +82,8 @@ fn the_oracle_detects_a_leader_that_resumes_its_term_after_a_crash() {
 /// The entry point through which every other test runs its seeds.
 #[test]
 fn one_seed() {
-    run_here(|seed, breakage| {
-        let outcome = run::run(seed, breakage);
+    run_here(|seed, injected_bug| {
+        let outcome = run::run(seed, injected_bug);
         (outcome.to_string(), outcome.violation)
     });
 }

@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use tracing::info;
 
 use super::cluster::{Cluster, replica};
-use super::disk::Breakage;
+use super::disk::InjectedBug;
 
 /// Delay before the first reassignment, so that the groups have logs.
 const FIRST_MOVE_MS: u64 = 600;
@@ -65,12 +65,15 @@ impl Placement {
 /// The placements of all groups, as a log. Each entry holds a group and its new placement.
 pub(crate) struct Placements {
     entries: Mutex<Vec<(u64, Placement)>>,
-    breakage: Breakage,
+    injected_bug: InjectedBug,
 }
 
 impl Placements {
     /// Creates the log with each group placed on its initial voters.
-    pub(crate) fn new(initial_voters: Vec<(u64, Vec<usize>)>, breakage: Breakage) -> Placements {
+    pub(crate) fn new(
+        initial_voters: Vec<(u64, Vec<usize>)>,
+        injected_bug: InjectedBug,
+    ) -> Placements {
         let placed = |(group, nodes): (u64, Vec<usize>)| {
             let replicas: Vec<_> = nodes.into_iter().map(replica).collect();
             let placement = Placement {
@@ -83,7 +86,7 @@ impl Placements {
         };
         Placements {
             entries: Mutex::new(initial_voters.into_iter().map(placed).collect()),
-            breakage,
+            injected_bug,
         }
     }
 
@@ -114,8 +117,8 @@ impl Placements {
     fn start_move(&self, group: u64, nodes: &[usize]) {
         let since = self.end();
         let mut placement = self.at(group, since);
-        let arrival = |node: &usize| match self.breakage {
-            Breakage::ReusesReplicaIds => replica(*node),
+        let arrival = |node: &usize| match self.injected_bug {
+            InjectedBug::ReusesReplicaIds => replica(*node),
             _ => replica(*node).arrived_at(since as u64),
         };
         let place = |node: &usize| (placement.replica_on(*node)).unwrap_or_else(|| arrival(node));

@@ -9,7 +9,7 @@ use tracing::info;
 use turmoil::Sim;
 
 use super::cluster::{Cluster, choose_shape, run_node};
-use super::disk::Breakage;
+use super::disk::InjectedBug;
 use super::faults::Faults;
 use super::nodes::{name, step};
 use super::placements::Director;
@@ -53,10 +53,10 @@ impl fmt::Display for Outcome {
 }
 
 /// Runs a seed on this thread, which must not have used randomness before.
-pub(crate) fn run(seed: u64, breakage: Breakage) -> Outcome {
+pub(crate) fn run(seed: u64, injected_bug: InjectedBug) -> Outcome {
     let mut rng = StdRng::seed_from_u64(seed);
     let shape = choose_shape(&mut rng);
-    let cluster = Cluster::new(rng.random(), shape, breakage);
+    let cluster = Cluster::new(rng.random(), shape, injected_bug);
     let mut sim = cluster.connect(rng.random());
     info!(target: "simulation", seed, ?shape, "begin");
     for node in 0..cluster.shape.nodes {
@@ -108,7 +108,7 @@ fn drive(
     }
     // The commit index has to reach every replica without another write.
     cluster.writing.store(false, Ordering::Relaxed);
-    faults.mend(sim, u64::MAX);
+    faults.clear_expired(sim, u64::MAX);
     cluster.moving.store(false, Ordering::Relaxed);
     info!(target: "simulation", "all faults have ended");
     catch_up(sim, cluster, "all faults had ended")?;

@@ -21,13 +21,13 @@ use drave_storage::{DataDirectory, Engine, EngineOptions, SharedStore};
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct RecoverArgs {
     #[command(subcommand)]
-    way: Option<Way>,
+    command: Option<RecoverCommand>,
     #[command(flatten)]
     lost_majority: quorum_loss::LostMajorityArgs,
 }
 
 #[derive(Subcommand)]
-enum Way {
+enum RecoverCommand {
     /// Describe a stopped broker's replicas as JSON, for `drave recover restore`
     Report(BrokerArgs),
     /// Restore a cluster from backups of its data directories, even if taken at different times
@@ -67,12 +67,12 @@ impl BrokerArgs {
 }
 
 pub(crate) fn run(args: RecoverArgs) -> anyhow::Result<()> {
-    match args.way {
+    match args.command {
         None => quorum_loss::run(&args.lost_majority),
-        Some(Way::Report(broker)) => report::run(&broker),
-        Some(Way::Restore(args)) => restore::run(&args),
-        Some(Way::NewCluster(args)) => new_cluster::run(&args),
-        Some(Way::Quarantine(args)) => quarantine::run(&args),
+        Some(RecoverCommand::Report(broker)) => report::run(&broker),
+        Some(RecoverCommand::Restore(args)) => restore::run(&args),
+        Some(RecoverCommand::NewCluster(args)) => new_cluster::run(&args),
+        Some(RecoverCommand::Quarantine(args)) => quarantine::run(&args),
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn run(args: &QuarantineArgs) -> anyhow::Result<()> {
     confirm(args.yes)?;
     #[expect(clippy::disallowed_methods, reason = "names a folder")]
     let time = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-    let aside = held.set_aside(time)?;
+    let aside = held.quarantine(time)?;
     DataDirectory::mark_recovered(&config.data)?;
     print_line(&format!(
         "done: start the broker, and delete {} when you no longer need the data",

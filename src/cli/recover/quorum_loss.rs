@@ -93,7 +93,7 @@ fn find_orphans(
             .and_then(|found| match found {
                 // A broker with a new disk is not a surviving replica.
                 Some(orphan) if !lost.contains(&node.broker) => Ok(Some(orphan)),
-                _ => left_with_nothing(&image, store, group, node, lost),
+                _ => all_replicas_lost(&image, store, group, node, lost),
             })
             .map_err(|reason| anyhow!("can't read {name}: {reason}"))?;
         orphans.extend(orphan.map(|orphan| (group, name, orphan)));
@@ -102,14 +102,14 @@ fn find_orphans(
 }
 
 /// Handles a group whose data is lost on all brokers. It has no voters left, and restarts empty.
-fn left_with_nothing(
+fn all_replicas_lost(
     image: &Image,
     store: &SharedStore,
     group: GroupId,
     node: ReplicaId,
     lost: &[u32],
 ) -> Result<Option<Orphan>, LogError> {
-    let replica = stored_image::left_with_nothing(image, store, group, node, lost)?;
+    let replica = stored_image::all_replicas_lost(image, store, group, node, lost)?;
     Ok(replica.map(|replica| Orphan {
         replica,
         voters: Vec::new(),

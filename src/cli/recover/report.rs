@@ -119,7 +119,7 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
         broker: directory.broker_id(),
         directory: Uuid::from_u128(directory.directory_id()),
         cluster: directory.cluster_id().map(Uuid::from_u128),
-        met: met(directory, &image),
+        met: peer_directories(directory, &image),
         known: groups.iter().map(|(group, _)| group.0).collect(),
         topics: topics.collect(),
         placed: placed.collect(),
@@ -175,8 +175,8 @@ fn first_commands(log: &SharedLog, term_history: &TermHistory) -> BTreeMap<u64, 
 
 /// Returns the data directories and incarnations that this broker has seen or that its metadata
 /// lists.
-fn met(directory: &DataDirectory, image: &Image) -> Vec<(u32, Uuid, u64)> {
-    let met = directory.met().into_iter();
+fn peer_directories(directory: &DataDirectory, image: &Image) -> Vec<(u32, Uuid, u64)> {
+    let met = directory.peer_directories().into_iter();
     let registered = image.brokers.values().map(|broker| {
         let replica = broker.replica;
         (replica.broker, replica.directory, broker.incarnation)

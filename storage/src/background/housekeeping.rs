@@ -19,7 +19,7 @@ use crate::index::reader::io_error;
 use crate::space::ledger::Pressure;
 
 /// Pause between rounds under disk pressure.
-const PAUSE_PRESSED: Duration = Duration::from_millis(100);
+const PAUSE_UNDER_PRESSURE: Duration = Duration::from_millis(100);
 /// Time in each round for estimating live bytes, while the disk has space.
 const ESTIMATING: Duration = Duration::from_millis(20);
 /// Garbage collection tries pinned segments again after this time.
@@ -92,8 +92,8 @@ impl Shared {
     }
 }
 
-fn io(doing: &'static str) -> impl FnOnce(io::Error) -> StorageError {
-    move |source| StorageError::Io { doing, source }
+fn io(operation: &'static str) -> impl FnOnce(io::Error) -> StorageError {
+    move |source| StorageError::Io { operation, source }
 }
 
 pub(crate) fn run(shared: &Shared) {
@@ -160,7 +160,7 @@ pub(crate) fn round(shared: &Shared, collector: &mut Collector) -> Next {
     let pressure = measure();
     let (estimating, pause) = match pressure {
         Pressure::None => (ESTIMATING, PAUSE),
-        Pressure::Tight | Pressure::Critical => (SLICE, PAUSE_PRESSED),
+        Pressure::Tight | Pressure::Critical => (SLICE, PAUSE_UNDER_PRESSURE),
     };
     let estimates = repeat(estimating, || {
         let estimated = index.estimate_next();

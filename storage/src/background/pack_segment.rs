@@ -61,8 +61,8 @@ impl PackSegment {
             .map_err(|source| {
                 // A failed sync may have lost any of the new pages.
                 self.seal(shared);
-                let doing = "writing to a pack segment";
-                StorageError::Io { doing, source }
+                let operation = "writing to a pack segment";
+                StorageError::Io { operation, source }
             })
     }
 

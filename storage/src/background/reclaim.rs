@@ -127,7 +127,7 @@ impl Reclaimer {
         let measured =
             (shared.measure_space()).and_then(|it| Ok((it, shared.device.space()?.free)));
         let (pressure, free) = measured.map_err(|source| StorageError::Io {
-            doing: "measuring disk space",
+            operation: "measuring disk space",
             source,
         })?;
         let table_bytes = shared.index.table_bytes();

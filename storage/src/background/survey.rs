@@ -226,7 +226,7 @@ pub(super) fn release(
 
 pub(super) fn freeing(source: io::Error) -> StorageError {
     StorageError::Io {
-        doing: "freeing a part of a segment",
+        operation: "freeing a part of a segment",
         source,
     }
 }

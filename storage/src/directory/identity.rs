@@ -120,7 +120,7 @@ impl Identity {
     /// Durably writes the identity to the directory `path`.
     pub(crate) fn write(&self, path: &Path) -> Result<(), StorageError> {
         let io = |source| StorageError::Io {
-            doing: "writing the identity of the data directory",
+            operation: "writing the identity of the data directory",
             source,
         };
         let mut bytes = serde_json::to_vec_pretty(self).map_err(|error| io(error.into()))?;

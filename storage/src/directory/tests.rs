@@ -116,7 +116,7 @@ fn the_ballast_is_deleted_to_record_a_restarted_peer_on_a_full_disk() {
     crate::files::FULL_WHILE_EXISTS.set(Some(ballast));
     let second = first.with_next();
     assert!(directory.record_peer(2, 20, &second, None).unwrap());
-    assert_eq!(directory.met(), [(2, 20, second.current())]);
+    assert_eq!(directory.peer_directories(), [(2, 20, second.current())]);
 }
 
 #[test]

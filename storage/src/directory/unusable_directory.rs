@@ -49,7 +49,7 @@ impl UnusableDirectory {
     }
 
     /// Quarantines the contents and durably leaves an empty directory. Returns the new path.
-    pub fn set_aside(self, time: u64) -> Result<PathBuf, StorageError> {
+    pub fn quarantine(self, time: u64) -> Result<PathBuf, StorageError> {
         let moved = self.move_beside(time).or_else(|beside| {
             tracing::info!(error = %beside, "the data directory can't be renamed, moving its files instead");
             self.move_inside(time)
@@ -139,7 +139,7 @@ mod tests {
                 drop(held);
                 quarantined
             } else {
-                held.set_aside(4).unwrap()
+                held.quarantine(4).unwrap()
             };
             let expected = ["data.damaged-4", "data/damaged-5"][usize::from(inside)];
             assert_eq!(

@@ -93,7 +93,7 @@ impl Committer {
             match self.step(shared) {
                 Ok(true) => {}
                 Ok(false) => shared.writer.wait_written(self.barrier),
-                Err(StorageError::Io { doing, source }) => fatal(doing, &source),
+                Err(StorageError::Io { operation, source }) => fatal(operation, &source),
                 Err(error) => fatal("writing to the journal", &error),
             }
             if let Some(sync) = self.last_sync.take() {
@@ -129,7 +129,7 @@ impl Committer {
         let size = RecordSize::of_next(&self.items, self.journal.record_bytes_max());
         shared.writer.writing(size.bytes);
         let (batch, contents) = (self.write(shared, &size)).map_err(|source| StorageError::Io {
-            doing: "writing to the journal",
+            operation: "writing to the journal",
             source,
         })?;
         shared.writer.writing(0);

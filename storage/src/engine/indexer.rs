@@ -39,7 +39,7 @@ impl Indexer {
             match self.step(shared) {
                 Ok(has_worked) if has_worked || shared.backlog.wait(deadline) => {}
                 Ok(_) => return,
-                Err(StorageError::Io { doing, source }) => fatal(doing, &source),
+                Err(StorageError::Io { operation, source }) => fatal(operation, &source),
                 Err(error) => {
                     on_corruption(&error);
                     fatal("updating the database", &error)
@@ -54,7 +54,7 @@ impl Indexer {
             return Ok(false);
         };
         let index = &shared.index;
-        let failed = |doing| move |error| failure(index.db.path(), doing, error);
+        let failed = |operation| move |error| failure(index.db.path(), operation, error);
         (index.apply(record.batch, &record.contents, record.end))
             .map_err(failed("updating the database"))?;
         last_step::APPLIED.crash_here();
@@ -84,11 +84,11 @@ impl Indexer {
 }
 
 /// Converts an error of a write to the database, which may have happened in the background.
-fn failure(path: &Path, doing: &'static str, error: rocksdb::Error) -> StorageError {
-    match io_error(path, doing, error.clone()) {
-        damaged @ StorageError::Damaged { .. } => damaged,
+fn failure(path: &Path, operation: &'static str, error: rocksdb::Error) -> StorageError {
+    match io_error(path, operation, error.clone()) {
+        damaged @ StorageError::DatabaseCorrupt { .. } => damaged,
         _ => StorageError::Io {
-            doing,
+            operation,
             source: io::Error::other(cause(path, error.into_string())),
         },
     }

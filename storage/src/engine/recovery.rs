@@ -39,7 +39,7 @@ pub(crate) fn recover(
     synced: Option<Synced>,
     open_segments: impl FnOnce() -> io::Result<Segments>,
 ) -> Result<(Index, Position), Refusal> {
-    let io = |doing| move |source: io::Error| StorageError::Io { doing, source };
+    let io = |operation| move |source: io::Error| StorageError::Io { operation, source };
     take_over(&db, synced)?;
     let segments = open_segments().map_err(io("opening the journal"))?;
     let (occupancy, flushed) = stored(&db, &segments)?;
@@ -56,7 +56,7 @@ pub(crate) fn recover(
     let replayed = replay(&segments, flushed, synced, &mut recovery);
     let end = match replayed.map_err(io("reading the journal"))? {
         Replayed::Until(end) => end,
-        Replayed::Damaged(reason) => return Err(Refusal::Lost(reason)),
+        Replayed::Corrupt(reason) => return Err(Refusal::Lost(reason)),
     };
     if end < synced {
         return Err(Refusal::Lost(format!(
@@ -153,7 +153,7 @@ fn keys_without_files(index: &Index, end: u32) -> Result<Vec<u32>, rocksdb::Erro
 /// Checks the format version. A new database, or one from a version without a journal, gets the
 /// current version.
 fn take_over(db: &DB, synced: Option<Synced>) -> Result<(), Refusal> {
-    let failed = |doing| move |error| io_error(db.path(), doing, error);
+    let failed = |operation| move |error| io_error(db.path(), operation, error);
     let found = (db.get(keys::FORMAT_KEY)).map_err(failed("reading the format version"))?;
     let version = |bytes: Vec<u8>| bytes.as_slice().try_into().map(u32::from_be_bytes);
     match found.map(version) {
@@ -186,7 +186,7 @@ fn take_over(db: &DB, synced: Option<Synced>) -> Result<(), Refusal> {
 /// complete.
 fn stored(db: &DB, segments: &Segments) -> Result<(Occupancy, Position), StorageError> {
     let failed = |error| io_error(db.path(), "reading the journal metadata", error);
-    let unreadable = || StorageError::Damaged {
+    let unreadable = || StorageError::DatabaseCorrupt {
         path: db.path().display().to_string(),
         reason: "the journal metadata cannot be decoded".to_owned(),
     };

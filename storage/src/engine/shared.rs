@@ -160,7 +160,7 @@ impl Shared {
         completion: Option<Completion>,
     ) -> Result<(), StorageError> {
         let table = match &mut write {
-            Write::Run { run, records } if RunTable::is_worth_it(records, &self.sizes) => {
+            Write::Run { run, records } if RunTable::is_large_enough(records, &self.sizes) => {
                 self.settle_runs(group)?;
                 let (id, records) = ((group.id, *run), std::mem::take(records));
                 let written =

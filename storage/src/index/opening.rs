@@ -22,7 +22,7 @@ use crate::index::reader::io_error;
 use crate::legacy::recycled_logs;
 use crate::space::sizes::Sizes;
 
-const DOING: &str = "opening the database";
+const OPERATION: &str = "opening the database";
 /// The file that holds the name of the newest manifest. RocksDB creates it with the database.
 const CURRENT: &str = "CURRENT";
 
@@ -40,7 +40,7 @@ pub(crate) fn open(
     compacts: bool,
 ) -> Result<(DB, Families), StorageError> {
     let io = |source| StorageError::Io {
-        doing: DOING,
+        operation: OPERATION,
         source,
     };
     let mut options = options::database(engine_options, sizes);
@@ -99,9 +99,9 @@ fn holds_nothing(path: &Path) -> io::Result<bool> {
 /// Converts an error from opening the database. Every error except proven corruption is retriable.
 fn failed(path: &Path, error: Error) -> StorageError {
     if ReadFailure::of_rocksdb(error.as_ref()) != ReadFailure::Corrupt {
-        return io_error(path, DOING, error);
+        return io_error(path, OPERATION, error);
     }
-    StorageError::Damaged {
+    StorageError::DatabaseCorrupt {
         path: path.display().to_string(),
         reason: error.into_string(),
     }

@@ -48,15 +48,19 @@ pub(crate) struct Reader<'a> {
     unreadable: &'a UnreadableTables,
 }
 
-/// Converts an error of RocksDB; corruption becomes [`StorageError::Damaged`].
-pub(crate) fn io_error(path: &Path, doing: &'static str, error: rocksdb::Error) -> StorageError {
+/// Converts an error of RocksDB; corruption becomes [`StorageError::DatabaseCorrupt`].
+pub(crate) fn io_error(
+    path: &Path,
+    operation: &'static str,
+    error: rocksdb::Error,
+) -> StorageError {
     match (error.kind(), ReadFailure::of_rocksdb(error.as_ref())) {
-        (ErrorKind::Corruption, ReadFailure::Corrupt) => StorageError::Damaged {
+        (ErrorKind::Corruption, ReadFailure::Corrupt) => StorageError::DatabaseCorrupt {
             path: path.display().to_string(),
-            reason: format!("{doing}: {error}"),
+            reason: format!("{operation}: {error}"),
         },
         _ => StorageError::Io {
-            doing,
+            operation,
             source: std::io::Error::other(error),
         },
     }
@@ -87,7 +91,7 @@ impl<'a> Reader<'a> {
                     return self.failed("reading a table", error);
                 }
                 let reason = error.into_string();
-                StorageError::Damaged { path: file, reason }
+                StorageError::DatabaseCorrupt { path: file, reason }
             }
             cause => StorageError::Corrupt {
                 group,
@@ -239,9 +243,9 @@ impl<'a> Reader<'a> {
         self.db.raw_iterator_cf_opt(cf, options)
     }
 
-    pub(crate) fn failed(&self, doing: &'static str, error: rocksdb::Error) -> StorageError {
+    pub(crate) fn failed(&self, operation: &'static str, error: rocksdb::Error) -> StorageError {
         self.unreadable.note(error.as_ref());
-        io_error(self.db.path(), doing, error)
+        io_error(self.db.path(), operation, error)
     }
 
     /// Returns the indexes of a range's entries that have this tag. Reads no payload.

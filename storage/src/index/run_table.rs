@@ -24,14 +24,14 @@ use crate::space::sizes::Sizes;
 const SYNC_PAUSE_RATIO: u32 = 4;
 /// The pause is limited, because a shutdown waits until the table is written.
 const SYNC_PAUSE_MAX: Duration = Duration::from_millis(100);
-const DOING: &str = "writing a table of a run";
+const OPERATION: &str = "writing a table of a run";
 
 /// An SST file that is not ingested into the database yet. The file is deleted on drop.
 pub(crate) struct RunTable(PathBuf);
 
 impl RunTable {
     /// Whether the records are large enough for a separate table.
-    pub(crate) fn is_worth_it(records: &[RunRecord], sizes: &Sizes) -> bool {
+    pub(crate) fn is_large_enough(records: &[RunRecord], sizes: &Sizes) -> bool {
         let bytes: usize = records.iter().map(|record| record.bytes.len()).sum();
         bytes >= sizes.run_table_bytes_min
     }
@@ -44,10 +44,10 @@ impl RunTable {
         records: &[RunRecord],
     ) -> Result<RunTable, StorageError> {
         let io = |source: io::Error| StorageError::Io {
-            doing: DOING,
+            operation: OPERATION,
             source,
         };
-        let failed = |error| io_error(database, DOING, error);
+        let failed = |error| io_error(database, OPERATION, error);
         let folder = folder(database);
         fs::create_dir_all(&folder).map_err(io)?;
         let first = records.first().map_or(0, |record| record.position);

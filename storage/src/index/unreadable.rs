@@ -39,7 +39,7 @@ impl UnreadableTables {
             match read_from(&database.join(&name), &mut position) {
                 Err(error) if ReadFailure::of(&error) == ReadFailure::Unreadable => {
                     self.0.lock().unpoisoned().insert(table, position);
-                    failures.push(StorageError::Damaged {
+                    failures.push(StorageError::DatabaseCorrupt {
                         path: database.display().to_string(),
                         reason: format!("table {name} is unreadable: {error}"),
                     });

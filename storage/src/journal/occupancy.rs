@@ -30,7 +30,7 @@ const ALL_DEAD_FRACTION_MIN: u64 = 6;
 const LIVE_FRACTION_AFTER_PACKING: u64 = 8;
 /// Under pressure, a segment is examined again when another 1/N of it may be dead. Under critical
 /// pressure, 1/N is enough to move its payloads, and any deletion is enough to examine it.
-const DEAD_FRACTION_MIN_PRESSED: u64 = 50;
+const DEAD_FRACTION_MIN_UNDER_PRESSURE: u64 = 50;
 
 /// The deleted payloads of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -147,7 +147,7 @@ impl Victim {
     pub(crate) fn is_worth_moving(dead: u64, bytes: u64, pressure: Pressure) -> bool {
         match pressure {
             Pressure::None | Pressure::Tight => dead * DEAD_FRACTION_MIN >= bytes,
-            Pressure::Critical => dead * DEAD_FRACTION_MIN_PRESSED >= bytes,
+            Pressure::Critical => dead * DEAD_FRACTION_MIN_UNDER_PRESSURE >= bytes,
         }
     }
 }
@@ -470,7 +470,7 @@ impl Occupancy {
             if !is_due && (bytes - dead) * LIVE_FRACTION_AFTER_PACKING > bytes {
                 return None;
             }
-            let is_small = |part: u64| part * DEAD_FRACTION_MIN_PRESSED < bytes;
+            let is_small = |part: u64| part * DEAD_FRACTION_MIN_UNDER_PRESSURE < bytes;
             let is_movable = can_move && Victim::is_worth_moving(dead, bytes, pressure);
             // On a large disk, a small part of every segment can be many times the reserve.
             let needs_holes =

@@ -11,7 +11,7 @@ pub(crate) enum Replayed {
     /// The replay ended after the last complete record.
     Until(Position),
     /// The replay stopped before a synced record. Nothing after that point can be used.
-    Damaged(String),
+    Corrupt(String),
 }
 
 pub(crate) trait Applier {
@@ -32,7 +32,7 @@ pub(crate) fn replay(
     while let Some(segment) = next {
         if segment.number != end.segment {
             if segment.previous != end {
-                return Ok(Replayed::Damaged(format!(
+                return Ok(Replayed::Corrupt(format!(
                     "{} follows byte {} of segment {}, but the journal ends at byte {} of segment {}",
                     segment.path.display(),
                     segment.previous.offset,
@@ -117,7 +117,7 @@ fn read_last(
 /// `later` proves that they are corrupt rather than torn.
 fn ended(segment: &Segment, end: Position, later: u32) -> io::Result<Replayed> {
     match record::search(segment, later)? {
-        Some(valid_at) if !CORRUPTION_AS_TORN.is_planted() => Ok(Replayed::Damaged(format!(
+        Some(valid_at) if !CORRUPTION_AS_TORN.is_planted() => Ok(Replayed::Corrupt(format!(
             "the record at byte {} of {} is corrupt, and a valid record follows at byte {valid_at}",
             end.offset,
             segment.path.display()

@@ -27,7 +27,7 @@ const IN_USE_MIN: usize = 4;
 /// Bytes of a surplus file that one step frees.
 const FREED_BYTES: u64 = 1 << 20;
 /// Bytes of a surplus file that one step frees under disk pressure.
-const FREED_BYTES_PRESSED: u64 = 32 << 20;
+const FREED_BYTES_UNDER_PRESSURE: u64 = 32 << 20;
 
 /// The segments by number.
 pub(crate) struct Segments {
@@ -237,7 +237,7 @@ impl Segments {
         };
         size.length = size.length.saturating_sub(match pressure {
             Pressure::None => FREED_BYTES,
-            Pressure::Tight | Pressure::Critical => FREED_BYTES_PRESSED,
+            Pressure::Tight | Pressure::Critical => FREED_BYTES_UNDER_PRESSURE,
         });
         let truncate = || self.device.open(&path)?.truncate(size.length);
         // A file that cannot be truncated is deleted at once.

@@ -84,7 +84,7 @@ pub(super) fn replayed(segments: &Segments) -> Result<(Vec<u64>, Position), Stri
     let mut applied = Applied::default();
     match replay(segments, START, START, &mut applied).unwrap() {
         Replayed::Until(end) => Ok((numbers(&applied), end)),
-        Replayed::Damaged(reason) => Err(reason),
+        Replayed::Corrupt(reason) => Err(reason),
     }
 }
 

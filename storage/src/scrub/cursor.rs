@@ -28,8 +28,8 @@ pub struct ScrubStep {
     /// A [`StorageError::Corrupt`] for each corrupt entry. From now on an ordinary read of the
     /// entry fails too, unless an intact copy in memory has already replaced it.
     pub corrupt: Vec<StorageError>,
-    /// The error of a table that is corrupt ([`StorageError::Damaged`]) or that the device cannot
-    /// read. The step has skipped keys in it.
+    /// The error of a table that is corrupt ([`StorageError::DatabaseCorrupt`]) or that the
+    /// device cannot read. The step has skipped keys in it.
     pub failed_table: Option<StorageError>,
 }
 

@@ -112,7 +112,7 @@ impl<'a> DeviceReader<'a> {
         match self.read(place) {
             Err(source) if ReadFailure::of(&source) == ReadFailure::Transient => {
                 Err(StorageError::Io {
-                    doing: "scrubbing the journal",
+                    operation: "scrubbing the journal",
                     source,
                 })
             }

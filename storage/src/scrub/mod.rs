@@ -230,7 +230,8 @@ fn skip_failed_table<T>(
 ) -> Result<Option<T>, StorageError> {
     match result {
         Err(error)
-            if error.is_unreadable_table() || matches!(error, StorageError::Damaged { .. }) =>
+            if error.is_unreadable_table()
+                || matches!(error, StorageError::DatabaseCorrupt { .. }) =>
         {
             step.failed_table = Some(error);
             Ok(None)

@@ -180,7 +180,11 @@ impl Ledger {
     }
 
     /// Reserves space for a job that writes over a longer time.
-    pub fn set_aside(self: &Arc<Self>, priority: Priority, bytes: u64) -> Option<Reservation> {
+    pub fn reserve_for_job(
+        self: &Arc<Self>,
+        priority: Priority,
+        bytes: u64,
+    ) -> Option<Reservation> {
         let reservation = || Reservation {
             ledger: self.clone(),
             bytes,
@@ -263,8 +267,8 @@ mod tests {
         assert!(!ledger.take_for_producer(1));
         assert!(!ledger.take(Priority::Replication, 1_200));
         assert!(ledger.take(Priority::Replication, 1_199));
-        assert!(ledger.set_aside(Priority::Cleaning, 201).is_none());
-        let reservation = ledger.set_aside(Priority::Cleaning, 200);
+        assert!(ledger.reserve_for_job(Priority::Cleaning, 201).is_none());
+        let reservation = ledger.reserve_for_job(Priority::Cleaning, 200);
         assert!(!ledger.take(Priority::Control, 101));
         assert!(ledger.take(Priority::Control, 100));
         measure(&ledger, 50_000, 10_000);

@@ -447,7 +447,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         overview.coordinators_without_leader = internal.without_leader;
         overview.coordinators_under_replicated = internal.under_replicated;
         overview.cordoned = internal.cordoned;
-        overview.weak_points = Some(internal.weak_points);
+        overview.weak_points = Some(internal.single_points_of_failure);
     }
     count_partitions(&mut overview, &mut brokers, &best.metadata, &responses);
     overview.brokers = brokers.into_values().collect();

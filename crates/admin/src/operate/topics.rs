@@ -15,7 +15,7 @@ use super::timeout_ms;
 /// The settings of a new topic. Omitted values default to the broker's settings.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Wanted {
+pub struct TopicSpec {
     /// Number of partitions; `None` for `num.partitions`.
     pub partitions: Option<i32>,
     /// Replicas of each partition; `None` for `default.replication.factor`.
@@ -25,7 +25,7 @@ pub struct Wanted {
 }
 
 /// Creates a topic, without waiting for leader elections.
-pub async fn create(cluster: &Cluster, name: &str, wanted: &Wanted) -> Result<(), ClientError> {
+pub async fn create(cluster: &Cluster, name: &str, wanted: &TopicSpec) -> Result<(), ClientError> {
     let configs = wanted.configs.iter().map(|(key, value)| {
         CreatableTopicConfig::default()
             .with_name(str_bytes(key))

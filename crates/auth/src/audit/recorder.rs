@@ -23,7 +23,7 @@ use super::event::{Event, Repeated, text};
 const WRITE_MAX: Duration = Duration::from_secs(10);
 
 /// A clock that returns milliseconds since 1970.
-pub(crate) type Now = Arc<dyn Fn() -> i64 + Send + Sync>;
+pub(crate) type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// An audit record that waits to be written.
 pub struct Queued {
@@ -58,7 +58,7 @@ pub struct Recorder {
     is_on: bool,
     /// Whether a change must be recorded before it is made.
     is_strict: bool,
-    now: Now,
+    now: Clock,
     queue: Mutex<Queue>,
     /// Wakes the writer when a record is queued.
     pub arrived: Notify,
@@ -68,7 +68,7 @@ pub struct Recorder {
 
 impl Recorder {
     /// Creates an empty queue. With `is_strict`, changes must be recorded before they are made.
-    pub fn new(broker: u32, is_on: bool, is_strict: bool, now: Now) -> Arc<Recorder> {
+    pub fn new(broker: u32, is_on: bool, is_strict: bool, now: Clock) -> Arc<Recorder> {
         Arc::new(Recorder {
             broker,
             is_on,

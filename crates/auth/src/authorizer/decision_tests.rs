@@ -144,7 +144,7 @@ impl Query {
         let host = self.host.parse().unwrap();
         let permissions = authorizer.permissions_of(format!("User:{}", self.user).into(), host);
         let Some((of, name)) = &self.resource else {
-            return permissions.have_any_topic(self.operation);
+            return permissions.allows_any_topic(self.operation);
         };
         let resource = match of {
             ResourceType::Topic => Resource::Topic(name),
@@ -152,7 +152,7 @@ impl Query {
             ResourceType::TransactionalId => Resource::TransactionalId(name),
             _ => Resource::Cluster,
         };
-        permissions.have(self.operation, resource)
+        permissions.allows(self.operation, resource)
     }
 }
 

@@ -16,7 +16,7 @@ pub struct Rollback {
 }
 
 impl Rollback {
-    fn concerns(self, called_us: u64, answered_us: u64) -> bool {
+    fn applies_to(self, called_us: u64, answered_us: u64) -> bool {
         answered_us >= self.from_us && called_us <= self.until_us
     }
 }
@@ -29,7 +29,7 @@ impl History {
         let lost = self.rollback?;
         let mut history = self.clone();
         for write in &mut history.writes {
-            if lost.concerns(write.sent_us, write.answered_us) {
+            if lost.applies_to(write.sent_us, write.answered_us) {
                 let error = "the cluster was restored to an earlier state".to_owned();
                 write.outcome = Outcome::GivenUp { error };
             }
@@ -39,7 +39,7 @@ impl History {
         }
         history.read_until_us = lost.from_us;
         history.operations.retain_mut(|operation| {
-            let is_lost = lost.concerns(operation.called_us, operation.answered_us);
+            let is_lost = lost.applies_to(operation.called_us, operation.answered_us);
             let reads = matches!(
                 operation.asked,
                 OperationKind::TopicExists { .. } | OperationKind::FetchOffset

@@ -22,7 +22,7 @@ pub(crate) struct Context {
     /// Identifies the client's connection.
     pub connection: u64,
     pub fetch_pace: Arc<FetchPace>,
-    pub rights: Permissions,
+    pub permissions: Permissions,
     /// The client's quotas, or `None` if no quota applies.
     pub quotas: Option<Arc<Client>>,
     /// The listener that accepted the connection. Responses contain the brokers' addresses for this
@@ -34,7 +34,7 @@ impl Context {
     pub(crate) fn of(
         connection: &Connection,
         header: &RequestHeader,
-        rights: Permissions,
+        permissions: Permissions,
     ) -> Context {
         Context {
             version: header.api_version,
@@ -42,7 +42,7 @@ impl Context {
             client: connection.peer,
             connection: connection.id,
             fetch_pace: connection.fetch_pace.clone(),
-            rights,
+            permissions,
             quotas: connection.quotas.client(),
             listener: connection.listener.clone(),
         }

@@ -164,7 +164,7 @@ impl Call {
 }
 
 fn guard<Req: Authorize>(request: &mut Req, context: &Context) -> Verdict<Req::Response> {
-    if context.rights.is_unrestricted() {
+    if context.permissions.is_unrestricted() {
         Verdict::Allowed
     } else {
         request.guard(context)
@@ -209,7 +209,7 @@ mod tests {
         };
         let body = body.freeze();
         let connection = Connection::new(([127, 0, 0, 1], 9).into());
-        let context = Context::of(&connection, &header, Permissions::everything());
+        let context = Context::of(&connection, &header, Permissions::unrestricted());
         let call = Call::new(context, Request { header, body }, Arc::default());
         let budget = Arc::new(Semaphore::new(5));
         let responded = call.on(&budget, |budget, _, _: ShareFetchRequest| async {

@@ -47,7 +47,11 @@ impl Dispatch for Handlers {
         let refused = connection.login.refuses(request.header.api_key);
         let close = if refused.is_some() {
             refused
-        } else if basis.is_some_and(|it| !broker.accounts.know(&broker.metadata.image(), &it)) {
+        } else if basis.is_some_and(|it| {
+            !broker
+                .accounts
+                .credential_exists(&broker.metadata.image(), &it)
+        }) {
             Some("the client's user was deleted, or its delegation token has expired")
         } else {
             None
@@ -59,7 +63,7 @@ impl Dispatch for Handlers {
         let context = broker.context(connection, &request);
         // Until a starting broker has caught up, its ACLs, share group delivery limits and disabled
         // protocols may be stale.
-        if ((!context.rights.is_unrestricted() && broker.authorizer.needs_current_acls())
+        if ((!context.permissions.is_unrestricted() && broker.authorizer.needs_current_acls())
             || is_of_share_member(&request)
             || disabled_protocols::include(broker, api(&request.header).key))
             && !broker.metadata.has_caught_up()
@@ -109,13 +113,13 @@ impl Dispatch for Handlers {
 
 impl Broker {
     fn context(&self, connection: &Connection, request: &Request) -> Context {
-        let rights = if (self.authorizer).allows_everything(|| self.metadata.has_caught_up()) {
-            Permissions::everything()
+        let permissions = if (self.authorizer).allows_everything(|| self.metadata.has_caught_up()) {
+            Permissions::unrestricted()
         } else {
             let (principal, roles) = connection.login.principal_and_roles();
             (self.authorizer).permissions_with_roles(principal, connection.peer.ip(), roles)
         };
-        Context::of(connection, &request.header, rights)
+        Context::of(connection, &request.header, permissions)
     }
 }
 

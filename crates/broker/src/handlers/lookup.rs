@@ -48,18 +48,18 @@ pub(super) fn readable_topic<'a>(
 
 /// Rejects a client that is not authorized for the operation, even if the topic does not exist.
 pub(super) fn granted<'a>(
-    rights: &Permissions,
+    permissions: &Permissions,
     operation: Operation,
     topic: &TopicRef,
     found: Result<&'a Arc<TopicHandle>, ResponseError>,
 ) -> Result<&'a Arc<TopicHandle>, ResponseError> {
     let name = match (&found, topic) {
-        _ if rights.is_unrestricted() => return found,
+        _ if permissions.is_unrestricted() => return found,
         (Ok(found), _) => &*found.topic.name,
         (Err(_), TopicRef::Name(name)) => name,
         (Err(_), TopicRef::Id(_)) => return found,
     };
-    if rights.may(operation, Resource::Topic(name)) {
+    if permissions.authorize(operation, Resource::Topic(name)) {
         found
     } else {
         Err(ResponseError::TopicAuthorizationFailed)

@@ -16,7 +16,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use drave_auth::authorizer::{Permissions, Resource};
-use drave_auth::sasl::{self, Basis};
+use drave_auth::sasl::{self, SessionCredential};
 use drave_auth::tls::Tls;
 use drave_base::log_message_rate;
 use drave_config::AuthorizerMode;
@@ -41,7 +41,7 @@ pub(crate) enum Refused {
     /// The broker does not know the cluster's users and ACLs yet.
     Starting,
     /// The password or token was sent over the network without TLS.
-    Readable,
+    Unencrypted,
 }
 
 impl Refused {
@@ -73,7 +73,7 @@ impl Refused {
                 StatusCode::FORBIDDEN,
                 "not authorized: the user needs an ACL that allows describe on the cluster",
             ),
-            Refused::Readable => (StatusCode::FORBIDDEN, unencrypted.as_str()),
+            Refused::Unencrypted => (StatusCode::FORBIDDEN, unencrypted.as_str()),
         };
         let mut response = body(status, reason);
         let challenge = match self {
@@ -105,17 +105,17 @@ pub struct Caller {
     /// Whether the principal has authenticated.
     pub is_known: bool,
     /// The principal's permissions from that address.
-    pub rights: Permissions,
+    pub permissions: Permissions,
     /// The credential whose deletion revokes the authentication.
-    pub basis: Option<Basis>,
+    pub basis: Option<SessionCredential>,
 }
 
 type Authentication = Pin<Box<dyn Future<Output = Result<Caller, Refused>> + Send>>;
 /// Authenticates a caller that connects from the given address.
-type Authenticator = Arc<dyn Fn(Proof, IpAddr) -> Authentication + Send + Sync>;
+type Authenticator = Arc<dyn Fn(PresentedCredentials, IpAddr) -> Authentication + Send + Sync>;
 
 /// The credentials that a caller presents.
-enum Proof {
+enum PresentedCredentials {
     Password(String, String),
     /// A JWT from the identity provider.
     Token(String),
@@ -167,7 +167,7 @@ impl Access {
     /// Requires the Describe permission on the cluster.
     pub(super) async fn check(&self, headers: &HeaderMap, client: Client) -> Result<(), Refused> {
         let caller = self.caller(headers, client).await?;
-        let may = (caller.rights).may(Operation::Describe, Resource::Cluster);
+        let may = (caller.permissions).authorize(Operation::Describe, Resource::Cluster);
         may.then_some(()).ok_or(Refused::Denied)
     }
 
@@ -183,20 +183,21 @@ impl Access {
                 principal: principal.unwrap_or_else(|| "User:ANONYMOUS".into()),
                 address,
                 is_known: false,
-                rights: Permissions::everything(),
+                permissions: Permissions::unrestricted(),
                 basis: None,
             });
         };
         if self.by_certificate {
             let principal = principal.ok_or(Refused::Uncertified)?;
-            return authenticator(Proof::Certificate(principal), address).await;
+            return authenticator(PresentedCredentials::Certificate(principal), address).await;
         }
         let token = bearer_token(headers).filter(|_| self.accepts_tokens);
-        let password = || credentials(headers).map(|(user, it)| Proof::Password(user, it));
-        let proof = token.map(Proof::Token).or_else(password);
+        let password =
+            || credentials(headers).map(|(user, it)| PresentedCredentials::Password(user, it));
+        let proof = token.map(PresentedCredentials::Token).or_else(password);
         let proof = proof.ok_or(Refused::Unknown)?;
         if self.tls.is_none() && !address.to_canonical().is_loopback() {
-            return Err(Refused::Readable);
+            return Err(Refused::Unencrypted);
         }
         authenticator(proof, address).await
     }
@@ -224,18 +225,18 @@ pub(super) fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
 async fn verify_proof(
     broker: &Broker,
     remembered: &LoginCache,
-    proof: Proof,
+    proof: PresentedCredentials,
     address: IpAddr,
 ) -> Result<Caller, Refused> {
     let (mut basis, mut roles) = (None, Arc::<[String]>::default());
     let principal: Arc<str> = match proof {
-        Proof::Certificate(principal) => principal,
-        Proof::Password(user, password) => {
+        PresentedCredentials::Certificate(principal) => principal,
+        PresentedCredentials::Password(user, password) => {
             authenticate(broker, remembered, &user, &password, address).await?;
-            basis = Some(Basis::Password(user.as_str().into()));
+            basis = Some(SessionCredential::Password(user.as_str().into()));
             format!("User:{user}").into()
         }
-        Proof::Token(token) => {
+        PresentedCredentials::Token(token) => {
             let proven = verify_token(broker, &token, address).await?;
             roles = proven.roles;
             format!("User:{}", proven.user).into()
@@ -243,15 +244,15 @@ async fn verify_proof(
     };
     let may_lack_acls =
         !broker.metadata.has_caught_up() && broker.authorizer.mode() == AuthorizerMode::Off;
-    let rights = (broker.authorizer).permissions_with_roles(principal.clone(), address, roles);
-    if may_lack_acls && !rights.is_unrestricted() {
+    let permissions = (broker.authorizer).permissions_with_roles(principal.clone(), address, roles);
+    if may_lack_acls && !permissions.is_unrestricted() {
         return Err(Refused::Starting);
     }
     Ok(Caller {
         principal,
         address,
         is_known: true,
-        rights,
+        permissions,
         basis,
     })
 }
@@ -261,7 +262,7 @@ async fn verify_token(
     broker: &Broker,
     token: &str,
     address: IpAddr,
-) -> Result<sasl::Proof, Refused> {
+) -> Result<sasl::ClientIdentity, Refused> {
     const MECHANISM: &str = "HTTP Bearer";
     let reason = match &broker.token_provider {
         None => "no identity provider is configured".to_owned(),
@@ -342,12 +343,14 @@ mod tests {
     #[tokio::test]
     async fn a_password_over_an_unencrypted_network_is_rejected() {
         let authenticator: Authenticator = Arc::new(|proof, address| {
-            let known = if matches!(proof, Proof::Password(user, _) if user == "alice") {
+            let is_alice =
+                matches!(proof, PresentedCredentials::Password(user, _) if user == "alice");
+            let known = if is_alice {
                 Ok(Caller {
                     principal: "User:alice".into(),
                     address,
                     is_known: true,
-                    rights: Permissions::everything(),
+                    permissions: Permissions::unrestricted(),
                     basis: None,
                 })
             } else {
@@ -370,11 +373,11 @@ mod tests {
         assert_eq!(access.check(&alice, at(here)).await, Ok(()));
         assert_eq!(
             access.check(&alice, at(there)).await,
-            Err(Refused::Readable)
+            Err(Refused::Unencrypted)
         );
         assert_eq!(
             access.check(&headers("Bearer a.b.c"), at(there)).await,
-            Err(Refused::Readable)
+            Err(Refused::Unencrypted)
         );
         let anonymous = HeaderMap::new();
         assert_eq!(

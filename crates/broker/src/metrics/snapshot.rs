@@ -192,7 +192,7 @@ impl Snapshot {
             store,
             cleaned: broker.partitions.cleaning.cleaned(),
             cleaner_postponements: broker.partitions.cleaning.postponements(),
-            disk: broker.partitions.disk.room(),
+            disk: broker.partitions.disk.space(),
             disk_reserve: broker.partitions.disk.reserve(),
             request_bytes_max: Memory::of(&broker.config).requests,
             clocks: broker.raft.clock().skews(),

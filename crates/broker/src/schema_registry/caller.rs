@@ -27,7 +27,7 @@ pub fn respond<'a>(
 ) -> BoxFuture<'a, Response<Bytes>> {
     // Boxed, so that the request is compiled in this crate and not in the caller's.
     Box::pin(async move {
-        if !caller.rights.is_unrestricted()
+        if !caller.permissions.is_unrestricted()
             && broker.authorizer.needs_current_acls()
             && !broker.metadata.has_caught_up()
         {
@@ -72,7 +72,7 @@ struct Principal<'a> {
 impl registry::Caller for Principal<'_> {
     fn is_allowed(&self, operation: registry::Operation, on: registry::Resource<'_>) -> bool {
         let (operation, topic) = permission(operation, on);
-        self.caller.rights.have(operation, resource(topic))
+        self.caller.permissions.allows(operation, resource(topic))
     }
 
     fn audit_denial(
@@ -82,7 +82,9 @@ impl registry::Caller for Principal<'_> {
         on: registry::Resource<'_>,
     ) {
         let (operation, topic) = permission(operation, on);
-        self.caller.rights.may(operation, resource(topic));
+        self.caller
+            .permissions
+            .authorize(operation, resource(topic));
     }
 
     /// With `authorizer=audit`, this records a denial and allows the operation.
@@ -93,7 +95,10 @@ impl registry::Caller for Principal<'_> {
         on: registry::Resource<'_>,
     ) -> bool {
         let (operation, topic) = permission(operation, on);
-        let is_allowed = self.caller.rights.may(operation, resource(topic));
+        let is_allowed = self
+            .caller
+            .permissions
+            .authorize(operation, resource(topic));
         if is_allowed && operation != Operation::Describe {
             let permission = (operation, topic.map(str::to_owned));
             let mut granted = self.granted.lock().unpoisoned();
@@ -140,11 +145,17 @@ impl Principal<'_> {
     /// The request was authorized with metadata that may have been stale. By now the registry has
     /// caught up, which includes the metadata.
     fn is_still_authorized(&self) -> bool {
-        let (image, Caller { rights, basis, .. }) = (self.broker.metadata.image(), self.caller);
+        let (
+            image,
+            Caller {
+                permissions, basis, ..
+            },
+        ) = (self.broker.metadata.image(), self.caller);
         let granted = self.granted.lock().unpoisoned();
-        let is_held =
-            |(operation, topic): &Permission| rights.have(*operation, resource(topic.as_deref()));
-        (basis.as_ref()).is_none_or(|basis| self.broker.accounts.know(&image, basis))
+        let is_held = |(operation, topic): &Permission| {
+            permissions.allows(*operation, resource(topic.as_deref()))
+        };
+        (basis.as_ref()).is_none_or(|basis| self.broker.accounts.credential_exists(&image, basis))
             && granted.iter().all(is_held)
     }
 
@@ -177,7 +188,7 @@ impl Principal<'_> {
             api: change.action.to_owned(),
             resource_type: change.subject.map_or("CLUSTER", |_| "SUBJECT"),
             resource: text(change.subject.unwrap_or(CLUSTER)),
-            allowed_by: allowed_by(self.broker, &self.caller.rights, &image, &needed),
+            allowed_by: allowed_by(self.broker, &self.caller.permissions, &image, &needed),
             before: Value::Null,
             after: if details.is_empty() {
                 Value::Null

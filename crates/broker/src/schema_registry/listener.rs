@@ -148,7 +148,8 @@ impl Listener {
         // As on a Kafka listener, ACLs also apply to a client that has not authenticated.
         let authorizer = &broker.authorizer;
         if !caller.is_known && !authorizer.allows_everything(|| broker.metadata.has_caught_up()) {
-            caller.rights = authorizer.permissions_of(caller.principal.clone(), caller.address);
+            caller.permissions =
+                authorizer.permissions_of(caller.principal.clone(), caller.address);
         }
         Ok(caller)
     }

@@ -29,7 +29,7 @@ pub(crate) async fn of(broker: &Arc<Broker>, permissions: &Permissions) -> Optio
     required.retain(|(topic, subject)| {
         is_current
             && !broker.registry.has_subject(subject)
-            && permissions.have(Operation::Describe, Resource::Topic(topic))
+            && permissions.allows(Operation::Describe, Resource::Topic(topic))
     });
     let mut topics: Vec<String> = required.into_iter().map(|(topic, _)| topic).collect();
     topics.dedup();

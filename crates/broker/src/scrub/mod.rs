@@ -134,7 +134,7 @@ impl Scrubber {
                 let stored_bytes = step.stored_bytes;
                 // Each pass handles its first I/O error and its first proven corruption.
                 let is_first = match failed_table {
-                    Some(StorageError::Damaged { .. }) => {
+                    Some(StorageError::DatabaseCorrupt { .. }) => {
                         self.broker.has_corrupt_table.store(true, Ordering::Relaxed);
                         !std::mem::replace(&mut self.has_proven_corruption, true)
                     }
@@ -195,7 +195,7 @@ impl Scrubber {
         // Save first, so that a restarted broker does not stop at the same table again.
         let is_saved = self.save().await?;
         // An I/O error counts as corruption only if it repeats: see `crate::unreadable_tables`.
-        let is_proven = matches!(corruption, StorageError::Damaged { .. });
+        let is_proven = matches!(corruption, StorageError::DatabaseCorrupt { .. });
         if is_saved
             && is_proven
             && are_peers_readable(&self.broker.raft).await

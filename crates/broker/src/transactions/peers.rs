@@ -27,12 +27,12 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Sent between brokers: never reorder the variants.
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    /// As [`Request::AskWithIds`], if either broker does not support [`VERIFIED_GROUP_IDS`].
-    Ask(Verification),
+    /// As [`Request::VerifyWithIds`], if either broker does not support [`VERIFIED_GROUP_IDS`].
+    Verify(Verification),
     /// As [`Request::WriteNamedMarkers`], below feature level 11.
     WriteMarkers(Markers),
     /// A verification request, with the sender's [`routing::group_ids`] of its partitions.
-    AskWithIds(Verification, Vec<Option<u64>>),
+    VerifyWithIds(Verification, Vec<Option<u64>>),
     /// Markers, with the revision of the prepared transaction.
     WriteNamedMarkers(Markers, u64),
 }
@@ -61,7 +61,7 @@ struct Verification {
 #[derive(Debug, Serialize, Deserialize)]
 enum Response {
     /// Kafka's error code; 0 if the participants are in the transaction.
-    Asked(i16),
+    ErrorCode(i16),
     /// Participants that have no marker yet.
     Missing(Participants),
     /// The participants are in the transaction, which has this revision. From feature level 11 on.
@@ -73,7 +73,7 @@ impl PeerRequest for Request {
     const SERVICE: Service = Service::Transactions;
 
     fn refuse(error: Option<FormatError>) -> Response {
-        Response::Asked(match error {
+        Response::ErrorCode(match error {
             None => ResponseError::NotCoordinator.code(),
             Some(_) => ResponseError::InvalidRequest.code(),
         })
@@ -102,9 +102,9 @@ async fn handle_request(
     };
     match verified {
         Ok(revision) => {
-            (transactions.name(revision)).map_or(Response::Asked(0), Response::Verified)
+            (transactions.name(revision)).map_or(Response::ErrorCode(0), Response::Verified)
         }
-        Err(error) => Response::Asked(error.code()),
+        Err(error) => Response::ErrorCode(error.code()),
     }
 }
 
@@ -121,8 +121,8 @@ async fn write(transactions: &Transactions, markers: Markers, revision: Option<u
 
 async fn handle(transactions: &Arc<Transactions>, request: Request) -> Response {
     match request {
-        Request::Ask(verification) => handle_request(transactions, verification, &[]).await,
-        Request::AskWithIds(verification, ids) => {
+        Request::Verify(verification) => handle_request(transactions, verification, &[]).await,
+        Request::VerifyWithIds(verification, ids) => {
             handle_request(transactions, verification, &ids).await
         }
         Request::WriteMarkers(markers) => write(transactions, markers, None).await,
@@ -172,14 +172,14 @@ impl Transactions {
         let request = if takes_ids {
             let ids =
                 routing::group_ids(&self.metadata.image(), &verification.participants).collect();
-            Request::AskWithIds(verification, ids)
+            Request::VerifyWithIds(verification, ids)
         } else {
-            Request::Ask(verification)
+            Request::Verify(verification)
         };
         match peer_calls::call(&self.raft, broker, &request, REQUEST_TIMEOUT).await {
-            Ok(Response::Asked(0)) => Ok(None),
+            Ok(Response::ErrorCode(0)) => Ok(None),
             Ok(Response::Verified(revision)) => Ok(Some(revision)),
-            Ok(Response::Asked(code)) => {
+            Ok(Response::ErrorCode(code)) => {
                 let error = ResponseError::try_from_code(code);
                 Err(error.unwrap_or(ResponseError::UnknownServerError))
             }

@@ -92,7 +92,7 @@ impl Routing {
         if let Some(last) = last.filter(|last| are_known && *last.action() == action) {
             return Some(last);
         }
-        let decision = Decision::new(action, image).given([Premise::leader(coordinator)]);
+        let decision = Decision::new(action, image).with_premises([Premise::leader(coordinator)]);
         let confirmed = Arc::new(metadata.confirm(decision).await.ok()?);
         (self.confirmed.lock().unpoisoned()).insert(id, Arc::clone(&confirmed));
         Some(confirmed)

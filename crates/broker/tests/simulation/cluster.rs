@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tracing::info;
 use turmoil::net::{TcpListener, TcpStream};
 
-use super::disk::{Breakage, Disk};
+use super::disk::{Disk, InjectedBug};
 use super::in_sync::{self, CatchingUp};
 use super::links::Links;
 use super::nodes::{Nodes, Shape};
@@ -112,7 +112,7 @@ impl Cluster {
     pub(crate) fn new(seed: u64, shape: Shape) -> Arc<Cluster> {
         let directories = (0..shape.nodes).map(|node| (100 + node as u128, Arc::default()));
         Arc::new(Cluster {
-            nodes: Arc::new(Nodes::new(seed, shape, Breakage::None)),
+            nodes: Arc::new(Nodes::new(seed, shape, InjectedBug::None)),
             is_formed: AtomicBool::new(false),
             has_faults: AtomicBool::new(false),
             faults_ended: AtomicBool::new(false),
@@ -181,7 +181,7 @@ impl Cluster {
     /// Gives the next process of a node an empty data directory.
     pub(crate) fn replace_disk(&self, node: usize) {
         info!(target: "simulation", node, "disk lost");
-        *self.node(node).disk.lock().unwrap() = Arc::new(Disk::new(node, Breakage::None));
+        *self.node(node).disk.lock().unwrap() = Arc::new(Disk::new(node, InjectedBug::None));
         let directory = &mut self.directories.lock().unwrap()[node];
         *directory = (directory.0 + 100, Arc::default());
     }

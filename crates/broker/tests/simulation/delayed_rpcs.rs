@@ -73,7 +73,7 @@ fn drive(run: &mut Run<'_>, seed: u64) -> Result<(), String> {
         faults.step(&mut run.sim, trace::now_ms());
         run.run_for(1)?;
     }
-    faults.mend(&mut run.sim, u64::MAX);
+    faults.clear_expired(&mut run.sim, u64::MAX);
     cluster.faults_ended.store(true, Ordering::Relaxed);
     cluster.writing.store(false, Ordering::Relaxed);
     run.poll(until_ms + SETTLED_MS_MAX, || is_set(&cluster.is_settled))

@@ -166,7 +166,7 @@ impl Endpoint {
         );
         Secured {
             stream: Box::new(stream),
-            proved: vec![PeerIdentity {
+            identities: vec![PeerIdentity {
                 broker: peer as u32 + 1,
                 cluster_id: None,
             }],

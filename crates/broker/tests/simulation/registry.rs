@@ -83,7 +83,7 @@ fn drive(run: &mut Run<'_>, scenario: &Scenario, seed: u64) -> Result<(), String
         faults.step(&mut run.sim, trace::now_ms());
         run.run_for(1)?;
     }
-    faults.mend(&mut run.sim, u64::MAX);
+    faults.clear_expired(&mut run.sim, u64::MAX);
     cluster.faults_ended.store(true, Ordering::Relaxed);
     scenario.wait_for_all(run, "registered after the faults", |it| &mut it.active)?;
     cluster.writing.store(false, Ordering::Relaxed);

@@ -258,7 +258,7 @@ impl Run<'_> {
             faults.step(&mut self.sim, trace::now_ms());
             self.step()?;
         }
-        faults.mend(&mut self.sim, u64::MAX);
+        faults.clear_expired(&mut self.sim, u64::MAX);
         self.faults = faults.count();
         cluster.faults_ended.store(true, Ordering::Relaxed);
         info!(target: "simulation", "all faults have ended");
@@ -304,7 +304,7 @@ impl Run<'_> {
         if cluster.random(0..2) == 0 {
             (0..cluster.shape.nodes).for_each(|node| faults.crash(&mut self.sim, node, 0));
         }
-        faults.mend(&mut self.sim, u64::MAX);
+        faults.clear_expired(&mut self.sim, u64::MAX);
         self.until(SETTLED_MS_MAX, "a broker is not in sync", || {
             cluster.catching_up().is_none()
         })
@@ -321,7 +321,7 @@ impl Run<'_> {
         for node in 0..cluster.shape.nodes {
             faults.crash(&mut self.sim, node, 0);
         }
-        faults.mend(&mut self.sim, u64::MAX);
+        faults.clear_expired(&mut self.sim, u64::MAX);
         self.run_for(SETTLED_POLL_MS)
     }
 

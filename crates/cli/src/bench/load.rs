@@ -254,7 +254,7 @@ impl Bar {
 
 /// Results in the format of `--output json`.
 #[derive(Serialize)]
-struct Figures {
+struct LoadResults {
     records: u64,
     bytes: u64,
     seconds: f64,
@@ -299,7 +299,7 @@ impl Common {
         let of = &measured.latencies;
         let ms = |quantile| of.value_at_quantile(quantile) as f64 / 1e3;
         let cpu_seconds = (!self.pid.is_empty()).then_some(measured.used.cpu_seconds);
-        let figures = Figures {
+        let figures = LoadResults {
             records: measured.records,
             bytes: measured.bytes,
             seconds,

@@ -99,7 +99,7 @@ pub(super) async fn write(
 async fn fetch_report(cluster: &Cluster, broker: &BrokerLine) -> anyhow::Result<Files> {
     let mut request = DescribeClusterRequest::default().with_endpoint_type(1);
     let fields = &mut request.unknown_tagged_fields;
-    fields.insert(report::TAG, report::question());
+    fields.insert(report::TAG, report::request_payload());
     let connection = cluster.connection(&broker.address).await?;
     let response = connection.call(&request, REPORT_TIMEOUT).await?;
     let field = response.unknown_tagged_fields.get(&report::TAG);

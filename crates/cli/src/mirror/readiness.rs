@@ -39,7 +39,7 @@ pub(super) fn messages(
 ) -> BTreeSet<String> {
     let found = findings(mirror)
         .iter()
-        .filter(|it| it.kind == kind && it.concerns(|it| selection.matches(it)));
+        .filter(|it| it.kind == kind && it.applies_to(|it| selection.matches(it)));
     found.map(|it| it.message.clone()).collect()
 }
 

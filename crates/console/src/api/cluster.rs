@@ -18,7 +18,7 @@ use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::{ApiResult, Fresh};
+use super::{ApiResult, UncachedJson};
 use crate::error::{ApiError, PathParams};
 use crate::response_cache::CachedQuery;
 use crate::{Console, history};
@@ -34,7 +34,7 @@ pub(super) async fn state(
     let shared = console.shared(&caller, CachedQuery::Cluster, load);
     let mut response = Value::clone(&*shared.await?);
     response["user"] = json!(caller.is_known.then_some(&*caller.principal));
-    Ok(Fresh(response))
+    Ok(UncachedJson(response))
 }
 
 async fn load_state(console: &Console, caller: &Caller) -> Result<Value, ApiError> {
@@ -75,7 +75,7 @@ pub(super) async fn history(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
 ) -> ApiResult<Arc<Value>> {
-    if !(caller.rights).have(Operation::Describe, Resource::Cluster) {
+    if !(caller.permissions).allows(Operation::Describe, Resource::Cluster) {
         return Err(ApiError::lacks_acl("describe on the cluster"));
     }
     let load = async {
@@ -86,7 +86,7 @@ pub(super) async fn history(
         Ok(json!({ "interval_seconds": history::INTERVAL.as_secs(), "brokers": samples }))
     };
     let shared = console.shared(&caller, CachedQuery::History, load);
-    shared.await.map(Fresh)
+    shared.await.map(UncachedJson)
 }
 
 /// Lists the reassignments in progress.
@@ -100,7 +100,7 @@ pub(super) async fn moves(
         Ok(json!({ "topics": topics, "moving": moving }))
     };
     let shared = console.shared(&caller, CachedQuery::Moves, load);
-    shared.await.map(Fresh)
+    shared.await.map(UncachedJson)
 }
 
 pub(super) async fn broker(
@@ -112,7 +112,7 @@ pub(super) async fn broker(
     let all = configs::all(&console.cluster(&caller), Owner::Broker(broker)).await?;
     let (defaults, set): (Vec<_>, Vec<_>) =
         (all.into_iter()).partition(|config| config.source == Source::Default);
-    Ok(Fresh(
+    Ok(UncachedJson(
         json!({ "broker": broker, "configs": set, "defaults": defaults }),
     ))
 }

@@ -15,7 +15,7 @@ use drave_partition::lag::Unread;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{ApiResult, Fresh};
+use super::{ApiResult, UncachedJson};
 use crate::error::{ApiError, PathParams, QueryParams};
 use crate::paging::Page;
 use crate::response_cache::CachedQuery;
@@ -53,7 +53,7 @@ pub(super) async fn list(
         Ok(json!({ "lacks": lacks, "groups": lines.collect::<Vec<_>>() }))
     };
     let shared = console.shared(&caller, CachedQuery::Groups, load);
-    Ok(Fresh(page.of(&*shared.await?, "groups", "group")))
+    Ok(UncachedJson(page.of(&*shared.await?, "groups", "group")))
 }
 
 /// Lists the groups that have offsets in a topic, with their lag in that topic.
@@ -71,14 +71,14 @@ pub(super) async fn of_topic(
         // Describe on the cluster lists all groups. Filter them, or OffsetFetch would log denials.
         let permissions = console.permissions(&caller);
         (listed.lines)
-            .retain(|it| permissions.have(Operation::Describe, Resource::Group(&it.group)));
+            .retain(|it| permissions.allows(Operation::Describe, Resource::Group(&it.group)));
         let found = select(&cluster, listed, &topic).await;
         let rows = with_lag(&console.broker, &topic, &found.lines).await;
         let lacks = found.check_complete().err().map(|lacks| lacks.to_string());
         Ok(json!({ "lacks": lacks, "groups": rows }))
     };
     let shared = console.shared(&caller, CachedQuery::TopicGroups(topic.clone()), load);
-    Ok(Fresh(page.of(&*shared.await?, "groups", "group")))
+    Ok(UncachedJson(page.of(&*shared.await?, "groups", "group")))
 }
 
 /// Returns a row for each group. A group's lag is unknown if any partition's lag is unknown.
@@ -125,7 +125,11 @@ pub(super) async fn describe(
         Ok(response)
     };
     let shared = console.shared(&caller, CachedQuery::Group(group.clone()), load);
-    Ok(Fresh(page.or_all_of(&*shared.await?, "offsets", "topic")))
+    Ok(UncachedJson(page.or_all_of(
+        &*shared.await?,
+        "offsets",
+        "topic",
+    )))
 }
 
 /// Treats negative lag as 0, because a group may have committed an offset beyond the log end.
@@ -155,8 +159,8 @@ async fn add_ages(broker: &Broker, read: &mut GroupLag) {
 
 /// Whether the caller may see the group. Describe on the cluster suffices, as for `/metrics`.
 fn may_see(permissions: &Permissions, group: &str) -> bool {
-    permissions.have(Operation::Describe, Resource::Cluster)
-        || permissions.have(Operation::Describe, Resource::Group(group))
+    permissions.allows(Operation::Describe, Resource::Cluster)
+        || permissions.allows(Operation::Describe, Resource::Group(group))
 }
 
 pub(super) async fn lag(
@@ -167,7 +171,9 @@ pub(super) async fn lag(
     if !may_see(&console.permissions(&caller), &group) {
         return Err(ApiError::lacks_acl("describe on the group"));
     }
-    Ok(Fresh(lag_chart(&console.broker, &[group.into()]).await))
+    Ok(UncachedJson(
+        lag_chart(&console.broker, &[group.into()]).await,
+    ))
 }
 
 /// Returns the lag chart of the groups with the oldest unread records.
@@ -190,7 +196,7 @@ pub(super) async fn furthest_behind(
         Ok(lag_chart(&console.broker, &groups).await)
     };
     let shared = console.shared(&caller, CachedQuery::Lag, load);
-    shared.await.map(Fresh)
+    shared.await.map(UncachedJson)
 }
 
 async fn lag_chart(broker: &Broker, groups: &[Arc<str>]) -> Value {

@@ -6,7 +6,7 @@ use drave_broker::http_server::Caller;
 use drave_metadata::mirror_api::{Description, PartitionStatus, TopicStatus};
 use serde_json::{Value, json};
 
-use super::{ApiResult, Fresh};
+use super::{ApiResult, UncachedJson};
 use crate::Console;
 use crate::error::QueryParams;
 use crate::paging::Page;
@@ -27,7 +27,7 @@ pub(super) async fn list(
         Ok(json!({ "mirrors": Vec::from_iter(all.iter().map(mirror_row)), "topics": topics }))
     };
     let shared = console.shared(&caller, CachedQuery::Mirrors, load);
-    Ok(Fresh(page.of(&*shared.await?, "topics", "name")))
+    Ok(UncachedJson(page.of(&*shared.await?, "topics", "name")))
 }
 
 fn mirror_row(mirror: &Description) -> Value {

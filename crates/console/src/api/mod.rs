@@ -59,16 +59,16 @@ async fn nothing() -> ApiError {
 }
 
 /// A JSON response that must not be cached.
-pub(crate) struct Fresh<T>(pub(crate) T);
+pub(crate) struct UncachedJson<T>(pub(crate) T);
 
-impl<T: Serialize> IntoResponse for Fresh<T> {
+impl<T: Serialize> IntoResponse for UncachedJson<T> {
     fn into_response(self) -> Response {
         let no_store = HeaderValue::from_static("no-store");
         ([(CACHE_CONTROL, no_store)], Json(self.0)).into_response()
     }
 }
 
-pub(crate) type ApiResult<T> = Result<Fresh<T>, ApiError>;
+pub(crate) type ApiResult<T> = Result<UncachedJson<T>, ApiError>;
 
 impl Console {
     /// Fails unless the broker belongs to the cluster, whether it is up or not.

@@ -10,7 +10,7 @@ use drave_metadata::remote_api::TopicStatus;
 use drave_metadata::state::acls::Operation;
 use serde_json::{Value, json};
 
-use super::{ApiResult, Fresh};
+use super::{ApiResult, UncachedJson};
 use crate::Console;
 use crate::error::QueryParams;
 use crate::paging::Page;
@@ -32,7 +32,7 @@ pub(super) async fn status(
         }))
     };
     let shared = console.shared(&caller, CachedQuery::Remote, load);
-    Ok(Fresh(page.of(&*shared.await?, "topics", "name")))
+    Ok(UncachedJson(page.of(&*shared.await?, "topics", "name")))
 }
 
 fn topic_row(topic: &TopicStatus) -> Value {
@@ -51,7 +51,7 @@ pub(super) async fn tiers(
 ) -> BTreeMap<String, TopicStatus> {
     let is_allowed = console
         .permissions(caller)
-        .have(Operation::Describe, Resource::Cluster);
+        .allows(Operation::Describe, Resource::Cluster);
     if !is_allowed || !console.broker.remote.is_used() {
         return BTreeMap::new();
     }

@@ -7,7 +7,7 @@ use drave_config::AuthorizerMode;
 use drave_metadata::state::acls::Acl;
 use serde_json::{Value, json};
 
-use super::{ApiResult, Fresh};
+use super::{ApiResult, UncachedJson};
 use crate::Console;
 use crate::error::QueryParams;
 use crate::paging::Page;
@@ -31,7 +31,7 @@ pub(super) async fn list_acls(
     };
     let shared = console.shared(&caller, CachedQuery::Acls, load).await?;
     let searched = ["principal", "resource_name"];
-    Ok(Fresh(page.searching(&shared, "acls", &searched)))
+    Ok(UncachedJson(page.searching(&shared, "acls", &searched)))
 }
 
 fn acl_row(acl: &Acl) -> Value {
@@ -56,5 +56,5 @@ pub(super) async fn list_users(
         Ok(json!({ "users": all }))
     };
     let shared = console.shared(&caller, CachedQuery::Users, load);
-    Ok(Fresh(page.of(&*shared.await?, "users", "name")))
+    Ok(UncachedJson(page.of(&*shared.await?, "users", "name")))
 }

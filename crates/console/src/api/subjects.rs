@@ -19,7 +19,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
-use super::{ApiResult, Fresh};
+use super::{ApiResult, UncachedJson};
 use crate::error::{ApiError, PathParams, QueryParams};
 use crate::paging::Page;
 use crate::response_cache::CachedQuery;
@@ -65,7 +65,7 @@ pub(super) async fn list(
         json!({ "subject": subject, "topic": topic })
     });
     let rows: Vec<Value> = rows.collect();
-    Ok(Fresh(
+    Ok(UncachedJson(
         json!({ "subjects": rows, "all": names.len(), "found": found }),
     ))
 }
@@ -78,12 +78,12 @@ pub(super) async fn of_topic(
     PathParams(topic): PathParams<String>,
 ) -> ApiResult<Value> {
     // The ACLs of a topic apply to its subjects.
-    if !(caller.rights).have(Operation::Describe, Resource::Topic(&topic)) {
+    if !(caller.permissions).allows(Operation::Describe, Resource::Topic(&topic)) {
         return Err(ApiError::lacks_acl("describe on the topic"));
     }
     let mut subjects = Vec::from(SUFFIXES.map(|suffix| format!("{topic}{suffix}")));
     subjects.retain(|it| console.broker.registry.has_subject(it));
-    Ok(Fresh(json!({ "subjects": subjects })))
+    Ok(UncachedJson(json!({ "subjects": subjects })))
 }
 
 /// Returns a subject's compatibility level, and one page of its versions, newest first.
@@ -115,7 +115,7 @@ pub(super) async fn describe(
             }
         }
     }
-    Ok(Fresh(json!({
+    Ok(UncachedJson(json!({
         "subject": subject,
         "compatibility": config.get(COMPATIBILITY_LEVEL),
         "latest": numbers.first(),
@@ -146,7 +146,7 @@ pub(super) async fn version(
     let mut response = version_row(&version);
     response["references"] = json!(version.definition.references);
     response["schema"] = Value::from(block_in_place(|| indented(&version.definition)));
-    Ok(Fresh(response))
+    Ok(UncachedJson(response))
 }
 
 /// The two versions of a diff.
@@ -176,7 +176,7 @@ pub(super) async fn diff(
     });
     response["from"] = json!(old.version);
     response["to"] = json!(new.version);
-    Ok(Fresh(response))
+    Ok(UncachedJson(response))
 }
 
 /// A text that refuses to grow beyond [`CONSOLE_SCHEMA_BYTES_MAX`].

@@ -8,7 +8,7 @@ use drave_broker::http_server::Caller;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{ApiResult, Fresh, remote};
+use super::{ApiResult, UncachedJson, remote};
 use crate::Console;
 use crate::error::{ApiError, PathParams, QueryParams};
 use crate::paging::Page;
@@ -46,7 +46,7 @@ pub(super) async fn list(
         Ok(json!({ "topics": sized.collect::<Vec<_>>() }))
     };
     let shared = console.shared(&caller, CachedQuery::Topics, load);
-    Ok(Fresh(page.of(&*shared.await?, "topics", "name")))
+    Ok(UncachedJson(page.of(&*shared.await?, "topics", "name")))
 }
 
 pub(super) async fn describe(
@@ -89,7 +89,11 @@ pub(super) async fn describe(
     };
     let shared = console.shared(&caller, CachedQuery::Topic(topic.clone()), load);
     let response = shared.await?;
-    Ok(Fresh(page.or_all_of(&response, "partitions", "partition")))
+    Ok(UncachedJson(page.or_all_of(
+        &response,
+        "partitions",
+        "partition",
+    )))
 }
 
 /// Sums a value over the partitions; `None` if any partition's value is unknown.
@@ -105,7 +109,7 @@ pub(super) async fn configs(
     let all = configs::all(&console.cluster(&caller), Owner::Topic(&topic)).await?;
     let (defaults, set): (Vec<_>, Vec<_>) =
         (all.into_iter()).partition(|config| config.source == Source::Default);
-    Ok(Fresh(
+    Ok(UncachedJson(
         json!({ "topic": topic, "configs": set, "defaults": defaults }),
     ))
 }
@@ -121,7 +125,7 @@ pub(super) async fn find_records(
     let schemas = console.schemas(&caller);
     records::find(&cluster, &schemas, &topic, &wanted)
         .await
-        .map(Fresh)
+        .map(UncachedJson)
 }
 
 pub(super) async fn one_record(
@@ -138,5 +142,5 @@ pub(super) async fn one_record(
             "{topic}-{partition} has no record at offset {offset}"
         ))
     };
-    found.map(Fresh).ok_or_else(none)
+    found.map(UncachedJson).ok_or_else(none)
 }

@@ -5,7 +5,7 @@ use drave_admin::inspect::transactions::{self, OpenTransaction};
 use drave_broker::http_server::Caller;
 use serde_json::{Value, json};
 
-use super::{ApiResult, Fresh};
+use super::{ApiResult, UncachedJson};
 use crate::Console;
 use crate::error::QueryParams;
 use crate::paging::Page;
@@ -26,7 +26,11 @@ pub(super) async fn list(
     let shared = console
         .shared(&caller, CachedQuery::Transactions, load)
         .await?;
-    Ok(Fresh(page.of(&shared, "transactions", "transactional_id")))
+    Ok(UncachedJson(page.of(
+        &shared,
+        "transactions",
+        "transactional_id",
+    )))
 }
 
 fn row(transaction: &OpenTransaction, now_ms: i64) -> Value {

@@ -42,7 +42,7 @@ impl AssignedGroup {
         if join.protocol_type != CONSUMER || !protocols.iter().any(is_common) {
             return Err(ResponseError::InconsistentGroupProtocol.into());
         }
-        if !rejoins && join.knows_member_id_required && instance_id.is_none() {
+        if !rejoins && join.supports_member_id_required && instance_id.is_none() {
             let error = ResponseError::MemberIdRequired;
             return Err(JoinRefused { error, member_id });
         }

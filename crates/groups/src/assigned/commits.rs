@@ -35,13 +35,13 @@ impl Membership for AssignedGroup {
             return self.check_member(committer.identity);
         };
         let (is_classic, epoch) = (member.classic.is_some(), committer.epoch);
-        if !is_classic && !committer.knows_epochs && !committer.is_transactional {
+        if !is_classic && !committer.supports_epochs && !committer.is_transactional {
             Err(ResponseError::UnsupportedVersion)
         } else if epoch == member.epoch
             || epoch < member.epoch && self.has_kept(member, epoch, topics)
         {
             Ok(())
-        } else if is_classic || !committer.knows_epochs {
+        } else if is_classic || !committer.supports_epochs {
             Err(ResponseError::IllegalGeneration)
         } else {
             Err(ResponseError::StaleMemberEpoch)

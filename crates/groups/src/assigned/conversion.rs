@@ -120,7 +120,7 @@ impl AssignedGroup {
             .protocols
             .first()?;
         let is_allowed = self.settings.migration_policy.downgrades() && self.stores_details();
-        if !is_allowed || !self.is_saved() || !self.queue.is_empty() || !self.knows_topics() {
+        if !is_allowed || !self.is_saved() || !self.queue.is_empty() || !self.is_image_current() {
             return None;
         }
         let mut bytes = 0;

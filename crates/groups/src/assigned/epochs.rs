@@ -56,12 +56,12 @@ impl AssignedGroup {
         self.streams.assigns_at.take_if(|at| *at <= now);
         let is_due = self.streams.assigns_at.is_none() && now >= self.next_target_at;
         // An older image may lack topics that are assigned to members.
-        if !self.needs_target || !is_due || !self.knows_topics() {
+        if !self.needs_target || !is_due || !self.is_image_current() {
             return;
         }
         self.state.metadata_index = self.image.applied_index;
         let intervals = self.settings.assignment_intervals;
-        let partitions = || target::assign(&self.state, &self.rights, &self.image);
+        let partitions = || target::assign(&self.state, &self.permissions, &self.image);
         let (targets, interval_ms) = match self.state.kind {
             Kind::Streams(_) => (self.assign_tasks(), intervals.streams_ms),
             Kind::Consumer => (partitions(), intervals.consumer_ms),
@@ -89,7 +89,7 @@ impl AssignedGroup {
 
     /// Drops deleted and unsubscribed topics from a member's outdated target.
     pub(super) fn trim_target(&mut self, id: &str) {
-        let is_outdated = self.needs_target && self.knows_topics();
+        let is_outdated = self.needs_target && self.is_image_current();
         let member = self.state.members.get(id);
         let Some(member) = member.filter(|it| is_outdated && it.streams.is_none()) else {
             return;

@@ -21,14 +21,14 @@ impl AssignedGroup {
         let id = &heartbeat.member_id;
         let member = self.state.members.get(id)?;
         let is_known = heartbeat.is_plain()
-            && !heartbeat.may_lack(&member.assigned)
+            && !heartbeat.may_have_missed(&member.assigned)
             && !self.sessions.get(id)?.lacks_tasks
             && member.classic.is_none()
             && heartbeat.epoch == member.epoch
             && (heartbeat.instance_id.is_none() || heartbeat.instance_id == member.instance_id)
             && heartbeat.client_id == member.client_id
             && heartbeat.client_host == member.client_host
-            && (member.subscription.pattern.is_empty() || self.rights.contains_key(id));
+            && (member.subscription.pattern.is_empty() || self.permissions.contains_key(id));
         let is_settled =
             self.is_saved() && !self.needs_target && !self.topics_changed && self.queue.is_empty();
         if !is_known || !is_settled || !reconcile::is_reconciled(member, self.state.epoch) {

@@ -79,7 +79,9 @@ impl AssignedGroup {
             self.put(replaced, None);
         }
         if !after.subscription.pattern.is_empty() {
-            let known = self.rights.insert(id.clone(), heartbeat.rights.clone());
+            let known = self
+                .permissions
+                .insert(id.clone(), heartbeat.permissions.clone());
             self.needs_target |= known.is_none();
         }
         self.put(id, Some(after));
@@ -262,7 +264,7 @@ impl AssignedGroup {
         };
         let owned = heartbeat.owned.as_ref();
         let after = reconcile::step(before, self.state.epoch, owned, is_free);
-        let may_lack = heartbeat.may_lack(&after.assigned)
+        let may_lack = heartbeat.may_have_missed(&after.assigned)
             || self.sessions.get(id).is_some_and(|it| it.lacks_tasks);
         let postpones = heartbeat.streams().is_some() && self.needs_target;
         let may_not_know =

@@ -124,7 +124,7 @@ pub(crate) struct AssignedGroup {
     instances: BTreeMap<String, String>,
     /// Permissions of members with a pattern subscription, from their last heartbeats. A new leader
     /// starts without them.
-    rights: BTreeMap<String, Permissions>,
+    permissions: BTreeMap<String, Permissions>,
     /// The owner of each partition: the only member that may read it.
     owners: BTreeMap<(Uuid, i32), String>,
     /// Used only by streams groups.
@@ -181,7 +181,7 @@ impl AssignedGroup {
             was_empty: members.is_empty(),
             sessions: BTreeMap::new(),
             instances: BTreeMap::new(),
-            rights: BTreeMap::new(),
+            permissions: BTreeMap::new(),
             owners: BTreeMap::new(),
             streams: StreamsState::default(),
             image,
@@ -264,7 +264,7 @@ impl AssignedGroup {
             }
             None => {
                 self.sessions.remove(id);
-                self.rights.remove(id);
+                self.permissions.remove(id);
                 self.streams.forget(id);
             }
         }
@@ -292,7 +292,8 @@ impl AssignedGroup {
             let changes = image.topics_since(&self.image);
             let resized: Vec<&str> = changes.filter_map(resized).collect();
             let are_others = !image.acls.is_unchanged_since(&self.image.acls);
-            let sees_others = are_others && self.rights.values().any(|it| !it.is_unrestricted());
+            let sees_others =
+                are_others && self.permissions.values().any(|it| !it.is_unrestricted());
             self.needs_target |= sees_others;
             self.topics_changed = self.is_subscribed(&resized);
         }
@@ -321,7 +322,7 @@ impl AssignedGroup {
     }
 
     /// Whether the image is at least as new as the one that the target was computed from.
-    fn knows_topics(&self) -> bool {
+    fn is_image_current(&self) -> bool {
         self.image.applied_index >= self.state.metadata_index
     }
 

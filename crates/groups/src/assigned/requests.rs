@@ -32,7 +32,7 @@ pub struct Heartbeat {
     /// Regular expression for the subscribed topics.
     pub pattern: Option<String>,
     /// The member's permissions, which limit the topics that its pattern matches.
-    pub rights: Permissions,
+    pub permissions: Permissions,
     /// Name of the broker-side assignor that the member prefers.
     pub assignor: Option<String>,
     /// Partitions that the member still owns.
@@ -88,7 +88,7 @@ impl Heartbeat {
 
     /// Whether the member may have missed the response with its assignment. After a failed request,
     /// a consumer sends all fields, and a member of a streams group reports its tasks.
-    pub(super) fn may_lack(&self, assigned: &Partitions) -> bool {
+    pub(super) fn may_have_missed(&self, assigned: &Partitions) -> bool {
         if self.streams().is_some() {
             return self.owned.as_ref().is_some_and(|owned| owned != assigned);
         }

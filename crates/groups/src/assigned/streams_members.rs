@@ -180,7 +180,7 @@ impl AssignedGroup {
             members.filter_map(|member| Some((member.streams.as_ref()?, &member.assigned)));
         let endpoints = (request.endpoints_epoch != endpoints_epoch)
             .then(|| endpoints::partitions(topology, &self.image, with_endpoints));
-        let missing = if self.knows_topics() {
+        let missing = if self.is_image_current() {
             self.streams.plan.missing.clone()
         } else {
             Vec::new()
@@ -215,7 +215,7 @@ impl AssignedGroup {
             add(StatusCode::AssignmentDelayed, detail.to_owned());
         }
         let fault = self.streams.plan.fault.as_ref();
-        if let Some(fault) = fault.filter(|_| self.knows_topics()) {
+        if let Some(fault) = fault.filter(|_| self.is_image_current()) {
             add(fault.code, fault.detail.clone());
         }
         if let Some(member) = &self.streams.shutdown_requested_by {
@@ -227,7 +227,7 @@ impl AssignedGroup {
             .into_iter()
             .filter(|tag| !client.tags.contains_key(*tag));
         let missing: Vec<&str> = missing.collect();
-        if request.knows_all_codes && !missing.is_empty() {
+        if request.supports_all_status_codes && !missing.is_empty() {
             let detail = format!(
                 "The member lacks client tags (client.tag.*) that are required for rack-aware \
                  standby assignment: {}.",

@@ -14,11 +14,11 @@ use super::assignors::{ASSIGNORS, Assignor, SHARE_ASSIGNOR, Subscriber, Task};
 use super::partitions::Partitions;
 use super::stored::{Member, StoredAssignedGroup, Subscription};
 
-/// Computes the target assignment, by member id. `rights` holds the permissions of the pattern
+/// Computes the target assignment, by member id. `permissions` holds the permissions of the pattern
 /// subscribers that have sent a heartbeat to this leader.
 pub(super) fn assign(
     group: &StoredAssignedGroup,
-    rights: &BTreeMap<String, Permissions>,
+    permissions: &BTreeMap<String, Permissions>,
     image: &Image,
 ) -> BTreeMap<String, Partitions> {
     let members = &group.members;
@@ -33,12 +33,14 @@ pub(super) fn assign(
     });
     let matched: BTreeMap<&str, Vec<&Arc<Topic>>> = matched.collect();
     for (id, member) in members {
-        let rights = rights.get(id);
+        let permissions = permissions.get(id);
         positions
-            .entry(view(id, member, rights))
+            .entry(view(id, member, permissions))
             .or_insert_with(|| {
-                let is_seen = |topic: &Topic| match rights {
-                    Some(rights) => rights.have(Operation::Describe, Resource::Topic(&topic.name)),
+                let is_seen = |topic: &Topic| match permissions {
+                    Some(permissions) => {
+                        permissions.allows(Operation::Describe, Resource::Topic(&topic.name))
+                    }
                     None => member.target.topics().any(|(known, _)| *known == topic.id),
                 };
                 let wanted = subscribed(&member.subscription, &matched, is_seen, image).into_iter();
@@ -57,7 +59,7 @@ pub(super) fn assign(
     let mut ordered: Vec<(&String, &Member)> = members.iter().collect();
     ordered.sort_by_key(|(id, member)| member.instance_id.as_ref().unwrap_or(id));
     let subscribers = ordered.iter().map(|(id, member)| Subscriber {
-        subscription: positions[&view(id, member, rights.get(*id))],
+        subscription: positions[&view(id, member, permissions.get(*id))],
         before: &member.target,
     });
     let task = Task {
@@ -75,13 +77,13 @@ pub(super) fn assign(
 fn view<'a>(
     id: &'a str,
     member: &'a Member,
-    rights: Option<&'a Permissions>,
+    permissions: Option<&'a Permissions>,
 ) -> (&'a Subscription, Option<(&'a str, Option<IpAddr>)>) {
     let subscription = &member.subscription;
-    let viewer = match rights {
+    let viewer = match permissions {
         _ if subscription.pattern.is_empty() => None,
         None => Some((id, None)),
-        Some(rights) => (rights.subject()).map(|it| (&*it.principal, Some(it.host))),
+        Some(permissions) => (permissions.subject()).map(|it| (&*it.principal, Some(it.host))),
     };
     (subscription, viewer)
 }

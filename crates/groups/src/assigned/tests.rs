@@ -220,7 +220,7 @@ fn a_pattern_matches_only_topics_that_the_member_may_describe() {
     let authorizer = Arc::new(Authorizer::new(&config, known));
     let mut one = Client {
         pattern: Some("topic-.*".to_owned()),
-        rights: authorizer.permissions_of("User:alice".into(), [10, 0, 0, 1].into()),
+        permissions: authorizer.permissions_of("User:alice".into(), [10, 0, 0, 1].into()),
         ..Client::new("one")
     };
     one.beat(&mut world);
@@ -287,10 +287,10 @@ fn offset_commits_and_fetches_validate_the_member_epoch() {
     };
     assert!(world.may_commit("", -1, &[]));
     one.beat(&mut world);
-    let check = |id, epoch, knows_epochs| {
+    let check = |id, epoch, supports_epochs| {
         let identity = identity(id);
         let committer = Committer {
-            knows_epochs,
+            supports_epochs,
             ..Committer::new(&identity, epoch)
         };
         world.group.check_commit(committer, &[])

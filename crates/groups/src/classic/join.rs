@@ -43,7 +43,7 @@ impl ClassicGroup {
                 self.replace_static_member(&old, join, token, now);
                 return Ok(());
             }
-        } else if join.knows_member_id_required {
+        } else if join.supports_member_id_required {
             let deadline = now + millis(join.session_timeout_ms);
             self.pending.insert(join.fresh_id.clone(), deadline);
             return Err(Refused {
@@ -154,7 +154,7 @@ impl ClassicGroup {
         if leads {
             self.leader = Some(id.clone());
         }
-        let skip_assignment = join.knows_skip_assignment;
+        let skip_assignment = join.supports_skip_assignment;
         let settled = self.phase == Phase::Stable;
         self.update_member(&id, join, None, now);
         if settled && self.select_protocol() == self.protocol {
@@ -233,7 +233,7 @@ impl ClassicGroup {
             || replaces.is_some_and(|instance| self.instances.contains_key(instance));
         let size = self.members.len() + self.pending.len();
         let pending: usize = self.pending.keys().map(String::len).sum();
-        let bytes = self.members.bytes_besides(&join.identity.member_id) + pending;
+        let bytes = self.members.bytes_excluding(&join.identity.member_id) + pending;
         if (!known && size >= self.limits.members_max)
             || bytes + join.bytes() > self.limits.bytes_max
         {

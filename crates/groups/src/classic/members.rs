@@ -127,7 +127,7 @@ impl Members {
     }
 
     /// Total size of the other members' records, excluding assignments.
-    pub(super) fn bytes_besides(&self, id: &str) -> usize {
+    pub(super) fn bytes_excluding(&self, id: &str) -> usize {
         let own = self.by_id.get(id).map(|member| &member.record);
         let own = own.map_or(0, |record| record.bytes() - record.assignment.len());
         self.bytes - self.assignment_bytes - own

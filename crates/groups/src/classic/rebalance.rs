@@ -174,7 +174,7 @@ impl ClassicGroup {
 
     /// Fails all pending requests with REBALANCE_IN_PROGRESS, because the group changes its
     /// protocol.
-    pub(crate) fn dissolve(&mut self) {
+    pub(crate) fn fail_pending_requests(&mut self) {
         self.fail_syncs(ResponseError::RebalanceInProgress);
         let members = self.members.values_mut();
         let waiters =

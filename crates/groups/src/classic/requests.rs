@@ -27,9 +27,9 @@ pub struct Join {
     /// Supported protocols with their metadata, preferred first.
     pub protocols: Vec<(String, Bytes)>,
     /// The client supports MEMBER_ID_REQUIRED (JoinGroup 4).
-    pub knows_member_id_required: bool,
+    pub supports_member_id_required: bool,
     /// The client supports `skip_assignment` (JoinGroup 9).
-    pub knows_skip_assignment: bool,
+    pub supports_skip_assignment: bool,
 }
 
 impl Join {

@@ -51,7 +51,7 @@ fn static_request(instance: &str, fresh: &str) -> Join {
     Join {
         identity,
         fresh_id: fresh.into(),
-        knows_skip_assignment: true,
+        supports_skip_assignment: true,
         ..request("")
     }
 }
@@ -243,7 +243,7 @@ fn only_the_leader_receives_the_member_list() {
 fn a_new_member_gets_member_id_required_if_its_client_supports_it() {
     let mut sim = TestScenario::new();
     let token = sim.join(Join {
-        knows_member_id_required: true,
+        supports_member_id_required: true,
         ..request("")
     });
     let refused = sim.refused(token);
@@ -360,7 +360,7 @@ fn a_rejoining_static_leader_with_an_old_client_is_not_reported_as_leader() {
     sim.sync("first", 1, &[("first", "all")]);
     sim.store_all();
     let older = Join {
-        knows_skip_assignment: false,
+        supports_skip_assignment: false,
         ..static_request("i", "second")
     };
     let token = sim.join(older);
@@ -671,7 +671,7 @@ fn check_sums(members: &Members) {
         let others = records.iter().filter(|other| other.id != one.id);
         let others: Vec<&&MemberRecord> = others.collect();
         let sizes = others.iter().map(|it| it.bytes() - it.assignment.len());
-        assert_eq!(members.bytes_besides(&one.id), sizes.sum::<usize>());
+        assert_eq!(members.bytes_excluding(&one.id), sizes.sum::<usize>());
         let supports = |record: &MemberRecord, name: &str| {
             let mut protocols = record.protocols.iter();
             protocols.any(|(own, _)| own == name)
@@ -710,10 +710,15 @@ proptest! {
             fresh += 1;
             match act {
                 Act::Join(who) => {
-                    let knows_member_id_required = who % 2 == 0;
+                    let supports_member_id_required = who % 2 == 0;
                     let fresh_id = format!("m{fresh}");
                     let protocols = offered(fresh);
-                    sim.join(Join { fresh_id, knows_member_id_required, protocols, ..request("") });
+                    sim.join(Join {
+                        fresh_id,
+                        supports_member_id_required,
+                        protocols,
+                        ..request("")
+                    });
                 }
                 Act::JoinStatic(who) => {
                     sim.join(static_request(&format!("i{who}"), &format!("s{fresh}")));

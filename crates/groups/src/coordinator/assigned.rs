@@ -105,7 +105,7 @@ impl Coordinator {
             // Try the join on a copy first, so that a rejected member does not disturb the group.
             converted().admit(joining, self.now())?;
         }
-        classic.dissolve();
+        classic.fail_pending_requests();
         self.flush(locked);
         locked.entry().convert(Group::Assigned(converted().into()));
         Ok(())

@@ -67,7 +67,7 @@ impl Coordinator {
                 continue;
             };
             let decision = Decision::new(expiry, metadata.image())
-                .given([Premise::leader(&self.group), Premise::Time(now)]);
+                .with_premises([Premise::leader(&self.group), Premise::Time(now)]);
             match metadata.confirm(decision).await {
                 Ok(expiry) => self.expire(expiry).await,
                 Err(error) => debug!(%coordinator, %error, "postponed offset expiration"),
@@ -210,7 +210,7 @@ fn is_unsubscribed(term: &Term, group: &str, topic: &str) -> bool {
             Group::Classic(classic) => classic.phase() == Phase::Stable,
             Group::Assigned(assigned) => !assigned.state().members.is_empty(),
         };
-        is_settled && live.group.knows_subscriptions() && !live.group.is_subscribed(topic)
+        is_settled && live.group.can_read_subscriptions() && !live.group.is_subscribed(topic)
     })
 }
 

@@ -30,17 +30,17 @@ pub struct Committed {
 }
 
 impl Coordinator {
-    /// Commits the offsets of a member, or of a standalone consumer (generation -1). `knows_epochs`
-    /// is false for request versions that predate member epochs.
+    /// Commits the offsets of a member, or of a standalone consumer (generation -1).
+    /// `supports_epochs` is false for request versions that predate member epochs.
     pub async fn commit(
         &self,
         group: &str,
         identity: &Identity,
         generation: i32,
-        knows_epochs: bool,
+        supports_epochs: bool,
         topics: Vec<TopicCommit>,
     ) -> Result<(), ResponseError> {
-        self.commit_with_retention(group, identity, generation, knows_epochs, topics, None)
+        self.commit_with_retention(group, identity, generation, supports_epochs, topics, None)
             .await
     }
 
@@ -51,12 +51,12 @@ impl Coordinator {
         group: &str,
         identity: &Identity,
         generation: i32,
-        knows_epochs: bool,
+        supports_epochs: bool,
         topics: Vec<TopicCommit>,
         retention_ms: Option<i64>,
     ) -> Result<(), ResponseError> {
         let committer = Committer {
-            knows_epochs,
+            supports_epochs,
             ..Committer::new(identity, generation)
         };
         let write = {
@@ -213,7 +213,7 @@ impl Coordinator {
             if !locked.exists() || locked.group().group_type() == GroupType::Share {
                 return Err(ResponseError::GroupIdNotFound);
             }
-            if !locked.group().knows_subscriptions() {
+            if !locked.group().can_read_subscriptions() {
                 return Err(ResponseError::NonEmptyGroup);
             }
             for (id, name, partitions) in topics {
@@ -241,7 +241,7 @@ impl Locked<'_> {
         topics: &[TopicCommit],
     ) -> Result<(), ResponseError> {
         let is_missing = committer.epoch >= 0 && !self.exists();
-        if is_missing && !committer.knows_epochs {
+        if is_missing && !committer.supports_epochs {
             Err(ResponseError::IllegalGeneration)
         } else if is_missing || self.group().group_type() == GroupType::Share {
             Err(ResponseError::GroupIdNotFound)

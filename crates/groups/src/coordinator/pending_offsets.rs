@@ -93,7 +93,7 @@ impl Coordinator {
     pub async fn commit_in_transaction(
         &self,
         identity: &Identity,
-        knows_epochs: bool,
+        supports_epochs: bool,
         mut pending: CommitPendingOffsets,
         confirmed: impl Future<Output = Result<Option<u64>, ResponseError>>,
     ) -> Result<(), ResponseError> {
@@ -104,7 +104,7 @@ impl Coordinator {
             identity,
             epoch,
             is_transactional: true,
-            knows_epochs,
+            supports_epochs,
         };
         if commit.topics.is_empty() {
             return self.lock(group)?.check_commit(committer, &[]);

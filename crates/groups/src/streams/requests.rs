@@ -30,7 +30,7 @@ pub struct StreamsHeartbeat {
     /// Epoch of the endpoint-to-partitions map that the member last received.
     pub endpoints_epoch: i32,
     /// The client supports every status code.
-    pub knows_all_codes: bool,
+    pub supports_all_status_codes: bool,
 }
 
 impl StreamsHeartbeat {

@@ -48,7 +48,7 @@ impl Secured {
         let file = self.write("broker.pem", &key.unwrap());
         let access = Access {
             tls: Some(Tls::load(TlsSettings::of_file(&file, Some(clients)), "localhost").unwrap()),
-            login: Rule::Nobody,
+            login: Rule::Disabled,
             listener: Arc::default(),
         };
         start_with(options(), access).await.0

@@ -5,7 +5,7 @@ use super::*;
 fn two() -> (Server, Arc<Echo>) {
     let access = Access {
         tls: None,
-        login: Rule::Nobody,
+        login: Rule::Disabled,
         listener: Arc::default(),
     };
     start_on(options(), &[access.clone(), access])

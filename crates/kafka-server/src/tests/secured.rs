@@ -74,7 +74,7 @@ async fn responses_of_every_size_arrive_intact_over_tls() {
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
     let access = Access {
         tls: Some(Tls::load(TlsSettings::of_file(&file, None), "localhost").unwrap()),
-        login: Rule::Nobody,
+        login: Rule::Disabled,
         listener: Arc::default(),
     };
     let (server, _) = start_with(options(), access).await;

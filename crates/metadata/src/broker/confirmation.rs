@@ -146,7 +146,7 @@ impl<A> Decision<A> {
     }
 
     /// Adds premises.
-    pub fn given(mut self, premises: impl IntoIterator<Item = Premise>) -> Decision<A> {
+    pub fn with_premises(mut self, premises: impl IntoIterator<Item = Premise>) -> Decision<A> {
         self.premises.extend(premises);
         self
     }

@@ -74,10 +74,11 @@ impl MembershipRun {
         let Ok(leader_term) = self.group.leader_term() else {
             return RunOutcome::Blocked;
         };
-        let decision = Decision::new(self.placement.clone(), self.metadata.image()).given([
-            Premise::Placement(self.place, self.placement.clone()),
-            Premise::leader(&self.group),
-        ]);
+        let decision =
+            Decision::new(self.placement.clone(), self.metadata.image()).with_premises([
+                Premise::Placement(self.place, self.placement.clone()),
+                Premise::leader(&self.group),
+            ]);
         match self.metadata.confirm(decision).await {
             Ok(target) => self.change_members(&leader_term, &target).await,
             Err(error) => {

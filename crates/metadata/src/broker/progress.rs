@@ -31,14 +31,14 @@ fn is_ready(raft: &RaftNode, group: GroupId) -> bool {
     let Some(open) = raft.group(group) else {
         return false;
     };
-    let learns = || learns_alone(open.replica(), &open.status());
+    let learns = || is_plain_learner(open.replica(), &open.status());
     raft.leadership(group).is_some()
         && (open.is_full_voter() || group == METADATA_GROUP && learns())
 }
 
 /// Whether the replica is a learner that is not replacing a voter. A voter whose disk was lost
 /// still counts towards the majority, so its group tolerates one failure fewer than it appears to.
-fn learns_alone(here: ReplicaId, status: &GroupStatus) -> bool {
+fn is_plain_learner(here: ReplicaId, status: &GroupStatus) -> bool {
     let is_replacing = (status.voters.iter()).any(|voter| voter.broker == here.broker);
     !is_replacing && status.learners.contains(&here)
 }
@@ -57,7 +57,7 @@ mod tests {
                 learners: learners.to_vec(),
                 ..GroupStatus::default()
             };
-            learns_alone(new, &status)
+            is_plain_learner(new, &status)
         };
         assert!(!takes_part(&[old, other], &[new]));
         assert!(!takes_part(&[other], &[]));

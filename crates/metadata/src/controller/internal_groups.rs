@@ -71,7 +71,7 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
             continue;
         };
         let (disks, peers) = (metadata.capacity.disks.load_full(), metadata.raft.peers());
-        let hosts = seen.look(&metadata.image(), &disks, &peers, Instant::now());
+        let hosts = seen.record_uptimes(&metadata.image(), &disks, &peers, Instant::now());
         if !plan::is_unsettled(&hosts) {
             follow_with_replicas(&metadata, &group, &hosts).await;
             follow_with_voters(&metadata, &group, &hosts).await;
@@ -184,7 +184,7 @@ struct Uptime {
 
 impl Seen {
     /// Records which registered brokers are up now.
-    fn look(
+    fn record_uptimes(
         &mut self,
         image: &Image,
         disks: &Disks,

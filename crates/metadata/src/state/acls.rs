@@ -237,7 +237,7 @@ impl fmt::Display for Found<'_> {
 
 /// The result of an authorization check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer<'a> {
+pub enum AclDecision<'a> {
     /// Denied by this ACL, which may be one of several.
     Denied(Found<'a>),
     /// This ACL allows the operation, and no ACL denies it.
@@ -358,7 +358,7 @@ impl Acls {
         roles: &[String],
         operation: Operation,
         (resource_type, resource): (ResourceType, &str),
-    ) -> Answer<'_> {
+    ) -> AclDecision<'_> {
         let mut has_any = false;
         let mut allowed = None;
         for (pattern, name, entries) in self.about(resource_type, resource) {
@@ -379,16 +379,16 @@ impl Acls {
                         entry,
                     };
                     match entry.permission {
-                        Permission::Deny => return Answer::Denied(found),
+                        Permission::Deny => return AclDecision::Denied(found),
                         Permission::Allow => allowed = allowed.or(Some(found)),
                     }
                 }
             }
         }
         match allowed {
-            Some(found) => Answer::Allowed(found),
-            None if has_any => Answer::NoMatchingAcl,
-            None => Answer::WithoutAcls,
+            Some(found) => AclDecision::Allowed(found),
+            None if has_any => AclDecision::NoMatchingAcl,
+            None => AclDecision::WithoutAcls,
         }
     }
 

@@ -291,7 +291,7 @@ mod format1 {
                 applied_index: old.image.applied_index,
                 feature_level: FeatureLevel::default(),
                 offsets_topic: None,
-                elsewhere: Default::default(),
+                foreign_brokers: Default::default(),
             };
             // The version that wrote this format did not update placements when a broker registered
             // a new directory. Later versions do, so update them to get the same state.
@@ -371,7 +371,7 @@ mod tests {
             applied_index: 6,
             feature_level: FeatureLevel::default(),
             offsets_topic: None,
-            elsewhere: Default::default(),
+            foreign_brokers: Default::default(),
         };
         State {
             image: Arc::new(image),

@@ -44,14 +44,14 @@ struct Quota {
     name: &'static str,
     of_ip: bool,
     /// The maximum of an integer quota; `None` if fractions are allowed.
-    whole_max: Option<f64>,
+    integer_max: Option<f64>,
 }
 
-const fn quota(name: &'static str, of_ip: bool, whole_max: Option<f64>) -> Quota {
+const fn quota(name: &'static str, of_ip: bool, integer_max: Option<f64>) -> Quota {
     Quota {
         name,
         of_ip,
-        whole_max,
+        integer_max,
     }
 }
 
@@ -130,7 +130,7 @@ pub fn check_quota(entity: &Entity, name: &str, value: f64) -> Result<(), Invali
     let Some(quota) = quotas.find(|quota| quota.name == name && quota.of_ip == of_ip) else {
         return Err(InvalidQuota::Unsupported(name.to_owned()));
     };
-    let is_valid = match quota.whole_max {
+    let is_valid = match quota.integer_max {
         Some(max) => value <= max && value.fract() == 0.0,
         None => value.is_finite(),
     };
@@ -166,7 +166,7 @@ fn user_of(entity: &Entity) -> Option<&String> {
 impl Clients {
     /// Whether configs can be stored for an entity: the entity already has configs, or the limit on
     /// entities is not reached.
-    pub fn has_room_for(&self, entity: &Entity) -> bool {
+    pub fn has_capacity_for(&self, entity: &Entity) -> bool {
         self.quotas.len() + self.users.len() < CLIENT_ENTITIES_MAX
             || !self.configs_of(entity).is_empty()
     }

@@ -91,7 +91,7 @@ pub struct Image {
     /// Brokers whose last registration was in the cluster that this data directory was copied from.
     /// Set only in published images.
     #[serde(skip)]
-    pub elsewhere: BTreeSet<u32>,
+    pub foreign_brokers: BTreeSet<u32>,
 }
 
 impl Image {
@@ -109,14 +109,14 @@ impl Image {
     /// Returns a broker, unless its address belongs to another cluster and must not be advertised.
     pub fn advertised_broker(&self, broker: u32) -> Option<&Arc<BrokerRegistration>> {
         let known = self.brokers.get(&broker);
-        known.filter(|_| !self.elsewhere.contains(&broker))
+        known.filter(|_| !self.foreign_brokers.contains(&broker))
     }
 
     /// Returns the unfenced brokers, except those whose address belongs to another cluster.
     pub fn advertised_brokers(&self) -> impl Iterator<Item = &Arc<BrokerRegistration>> {
         let known = self.brokers.iter();
         known
-            .filter(|(id, broker)| !broker.fenced && !self.elsewhere.contains(id))
+            .filter(|(id, broker)| !broker.fenced && !self.foreign_brokers.contains(id))
             .map(|(_, broker)| broker)
     }
 

@@ -540,10 +540,10 @@ impl MetadataMachine {
     fn publish(&self) {
         let mut image = Image::clone(&self.state.image);
         image.offsets_topic = internal_topic::derive(&image, &self.published.borrow());
-        let elsewhere = (image.brokers.iter())
+        let foreign_brokers = (image.brokers.iter())
             .filter(|(_, broker)| (self.is_left_behind)(&broker.peer_address))
             .map(|(id, _)| *id);
-        image.elsewhere = elsewhere.collect();
+        image.foreign_brokers = foreign_brokers.collect();
         let before = self.published.send_replace(Arc::new(image));
         assert!(
             before.applied_index <= self.state.image.applied_index,

@@ -39,7 +39,7 @@ pub fn groups(image: &Image) -> impl Iterator<Item = (GroupId, String)> {
 
 /// Returns a node's replica of a group if every replica of the group has lost its disk, including
 /// this node's. Such a group can only restart empty.
-pub fn left_with_nothing(
+pub fn all_replicas_lost(
     image: &Image,
     store: &SharedStore,
     group: GroupId,

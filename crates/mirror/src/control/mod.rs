@@ -56,7 +56,7 @@ struct Control<'a> {
     /// Each last stable offset that is held back by an open transaction, with the time at which it
     /// was first seen.
     open_since: BTreeMap<TopicPartition, (i64, Instant)>,
-    armed: promotion::Quiet,
+    armed: promotion::WriteWatch,
 }
 
 pub(crate) async fn run(link: Arc<Link>) {
@@ -143,7 +143,7 @@ impl Control<'_> {
             obsolete: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
             open_since: BTreeMap::new(),
-            armed: promotion::Quiet::default(),
+            armed: promotion::WriteWatch::default(),
             known_groups: BTreeSet::new(),
         })
     }

@@ -78,7 +78,7 @@ impl Control<'_> {
         }
         // A local commit in a promoted topic also shows that a group has migrated to this cluster.
         let ids = BTreeSet::from_iter(image.mirrors.topics_of(&self.link.name).map(|it| it.1.id));
-        let (stored, is_complete) = stored_offsets::gather(&self.link.broker, &ids).await;
+        let (stored, is_complete) = stored_offsets::collect(&self.link.broker, &ids).await;
         if !is_complete {
             let kind = if image.feature_level < MIRROR_COPIES {
                 FindingKind::Warning

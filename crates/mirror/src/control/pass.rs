@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::Control;
-use super::readiness::{self, Bounds, Facts};
+use super::readiness::{self, Bounds, PartitionFacts};
 use super::report::{Report, SourceBounds};
 use crate::preview::{self, Preview};
 use crate::source::{self, Bound, Layout, Remote};
@@ -44,7 +44,7 @@ impl Control<'_> {
         let topics = self
             .link
             .broker
-            .gather(&self.link.name)
+            .collect_description(&self.link.name)
             .await
             .map_err(problems::local)?
             .topics;
@@ -101,7 +101,7 @@ impl Control<'_> {
         }
         self.open_since = open;
         let mut previews = BTreeMap::new();
-        for (place, preview) in preview::gather(&self.link.broker, needed).await {
+        for (place, preview) in preview::collect(&self.link.broker, needed).await {
             previews.extend(
                 self.complete_preview(layout, &place, preview, &report.bounds)
                     .await
@@ -120,7 +120,7 @@ impl Control<'_> {
                 let place = (topic.name.clone(), index);
                 let preview = previews.get(&place);
                 let source = report.bounds[&place].as_ref();
-                let facts = Facts {
+                let facts = PartitionFacts {
                     source: source.map(|it| Bounds {
                         start: preview.map_or(it.start, |it| it.1),
                         ..*it

@@ -26,14 +26,14 @@ const WARNINGS_MAX: usize = 20;
 
 /// Watches the source for writes.
 #[derive(Default)]
-pub(super) struct Quiet {
+pub(super) struct WriteWatch {
     /// The first and the latest observed offsets of each partition.
     partitions: BTreeMap<TopicPartition, (Bounds, Bounds)>,
     /// The time of each topic's last change.
     changed: BTreeMap<String, Instant>,
 }
 
-impl Quiet {
+impl WriteWatch {
     /// Records the offsets of the watched topics, and forgets the other topics. An unreadable
     /// partition counts as a change, because its producers may be waiting for it.
     fn observe(&mut self, bounds: &SourceBounds, is_watched: impl Fn(&str) -> bool) {
@@ -62,7 +62,7 @@ impl Quiet {
     }
 
     /// Whether the topic had been quiet for the period at time `at`, and has been since.
-    fn has_lasted(&self, topic: &str, quiet_ms: u32, at: Instant) -> bool {
+    fn has_been_quiet(&self, topic: &str, quiet_ms: u32, at: Instant) -> bool {
         self.changed
             .get(topic)
             .is_some_and(|it| *it + Duration::from_millis(quiet_ms.into()) <= at)
@@ -86,7 +86,7 @@ impl Quiet {
 impl Control<'_> {
     /// Returns `None` if the promotion was cancelled, or this broker is no longer the controller.
     pub(super) async fn decide(&mut self, promotion: &Promotion) -> Option<Verdict> {
-        let (link, started, mut quiet) = (self.link, Instant::now(), Quiet::default());
+        let (link, started, mut quiet) = (self.link, Instant::now(), WriteWatch::default());
         let image = link.broker.metadata.image();
         let in_phase = |phase| {
             BTreeSet::from_iter(
@@ -110,10 +110,10 @@ impl Control<'_> {
                     .get(it)
                     .is_some_and(|it| it.phase == Phase::Draining)
             });
-            let is_quiet = |quiet: &Quiet| {
+            let is_quiet = |quiet: &WriteWatch| {
                 topics
                     .iter()
-                    .all(|it| quiet.has_lasted(it, promotion.quiet_ms, at))
+                    .all(|it| quiet.has_been_quiet(it, promotion.quiet_ms, at))
             };
             let closing = if is_quiet(&quiet) {
                 topics.clone()
@@ -143,7 +143,10 @@ impl Control<'_> {
                 }
                 Some(it) => &it.message,
                 None if was_quiet && is_quiet(&quiet) => {
-                    let warnings = report.findings.iter().filter(|it| it.concerns(is_selected));
+                    let warnings = report
+                        .findings
+                        .iter()
+                        .filter(|it| it.applies_to(is_selected));
                     let warnings = warnings
                         .take(WARNINGS_MAX)
                         .map(|it| it.message.clone())
@@ -172,13 +175,13 @@ impl Control<'_> {
                 .filter_map(|(name, it)| Some((name.clone(), it.armed_quiet_ms()?))),
         );
         let mut due = armed.clone();
-        due.retain(|name, ms| self.armed.has_lasted(name, *ms, at));
+        due.retain(|name, ms| self.armed.has_been_quiet(name, *ms, at));
         closing.extend(due.keys().cloned());
         let report = self.pass(&closing).await;
         self.armed
             .observe(&report.bounds, |it| armed.contains_key(it));
         due.retain(|name, ms| {
-            self.armed.has_lasted(name, *ms, at)
+            self.armed.has_been_quiet(name, *ms, at)
                 && readiness::obstacle(&report.findings, |it| it == name).is_none()
         });
         let topics = Vec::from_iter(due.keys().filter_map(|name| {

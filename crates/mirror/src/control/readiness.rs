@@ -30,7 +30,7 @@ pub(super) struct Bounds {
 }
 
 /// The controller's information about a partition.
-pub(super) struct Facts<'a> {
+pub(super) struct PartitionFacts<'a> {
     pub source: Result<Bounds, &'a Problem>,
     pub status: Option<&'a PartitionStatus>,
     pub copy: Option<&'a PartitionCopy>,
@@ -79,7 +79,7 @@ pub(super) fn of_hidden_groups(has_pattern: bool) -> Finding {
     finding(if has_pattern { Warning } else { Blocked }, None, message)
 }
 
-pub(super) fn of_partition(topic: &str, index: i32, facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn of_partition(topic: &str, index: i32, facts: &PartitionFacts<'_>) -> Vec<Finding> {
     let mut found = Vec::from_iter(facts.copy.and_then(restarts));
     let problems = facts
         .source
@@ -138,7 +138,7 @@ fn restarts(copy: &PartitionCopy) -> Option<(FindingKind, String)> {
 fn transaction(
     source: Bounds,
     status: &PartitionStatus,
-    facts: &Facts<'_>,
+    facts: &PartitionFacts<'_>,
 ) -> Option<(FindingKind, String)> {
     let copied = status.transactions.iter().map(|it| it.first_offset).min();
     let offset = (source.stable < source.end)
@@ -169,7 +169,7 @@ fn transaction(
     )
 }
 
-fn unread_records(source: Bounds, facts: &Facts<'_>) -> Option<(FindingKind, String)> {
+fn unread_records(source: Bounds, facts: &PartitionFacts<'_>) -> Option<(FindingKind, String)> {
     let Some(preview) = facts.preview else {
         let kind = if facts.has_previews { Pending } else { Warning };
         let text = "was not checked for unread records: its leader is unavailable or not upgraded";
@@ -212,7 +212,7 @@ pub(super) fn obstacle(
 ) -> Option<&Finding> {
     findings
         .iter()
-        .filter(|it| it.kind != Warning && it.concerns(&is_selected))
+        .filter(|it| it.kind != Warning && it.applies_to(&is_selected))
         .min()
 }
 
@@ -237,8 +237,8 @@ mod tests {
         }
     }
 
-    fn ready(status: &PartitionStatus) -> Facts<'_> {
-        Facts {
+    fn ready(status: &PartitionStatus) -> PartitionFacts<'_> {
+        PartitionFacts {
             source: Ok(SOURCE),
             status: Some(status),
             copy: None,
@@ -249,7 +249,7 @@ mod tests {
         }
     }
 
-    fn kind(facts: &Facts<'_>) -> Option<FindingKind> {
+    fn kind(facts: &PartitionFacts<'_>) -> Option<FindingKind> {
         of_partition("orders", 0, facts)
             .iter()
             .map(|it| it.kind)
@@ -274,7 +274,7 @@ mod tests {
             Some(Lag)
         );
         assert_eq!(
-            kind(&Facts {
+            kind(&PartitionFacts {
                 status: None,
                 ..ready(&copied())
             }),
@@ -290,14 +290,14 @@ mod tests {
             ..copied()
         };
         assert_eq!(
-            kind(&Facts {
+            kind(&PartitionFacts {
                 source: Err(&down),
                 ..ready(&copied())
             }),
             Some(Pending)
         );
         assert_eq!(
-            kind(&Facts {
+            kind(&PartitionFacts {
                 source: Err(&down),
                 ..ready(&stopped)
             }),
@@ -322,7 +322,7 @@ mod tests {
             });
             let positions = &[("batch".to_owned(), offset)];
             assert_eq!(
-                kind(&Facts {
+                kind(&PartitionFacts {
                     preview,
                     positions,
                     ..ready(&copied())
@@ -349,7 +349,7 @@ mod tests {
             (900_001, 9, Transaction),
             (900_001, 10, Blocked),
         ] {
-            let facts = Facts {
+            let facts = PartitionFacts {
                 source: Ok(Bounds {
                     stable: 40,
                     ..SOURCE
@@ -378,7 +378,7 @@ mod tests {
                 ..PartitionCopy::default()
             };
             assert_eq!(
-                kind(&Facts {
+                kind(&PartitionFacts {
                     copy: Some(&copy),
                     ..ready(&copied())
                 }),

@@ -24,12 +24,12 @@ pub(super) fn mask_odd_keys(body: Bytes) -> Bytes {
     let mut masked = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let (key, rest) = part.split_at(part.find('<').unwrap_or(0));
-        masked.extend([tag, if is_odd(key) { MASK } else { key }, rest]);
+        masked.extend([tag, if needs_masking(key) { MASK } else { key }, rest]);
     }
     masked.into()
 }
 
-fn is_odd(key: &str) -> bool {
+fn needs_masking(key: &str) -> bool {
     let character = |reference: &str| {
         let (number, _) = reference.split_once(';')?;
         let (digits, radix) = number.strip_prefix('x').map_or((number, 10), |it| (it, 16));

@@ -75,7 +75,7 @@ pub(crate) async fn free_space_for_copy(
 ) {
     let log = Arc::clone(&replica.log);
     let freed = partitions.run_blocking(move || Ok(log.store().size_on_disk()));
-    let free = partitions.disk.room().free;
+    let free = partitions.disk.space().free;
     if freed.await.is_ok_and(|freed| free + freed >= bytes) {
         // The last record stays, so that the log reaches the end of the copy.
         let end = replica.view.high_watermark().min(prefix_end);

@@ -193,7 +193,7 @@ impl Purger {
         let limit = if is_under_pressure {
             0
         } else {
-            disk.room().total / SLACK_DISK_SHARE
+            disk.space().total / SLACK_DISK_SHARE
         };
         let waiting = self.purged.values_mut().filter(|it| !it.is_rebuilt);
         let slacks = waiting.map(|it| (it.slack_bytes, it));

@@ -184,7 +184,7 @@ async fn check(
     let offset = offset?.filter(|_| replica.view.local_start_offset() == start);
     progress.trimming.store(offset.is_some(), Ordering::Relaxed);
     let time = cutoff.map(|_| Premise::Time(now_ms));
-    Ok(offset.map(|offset| replica.decide(Trim { offset }, image).given(time)))
+    Ok(offset.map(|offset| replica.decide(Trim { offset }, image).with_premises(time)))
 }
 
 /// Confirms and commits the new log start offset. Runs in a task of its own, since it may wait for

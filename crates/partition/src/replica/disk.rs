@@ -78,7 +78,7 @@ impl Disk {
 
     /// Logs when producers are refused or served again. Returns whether they are refused.
     fn log_change(&self, was_refusing: bool) -> bool {
-        let (free, reserve) = (self.room().free, self.reserve());
+        let (free, reserve) = (self.space().free, self.reserve());
         let refusing = self.ledger.refuses_producers();
         if refusing && !was_refusing {
             warn!(
@@ -96,12 +96,12 @@ impl Disk {
 
     /// Whether less than twice the reserve is free.
     pub(crate) fn is_under_pressure(&self) -> bool {
-        self.room().free < self.reserve().saturating_mul(2)
+        self.space().free < self.reserve().saturating_mul(2)
     }
 
     /// Reserves `bytes` for the log cleaner, which may use up to 7/8 of the disk reserve.
     pub(crate) fn reserve_for_cleaning(&self, bytes: u64) -> Option<Reservation> {
-        self.ledger.set_aside(Priority::Cleaning, bytes)
+        self.ledger.reserve_for_job(Priority::Cleaning, bytes)
     }
 
     /// Bytes that are kept free.
@@ -110,7 +110,7 @@ impl Disk {
     }
 
     /// Free and total bytes. Bytes that the store has still to write don't count as free.
-    pub fn room(&self) -> DiskSpace {
+    pub fn space(&self) -> DiskSpace {
         self.ledger.space()
     }
 
@@ -133,7 +133,7 @@ impl Disk {
     }
 
     fn describe_refusal(&self) -> String {
-        let (broker, free) = (self.broker, mib(self.room().free));
+        let (broker, free) = (self.broker, mib(self.space().free));
         let (reserve, served_from) = (mib(self.reserve()), mib(self.ledger.served_from()));
         format!(
             "{DISK_FULL_PREFIX}{broker} has {free} free, and its reserve of {reserve} was \

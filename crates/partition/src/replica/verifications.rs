@@ -26,7 +26,7 @@ pub struct Confirmation {
 
 /// The verification state of a transactional batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum VerificationStatus {
     /// The batch's transaction is open in the partition.
     Open,
     /// The batch may begin the transaction with this confirmation.
@@ -61,19 +61,19 @@ impl Confirmations {
 
 impl Partition {
     /// Returns the verification state of a transactional batch from this producer.
-    pub fn standing(&self, producer_id: i64, epoch: i16) -> Standing {
+    pub fn verification_status(&self, producer_id: i64, epoch: i16) -> VerificationStatus {
         let transactions = {
             let producers = &self.view.read().producers;
             if producers.is_in_transaction(producer_id, epoch) {
-                return Standing::Open;
+                return VerificationStatus::Open;
             }
             producers.transactions(producer_id)
         };
         match self.confirmations.get(producer_id, epoch) {
             Some(seen) if transactions.are_unchanged_since(seen.log_end) => {
-                Standing::Confirmed(seen)
+                VerificationStatus::Confirmed(seen)
             }
-            _ => Standing::Unconfirmed,
+            _ => VerificationStatus::Unconfirmed,
         }
     }
 

@@ -14,7 +14,7 @@ use drave_protocol::inspect::{self, TimeRange};
 use drave_protocol::keys;
 use drave_protocol::recompress::Recompression;
 use drave_protocol::record_batch::{self, BatchError, BatchHeader};
-use drave_protocol::scan::{Scan, Scanned, Wanted};
+use drave_protocol::scan::{Scan, ScanOptions, Scanned};
 use drave_protocol::schema_ids::SchemaIds;
 use kafka_protocol::ResponseError;
 use tokio::sync::oneshot;
@@ -26,7 +26,7 @@ use super::batch_error::Refused;
 use super::registry::{PartitionSlot, TopicHandle};
 use crate::replica::Partition;
 use crate::replica::append::{AppendError, AppendResult, Responder};
-use crate::replica::verifications::Standing;
+use crate::replica::verifications::VerificationStatus;
 use crate::state::producers::BatchRefusal;
 use crate::state::transactions;
 
@@ -68,7 +68,7 @@ pub struct Incoming {
     now_ms: i64,
     records: Bytes,
     /// The record information that the topic's configs require.
-    wanted: Wanted,
+    wanted: ScanOptions,
 }
 
 /// A valid batch.
@@ -173,7 +173,7 @@ impl Incoming {
             produce_version,
             now_ms: partitions.now_ms(),
             records,
-            wanted: Wanted {
+            wanted: ScanOptions {
                 expected_offset: topic.settings.has_conditional_append,
                 key_schemas: topic.settings.key_schemas.is_some(),
                 value_schemas: topic.settings.value_schemas.is_some(),
@@ -183,7 +183,7 @@ impl Incoming {
 
     /// Whether the topic's configs need the records, even if the broker does not validate them.
     fn always_inspects(&self) -> bool {
-        self.topic.settings.compaction.is_some() || self.wanted != Wanted::default()
+        self.topic.settings.compaction.is_some() || self.wanted != ScanOptions::default()
     }
 
     /// Validates the batch, unless decompressing it would take too long.
@@ -332,16 +332,16 @@ impl Checked {
         let Some(header) = &self.unconfirmed else {
             return self;
         };
-        match (self.replica).standing(header.producer_id, header.producer_epoch) {
-            Standing::Open => self.unconfirmed = None,
-            Standing::Confirmed(confirmation) => {
+        match (self.replica).verification_status(header.producer_id, header.producer_epoch) {
+            VerificationStatus::Open => self.unconfirmed = None,
+            VerificationStatus::Confirmed(confirmation) => {
                 self.batch = match confirmation.revision {
                     Some(revision) => transactions::named(&self.batch, revision),
                     None => transactions::confirmed(&self.batch, confirmation.log_end),
                 };
                 self.unconfirmed = None;
             }
-            Standing::Unconfirmed => {}
+            VerificationStatus::Unconfirmed => {}
         }
         self
     }
@@ -442,7 +442,7 @@ impl Partitions {
         let slot = slot.ok_or(ResponseError::UnknownTopicOrPartition)?;
         let to = (known, slot);
         let mut incoming = Incoming::new(self, to, Acks::All, produce_version, records)?;
-        incoming.wanted = Wanted::default();
+        incoming.wanted = ScanOptions::default();
         let inspects = self.validates_records();
         let partitions = Arc::clone(self);
         let queue = move || {

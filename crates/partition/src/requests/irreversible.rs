@@ -58,7 +58,8 @@ impl Partition {
             index: self.index,
             group: self.group(),
         };
-        Decision::new(action, Arc::clone(image)).given([partition, Premise::leader(&self.group)])
+        Decision::new(action, Arc::clone(image))
+            .with_premises([partition, Premise::leader(&self.group)])
     }
 
     /// Moves the log start offset up on all replicas. Returns the log start offset.

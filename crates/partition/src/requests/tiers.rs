@@ -130,7 +130,7 @@ impl Partitions {
     /// The brokers that need uploaded records evicted early. Another broker's reserve is assumed to
     /// be the same share of its disk as this broker's.
     pub fn brokers_under_pressure(&self) -> Vec<u32> {
-        let share = 2.0 * self.disk.reserve() as f64 / self.disk.room().total.max(1) as f64;
+        let share = 2.0 * self.disk.reserve() as f64 / self.disk.space().total.max(1) as f64;
         let disks = self.metadata.capacity.disks.load();
         let peers = self.peers.borrow();
         let others = disks.iter().filter(|(broker, disk)| {

@@ -27,7 +27,7 @@ pub struct InternalGroups {
     /// Brokers that get no new replicas, because they were drained or cordoned.
     pub cordoned: Vec<u32>,
     /// The single points of failure, each as one sentence with its remedy.
-    pub weak_points: Vec<String>,
+    pub single_points_of_failure: Vec<String>,
 }
 
 impl InternalGroups {
@@ -43,7 +43,7 @@ impl InternalGroups {
         for broker in &self.cordoned[..usize::from(count)] {
             bytes.put_u32(*broker);
         }
-        bytes.put_slice(self.weak_points.join("\n").as_bytes());
+        bytes.put_slice(self.single_points_of_failure.join("\n").as_bytes());
         bytes.into()
     }
 
@@ -65,7 +65,7 @@ impl InternalGroups {
         }
         state.cordoned = (0..count).map(|_| bytes.get_u32()).collect();
         let sentences = str::from_utf8(bytes).ok()?.lines();
-        state.weak_points = sentences.map(str::to_owned).collect();
+        state.single_points_of_failure = sentences.map(str::to_owned).collect();
         Some(state)
     }
 }
@@ -82,7 +82,7 @@ mod tests {
             under_replicated: 2,
             default_replicas: 3,
             cordoned: vec![7],
-            weak_points: vec!["a".to_owned(), "b c".to_owned()],
+            single_points_of_failure: vec!["a".to_owned(), "b c".to_owned()],
         };
         let bytes = b"\x01\0\0\0\x08\0\0\0\x01\0\0\0\x02\0\0\0\x03\0\x01\0\0\0\x07a\nb c";
         assert_eq!(state.encode()[..], bytes[..]);

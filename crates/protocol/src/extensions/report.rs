@@ -19,7 +19,7 @@ const FORMAT: u8 = 1;
 pub type Files = BTreeMap<String, String>;
 
 /// Content of the tagged field in the request.
-pub fn question() -> Bytes {
+pub fn request_payload() -> Bytes {
     Bytes::from_static(&[FORMAT])
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::{Scan, Scanned, Wanted};
+use super::{Scan, ScanOptions, Scanned};
 use crate::batch_layout::HEADER_BYTES;
 use crate::compress::Compression;
 use crate::conditional_append::EXPECTED_OFFSET_HEADER;
@@ -14,17 +14,17 @@ use crate::recompress::Recompression;
 use crate::record_batch::{BatchError, BatchHeader};
 use crate::schema_ids::{RecordPart, WireId};
 
-const OFFSETS: Wanted = Wanted {
+const OFFSETS: ScanOptions = ScanOptions {
     expected_offset: true,
     key_schemas: false,
     value_schemas: false,
 };
-const VALUES: Wanted = Wanted {
+const VALUES: ScanOptions = ScanOptions {
     expected_offset: false,
     key_schemas: false,
     value_schemas: true,
 };
-const KEYS_AND_VALUES: Wanted = Wanted {
+const KEYS_AND_VALUES: ScanOptions = ScanOptions {
     key_schemas: true,
     ..VALUES
 };
@@ -38,7 +38,7 @@ fn push(batch: &mut NewBatch, key: Option<&[u8]>, value: Option<&[u8]>, headers:
     assert!(batch.push(&record, usize::MAX));
 }
 
-fn scan(batch: &[u8], wanted: Wanted) -> Result<Scanned, BatchError> {
+fn scan(batch: &[u8], wanted: ScanOptions) -> Result<Scanned, BatchError> {
     let header = BatchHeader::parse(batch).expect("a header");
     let mut scan = Scan::of(wanted).expect("something is wanted");
     inspect::scan_records(batch, &header, TimeRange::ANY, u64::MAX, Some(&mut scan))?;
@@ -76,7 +76,7 @@ fn refused_records<T>(result: Result<T, BatchError>) -> Vec<i32> {
 
 #[test]
 fn a_topic_without_record_validation_needs_no_scan() {
-    assert!(Scan::of(Wanted::default()).is_none());
+    assert!(Scan::of(ScanOptions::default()).is_none());
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn fields_that_span_the_chunks_of_a_compressed_batch_are_read() {
         push(&mut batch, None, Some(&value), &headers);
     }
     let batch = batch.finish(5);
-    let wanted = Wanted {
+    let wanted = ScanOptions {
         expected_offset: true,
         ..VALUES
     };

@@ -56,7 +56,7 @@ impl<'a> Command<'a> {
 
     fn authorize(&self, caller: &dyn Caller) -> Result<()> {
         let (action, operation) = self.action();
-        match self.guarded() {
+        match self.acl_subject() {
             Some(subject) => Access { caller, action }.require(operation, subject),
             None => Ok(()),
         }
@@ -130,7 +130,7 @@ impl<'a> Command<'a> {
 
     /// The subject, or `None` for the cluster, on which the caller needs the operation. There is
     /// none if the permission depends on the state; the plan then checks it.
-    fn guarded(&self) -> Option<Option<&'a str>> {
+    fn acl_subject(&self) -> Option<Option<&'a str>> {
         match self.route {
             _ if self.imported_id().is_some() => Some(None),
             Route::Subject(_, SubjectRoute::GetVersion(Selector::Number(_), _)) => None,

@@ -224,7 +224,7 @@ async fn wait_for(mut targets: Vec<Target>, wait: Duration, offset: fn(&Partitio
 }
 
 /// Collects the reports of the `groups` that have a leader, after a flush if `flush` is set.
-pub(crate) async fn gather(
+pub(crate) async fn collect(
     remote: &Remote,
     groups: Vec<u64>,
     flush: Option<Duration>,
@@ -245,7 +245,7 @@ pub(crate) async fn gather(
 }
 
 /// Returns the report of one partition, after a flush if it has records that are not uploaded.
-pub(super) async fn gather_one(remote: &Remote, group: u64, wait: Duration) -> Option<Report> {
+pub(super) async fn collect_one(remote: &Remote, group: u64, wait: Duration) -> Option<Report> {
     let broker = remote.raft.leadership(GroupId(group))?.leader.broker;
     let request = FlushPartition { group, wait };
     let flushed = peer_calls::call(&remote.raft, broker, &request, wait + CALL_TIMEOUT).await;

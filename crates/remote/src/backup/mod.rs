@@ -171,7 +171,7 @@ impl Publisher {
         // Deleted topics expire by this time. The confirmation also brings the image up to date.
         let now_ms = remote.partitions.now_ms();
         let decision =
-            Decision::new(now_ms, remote.metadata.image()).given([Premise::Time(now_ms)]);
+            Decision::new(now_ms, remote.metadata.image()).with_premises([Premise::Time(now_ms)]);
         let now_ms = remote.metadata.confirm(decision).await?.into_action();
         let image = remote.metadata.image();
         let previous_id = image.remote.catalog_id();
@@ -331,10 +331,10 @@ impl Publisher {
         let mut groups: Vec<u64> = placements.map(|it| it.group).collect();
         let (started, wait) = (Instant::now(), self.flush_wait());
         let flush = offsets.map(|_| wait);
-        let mut reports = leaders::gather(&self.remote, groups.clone(), flush).await;
+        let mut reports = leaders::collect(&self.remote, groups.clone(), flush).await;
         // A leader may have changed during the flush.
         groups.retain(|it| !reports.contains_key(it));
-        reports.extend(leaders::gather(&self.remote, groups, flush.map(|_| Duration::ZERO)).await);
+        reports.extend(leaders::collect(&self.remote, groups, flush.map(|_| Duration::ZERO)).await);
         if let Some(offsets) = offsets {
             let unprocessed = offsets.unprocessed(round.topics, round.previous);
             purges::flush_output(&self.remote, &mut reports, &unprocessed, started, wait).await;

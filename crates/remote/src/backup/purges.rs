@@ -36,7 +36,7 @@ pub(super) async fn flush_output(
     }
     for repeat in 1..=REPEATS_MAX {
         let groups = reports.keys().copied().collect();
-        let later = leaders::gather(remote, groups, Some(wait)).await;
+        let later = leaders::collect(remote, groups, Some(wait)).await;
         for (_, stale) in reports.iter_mut().filter(|it| !later.contains_key(it.0)) {
             // Marks the partition's backup as incomplete.
             stale.high_watermark = None;

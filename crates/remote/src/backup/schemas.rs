@@ -62,7 +62,7 @@ pub(super) async fn upload(
     if let Some(earlier) = reports.get_mut(&group) {
         earlier.high_watermark = None;
     }
-    let Some(mut report) = leaders::gather_one(remote, group, wait).await else {
+    let Some(mut report) = leaders::collect_one(remote, group, wait).await else {
         return false;
     };
     let end = report.manifest.end(ChainKind::Unstable);

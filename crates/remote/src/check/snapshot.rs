@@ -89,7 +89,7 @@ impl Snapshot {
         let image = remote.metadata.image();
         let placements = image.topics.values().flat_map(|it| &it.partitions);
         let groups = placements.map(|it| it.group).collect();
-        let reports = leaders::gather(remote, groups, None).await;
+        let reports = leaders::collect(remote, groups, None).await;
         for topic in image.topics.values() {
             for (index, placement) in topic.partitions.iter().enumerate() {
                 match reports.get(&placement.group) {

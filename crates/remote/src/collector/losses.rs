@@ -33,8 +33,8 @@ impl Losses {
         references: &References,
         batch: &mut Batch,
     ) -> Result<(), RemoteError> {
-        let mut census = references.census(&*remote.bucket, batch);
-        while let Some(suspects) = census.step().await? {
+        let mut counter = references.reference_counter(&*remote.bucket, batch);
+        while let Some(suspects) = counter.step().await? {
             for (owner, visit) in suspects {
                 self.examine(remote, owner, visit).await?;
             }

@@ -75,8 +75,8 @@ struct Collector<'a> {
     /// The references of the last search.
     references: Option<References>,
     may_repack: bool,
-    doomed: Candidates<Rank>,
-    doomed_catalogs: Candidates<CatalogId>,
+    deletion_candidates: Candidates<Rank>,
+    catalog_candidates: Candidates<CatalogId>,
     sparse: Candidates<Rank>,
     /// The first failure of the current sweep.
     failure: Option<RemoteError>,
@@ -91,8 +91,8 @@ pub(crate) async fn run(remote: &Remote, publisher: &Publisher) {
         ledger: Ledger::default(),
         references: None,
         may_repack: false,
-        doomed: Candidates::default(),
-        doomed_catalogs: Candidates::default(),
+        deletion_candidates: Candidates::default(),
+        catalog_candidates: Candidates::default(),
         sparse: Candidates::default(),
         failure: None,
         loss: None,
@@ -160,7 +160,7 @@ impl Collector<'_> {
     async fn search_window(&mut self, start: Rank) -> Result<Rank, RemoteError> {
         let end = self.search(start).await?;
         if (start, end) == (Rank::FIRST, Rank::END)
-            || (self.doomed.is_empty() && self.sparse.is_empty())
+            || (self.deletion_candidates.is_empty() && self.sparse.is_empty())
         {
             return Ok(end);
         }
@@ -308,7 +308,7 @@ impl Collector<'_> {
     async fn reclaim(&mut self, unused: Vec<Rank>, sparse: Vec<Rank>, catalogs: Vec<CatalogId>) {
         let (now, wait) = (Instant::now(), self.interval());
         let (mut unused, sparse) = (
-            self.doomed.update(unused, now, wait),
+            self.deletion_candidates.update(unused, now, wait),
             self.sparse.update(sparse, now, wait),
         );
         if DELETE_BEFORE_REPACK.is_planted() {
@@ -318,7 +318,7 @@ impl Collector<'_> {
             let request = Repack(sparse.into_iter().map(Rank::object).collect());
             broadcast(self.remote, &request).await;
         }
-        let catalogs = self.doomed_catalogs.update(catalogs, now, wait);
+        let catalogs = self.catalog_candidates.update(catalogs, now, wait);
         let keys = (unused.into_iter().map(|it| Key::Data(it.object())))
             .chain(catalogs.into_iter().map(Key::Catalog))
             .collect();

@@ -66,7 +66,11 @@ impl References {
     }
 
     /// Starts counting the references to the objects in a batch.
-    pub(super) fn census<'a>(&'a self, pages: &'a dyn Pages, batch: &'a mut Batch) -> Census<'a> {
+    pub(super) fn reference_counter<'a>(
+        &'a self,
+        pages: &'a dyn Pages,
+        batch: &'a mut Batch,
+    ) -> ReferenceCounter<'a> {
         let manifests = self.0.values().flat_map(|it| &it.manifests);
         for object in manifests.flat_map(|it| &it.prepared) {
             if let Some(entry) = batch.entry(*object) {
@@ -77,7 +81,7 @@ impl References {
             .0
             .values()
             .map(|it| it.manifests.split_at(it.owner.iter().len()).into());
-        Census {
+        ReferenceCounter {
             walk: Walk::new(pages, sides.collect()),
             owners: self.0.values().map(|it| it.owner.as_ref()).collect(),
             batch,
@@ -87,13 +91,13 @@ impl References {
 
 /// Counts the references into a batch. Reads only the pages whose stamp range includes one of its
 /// objects.
-pub(super) struct Census<'a> {
+pub(super) struct ReferenceCounter<'a> {
     walk: Walk<'a>,
     owners: Vec<Option<&'a Owner>>,
     batch: &'a mut Batch,
 }
 
-impl<'a> Census<'a> {
+impl<'a> ReferenceCounter<'a> {
     /// Counts more nodes. Returns those of existing topics that seem to be lost, or `None` when the
     /// usage of each entry is complete.
     pub(super) async fn step(&mut self) -> Result<Option<Vec<(&'a Owner, Visit)>>, RemoteError> {
@@ -166,8 +170,8 @@ mod tests {
             ledger.list(&mut window, object(stamp), 1 << 20);
         }
         let (mut batch, mut suspects) = (ledger.select(window, 0), Vec::new());
-        let mut census = references.census(trees, &mut batch);
-        while let Some(more) = census.step().await.unwrap() {
+        let mut counter = references.reference_counter(trees, &mut batch);
+        while let Some(more) = counter.step().await.unwrap() {
             suspects.extend(more.iter().map(|it| it.1.node.extent.object.stamp()));
         }
         (batch, suspects)

@@ -62,7 +62,7 @@ async fn step(remote: &Remote, restore: &Restore) -> Result<(), RemoteError> {
         }
         Step::Records | Step::Offsets => {
             let topics = image.restored_topics(restore);
-            let mut reports = progress::gather(remote, &topics).await;
+            let mut reports = progress::collect(remote, &topics).await;
             if let Some(reason) = incomplete_until(restore, &image, &reports) {
                 return cancel(Some(reason)).await;
             }

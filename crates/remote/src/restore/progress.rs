@@ -77,7 +77,7 @@ async fn request(remote: &Remote, broker: u32, groups: &[u64]) -> Option<Reports
 }
 
 /// The reports of the partitions whose leaders respond, by Raft group.
-pub(super) async fn gather(remote: &Remote, topics: &[&Arc<Topic>]) -> BTreeMap<u64, Restored> {
+pub(super) async fn collect(remote: &Remote, topics: &[&Arc<Topic>]) -> BTreeMap<u64, Restored> {
     let calls = by_leader(remote, topics)
         .into_iter()
         .map(|(broker, groups)| async move {
@@ -128,7 +128,7 @@ pub(super) async fn describe(remote: &Remote) -> Result<Option<Progress>, Remote
             "topics that were deleted since the restore began: {deleted}"
         ));
     }
-    let mut reports = gather(remote, &topics).await;
+    let mut reports = collect(remote, &topics).await;
     let until_ms = restore.request.until_ms.unwrap_or(i64::MAX);
     for topic in topics {
         let ends = &restore.topics[&topic.name].ends;

@@ -92,7 +92,7 @@ pub(crate) async fn describe_cluster(
         .with_controller_id(controller)
         .with_brokers(brokers);
     // Only `drave cluster` reads these fields, whose cost grows with the number of partitions.
-    if include_fenced && (context.rights).have(Operation::Describe, Resource::Cluster) {
+    if include_fenced && (context.permissions).allows(Operation::Describe, Resource::Cluster) {
         let fields = &mut response.unknown_tagged_fields;
         fields.insert(metadata_state::TAG, broker.metadata.state().encode());
         fields.insert(
@@ -107,7 +107,7 @@ pub(crate) async fn describe_cluster(
         );
         let stalled = stalled_replicas::encode(&broker.metadata.stalled_replicas());
         fields.insert(stalled_replicas::TAG, stalled);
-        let mut faults = crate::faults::lasting(&broker);
+        let mut faults = crate::faults::persistent(&broker);
         faults.extend(crate::faults::disk_stall(&broker));
         fields.insert(
             drave_protocol::extensions::FAULTS,
@@ -123,8 +123,9 @@ pub(crate) async fn describe_cluster(
         fields.insert(machine::TAG, machine.encode());
         let placement = disk_reports::placement_state(&broker);
         fields.insert(placement_state::TAG, placement.encode());
-        let is_hidden =
-            |name: &&String| !(context.rights).have(Operation::Describe, Resource::Topic(name));
+        let is_hidden = |name: &&String| {
+            !(context.permissions).allows(Operation::Describe, Resource::Topic(name))
+        };
         let hidden = view.image.topics.keys().filter(is_hidden).count();
         let hidden = u32::try_from(hidden).unwrap_or(u32::MAX);
         fields.insert(hidden_topics::TAG, hidden_topics::encode(hidden));
@@ -132,20 +133,21 @@ pub(crate) async fn describe_cluster(
     if request
         .unknown_tagged_fields
         .contains_key(&EXPOSED_DIRECTORIES)
-        && (context.rights).have(Operation::Describe, Resource::Cluster)
+        && (context.permissions).allows(Operation::Describe, Resource::Cluster)
         && let Some(settings) = crate::exposure::exposed_directories(&broker.config).await
     {
         let fields = &mut response.unknown_tagged_fields;
         fields.insert(EXPOSED_DIRECTORIES, refusals::encode(&settings));
     }
     if (request.unknown_tagged_fields).contains_key(&registry_status::TAG)
-        && (context.rights).have(Operation::Describe, Resource::Cluster)
-        && let Some(status) = crate::schema_registry::status::of(&broker, &context.rights).await
+        && (context.permissions).allows(Operation::Describe, Resource::Cluster)
+        && let Some(status) =
+            crate::schema_registry::status::of(&broker, &context.permissions).await
     {
         (response.unknown_tagged_fields).insert(registry_status::TAG, status.encode());
     }
     if request.unknown_tagged_fields.contains_key(&report::TAG)
-        && (context.rights).may(Operation::DescribeConfigs, Resource::Cluster)
+        && (context.permissions).authorize(Operation::DescribeConfigs, Resource::Cluster)
     {
         let files = crate::diagnostics::of(&broker).await;
         (response.unknown_tagged_fields).insert(report::TAG, report::encode(&files));
@@ -236,7 +238,7 @@ pub(crate) async fn describe_log_dirs(
             broker.config.data.display().to_string(),
         ))
         .with_topics(topics);
-    let room = broker.partitions.disk.room();
+    let room = broker.partitions.disk.space();
     let bytes = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
     let directory = directory
         .with_total_bytes(bytes(room.total))

@@ -158,11 +158,11 @@ pub(crate) async fn metadata(
                 _ => None,
             })
             .collect();
-        if !missing.is_empty() && !context.rights.is_unrestricted() {
+        if !missing.is_empty() && !context.permissions.is_unrestricted() {
             // The Create permission may have been revoked, and this broker's image may be stale.
             // Without a controller, the creation fails anyway.
             broker.metadata.catch_up(AUTO_CREATE_TIMEOUT).await.ok();
-            missing.retain(|name| may_create(&context.rights, name));
+            missing.retain(|name| may_create(&context.permissions, name));
         }
         if !missing.is_empty() {
             // Metadata has no quota error, so clients are only throttled.
@@ -184,7 +184,7 @@ pub(crate) async fn metadata(
         // Authorization would drop the other topics. Filtering first makes the cost proportional to
         // the tenant's topics.
         let is_seen =
-            |name: &str| (context.rights).have(Operation::Describe, Resource::Topic(name));
+            |name: &str| (context.permissions).allows(Operation::Describe, Resource::Topic(name));
         (view.image.all_topics())
             .filter(|topic| is_seen(&topic.name))
             .map(|topic| describe(topic))

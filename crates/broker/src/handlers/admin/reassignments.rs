@@ -33,7 +33,7 @@ use crate::handlers::outcome::nullable_text;
 /// Client id of the balancer, which distinguishes its reassignments from an operator's.
 pub const BALANCER_CLIENT_ID: &str = "drave-balancer";
 /// First version with `allow_replication_factor_change`. Earlier versions always allow a change.
-const FACTOR_IS_GUARDED: i16 = 1;
+const ALLOW_FACTOR_CHANGE_SINCE: i16 = 1;
 
 /// The requested partitions of a topic, with the errors found before the controller is called.
 type RequestedTopic = (TopicName, Vec<(i32, Option<Refusal>)>);
@@ -49,7 +49,7 @@ pub(crate) async fn alter(
         return drain(&broker, drained, request.timeout_ms).await;
     }
     let changes_factor =
-        context.version < FACTOR_IS_GUARDED || request.allow_replication_factor_change;
+        context.version < ALLOW_FACTOR_CHANGE_SINCE || request.allow_replication_factor_change;
     let topics = distinct_by(request.topics, |topic| topic.name.clone());
     let image = broker.metadata.image();
     let mut moves = Vec::new();

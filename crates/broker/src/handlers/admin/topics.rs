@@ -370,7 +370,7 @@ async fn delete_by_name_or_id(
                 return Err(invalid("Duplicate topic id."));
             }
             let known = image.topic_names.get(&found).map_or("", String::as_str);
-            check_deletion(&context.rights, known)?;
+            check_deletion(&context.permissions, known)?;
             check_mutation(context, partitions, 5)?;
             match delete(broker, found).await {
                 Ok(()) => {
@@ -400,9 +400,9 @@ async fn delete_by_name_or_id(
 
 /// Authorizes the deletion again for the resolved topic, which may have been unknown when the
 /// request arrived.
-fn check_deletion(rights: &Permissions, topic: &str) -> Result<(), Refusal> {
-    if rights.have(Operation::Delete, Resource::Cluster)
-        || rights.may(Operation::Delete, Resource::Topic(topic))
+fn check_deletion(permissions: &Permissions, topic: &str) -> Result<(), Refusal> {
+    if permissions.allows(Operation::Delete, Resource::Cluster)
+        || permissions.authorize(Operation::Delete, Resource::Topic(topic))
     {
         return Ok(());
     }

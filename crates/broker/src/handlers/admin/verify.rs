@@ -23,7 +23,7 @@ pub(crate) async fn digests(
     let Ok(request) = request else {
         return response.with_error_code(ResponseError::InvalidRequest.code());
     };
-    if !(context.rights).may(Operation::Read, Resource::Topic(&request.topic)) {
+    if !(context.permissions).authorize(Operation::Read, Resource::Topic(&request.topic)) {
         return response.with_error_code(ResponseError::TopicAuthorizationFailed.code());
     }
     let field = verify_message::encode(&replica_digests::handle(broker, request).await);

@@ -28,7 +28,8 @@ macro_rules! on_cluster {
     ($($operation:ident: { $($request:ident => $refused:expr,)+ })+) => {
         $($(impl Authorize for $request {
             fn guard(&mut self, context: &Context) -> Verdict<Self::Response> {
-                let is_allowed = context.rights.may(Operation::$operation, Resource::Cluster);
+                let is_allowed =
+                    context.permissions.authorize(Operation::$operation, Resource::Cluster);
                 Verdict::of(is_allowed, || self.refused(CLUSTER_DENIED, message(CLUSTER_DENIED)))
             }
         }
@@ -212,24 +213,27 @@ open! {
 impl Authorize for DescribeClusterRequest {
     /// Every client may list the brokers.
     fn guard(&mut self, context: &Context) -> Verdict<DescribeClusterResponse> {
-        let rights = context.rights.clone();
+        let permissions = context.permissions.clone();
         Verdict::partly(move |response: &mut DescribeClusterResponse| {
-            if !rights.have(Operation::Describe, Resource::Cluster) {
+            if !permissions.allows(Operation::Describe, Resource::Cluster) {
                 // These fields are for `drave cluster`, and can contain topic names.
                 response.unknown_tagged_fields.clear();
             }
             response.cluster_authorized_operations =
-                cluster_operations(&rights, response.cluster_authorized_operations);
+                cluster_operations(&permissions, response.cluster_authorized_operations);
         })
     }
 }
 
 /// The principal's authorized operations on the cluster; empty without the Describe permission.
-pub(super) fn cluster_operations(rights: &drave_auth::authorizer::Permissions, all: i32) -> i32 {
+pub(super) fn cluster_operations(
+    permissions: &drave_auth::authorizer::Permissions,
+    all: i32,
+) -> i32 {
     match all {
         i32::MIN => all,
-        _ if rights.have(Operation::Describe, Resource::Cluster) => {
-            rights.among(all, Resource::Cluster)
+        _ if permissions.allows(Operation::Describe, Resource::Cluster) => {
+            permissions.authorized_operations(all, Resource::Cluster)
         }
         _ => 0,
     }
@@ -238,9 +242,11 @@ pub(super) fn cluster_operations(rights: &drave_auth::authorizer::Permissions, a
 impl Authorize for WriteTxnMarkersRequest {
     fn guard(&mut self, context: &Context) -> Verdict<WriteTxnMarkersResponse> {
         let is_allowed = context
-            .rights
-            .have(Operation::ClusterAction, Resource::Cluster)
-            || context.rights.may(Operation::Alter, Resource::Cluster);
+            .permissions
+            .allows(Operation::ClusterAction, Resource::Cluster)
+            || context
+                .permissions
+                .authorize(Operation::Alter, Resource::Cluster);
         Verdict::of(is_allowed, || self.refused(CLUSTER_DENIED, None))
     }
 }

@@ -43,7 +43,9 @@ fn may_alter(context: &Context, of: i8, name: &str) -> bool {
         return remote::may_operate(context);
     }
     let operation = operation(of, Operation::AlterConfigs);
-    context.rights.may(operation, resource(of, name).0)
+    context
+        .permissions
+        .authorize(operation, resource(of, name).0)
 }
 
 impl Authorize for ListConfigResourcesRequest {
@@ -55,7 +57,7 @@ impl Authorize for ListConfigResourcesRequest {
         let mut requested = roles.into_iter().chain(others.then_some(BROKER));
         let is_allowed = requested.all(|of| {
             let operation = operation(of, Operation::DescribeConfigs);
-            context.rights.may(operation, Resource::Cluster)
+            context.permissions.authorize(operation, Resource::Cluster)
         });
         Verdict::of(is_allowed, || {
             ListConfigResourcesResponse::default().with_error_code(CLUSTER_DENIED)
@@ -68,7 +70,7 @@ impl Authorize for DescribeConfigsRequest {
         let denied = take_denied(&mut self.resources, |it| {
             let (resource, _) = resource(it.resource_type, &it.resource_name);
             let operation = operation(it.resource_type, Operation::DescribeConfigs);
-            context.rights.may(operation, resource)
+            context.permissions.authorize(operation, resource)
         });
         let denied = denied.into_iter().map(|it| {
             let (_, code) = resource(it.resource_type, &it.resource_name);

@@ -45,12 +45,17 @@ use crate::handlers::groups::topic_ids::{TOPIC_IDS, topic_ref};
 
 /// Whether an operation is allowed on a topic, which newer versions identify by id. The handler
 /// deals with unknown ids.
-fn on_named(rights: &Permissions, operation: Operation, by_id: bool, name: &TopicName) -> bool {
+fn on_named(
+    permissions: &Permissions,
+    operation: Operation,
+    by_id: bool,
+    name: &TopicName,
+) -> bool {
     match topic_ref(by_id, name.clone()) {
-        TopicRef::Name(name) => rights.may(operation, Resource::Topic(&name)),
+        TopicRef::Name(name) => permissions.authorize(operation, Resource::Topic(&name)),
         TopicRef::Id(id) => {
-            let name = rights.topic_name(&id);
-            name.is_none_or(|name| rights.may(operation, Resource::Topic(&name)))
+            let name = permissions.topic_name(&id);
+            name.is_none_or(|name| permissions.authorize(operation, Resource::Topic(&name)))
         }
     }
 }
@@ -73,14 +78,14 @@ fn not_committed(
 
 impl Authorize for OffsetCommitRequest {
     fn guard(&mut self, context: &Context) -> Verdict<OffsetCommitResponse> {
-        let rights = &context.rights;
-        if !on_group(rights, Operation::Read, &self.group_id) {
+        let permissions = &context.permissions;
+        if !on_group(permissions, Operation::Read, &self.group_id) {
             let topics = not_committed(std::mem::take(&mut self.topics), GROUP_DENIED);
             return Verdict::Denied(OffsetCommitResponse::default().with_topics(topics.collect()));
         }
         let by_id = context.version >= TOPIC_IDS;
         let denied = take_denied(&mut self.topics, |it| {
-            on_named(rights, Operation::Read, by_id, &it.name)
+            on_named(permissions, Operation::Read, by_id, &it.name)
         });
         Verdict::partly(|response: &mut OffsetCommitResponse| {
             response.topics.extend(not_committed(denied, TOPIC_DENIED));
@@ -106,10 +111,10 @@ fn not_committed_in_transaction(
 
 impl Authorize for TxnOffsetCommitRequest {
     fn guard(&mut self, context: &Context) -> Verdict<TxnOffsetCommitResponse> {
-        let rights = &context.rights;
-        let code = if !on_transaction(rights, Operation::Write, &self.transactional_id) {
+        let permissions = &context.permissions;
+        let code = if !on_transaction(permissions, Operation::Write, &self.transactional_id) {
             Some(TRANSACTION_DENIED)
-        } else if !on_group(rights, Operation::Read, &self.group_id) {
+        } else if !on_group(permissions, Operation::Read, &self.group_id) {
             Some(GROUP_DENIED)
         } else {
             None
@@ -122,7 +127,7 @@ impl Authorize for TxnOffsetCommitRequest {
         }
         let by_id = context.version >= TXN_TOPIC_IDS;
         let denied = take_denied(&mut self.topics, |it| {
-            on_named(rights, Operation::Read, by_id, &it.name)
+            on_named(permissions, Operation::Read, by_id, &it.name)
         });
         Verdict::partly(|response: &mut TxnOffsetCommitResponse| {
             response
@@ -137,12 +142,12 @@ impl Authorize for OffsetFetchRequest {
         if context.version >= 8 {
             return fetch_of_groups(self, context);
         }
-        let rights = context.rights.clone();
-        let denied = if on_group(&rights, Operation::Describe, &self.group_id) {
+        let permissions = context.permissions.clone();
+        let denied = if on_group(&permissions, Operation::Describe, &self.group_id) {
             let topics = self.topics.as_mut();
             topics.map(|topics| {
                 take_denied(topics, |it| {
-                    on_topic(&rights, Operation::Describe, &it.name)
+                    on_topic(&permissions, Operation::Describe, &it.name)
                 })
             })
         } else {
@@ -157,8 +162,9 @@ impl Authorize for OffsetFetchRequest {
         Verdict::partly(move |response: &mut OffsetFetchResponse| match denied {
             Some(denied) => response.topics.extend(not_fetched(denied, TOPIC_DENIED)),
             None => {
-                let is_seen =
-                    |name: &TopicName| rights.have(Operation::Describe, Resource::Topic(name));
+                let is_seen = |name: &TopicName| {
+                    permissions.allows(Operation::Describe, Resource::Topic(name))
+                };
                 response.topics.retain(|topic| is_seen(&topic.name));
             }
         })
@@ -187,17 +193,17 @@ fn fetch_of_groups(
     request: &mut OffsetFetchRequest,
     context: &Context,
 ) -> Verdict<OffsetFetchResponse> {
-    let rights = context.rights.clone();
+    let permissions = context.permissions.clone();
     let by_id = context.version >= TOPIC_IDS;
     let denied = take_denied(&mut request.groups, |it| {
-        on_group(&rights, Operation::Describe, &it.group_id)
+        on_group(&permissions, Operation::Describe, &it.group_id)
     });
     let mut parts = Vec::new();
     for group in &mut request.groups {
         let topics = group.topics.as_mut();
         let denied = topics.map(|topics| {
             take_denied(topics, |it| {
-                on_named(&rights, Operation::Describe, by_id, &it.name)
+                on_named(&permissions, Operation::Describe, by_id, &it.name)
             })
         });
         parts.push((group.group_id.clone(), denied));
@@ -211,10 +217,10 @@ fn fetch_of_groups(
             let Some(denied) = denied else {
                 let is_seen = |name: &TopicName| match topic_ref(by_id, name.clone()) {
                     TopicRef::Name(name) => {
-                        rights.have(Operation::Describe, Resource::Topic(&name))
+                        permissions.allows(Operation::Describe, Resource::Topic(&name))
                     }
-                    TopicRef::Id(id) => (rights.topic_name(&id)).is_none_or(|name| {
-                        rights.have(Operation::Describe, Resource::Topic(&name))
+                    TopicRef::Id(id) => (permissions.topic_name(&id)).is_none_or(|name| {
+                        permissions.allows(Operation::Describe, Resource::Topic(&name))
                     }),
                 };
                 group.topics.retain(|topic| is_seen(&topic.name));
@@ -242,12 +248,12 @@ fn fetch_of_groups(
 
 impl Authorize for OffsetDeleteRequest {
     fn guard(&mut self, context: &Context) -> Verdict<OffsetDeleteResponse> {
-        let rights = &context.rights;
-        if !on_group(rights, Operation::Delete, &self.group_id) {
+        let permissions = &context.permissions;
+        if !on_group(permissions, Operation::Delete, &self.group_id) {
             return Verdict::Denied(OffsetDeleteResponse::default().with_error_code(GROUP_DENIED));
         }
         let denied = take_denied(&mut self.topics, |it| {
-            on_topic(rights, Operation::Read, &it.name)
+            on_topic(permissions, Operation::Read, &it.name)
         });
         Verdict::partly(move |response: &mut OffsetDeleteResponse| {
             let denied = denied.into_iter().map(|topic| {
@@ -267,17 +273,17 @@ impl Authorize for OffsetDeleteRequest {
 
 impl Authorize for DescribeShareGroupOffsetsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DescribeShareGroupOffsetsResponse> {
-        let rights = context.rights.clone();
+        let permissions = context.permissions.clone();
         self.groups = distinct_by(std::mem::take(&mut self.groups), |it| it.group_id.clone());
         let denied = take_denied(&mut self.groups, |it| {
-            on_group(&rights, Operation::Describe, &it.group_id)
+            on_group(&permissions, Operation::Describe, &it.group_id)
         });
         let mut parts = Vec::new();
         for group in &mut self.groups {
             let topics = group.topics.as_mut();
             let denied = topics.map(|topics| {
                 take_denied(topics, |it| {
-                    on_topic(&rights, Operation::Describe, &it.topic_name)
+                    on_topic(&permissions, Operation::Describe, &it.topic_name)
                 })
             });
             parts.push((group.group_id.clone(), denied));
@@ -289,8 +295,9 @@ impl Authorize for DescribeShareGroupOffsetsRequest {
                     continue;
                 };
                 let Some(denied) = denied else {
-                    let is_seen =
-                        |name: &TopicName| rights.have(Operation::Describe, Resource::Topic(name));
+                    let is_seen = |name: &TopicName| {
+                        permissions.allows(Operation::Describe, Resource::Topic(name))
+                    };
                     group.topics.retain(|topic| is_seen(&topic.topic_name));
                     continue;
                 };
@@ -319,13 +326,13 @@ impl Authorize for DescribeShareGroupOffsetsRequest {
 
 impl Authorize for AlterShareGroupOffsetsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<AlterShareGroupOffsetsResponse> {
-        let rights = &context.rights;
-        if !on_group(rights, Operation::Read, &self.group_id) {
+        let permissions = &context.permissions;
+        if !on_group(permissions, Operation::Read, &self.group_id) {
             let response = AlterShareGroupOffsetsResponse::default().with_error_code(GROUP_DENIED);
             return Verdict::Denied(response.with_error_message(message(GROUP_DENIED)));
         }
         let denied = take_denied(&mut self.topics, |it| {
-            on_topic(rights, Operation::Read, &it.topic_name)
+            on_topic(permissions, Operation::Read, &it.topic_name)
         });
         Verdict::partly(move |response: &mut AlterShareGroupOffsetsResponse| {
             response.responses.extend(denied.into_iter().map(|topic| {
@@ -345,13 +352,13 @@ impl Authorize for AlterShareGroupOffsetsRequest {
 
 impl Authorize for DeleteShareGroupOffsetsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DeleteShareGroupOffsetsResponse> {
-        let rights = &context.rights;
-        if !on_group(rights, Operation::Delete, &self.group_id) {
+        let permissions = &context.permissions;
+        if !on_group(permissions, Operation::Delete, &self.group_id) {
             let response = DeleteShareGroupOffsetsResponse::default().with_error_code(GROUP_DENIED);
             return Verdict::Denied(response.with_error_message(message(GROUP_DENIED)));
         }
         let denied = take_denied(&mut self.topics, |it| {
-            on_topic(rights, Operation::Read, &it.topic_name)
+            on_topic(permissions, Operation::Read, &it.topic_name)
         });
         Verdict::partly(move |response: &mut DeleteShareGroupOffsetsResponse| {
             response.responses.extend(denied.into_iter().map(|topic| {

@@ -33,7 +33,7 @@ const SHARE_KEY: i8 = 2;
 
 impl Authorize for FindCoordinatorRequest {
     fn guard(&mut self, context: &Context) -> Verdict<FindCoordinatorResponse> {
-        let rights = &context.rights;
+        let permissions = &context.permissions;
         let kind = self.key_type;
         let code = match kind {
             TRANSACTION_KEY => TRANSACTION_DENIED,
@@ -41,9 +41,11 @@ impl Authorize for FindCoordinatorRequest {
             _ => GROUP_DENIED,
         };
         let is_allowed = |key: &StrBytes| match kind {
-            TRANSACTION_KEY => rights.may(Operation::Describe, Resource::TransactionalId(key)),
-            SHARE_KEY => rights.may(Operation::ClusterAction, Resource::Cluster),
-            _ => rights.may(Operation::Describe, Resource::Group(key)),
+            TRANSACTION_KEY => {
+                permissions.authorize(Operation::Describe, Resource::TransactionalId(key))
+            }
+            SHARE_KEY => permissions.authorize(Operation::ClusterAction, Resource::Cluster),
+            _ => permissions.authorize(Operation::Describe, Resource::Group(key)),
         };
         if context.version < 4 {
             return Verdict::of(is_allowed(&self.key), || {
@@ -71,7 +73,7 @@ impl Authorize for FindCoordinatorRequest {
 
 impl Authorize for JoinGroupRequest {
     fn guard(&mut self, context: &Context) -> Verdict<JoinGroupResponse> {
-        let is_allowed = on_group(&context.rights, Operation::Read, &self.group_id);
+        let is_allowed = on_group(&context.permissions, Operation::Read, &self.group_id);
         Verdict::of(is_allowed, || {
             JoinGroupResponse::default()
                 .with_error_code(GROUP_DENIED)
@@ -84,7 +86,7 @@ impl Authorize for JoinGroupRequest {
 
 impl Authorize for SyncGroupRequest {
     fn guard(&mut self, context: &Context) -> Verdict<SyncGroupResponse> {
-        let is_allowed = on_group(&context.rights, Operation::Read, &self.group_id);
+        let is_allowed = on_group(&context.permissions, Operation::Read, &self.group_id);
         Verdict::of(is_allowed, || {
             SyncGroupResponse::default().with_error_code(GROUP_DENIED)
         })
@@ -93,7 +95,7 @@ impl Authorize for SyncGroupRequest {
 
 impl Authorize for HeartbeatRequest {
     fn guard(&mut self, context: &Context) -> Verdict<HeartbeatResponse> {
-        let is_allowed = on_group(&context.rights, Operation::Read, &self.group_id);
+        let is_allowed = on_group(&context.permissions, Operation::Read, &self.group_id);
         Verdict::of(is_allowed, || {
             HeartbeatResponse::default().with_error_code(GROUP_DENIED)
         })
@@ -102,7 +104,7 @@ impl Authorize for HeartbeatRequest {
 
 impl Authorize for LeaveGroupRequest {
     fn guard(&mut self, context: &Context) -> Verdict<LeaveGroupResponse> {
-        let is_allowed = on_group(&context.rights, Operation::Read, &self.group_id);
+        let is_allowed = on_group(&context.permissions, Operation::Read, &self.group_id);
         Verdict::of(is_allowed, || {
             LeaveGroupResponse::default().with_error_code(GROUP_DENIED)
         })
@@ -111,15 +113,16 @@ impl Authorize for LeaveGroupRequest {
 
 /// The error for a member that is not authorized for its group or its topics.
 fn member_fault<'a>(
-    rights: &Permissions,
+    permissions: &Permissions,
     group: &str,
     topics: impl IntoIterator<Item = &'a str>,
 ) -> Option<i16> {
-    if !rights.may(Operation::Read, Resource::Group(group)) {
+    if !permissions.authorize(Operation::Read, Resource::Group(group)) {
         return Some(GROUP_DENIED);
     }
     let mut topics = topics.into_iter();
-    let are_seen = topics.all(|name| rights.may(Operation::Describe, Resource::Topic(name)));
+    let are_seen =
+        topics.all(|name| permissions.authorize(Operation::Describe, Resource::Topic(name)));
     (!are_seen).then_some(TOPIC_DENIED)
 }
 
@@ -130,7 +133,7 @@ fn names(topics: Option<&Vec<TopicName>>) -> impl Iterator<Item = &str> {
 impl Authorize for ConsumerGroupHeartbeatRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ConsumerGroupHeartbeatResponse> {
         let topics = names(self.subscribed_topic_names.as_ref());
-        match member_fault(&context.rights, &self.group_id, topics) {
+        match member_fault(&context.permissions, &self.group_id, topics) {
             None => Verdict::Allowed,
             Some(code) => Verdict::Denied(
                 ConsumerGroupHeartbeatResponse::default()
@@ -144,7 +147,7 @@ impl Authorize for ConsumerGroupHeartbeatRequest {
 impl Authorize for ShareGroupHeartbeatRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ShareGroupHeartbeatResponse> {
         let topics = names(self.subscribed_topic_names.as_ref());
-        match member_fault(&context.rights, &self.group_id, topics) {
+        match member_fault(&context.permissions, &self.group_id, topics) {
             None => Verdict::Allowed,
             Some(code) => Verdict::Denied(
                 ShareGroupHeartbeatResponse::default()
@@ -157,7 +160,7 @@ impl Authorize for ShareGroupHeartbeatRequest {
 
 impl Authorize for StreamsGroupHeartbeatRequest {
     fn guard(&mut self, context: &Context) -> Verdict<StreamsGroupHeartbeatResponse> {
-        let rights = &context.rights;
+        let permissions = &context.permissions;
         let topology = self.topology.as_ref();
         let parts = topology
             .into_iter()
@@ -173,7 +176,7 @@ impl Authorize for StreamsGroupHeartbeatRequest {
                 .map(|topic| &*topic.name)
                 .chain(others.map(|name| &**name))
         });
-        match member_fault(rights, &self.group_id, topics) {
+        match member_fault(permissions, &self.group_id, topics) {
             None => Verdict::Allowed,
             Some(code) => Verdict::Denied(StreamsGroupHeartbeatResponse::new(code, message(code))),
         }
@@ -181,24 +184,24 @@ impl Authorize for StreamsGroupHeartbeatRequest {
 }
 
 /// The principal's authorized operations on a group, if they were requested.
-fn group_operations(rights: &Permissions, all: i32, group: &str) -> i32 {
+fn group_operations(permissions: &Permissions, all: i32, group: &str) -> i32 {
     if all == i32::MIN {
         all
     } else {
-        rights.among(all, Resource::Group(group))
+        permissions.authorized_operations(all, Resource::Group(group))
     }
 }
 
 impl Authorize for DescribeGroupsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DescribeGroupsResponse> {
-        let rights = context.rights.clone();
+        let permissions = context.permissions.clone();
         let denied = take_denied(&mut self.groups, |id| {
-            on_group(&rights, Operation::Describe, id)
+            on_group(&permissions, Operation::Describe, id)
         });
         Verdict::partly(move |response: &mut DescribeGroupsResponse| {
             for group in &mut response.groups {
                 group.authorized_operations =
-                    group_operations(&rights, group.authorized_operations, &group.group_id);
+                    group_operations(&permissions, group.authorized_operations, &group.group_id);
             }
             let denied = denied.into_iter().map(|id| {
                 describe_groups_response::DescribedGroup::default()
@@ -217,19 +220,23 @@ macro_rules! descriptions {
     ($($request:ident => $response:ident, $group:path, $topics:expr;)+) => {
         $(impl Authorize for $request {
             fn guard(&mut self, context: &Context) -> Verdict<$response> {
-                let rights = context.rights.clone();
+                let permissions = context.permissions.clone();
                 let denied = take_denied(&mut self.group_ids, |id| {
-                    rights.may(Operation::Describe, Resource::Group(id))
+                    permissions.authorize(Operation::Describe, Resource::Group(id))
                 });
                 Verdict::partly(move |response: &mut $response| {
                     let topics: fn(&$group, &mut dyn FnMut(&str)) = $topics;
                     for group in &mut response.groups {
                         let mut is_seen = true;
                         topics(group, &mut |name| {
-                            is_seen = is_seen && rights.have(Operation::Describe, Resource::Topic(name));
+                            is_seen = is_seen
+                                && permissions.allows(Operation::Describe, Resource::Topic(name));
                         });
-                        group.authorized_operations =
-                            group_operations(&rights, group.authorized_operations, &group.group_id);
+                        group.authorized_operations = group_operations(
+                            &permissions,
+                            group.authorized_operations,
+                            &group.group_id,
+                        );
                         if !is_seen {
                             let mut hidden = <$group>::default();
                             hidden.group_id = group.group_id.clone();
@@ -282,12 +289,13 @@ descriptions! {
 
 impl Authorize for ListGroupsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ListGroupsResponse> {
-        let rights = context.rights.clone();
-        if rights.have(Operation::Describe, Resource::Cluster) {
+        let permissions = context.permissions.clone();
+        if permissions.allows(Operation::Describe, Resource::Cluster) {
             return Verdict::Allowed;
         }
         Verdict::partly(move |response: &mut ListGroupsResponse| {
-            let is_seen = |id: &GroupId| rights.have(Operation::Describe, Resource::Group(id));
+            let is_seen =
+                |id: &GroupId| permissions.allows(Operation::Describe, Resource::Group(id));
             response.groups.retain(|group| is_seen(&group.group_id));
         })
     }
@@ -296,7 +304,7 @@ impl Authorize for ListGroupsRequest {
 impl Authorize for DeleteGroupsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DeleteGroupsResponse> {
         let denied = take_denied(&mut self.groups_names, |id| {
-            on_group(&context.rights, Operation::Delete, id)
+            on_group(&context.permissions, Operation::Delete, id)
         });
         Verdict::partly(move |response: &mut DeleteGroupsResponse| {
             let denied = denied.into_iter().map(|id| {

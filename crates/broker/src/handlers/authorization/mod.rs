@@ -75,16 +75,16 @@ fn take_denied<T>(list: &mut Vec<T>, mut is_allowed: impl FnMut(&T) -> bool) -> 
     list.extract_if(.., |item| !is_allowed(item)).collect()
 }
 
-fn on_topic(rights: &Permissions, operation: Operation, name: &TopicName) -> bool {
-    rights.may(operation, Resource::Topic(name))
+fn on_topic(permissions: &Permissions, operation: Operation, name: &TopicName) -> bool {
+    permissions.authorize(operation, Resource::Topic(name))
 }
 
-fn on_group(rights: &Permissions, operation: Operation, id: &GroupId) -> bool {
-    rights.may(operation, Resource::Group(id))
+fn on_group(permissions: &Permissions, operation: Operation, id: &GroupId) -> bool {
+    permissions.authorize(operation, Resource::Group(id))
 }
 
-fn on_transaction(rights: &Permissions, operation: Operation, id: &TransactionalId) -> bool {
-    rights.may(operation, Resource::TransactionalId(id))
+fn on_transaction(permissions: &Permissions, operation: Operation, id: &TransactionalId) -> bool {
+    permissions.authorize(operation, Resource::TransactionalId(id))
 }
 
 fn message(code: i16) -> Option<StrBytes> {

@@ -34,7 +34,7 @@ use super::{
 impl Authorize for ListOffsetsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ListOffsetsResponse> {
         let denied = take_denied(&mut self.topics, |it| {
-            on_topic(&context.rights, Operation::Describe, &it.name)
+            on_topic(&context.permissions, Operation::Describe, &it.name)
         });
         Verdict::partly(move |response: &mut ListOffsetsResponse| {
             let denied = denied.into_iter().map(|topic| {
@@ -54,12 +54,12 @@ impl Authorize for ListOffsetsRequest {
 
 impl Authorize for OffsetForLeaderEpochRequest {
     fn guard(&mut self, context: &Context) -> Verdict<OffsetForLeaderEpochResponse> {
-        let rights = &context.rights;
-        if rights.have(Operation::ClusterAction, Resource::Cluster) {
+        let permissions = &context.permissions;
+        if permissions.allows(Operation::ClusterAction, Resource::Cluster) {
             return Verdict::Allowed;
         }
         let denied = take_denied(&mut self.topics, |it| {
-            on_topic(rights, Operation::Describe, &it.topic)
+            on_topic(permissions, Operation::Describe, &it.topic)
         });
         Verdict::partly(move |response: &mut OffsetForLeaderEpochResponse| {
             let denied = denied.into_iter().map(|topic| {
@@ -80,7 +80,7 @@ impl Authorize for OffsetForLeaderEpochRequest {
 impl Authorize for DeleteRecordsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DeleteRecordsResponse> {
         let denied = take_denied(&mut self.topics, |it| {
-            on_topic(&context.rights, Operation::Delete, &it.name)
+            on_topic(&context.permissions, Operation::Delete, &it.name)
         });
         Verdict::partly(move |response: &mut DeleteRecordsResponse| {
             let denied = denied.into_iter().map(|topic| {
@@ -102,7 +102,7 @@ impl Authorize for DeleteRecordsRequest {
 impl Authorize for DescribeProducersRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DescribeProducersResponse> {
         let denied = take_denied(&mut self.topics, |it| {
-            on_topic(&context.rights, Operation::Read, &it.name)
+            on_topic(&context.permissions, Operation::Read, &it.name)
         });
         Verdict::partly(move |response: &mut DescribeProducersResponse| {
             let denied = denied.into_iter().map(|topic| {
@@ -121,9 +121,9 @@ impl Authorize for DescribeProducersRequest {
     }
 }
 
-fn may_read_in_group(rights: &Permissions, group: Option<&GroupId>) -> bool {
+fn may_read_in_group(permissions: &Permissions, group: Option<&GroupId>) -> bool {
     on_group(
-        rights,
+        permissions,
         Operation::Read,
         group.unwrap_or(&GroupId::default()),
     )
@@ -131,13 +131,13 @@ fn may_read_in_group(rights: &Permissions, group: Option<&GroupId>) -> bool {
 
 impl Authorize for ShareFetchRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ShareFetchResponse> {
-        let rights = context.rights.clone();
-        if !may_read_in_group(&rights, self.group_id.as_ref()) {
+        let permissions = context.permissions.clone();
+        if !may_read_in_group(&permissions, self.group_id.as_ref()) {
             let response = ShareFetchResponse::default().with_error_code(GROUP_DENIED);
             return Verdict::Denied(response.with_error_message(message(GROUP_DENIED)));
         }
         let denied = take_denied(&mut self.topics, |topic| {
-            rights.authorize_topic_id(Operation::Read, &topic.topic_id)
+            permissions.authorize_topic_id(Operation::Read, &topic.topic_id)
         });
         Verdict::partly(move |response: &mut ShareFetchResponse| {
             let denied = denied.into_iter().map(|topic| {
@@ -161,13 +161,13 @@ fn denied_fetch(index: i32) -> fetched::PartitionData {
 
 impl Authorize for ShareAcknowledgeRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ShareAcknowledgeResponse> {
-        let rights = &context.rights;
-        if !may_read_in_group(rights, self.group_id.as_ref()) {
+        let permissions = &context.permissions;
+        if !may_read_in_group(permissions, self.group_id.as_ref()) {
             let response = ShareAcknowledgeResponse::default().with_error_code(GROUP_DENIED);
             return Verdict::Denied(response.with_error_message(message(GROUP_DENIED)));
         }
         let denied = take_denied(&mut self.topics, |topic| {
-            rights.authorize_topic_id(Operation::Read, &topic.topic_id)
+            permissions.authorize_topic_id(Operation::Read, &topic.topic_id)
         });
         Verdict::partly(move |response: &mut ShareAcknowledgeResponse| {
             let denied = denied.into_iter().map(|topic| {

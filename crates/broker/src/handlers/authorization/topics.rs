@@ -22,37 +22,39 @@ use super::cluster::cluster_operations;
 use super::{Authorize, TOPIC_DENIED, Verdict, message, on_topic, take_denied};
 
 /// The principal's authorized operations on a topic, if they were requested.
-fn topic_operations(rights: &Permissions, all: i32, name: Option<&TopicName>) -> i32 {
+fn topic_operations(permissions: &Permissions, all: i32, name: Option<&TopicName>) -> i32 {
     match name {
-        Some(name) if all != i32::MIN => rights.among(all, Resource::Topic(name)),
+        Some(name) if all != i32::MIN => {
+            permissions.authorized_operations(all, Resource::Topic(name))
+        }
         _ => all,
     }
 }
 
-pub(in crate::handlers) fn may_create(rights: &Permissions, name: &str) -> bool {
-    rights.have(Operation::Create, Resource::Cluster)
-        || rights.may(Operation::Create, Resource::Topic(name))
+pub(in crate::handlers) fn may_create(permissions: &Permissions, name: &str) -> bool {
+    permissions.allows(Operation::Create, Resource::Cluster)
+        || permissions.authorize(Operation::Create, Resource::Topic(name))
 }
 
 /// The name of a topic that is identified by name or by id; `None` for an unknown id.
-fn name_of(rights: &Permissions, name: Option<&TopicName>, id: Uuid) -> Option<String> {
+fn name_of(permissions: &Permissions, name: Option<&TopicName>, id: Uuid) -> Option<String> {
     match name {
         Some(name) if id.is_nil() || !name.is_empty() => Some(name.to_string()),
-        _ => rights.topic_name(&id),
+        _ => permissions.topic_name(&id),
     }
 }
 
 impl Authorize for MetadataRequest {
     /// A request for all topics returns only the topics that the client may describe.
     fn guard(&mut self, context: &Context) -> Verdict<MetadataResponse> {
-        let rights = context.rights.clone();
-        let creates = self.allow_auto_topic_creation && rights.create_topics();
+        let permissions = context.permissions.clone();
+        let creates = self.allow_auto_topic_creation && permissions.create_topics();
         let is_allowed = |topic: &MetadataRequestTopic| {
-            let Some(name) = name_of(&rights, topic.name.as_ref(), topic.topic_id) else {
+            let Some(name) = name_of(&permissions, topic.name.as_ref(), topic.topic_id) else {
                 return true; // No topic has this id.
             };
-            rights.may(Operation::Describe, Resource::Topic(&name))
-                && (!creates || rights.is_topic(&name) || may_create(&rights, &name))
+            permissions.authorize(Operation::Describe, Resource::Topic(&name))
+                && (!creates || permissions.is_topic(&name) || may_create(&permissions, &name))
         };
         let is_for_all = self
             .topics
@@ -70,7 +72,7 @@ impl Authorize for MetadataRequest {
                 response.topics.clear();
             }
             let is_seen =
-                |name: &TopicName| rights.have(Operation::Describe, Resource::Topic(name));
+                |name: &TopicName| permissions.allows(Operation::Describe, Resource::Topic(name));
             if is_for_all {
                 (response.topics).retain(|topic| topic.name.as_ref().is_some_and(is_seen));
             }
@@ -86,7 +88,7 @@ impl Authorize for MetadataRequest {
             for topic in &mut response.topics {
                 let all = topic.topic_authorized_operations;
                 topic.topic_authorized_operations =
-                    topic_operations(&rights, all, topic.name.as_ref());
+                    topic_operations(&permissions, all, topic.name.as_ref());
             }
             let denied = denied.into_iter().flatten().map(|topic| {
                 MetadataResponseTopic::default()
@@ -96,25 +98,25 @@ impl Authorize for MetadataRequest {
             });
             response.topics.extend(denied);
             response.cluster_authorized_operations =
-                cluster_operations(&rights, response.cluster_authorized_operations);
+                cluster_operations(&permissions, response.cluster_authorized_operations);
         })
     }
 }
 
 impl Authorize for DescribeTopicPartitionsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DescribeTopicPartitionsResponse> {
-        let rights = context.rights.clone();
+        let permissions = context.permissions.clone();
         let mut denied = Vec::new();
         if self.topics.is_empty() {
             // Filter the request, so that the cursor cannot reveal hidden topics either.
-            let names = rights.topics(Operation::Describe).into_iter();
+            let names = permissions.topics(Operation::Describe).into_iter();
             let names = names.map(|name| {
                 TopicRequest::default().with_name(TopicName(StrBytes::from_string(name)))
             });
             self.topics = names.collect();
         } else {
             denied = take_denied(&mut self.topics, |it| {
-                on_topic(&rights, Operation::Describe, &it.name)
+                on_topic(&permissions, Operation::Describe, &it.name)
             });
         }
         let denied = denied.into_iter().map(|topic| {
@@ -130,7 +132,7 @@ impl Authorize for DescribeTopicPartitionsRequest {
             for topic in &mut response.topics {
                 let all = topic.topic_authorized_operations;
                 topic.topic_authorized_operations =
-                    topic_operations(&rights, all, topic.name.as_ref());
+                    topic_operations(&permissions, all, topic.name.as_ref());
             }
             response.topics.extend(denied);
         })
@@ -139,15 +141,17 @@ impl Authorize for DescribeTopicPartitionsRequest {
 
 impl Authorize for CreateTopicsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<CreateTopicsResponse> {
-        let rights = context.rights.clone();
-        let denied = take_denied(&mut self.topics, |topic| may_create(&rights, &topic.name));
+        let permissions = context.permissions.clone();
+        let denied = take_denied(&mut self.topics, |topic| {
+            may_create(&permissions, &topic.name)
+        });
         Verdict::partly(move |response: &mut CreateTopicsResponse| {
             for topic in response
                 .topics
                 .iter_mut()
                 .filter(|topic| topic.error_code == 0)
             {
-                if !rights.have(Operation::DescribeConfigs, Resource::Topic(&topic.name)) {
+                if !permissions.allows(Operation::DescribeConfigs, Resource::Topic(&topic.name)) {
                     topic.topic_config_error_code = TOPIC_DENIED;
                     (topic.num_partitions, topic.replication_factor) = (-1, -1);
                     topic.configs = Some(Vec::new());
@@ -167,7 +171,7 @@ impl Authorize for CreateTopicsRequest {
 impl Authorize for CreatePartitionsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<CreatePartitionsResponse> {
         let denied = take_denied(&mut self.topics, |it| {
-            on_topic(&context.rights, Operation::Alter, &it.name)
+            on_topic(&context.permissions, Operation::Alter, &it.name)
         });
         Verdict::partly(move |response: &mut CreatePartitionsResponse| {
             let denied = denied.into_iter().map(|topic| {
@@ -184,18 +188,18 @@ impl Authorize for CreatePartitionsRequest {
 impl Authorize for DeleteTopicsRequest {
     /// Only a client with the Describe permission on a topic learns whether the topic exists.
     fn guard(&mut self, context: &Context) -> Verdict<DeleteTopicsResponse> {
-        let rights = &context.rights;
-        if rights.have(Operation::Delete, Resource::Cluster) {
+        let permissions = &context.permissions;
+        if permissions.allows(Operation::Delete, Resource::Cluster) {
             return Verdict::Allowed;
         }
         let is_allowed = |name: &str| {
             let topic = Resource::Topic(name);
-            rights.have(Operation::Describe, topic)
-                && (!rights.is_topic(name) || rights.may(Operation::Delete, topic))
+            permissions.allows(Operation::Describe, topic)
+                && (!permissions.is_topic(name) || permissions.authorize(Operation::Delete, topic))
         };
         let denied_names = take_denied(&mut self.topic_names, |name| is_allowed(name));
         let denied = take_denied(&mut self.topics, |topic| {
-            let name = name_of(rights, topic.name.as_ref(), topic.topic_id);
+            let name = name_of(permissions, topic.name.as_ref(), topic.topic_id);
             name.is_none_or(|name| is_allowed(&name))
         });
         let result = || {
@@ -208,8 +212,8 @@ impl Authorize for DeleteTopicsRequest {
             .map(|name| result().with_name(Some(name)));
         let others = denied.into_iter().map(|topic| {
             let name = topic.name.or_else(|| {
-                let name = rights.topic_name(&topic.topic_id)?;
-                let is_seen = rights.have(Operation::Describe, Resource::Topic(&name));
+                let name = permissions.topic_name(&topic.topic_id)?;
+                let is_seen = permissions.allows(Operation::Describe, Resource::Topic(&name));
                 is_seen.then(|| TopicName(StrBytes::from_string(name)))
             });
             result().with_name(name).with_topic_id(topic.topic_id)

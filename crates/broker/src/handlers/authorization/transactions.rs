@@ -26,7 +26,7 @@ const FOR_BROKERS: i16 = 4;
 
 impl Authorize for InitProducerIdRequest {
     fn guard(&mut self, context: &Context) -> Verdict<InitProducerIdResponse> {
-        let rights = &context.rights;
+        let permissions = &context.permissions;
         let denied = |code| {
             let response = InitProducerIdResponse::default().with_error_code(code);
             Verdict::Denied(
@@ -36,8 +36,9 @@ impl Authorize for InitProducerIdRequest {
             )
         };
         if let Some(id) = &self.transactional_id {
-            let is_allowed = on_transaction(rights, Operation::Write, id)
-                && (!self.enable_2_pc || on_transaction(rights, Operation::TwoPhaseCommit, id));
+            let is_allowed = on_transaction(permissions, Operation::Write, id)
+                && (!self.enable_2_pc
+                    || on_transaction(permissions, Operation::TwoPhaseCommit, id));
             return if is_allowed {
                 Verdict::Allowed
             } else {
@@ -45,8 +46,8 @@ impl Authorize for InitProducerIdRequest {
             };
         }
         // Write on any topic implies idempotent writes.
-        if rights.have_any_topic(Operation::Write)
-            || rights.may(Operation::IdempotentWrite, Resource::Cluster)
+        if permissions.allows_any_topic(Operation::Write)
+            || permissions.authorize(Operation::IdempotentWrite, Resource::Cluster)
         {
             Verdict::Allowed
         } else {
@@ -76,26 +77,26 @@ fn not_added(
 impl Authorize for AddPartitionsToTxnRequest {
     /// Either all topics are added, or none.
     fn guard(&mut self, context: &Context) -> Verdict<AddPartitionsToTxnResponse> {
-        let rights = &context.rights;
+        let permissions = &context.permissions;
         if context.version >= FOR_BROKERS {
-            let is_allowed = rights.may(Operation::ClusterAction, Resource::Cluster);
+            let is_allowed = permissions.authorize(Operation::ClusterAction, Resource::Cluster);
             return Verdict::of(is_allowed, || {
                 AddPartitionsToTxnResponse::default().with_error_code(CLUSTER_DENIED)
             });
         }
         let topics = &self.v3_and_below_topics;
         if !on_transaction(
-            rights,
+            permissions,
             Operation::Write,
             &self.v3_and_below_transactional_id,
         ) {
             return Verdict::Denied(not_added(topics, |_| TRANSACTION_DENIED));
         }
         let is_allowed =
-            |topic: &AddPartitionsToTxnTopic| on_topic(rights, Operation::Write, &topic.name);
+            |topic: &AddPartitionsToTxnTopic| on_topic(permissions, Operation::Write, &topic.name);
         Verdict::of(topics.iter().all(is_allowed), || {
             not_added(topics, |topic| {
-                if rights.have(Operation::Write, Resource::Topic(&topic.name)) {
+                if permissions.allows(Operation::Write, Resource::Topic(&topic.name)) {
                     ResponseError::OperationNotAttempted.code()
                 } else {
                     TOPIC_DENIED
@@ -107,10 +108,10 @@ impl Authorize for AddPartitionsToTxnRequest {
 
 impl Authorize for AddOffsetsToTxnRequest {
     fn guard(&mut self, context: &Context) -> Verdict<AddOffsetsToTxnResponse> {
-        let rights = &context.rights;
-        let code = if !on_transaction(rights, Operation::Write, &self.transactional_id) {
+        let permissions = &context.permissions;
+        let code = if !on_transaction(permissions, Operation::Write, &self.transactional_id) {
             TRANSACTION_DENIED
-        } else if !on_group(rights, Operation::Read, &self.group_id) {
+        } else if !on_group(permissions, Operation::Read, &self.group_id) {
             GROUP_DENIED
         } else {
             return Verdict::Allowed;
@@ -121,7 +122,11 @@ impl Authorize for AddOffsetsToTxnRequest {
 
 impl Authorize for EndTxnRequest {
     fn guard(&mut self, context: &Context) -> Verdict<EndTxnResponse> {
-        let is_allowed = on_transaction(&context.rights, Operation::Write, &self.transactional_id);
+        let is_allowed = on_transaction(
+            &context.permissions,
+            Operation::Write,
+            &self.transactional_id,
+        );
         Verdict::of(is_allowed, || {
             EndTxnResponse::default().with_error_code(TRANSACTION_DENIED)
         })
@@ -130,14 +135,15 @@ impl Authorize for EndTxnRequest {
 
 impl Authorize for DescribeTransactionsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DescribeTransactionsResponse> {
-        let rights = context.rights.clone();
+        let permissions = context.permissions.clone();
         let denied = take_denied(&mut self.transactional_ids, |id| {
-            on_transaction(&rights, Operation::Describe, id)
+            on_transaction(&permissions, Operation::Describe, id)
         });
         Verdict::partly(move |response: &mut DescribeTransactionsResponse| {
             for state in &mut response.transaction_states {
-                (state.topics)
-                    .retain(|it| rights.have(Operation::Describe, Resource::Topic(&it.topic)));
+                (state.topics).retain(|it| {
+                    permissions.allows(Operation::Describe, Resource::Topic(&it.topic))
+                });
             }
             let denied = denied.into_iter().map(|id| {
                 TransactionState::default()
@@ -151,10 +157,10 @@ impl Authorize for DescribeTransactionsRequest {
 
 impl Authorize for ListTransactionsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ListTransactionsResponse> {
-        let rights = context.rights.clone();
+        let permissions = context.permissions.clone();
         Verdict::partly(move |response: &mut ListTransactionsResponse| {
             response.transaction_states.retain(|it| {
-                rights.have(
+                permissions.allows(
                     Operation::Describe,
                     Resource::TransactionalId(&it.transactional_id),
                 )

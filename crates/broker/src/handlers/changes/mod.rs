@@ -15,11 +15,11 @@ use std::time::Duration;
 use drave_auth::accounts::ADMIN;
 use drave_auth::audit::event::{Author, Change, Event, text};
 use drave_auth::authorizer::Permissions;
-use drave_auth::sasl::Basis;
+use drave_auth::sasl::SessionCredential;
 use drave_config::AuthorizerMode;
 use drave_kafka_server::error_counts;
 use drave_kafka_server::{CloseConnection, Connection};
-use drave_metadata::state::acls::{Answer, CLUSTER, Operation, ResourceType};
+use drave_metadata::state::acls::{AclDecision, CLUSTER, Operation, ResourceType};
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::image::Image;
 use drave_protocol::control;
@@ -78,15 +78,16 @@ impl Operator {
     ) -> Result<Option<Refusal>, CloseConnection> {
         let Operator { broker, connection } = self;
         let basis = connection.login.basis();
-        let basis = basis.filter(|it| !matches!(it, Basis::Password(user) if **user == *ADMIN));
-        if context.rights.is_unrestricted() && basis.is_none() {
+        let basis =
+            basis.filter(|it| !matches!(it, SessionCredential::Password(user) if **user == *ADMIN));
+        if context.permissions.is_unrestricted() && basis.is_none() {
             return Ok(None);
         }
         if let Err(error) = broker.metadata.catch_up(CATCH_UP_TIMEOUT).await {
             return Ok(Some(error.refusal()));
         }
         let image = broker.metadata.image();
-        if basis.is_some_and(|it| !broker.accounts.know(&image, &it)) {
+        if basis.is_some_and(|it| !broker.accounts.credential_exists(&image, &it)) {
             return Err(CloseConnection::because(
                 "the client's user was deleted, or its delegation token has expired",
             ));
@@ -128,7 +129,7 @@ impl Operator {
             by: by.clone(),
             api: api.to_owned(),
             resource_type: it.kind,
-            allowed_by: allowed_by(&self.broker, &context.rights, &image, &it),
+            allowed_by: allowed_by(&self.broker, &context.permissions, &image, &it),
             resource: text(&it.name),
             before: it.before,
             after: it.after,
@@ -207,12 +208,12 @@ impl Operator {
 /// Describes the ACL that allows a change, or the reason why no ACL is needed.
 pub(crate) fn allowed_by(
     broker: &Broker,
-    rights: &Permissions,
+    permissions: &Permissions,
     image: &Image,
     change: &Described,
 ) -> String {
     let mode = broker.authorizer.mode();
-    let Some(subject) = rights.subject() else {
+    let Some(subject) = permissions.subject() else {
         let why = match mode {
             AuthorizerMode::Off => "authorizer=off",
             _ => "super user",
@@ -233,7 +234,7 @@ pub(crate) fn allowed_by(
         .filter(|on| is_for_all || *on == own)
         .map(|on| image.acls.decide(subject, roles, operation, on));
     let allowed = decisions.find_map(|decision| match decision {
-        Answer::Allowed(acl) => Some(acl.to_string()),
+        AclDecision::Allowed(acl) => Some(acl.to_string()),
         _ => None,
     });
     allowed.unwrap_or_else(|| {

@@ -85,9 +85,11 @@ pub(crate) fn may_discard(context: &Context, tags: &Tags) -> bool {
         Ok(Action::Resync { topic, .. }) => vec![topic],
         _ => Vec::new(),
     };
-    topics
-        .iter()
-        .all(|it| context.rights.may(Operation::Delete, Resource::Topic(it)))
+    topics.iter().all(|it| {
+        context
+            .permissions
+            .authorize(Operation::Delete, Resource::Topic(it))
+    })
 }
 
 /// Returns the JSON response to a query.
@@ -104,7 +106,10 @@ pub(super) async fn query(
             partition,
             from,
         } => {
-            if !context.rights.may(Operation::Read, Resource::Topic(&topic)) {
+            if !context
+                .permissions
+                .authorize(Operation::Read, Resource::Topic(&topic))
+            {
                 let message = "Verifying a mirror needs Read on the topic.";
                 return Err(Refusal::new(
                     ResponseError::TopicAuthorizationFailed,

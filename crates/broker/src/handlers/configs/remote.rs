@@ -18,7 +18,7 @@ use crate::handlers::context::Context;
 
 /// Authorizes remote storage actions. A restore can write ACLs, users, configs and any topic.
 pub(crate) fn may_operate(context: &Context) -> bool {
-    let may = |operation| context.rights.may(operation, Resource::Cluster);
+    let may = |operation| context.permissions.authorize(operation, Resource::Cluster);
     may(Operation::Alter) && may(Operation::AlterConfigs)
 }
 

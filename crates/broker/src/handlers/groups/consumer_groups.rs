@@ -144,7 +144,7 @@ fn read_heartbeat(context: &Context, request: ConsumerGroupHeartbeatRequest) -> 
         rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|timeout| *timeout != -1),
         topics: names.map(|names| names.iter().map(|name| name.to_string()).collect()),
         pattern: given(request.subscribed_topic_regex),
-        rights: context.rights.clone(),
+        permissions: context.permissions.clone(),
         assignor: given(request.server_assignor),
         owned,
         classic: None,

@@ -99,8 +99,8 @@ async fn join(
         protocols: protocols
             .map(|protocol| (protocol.name.to_string(), copy(&protocol.metadata)))
             .collect(),
-        knows_member_id_required: context.version >= 4,
-        knows_skip_assignment: context.version >= 9,
+        supports_member_id_required: context.version >= 4,
+        supports_skip_assignment: context.version >= 9,
     };
     match groups.coordinator(&request.group_id) {
         Ok(coordinator) => coordinator.join(&request.group_id, join).await,

@@ -33,7 +33,7 @@ const MEMBER_EPOCHS: i16 = 9;
 /// First version of TxnOffsetCommit with topic ids, STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND.
 pub(crate) const TXN_TOPIC_IDS: i16 = 6;
 /// First version whose clients support TRANSACTION_ABORTABLE.
-const KNOWS_ABORTABLE: i16 = 4;
+const ABORTABLE_SINCE: i16 = 4;
 /// First version that adds the group to the transaction (KIP-890). Older clients send
 /// AddOffsetsToTxn first.
 const ADDS_GROUP: i16 = 5;
@@ -52,7 +52,7 @@ pub(crate) async fn offset_commit(
     let committed = match groups.coordinator(&request.group_id) {
         Ok(coordinator) => {
             let (group, valid) = (&request.group_id, offsets.valid());
-            let knows_epochs = context.version >= MEMBER_EPOCHS;
+            let supports_epochs = context.version >= MEMBER_EPOCHS;
             // Only versions 2 to 4 have a retention time.
             let retention_ms = Some(request.retention_time_ms).filter(|it| *it >= 0);
             coordinator
@@ -60,7 +60,7 @@ pub(crate) async fn offset_commit(
                     group,
                     &member,
                     generation,
-                    knows_epochs,
+                    supports_epochs,
                     valid,
                     retention_ms,
                 )
@@ -118,7 +118,7 @@ fn unconfirmed(error: ResponseError, version: i16) -> ResponseError {
         ResponseError::ConcurrentTransactions if version < ADDS_GROUP => {
             ResponseError::CoordinatorLoadInProgress
         }
-        ResponseError::TransactionAbortable if version < KNOWS_ABORTABLE => {
+        ResponseError::TransactionAbortable if version < ABORTABLE_SINCE => {
             ResponseError::InvalidTxnState
         }
         ResponseError::ProducerFenced => ResponseError::InvalidProducerEpoch,

@@ -170,7 +170,7 @@ fn read_heartbeat(
         offsets,
         requests_shutdown: request.shutdown_application,
         endpoints_epoch: request.endpoint_information_epoch,
-        knows_all_codes: context.version >= ALL_CODES,
+        supports_all_status_codes: context.version >= ALL_CODES,
     };
     Ok(Heartbeat {
         member_id: request.member_id.to_string(),

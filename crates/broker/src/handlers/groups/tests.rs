@@ -76,7 +76,7 @@ where
     let context = Context::of(
         &Connection::new(client),
         &request.header,
-        Permissions::everything(),
+        Permissions::unrestricted(),
     );
     let call = Call::new(context, request, Arc::default());
     let key = find(Req::KEY).expect("an API").key;

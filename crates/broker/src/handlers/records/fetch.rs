@@ -134,7 +134,7 @@ impl<'a> Fetch<'a> {
                 connection: context.connection,
                 version: context.version,
                 isolation,
-                subject: context.rights.subject().cloned(),
+                subject: context.permissions.subject().cloned(),
                 scan_interval,
             },
             arrived,

@@ -90,7 +90,7 @@ pub(crate) fn produce(
     let known_acks = Acks::of(request.acks);
     let timeout = Duration::from_millis(request.timeout_ms.max(1) as u64);
     let inspects = partitions.validates_records();
-    let (producer, fault) = match producer_of(&request, &context.rights) {
+    let (producer, fault) = match producer_of(&request, &context.permissions) {
         Ok(producer) => (producer, None),
         Err(fault) => (None, Some(fault)),
     };
@@ -170,12 +170,12 @@ pub(crate) fn produce(
 /// Returns the producer of the request's transactional batches, if any, after authorizing it.
 fn producer_of(
     request: &ProduceRequest,
-    rights: &Permissions,
+    permissions: &Permissions,
 ) -> Result<Option<TransactionalProducer>, Fault> {
     let producer = begin_transaction::producer_of(request)?;
     let is_allowed = producer.as_ref().is_none_or(|producer| {
         let id = Resource::TransactionalId(&producer.transactional_id);
-        rights.may(Operation::Write, id)
+        permissions.authorize(Operation::Write, id)
     });
     if is_allowed {
         Ok(producer)
@@ -290,7 +290,7 @@ fn find_partitions(
     let registry = partitions.registry();
     let one_topic = |topic: drave_protocol::produce::ProduceTopic| {
         let handle = lookup::topic(&registry, &topic.topic);
-        let handle = lookup::granted(&context.rights, Operation::Write, &topic.topic, handle);
+        let handle = lookup::granted(&context.permissions, Operation::Write, &topic.topic, handle);
         let one_partition = |requested: ProducePartition| {
             let slot = handle
                 .ok()

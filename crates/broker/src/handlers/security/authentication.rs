@@ -9,8 +9,8 @@ use base64::prelude::BASE64_STANDARD_NO_PAD;
 use bytes::Bytes;
 use drave_auth::accounts::{self, ADMIN};
 use drave_auth::oauth::INVALID_TOKEN;
-use drave_auth::sasl::{ANY_MECHANISM, Mechanism, Proof, Step};
-use drave_auth::scram::{self, First, Refused};
+use drave_auth::sasl::{ANY_MECHANISM, ClientIdentity, Mechanism, Step};
+use drave_auth::scram::{self, ClientFirst, Refused};
 use drave_base::log_message_rate;
 use drave_kafka_server::{CloseConnection, Connection, Outcome, Response};
 use kafka_protocol::ResponseError;
@@ -118,7 +118,7 @@ pub(crate) async fn sasl_authenticate(
     };
     let (mechanism, outcome) = match login.take() {
         Step::Chosen(Mechanism::Scram(mechanism)) => {
-            let named = match First::parse(&request.auth_bytes) {
+            let named = match ClientFirst::parse(&request.auth_bytes) {
                 Ok(first) => {
                     session.connection.claim(&first.user);
                     name(&session.broker, mechanism, first).await?
@@ -142,7 +142,7 @@ pub(crate) async fn sasl_authenticate(
                     lifetime = Some(lifetime.map_or(left, |lifetime| lifetime.min(left)));
                     proof
                 } else {
-                    Proof::of(user)
+                    ClientIdentity::of(user)
                 };
                 Ok((Step::Proven(proof), reply))
             });
@@ -159,13 +159,13 @@ pub(crate) async fn sasl_authenticate(
                 }
                 Err(refused) => {
                     delay_refusal(&session, &context, name, refused.to_string()).await;
-                    login.put(Step::Told, None);
+                    login.put(Step::TokenRejected, None);
                     let response = SaslAuthenticateResponse::default().with_error_message(None);
                     return Ok(response.with_auth_bytes(INVALID_TOKEN.into()));
                 }
             }
         }
-        Step::Told => {
+        Step::TokenRejected => {
             let message = refusal_message(Mechanism::OAuthBearer.name());
             return refusal(ResponseError::SaslAuthenticationFailed, message);
         }
@@ -232,7 +232,7 @@ async fn wait_for_users(broker: &Broker, user: &str) -> Result<(), CloseConnecti
 async fn name(
     broker: &Broker,
     mechanism: scram::Mechanism,
-    first: First<'_>,
+    first: ClientFirst<'_>,
 ) -> Result<Stepped, CloseConnection> {
     wait_for_users(broker, &first.user).await?;
     let image = broker.metadata.image();
@@ -255,15 +255,15 @@ async fn name(
 }
 
 /// The owner of a delegation token and its remaining lifetime; `None` if it has expired.
-fn owner(broker: &Broker, id: &str) -> Option<(Proof, Duration)> {
+fn owner(broker: &Broker, id: &str) -> Option<(ClientIdentity, Duration)> {
     let image = broker.metadata.image();
     let token = image.tokens.get(id)?;
     let left_ms = token.expires_at_ms - broker.raft.clock().now_ms();
     let left_ms = u64::try_from(left_ms).ok().filter(|left_ms| *left_ms > 0)?;
     let user = token.owner.strip_prefix("User:")?;
-    let proof = Proof {
+    let proof = ClientIdentity {
         token: Some(id.into()),
-        ..Proof::of(user)
+        ..ClientIdentity::of(user)
     };
     Some((proof, Duration::from_millis(left_ms)))
 }
@@ -284,7 +284,7 @@ async fn plain(broker: &Broker, message: &[u8]) -> Result<Stepped, CloseConnecti
         return Ok(Err(Refused::Malformed));
     }
     match is_password(broker, user, password.to_vec()).await {
-        Some(true) => Ok(Ok((Step::Proven(Proof::of(user)), String::new()))),
+        Some(true) => Ok(Ok((Step::Proven(ClientIdentity::of(user)), String::new()))),
         Some(false) => Ok(Err(Refused::Wrong)),
         None => Err(CloseConnection::because(
             "password verification is temporarily unavailable",

@@ -76,7 +76,7 @@ pub(crate) fn read_entity(parts: &[EntityData]) -> Result<Entity, Refusal> {
 
 /// The config resource that stores an entity's quotas. Rejects a new entity beyond the limit.
 pub(crate) fn resource(image: &Image, entity: &Entity) -> Result<ConfigResource, Refusal> {
-    if image.clients.has_room_for(entity) {
+    if image.clients.has_capacity_for(entity) {
         return Ok(ConfigResource::Broker(clients::key(entity)));
     }
     let message = format!(

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use aws_lc_rs::rand;
 use drave_auth::authorizer::Resource;
-use drave_auth::sasl::Basis;
+use drave_auth::sasl::SessionCredential;
 use drave_base::limits::{TOKEN_BYTES_MAX, TOKENS_MAX, TOKENS_PER_USER_MAX};
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::clients;
@@ -39,7 +39,7 @@ use crate::handlers::outcome::done_or_refusal;
 /// Kafka's principal type for users.
 const USER: &str = "User";
 /// First version whose responses include the token's requester.
-const KNOWS_REQUESTER: i16 = 3;
+const REQUESTER_SINCE: i16 = 3;
 /// The timestamp in an error response.
 const NO_TIME: i64 = -1;
 
@@ -49,7 +49,7 @@ impl Session {
     /// The requesting principal, if it may use the delegation token APIs.
     async fn requester(&self) -> Outcome<Arc<str>> {
         let login = &self.connection.login;
-        let is_by_token = matches!(login.basis(), Some(Basis::Token(_)));
+        let is_by_token = matches!(login.basis(), Some(SessionCredential::Token(_)));
         let proven = login.authenticated_principal().filter(|_| !is_by_token);
         let proven = proven.ok_or(ResponseError::DelegationTokenRequestNotAllowed)?;
         let known = self.broker.metadata.wait_for_feature(TOKENS).await;
@@ -91,7 +91,7 @@ pub(crate) async fn create_token(
     let mut response = CreateDelegationTokenResponse::default()
         .with_principal_type(owner_type)
         .with_principal_name(owner_name);
-    if context.version >= KNOWS_REQUESTER {
+    if context.version >= REQUESTER_SINCE {
         let (requester_type, requester_name) = parts(&caller);
         response = response
             .with_token_requester_principal_type(requester_type)
@@ -120,13 +120,15 @@ async fn create(
 ) -> Outcome<Token> {
     let (requester, broker) = (session.requester().await?, &session.broker);
     let image = broker.metadata.image();
-    if (session.connection.login.basis()).is_some_and(|it| !broker.accounts.know(&image, &it)) {
+    if (session.connection.login.basis())
+        .is_some_and(|it| !broker.accounts.credential_exists(&image, &it))
+    {
         return Err(ResponseError::DelegationTokenRequestNotAllowed);
     }
     let may_create = || {
-        let (rights, user) = (&context.rights, Resource::User(&owner));
-        rights.may(Operation::CreateTokens, user)
-            && rights.allows_by_acl(Operation::CreateTokens, user)
+        let (permissions, user) = (&context.permissions, Resource::User(&owner));
+        permissions.authorize(Operation::CreateTokens, user)
+            && permissions.allows_by_acl(Operation::CreateTokens, user)
     };
     if *owner != *requester && !may_create() {
         return Err(ResponseError::DelegationTokenAuthorizationFailed);
@@ -283,10 +285,10 @@ pub(crate) async fn describe_tokens(
         request_all || owners.any(|owner| token.may_describe(owner))
     };
     let is_shown = |token: &&Token| {
-        let rights = &context.rights;
+        let permissions = &context.permissions;
         token.may_describe(&requester)
-            || rights.allows_by_acl(Operation::Describe, Resource::DelegationToken(&token.id))
-            || rights.allows_by_acl(Operation::DescribeTokens, Resource::User(&token.owner))
+            || permissions.allows_by_acl(Operation::Describe, Resource::DelegationToken(&token.id))
+            || permissions.allows_by_acl(Operation::DescribeTokens, Resource::User(&token.owner))
     };
     let image = session.broker.metadata.image();
     let tokens = image.tokens.iter().filter(is_asked).filter(is_shown);
@@ -303,7 +305,7 @@ fn described(token: &Token, version: i16) -> DescribedDelegationToken {
             .with_principal_name(name)
     });
     let mut described = DescribedDelegationToken::default();
-    if version >= KNOWS_REQUESTER {
+    if version >= REQUESTER_SINCE {
         let (requester_type, requester_name) = parts(&token.requester);
         described = described
             .with_token_requester_principal_type(requester_type)

@@ -93,8 +93,11 @@ async fn handle_request(
     let sessions = &partitions.share_sessions;
     let known = sessions.fetch(&key, epoch, context.connection, &change)?;
     // The session includes partitions from earlier requests, whose permissions may have changed.
-    let may_read =
-        |(topic, _): &TopicPartition| context.rights.authorize_topic_id(Operation::Read, topic);
+    let may_read = |(topic, _): &TopicPartition| {
+        context
+            .permissions
+            .authorize_topic_id(Operation::Read, topic)
+    };
     let (wanted, denied): (Vec<_>, Vec<_>) = known.into_iter().partition(may_read);
     let acknowledged = acknowledge(partitions, &key, &settings, acknowledgements).await;
     let member = Member {

@@ -16,7 +16,7 @@ use drave_partition::fetch_budget::BudgetPermit;
 use drave_partition::irreversible::ShareStart;
 use drave_partition::log::read::ReadRange;
 use drave_partition::share::Sharing;
-use drave_partition::share::acquisitions::{AcquiredRange, FetchedBatch, Wanted};
+use drave_partition::share::acquisitions::{AcquiredRange, AcquisitionLimits, FetchedBatch};
 use drave_partition::share::ranges::Span;
 use drave_partition::share::sessions::TopicPartition;
 use drave_partition::share::settings::ShareSettings;
@@ -137,7 +137,7 @@ pub(crate) async fn deliver(
         let records = Bytes::from(read.chunks.concat());
         let batches = batches(&records, read.aborted);
         let fetched: Vec<FetchedBatch> = batches.iter().map(|(batch, _)| *batch).collect();
-        let wanted = Wanted {
+        let wanted = AcquisitionLimits {
             records_max: records_left,
             is_strict: member.is_strict,
             range_records: member.range_records,
@@ -228,8 +228,8 @@ async fn sharing(
         partitions: count.filter(|_| replica.index == 0),
     };
     let decision = (replica.decide(start, &image))
-        .given([Premise::GroupConfigs(member.group.clone())])
-        .given(time.map(Premise::Time));
+        .with_premises([Premise::GroupConfigs(member.group.clone())])
+        .with_premises(time.map(Premise::Time));
     let start = partitions.confirm(decision).await;
     let start = start.map_err(|_| ResponseError::NotLeaderOrFollower)?;
     // The confirmation has updated the image.

@@ -48,7 +48,7 @@ fn context(api_version: i16) -> Context {
         client_id: None,
     };
     let connection = Connection::new(([127, 0, 0, 1], 9).into());
-    Context::of(&connection, &header, Permissions::everything())
+    Context::of(&connection, &header, Permissions::unrestricted())
 }
 
 async fn start_broker() -> Arc<Broker> {

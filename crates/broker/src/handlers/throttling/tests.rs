@@ -49,7 +49,7 @@ fn start(quotas: Arc<ClientQuotas>) -> Server {
     });
     let access = Access {
         tls: None,
-        login: Rule::Nobody,
+        login: Rule::Disabled,
         listener: Arc::default(),
     };
     let options = Options::of(&Config::default());

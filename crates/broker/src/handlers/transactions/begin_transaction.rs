@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use drave_partition::Partition;
 use drave_partition::incoming::ADDS_PARTITIONS;
-use drave_partition::verifications::{Confirmation, Standing};
+use drave_partition::verifications::{Confirmation, VerificationStatus};
 use drave_protocol::produce::ProduceRequest;
 use drave_protocol::record_batch::BatchHeader;
 use kafka_protocol::ResponseError;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::transactions::{TopicPartition, TransactionalProducer, Transactions};
 
 /// First version whose clients support TRANSACTION_ABORTABLE.
-const KNOWS_ABORTABLE: i16 = 11;
+const ABORTABLE_SINCE: i16 = 11;
 /// The maximum verification attempts while the producer's previous transaction is still ending.
 const ATTEMPTS_MAX: u32 = 3;
 
@@ -112,7 +112,9 @@ pub(crate) async fn confirm(
             partition.confirm(id, epoch, Confirmation { log_end, revision });
         }
         // The producer's previous transaction may have ended during the verification.
-        partitions.retain(|partition| partition.standing(id, epoch) == Standing::Unconfirmed);
+        partitions.retain(|partition| {
+            partition.verification_status(id, epoch) == VerificationStatus::Unconfirmed
+        });
         if partitions.is_empty() {
             break;
         }
@@ -125,7 +127,7 @@ pub(crate) fn fault_of(error: ResponseError, produce_version: i16) -> Fault {
     use ResponseError::*;
     match error {
         InvalidTxnState => (error, "the partition was not added to the transaction"),
-        TransactionAbortable if produce_version < KNOWS_ABORTABLE => (
+        TransactionAbortable if produce_version < ABORTABLE_SINCE => (
             InvalidTxnState,
             "the partition was not added to the transaction",
         ),

@@ -12,7 +12,7 @@ use crate::broker::Broker;
 use crate::handlers::context::Context;
 
 /// First version whose clients support PRODUCER_FENCED.
-const KNOWS_FENCED: i16 = 4;
+const PRODUCER_FENCED_SINCE: i16 = 4;
 
 pub(crate) async fn init_producer_id(
     broker: Arc<Broker>,
@@ -25,7 +25,10 @@ pub(crate) async fn init_producer_id(
     };
     let Producer { id, epoch } = producer.unwrap_or(Producer { id: -1, epoch: -1 });
     InitProducerIdResponse::default()
-        .with_error_code(fenced_code(producer, context.version >= KNOWS_FENCED))
+        .with_error_code(fenced_code(
+            producer,
+            context.version >= PRODUCER_FENCED_SINCE,
+        ))
         .with_producer_id(ProducerId(id))
         .with_producer_epoch(epoch)
 }

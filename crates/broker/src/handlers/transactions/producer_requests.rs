@@ -24,7 +24,7 @@ use crate::handlers::groups::group_members::code;
 use crate::transactions::{TransactionalProducer, Transactions};
 
 /// First version of these requests whose clients support PRODUCER_FENCED.
-const KNOWS_FENCED: i16 = 2;
+const PRODUCER_FENCED_SINCE: i16 = 2;
 /// First version of EndTxn whose response has a new producer epoch (transaction version 2).
 const BUMPS_EPOCH: i16 = 5;
 
@@ -111,7 +111,10 @@ async fn add_topics(
             let result = check(&topic.name, *partition).and(added);
             AddPartitionsToTxnPartitionResult::default()
                 .with_partition_index(*partition)
-                .with_partition_error_code(fenced_code(result, context.version >= KNOWS_FENCED))
+                .with_partition_error_code(fenced_code(
+                    result,
+                    context.version >= PRODUCER_FENCED_SINCE,
+                ))
         });
         AddPartitionsToTxnTopicResult::default()
             .with_results_by_partition(partitions.collect())
@@ -133,7 +136,7 @@ pub(crate) async fn add_offsets(
     );
     let group = Participants::of_group(&request.group_id);
     let added = transactions.add(&producer, &group).await;
-    let error_code = fenced_code(added, context.version >= KNOWS_FENCED);
+    let error_code = fenced_code(added, context.version >= PRODUCER_FENCED_SINCE);
     AddOffsetsToTxnResponse::default().with_error_code(error_code)
 }
 
@@ -154,7 +157,7 @@ pub(crate) async fn end(
     let ended = transactions.end(&request.transactional_id, end).await;
     let next = ended.unwrap_or(Producer { id: -1, epoch: -1 });
     EndTxnResponse::default()
-        .with_error_code(fenced_code(ended, context.version >= KNOWS_FENCED))
+        .with_error_code(fenced_code(ended, context.version >= PRODUCER_FENCED_SINCE))
         .with_producer_id(ProducerId(next.id))
         .with_producer_epoch(next.epoch)
 }

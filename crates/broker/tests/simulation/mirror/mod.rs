@@ -135,7 +135,7 @@ impl Migration<'_> {
             if now_ms() >= until_ms
                 && let Some(result) = finished.take()
             {
-                faults.mend(&mut self.run.sim, u64::MAX);
+                faults.clear_expired(&mut self.run.sim, u64::MAX);
                 self.run.faults += faults.count();
                 return result;
             }

@@ -331,7 +331,7 @@ impl Lab {
 
     /// Starts the killed broker, if there is one.
     pub(super) fn restart(&mut self) -> Result<()> {
-        self.faults.mend(&mut self.run.sim, u64::MAX);
+        self.faults.clear_expired(&mut self.run.sim, u64::MAX);
         self.step()?;
         *self.cluster.outage() = None;
         Ok(())

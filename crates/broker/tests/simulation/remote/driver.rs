@@ -60,7 +60,7 @@ impl<'a> Driver<'a> {
     /// Ends the current faults, and injects random faults for the given times.
     pub(super) fn inject(&mut self, brokers_ms: u64, store_ms: u64) {
         let cluster = &self.run.cluster;
-        self.faults.mend(&mut self.run.sim, u64::MAX);
+        self.faults.clear_expired(&mut self.run.sim, u64::MAX);
         self.run.faults += self.faults.count();
         self.faults = Faults::new(
             cluster.nodes.clone(),

@@ -273,7 +273,7 @@ pub(super) struct Client {
     /// The client uses the classic protocol with a cooperative assignor.
     pub is_classic: bool,
     pub pattern: Option<String>,
-    pub rights: Permissions,
+    pub permissions: Permissions,
     /// The process id, for a member of a streams group.
     pub process: Option<String>,
     pub epoch: i32,
@@ -295,7 +295,7 @@ impl Client {
             instance_id: None,
             is_classic: false,
             pattern: None,
-            rights: Permissions::everything(),
+            permissions: Permissions::unrestricted(),
             process: None,
             epoch: 0,
             owned: Partitions::default(),
@@ -324,7 +324,7 @@ impl Client {
             rebalance_timeout_ms: is_full.then_some(REBALANCE_TIMEOUT_MS as i32),
             topics: (is_full && self.pattern.is_none() && streams.is_none()).then(topics),
             pattern: self.pattern.clone().filter(|_| is_full),
-            rights: self.rights.clone(),
+            permissions: self.permissions.clone(),
             owned: (is_full || self.has_changed).then(|| self.owned.clone()),
             kind: streams.map_or(MemberKind::Consumer, MemberKind::Streams),
             ..Heartbeat::default()

@@ -30,19 +30,19 @@ impl Metadata {
             cordoned: (image.brokers.keys().copied())
                 .filter(|broker| image.is_cordoned(*broker))
                 .collect(),
-            weak_points: self.weak_points(),
+            single_points_of_failure: self.single_points_of_failure(),
         }
     }
 
     /// Describes each single point of failure and its remedy in one sentence. Returns nothing for a
     /// single-broker cluster.
-    pub fn weak_points(&self) -> Vec<String> {
+    pub fn single_points_of_failure(&self) -> Vec<String> {
         let image = self.image();
         if image.brokers.len() < 2 {
             return Vec::new();
         }
-        let voters = weak_voters(&image, &self.voters());
-        let coordinators = weak_coordinators(&image);
+        let voters = check_voters(&image, &self.voters());
+        let coordinators = check_coordinators(&image);
         voters.into_iter().chain(coordinators).collect()
     }
 }
@@ -53,7 +53,7 @@ fn open_brokers(image: &Image) -> usize {
     brokers.filter(|it| !image.is_cordoned(**it)).count()
 }
 
-fn weak_voters(image: &Image, voters: &[u32]) -> Option<String> {
+fn check_voters(image: &Image, voters: &[u32]) -> Option<String> {
     let lost = match voters {
         [voter] => {
             format!("broker {voter} is the only voter: if it fails, the cluster has no controller")
@@ -74,7 +74,7 @@ fn weak_voters(image: &Image, voters: &[u32]) -> Option<String> {
     Some(format!("{lost} ({mended})"))
 }
 
-fn weak_coordinators(image: &Image) -> Option<String> {
+fn check_coordinators(image: &Image) -> Option<String> {
     // A reassignment adds no redundancy until it is complete.
     let present = |placed: &Placement| -> Vec<u32> {
         let replicas = placed.origin().unwrap_or(&placed.replicas).iter();
@@ -139,23 +139,23 @@ mod tests {
     #[test]
     fn too_few_voters_are_reported_with_a_remedy() {
         let mut three = image(3, &[]);
-        assert_eq!(weak_voters(&three, &[1, 2, 3]), None);
+        assert_eq!(check_voters(&three, &[1, 2, 3]), None);
         let follows = "broker 1 is the only voter: if it fails, the cluster has no controller \
             (voters are added automatically once every broker has been up for a while)";
-        assert_eq!(weak_voters(&three, &[1]).as_deref(), Some(follows));
+        assert_eq!(check_voters(&three, &[1]).as_deref(), Some(follows));
         let chosen = BTreeMap::from([(QUORUM_AUTO_JOIN.to_owned(), "false".to_owned())]);
         three.broker_configs.insert(String::new(), chosen);
         let chosen = "brokers 1, 2 are the only voters: if either fails, the cluster has no \
             controller (see `drave cluster add-voter`)";
-        assert_eq!(weak_voters(&three, &[1, 2]).as_deref(), Some(chosen));
-        let pair = weak_voters(&image(2, &[]), &[1, 2]);
+        assert_eq!(check_voters(&three, &[1, 2]).as_deref(), Some(chosen));
+        let pair = check_voters(&image(2, &[]), &[1, 2]);
         assert!(pair.is_some_and(|warning| warning.ends_with("(start a third broker)")));
     }
 
     #[test]
     fn coordinators_are_a_single_point_of_failure_until_their_reassignment_completes() {
         let mut image = image(3, &[&[1], &[1, 2, 3]]);
-        let warning = |image: &Image| weak_coordinators(image).unwrap_or_default();
+        let warning = |image: &Image| check_coordinators(image).unwrap_or_default();
         assert!(warning(&image).starts_with("1 of 2 coordinator groups have too few"));
         assert!(warning(&image).contains("without broker 1, "));
         let first = &mut Arc::make_mut(&mut image.coordinators)[0];
@@ -167,6 +167,6 @@ mod tests {
         });
         assert!(warning(&image).contains("without any of brokers 1, 2, "));
         Arc::make_mut(&mut image.coordinators)[0].moving = None;
-        assert_eq!(weak_coordinators(&image), None);
+        assert_eq!(check_coordinators(&image), None);
     }
 }

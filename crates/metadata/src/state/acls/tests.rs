@@ -47,7 +47,7 @@ fn allows(acls: &Acls, user: &str, operation: Operation, name: &str) -> bool {
     let resource = (ResourceType::Topic, name);
     matches!(
         acls.decide(&subject(user), &[], operation, resource),
-        Answer::Allowed(_)
+        AclDecision::Allowed(_)
     )
 }
 
@@ -96,7 +96,7 @@ fn hosts_are_compared_as_ip_addresses() {
             host: client,
             ..subject("alice")
         };
-        acls.decide(&subject, &[], Operation::Read, resource) != Answer::NoMatchingAcl
+        acls.decide(&subject, &[], Operation::Read, resource) != AclDecision::NoMatchingAcl
     };
     assert!(allows("10.0.0.1", [10, 0, 0, 1].into()));
     assert!(!allows("10.0.0.1", [10, 0, 0, 2].into()));
@@ -128,7 +128,7 @@ fn the_acls_of_a_role_apply_to_its_members() {
     let may = |subject: &Subject, roles: &[String], name| {
         let resource = (ResourceType::Topic, name);
         let answer = acls.decide(subject, roles, Operation::Write, resource);
-        matches!(answer, Answer::Allowed(_))
+        matches!(answer, AclDecision::Allowed(_))
     };
     assert!(!may(&non_member, &[], "team.a") && may(&non_member, &[], "team.b"));
     assert!(may(&non_member, &team, "team.a") && !may(&non_member, &team, "team.b"));
@@ -219,7 +219,7 @@ fn authorization_stays_fast_with_10000_acls() {
         let started = Instant::now();
         let allowed = batch.iter().filter(|(subject, name)| {
             let answer = acls.decide(subject, &[], Operation::Write, (ResourceType::Topic, name));
-            matches!(answer, Answer::Allowed(_))
+            matches!(answer, AclDecision::Allowed(_))
         });
         assert_eq!(allowed.count(), batch.len() / 2);
         started.elapsed()
@@ -300,7 +300,10 @@ proptest! {
         prop_assert!(acls.iter().eq(all.iter().cloned()));
         for name in names {
             let answer = acls.decide(&subject("a"), &[], operation, (ResourceType::Topic, &name));
-            let found = (matches!(answer, Answer::Allowed(_)), answer == Answer::WithoutAcls);
+            let found = (
+                matches!(answer, AclDecision::Allowed(_)),
+                answer == AclDecision::WithoutAcls,
+            );
             prop_assert_eq!(found, slow(&all, &subject("a"), operation, &name), "{}", name);
         }
     }

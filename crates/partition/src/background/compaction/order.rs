@@ -12,7 +12,7 @@ use crate::state::log::{PartitionLog, ReadError};
 
 /// The leader's inputs to the decision, besides its log.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Circumstances {
+pub(super) struct DecisionInputs {
     pub configs: Compaction,
     pub now_ms: i64,
     /// Offset below which every transaction has ended.
@@ -26,15 +26,15 @@ pub(super) struct Circumstances {
 /// Measures the dirty part of the log, and returns the next round if it is due. Blocks.
 pub(super) fn next_order<R: RaftLog>(
     log: &PartitionLog<R>,
-    circumstances: &Circumstances,
+    inputs: &DecisionInputs,
 ) -> Result<(DirtyStats, Option<Order>), ReadError> {
-    let Circumstances {
+    let DecisionInputs {
         configs,
         now_ms,
         stable_offset,
         records_max,
         is_space_low,
-    } = *circumstances;
+    } = *inputs;
     let prefix = log.prefix();
     let start = log.uncompacted_start()?;
     let mut limit = stable_offset;
@@ -42,20 +42,21 @@ pub(super) fn next_order<R: RaftLog>(
         let before = now_ms.saturating_sub(configs.lag_ms_min);
         limit = limit.min(log.end_of_cleanable(before)?);
     }
-    let mut dirt = DirtyStats {
+    let mut dirty_stats = DirtyStats {
         compacted_bytes: log.prefix_bytes(),
         ..DirtyStats::default()
     };
     let Some(mut end) = end_of_round(log, start, limit, records_max)? else {
-        return Ok((dirt, None));
+        return Ok((dirty_stats, None));
     };
     let Some(appended_at) = log.appended_at(start)? else {
-        return Ok((dirt, None));
+        return Ok((dirty_stats, None));
     };
     // The whole dirty part of the log is measured, even if compacting it takes more than one round.
-    dirt.uncompacted_bytes = log.bytes_between(start, log.end_before(limit)?)?;
-    dirt.age_ms = now_ms.saturating_sub(appended_at);
-    let is_due = dirt.is_due(&configs) || (is_space_low && dirt.is_due_early(&configs));
+    dirty_stats.uncompacted_bytes = log.bytes_between(start, log.end_before(limit)?)?;
+    dirty_stats.age_ms = now_ms.saturating_sub(appended_at);
+    let is_due =
+        dirty_stats.is_due(&configs) || (is_space_low && dirty_stats.is_due_early(&configs));
     if is_due && log.may_have_gaps(start) {
         let (_, enough) = log.count_records(start, log.end_before(limit)?, records_max)?;
         end = log.end_before(enough)?;
@@ -67,7 +68,7 @@ pub(super) fn next_order<R: RaftLog>(
         delete_horizon: now_ms.saturating_add(configs.delete_retention_ms),
         keys_end: None,
     });
-    Ok((dirt, order))
+    Ok((dirty_stats, order))
 }
 
 /// Checks that a round which reads `input_bytes` and retains `left_bytes` is worth its disk space.

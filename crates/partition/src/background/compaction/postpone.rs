@@ -32,7 +32,7 @@ pub(super) fn postpone(partitions: &Partitions, replica: &Partition, needed_byte
     partitions.cleaning.count_postponement();
     if replica.compaction.should_log_postponement(Instant::now()) {
         let (topic, partition) = (&replica.topic, replica.index);
-        let free_bytes = partitions.disk.room().free;
+        let free_bytes = partitions.disk.space().free;
         warn!(
             topic,
             partition,

@@ -18,7 +18,7 @@ use crate::state::log::position::{Offset, Position};
 use crate::state::log::prefix::Prefix;
 use crate::state::log::prefix_writer::PrefixBuilder;
 use crate::state::log::raft_log::RaftLog;
-use crate::state::log::scan::Reach;
+use crate::state::log::scan::ReadSource;
 use crate::state::log::{PartitionLog, ReadError};
 use crate::state::view::PartitionView;
 
@@ -110,7 +110,7 @@ impl<R: RaftLog> Job<'_, R> {
         estimate: &mut Option<Arc<Prefix>>,
     ) -> Result<Prefix, ReadError> {
         let space = self.pace.space();
-        let mut kept = Some(self.pace.earmark.take());
+        let mut kept = Some(self.pace.pending_reservation.take());
         let kept_bytes = kept.as_ref().map_or(0, |kept| kept.bytes);
         let mut reserve = |bytes| {
             drop(kept.take());
@@ -280,7 +280,7 @@ impl<R: RaftLog> Dirty<'_, R> {
                 log.scan(
                     *start,
                     end.index,
-                    Reach::Disk,
+                    ReadSource::Disk,
                     CLEANER_READ_BYTES,
                     |logged| {
                         read = aborted.read(log, logged.base_offset.0, end.base_offset.0);
@@ -324,7 +324,7 @@ impl AbortedWindow {
     ) -> Result<(), ReadError> {
         if offset >= self.end_offset {
             self.end_offset = (offset + CLEANER_ABORTED_OFFSETS).min(end_offset);
-            let aborted = log.aborted_between(offset, self.end_offset, Reach::Disk)?;
+            let aborted = log.aborted_between(offset, self.end_offset, ReadSource::Disk)?;
             let aborted = aborted.into_iter();
             self.markers = aborted
                 .map(|it| ((it.producer_id, it.first_offset), it.marker_offset))

@@ -24,7 +24,7 @@ use super::background;
 use super::copies::{copy_from_others, replace};
 use super::early_adoption::adopt_if_confirmed;
 use super::key_map::KeyMap;
-use super::order::{Circumstances, next_order};
+use super::order::{DecisionInputs, next_order};
 use super::peers;
 use super::postpone::{Fit, check_fit, postpone};
 use super::run::{Job, trim_offset};
@@ -135,7 +135,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         // Release the reserved space if no round uses it, as after a failed order.
         let is_run_due = due.iter().any(|(_, step, _)| matches!(step, Step::Run(_)));
         if !is_run_due && !has_space_users {
-            drop(partitions.cleaning.earmark.take());
+            drop(partitions.cleaning.pending_reservation.take());
         }
         // The replica that ran least recently goes first, so that busy logs can't starve it.
         due.sort_by_key(|(replica, ..)| replica.compaction.ran_at());
@@ -213,7 +213,7 @@ impl Partition {
             dirty_millionths: if is_clean {
                 0
             } else {
-                self.compaction.dirt().millionths()
+                self.compaction.dirty_stats().millionths()
             },
             cleaned_ms_ago,
         })
@@ -284,7 +284,7 @@ async fn order(
     // Concurrent rounds share the deduplication buffer.
     let threads = (config.log_cleaner_threads as usize).min(CLEANERS_MAX);
     let buffer_bytes = config.log_cleaner_dedupe_buffer_size as usize / threads;
-    let circumstances = Circumstances {
+    let inputs = DecisionInputs {
         configs,
         now_ms: partitions.now_ms(),
         stable_offset: replica.view.last_stable_offset(),
@@ -292,11 +292,11 @@ async fn order(
         is_space_low: partitions.cleaning.space().is_low(),
     };
     let log = Arc::clone(&replica.log);
-    let due = partitions.run_blocking(move || next_order(&log, &circumstances));
-    let (dirt, due) = due.await?;
-    replica.compaction.set_dirt(dirt);
+    let due = partitions.run_blocking(move || next_order(&log, &inputs));
+    let (dirty_stats, due) = due.await?;
+    replica.compaction.set_dirty_stats(dirty_stats);
     let manifest = replica.view.read().current_manifest();
-    if let Some(due) = due.filter(|it| circumstances.is_space_low || !manifest.delays(it)) {
+    if let Some(due) = due.filter(|it| inputs.is_space_low || !manifest.delays(it)) {
         let Fit::Fits(due) = check_fit(partitions, replica, due, has_turn).await? else {
             wants_dry_run.store(true, Ordering::Relaxed);
             return Ok(());
@@ -327,7 +327,7 @@ async fn confirm_order(
         return None;
     }
     let decision = replica.decide(order, registry.image());
-    let confirmed = partitions.confirm(decision.given([Premise::Time(order.now_ms)]));
+    let confirmed = partitions.confirm(decision.with_premises([Premise::Time(order.now_ms)]));
     let postponed = |error: &_| debug!(group = %replica.group(), %error, "compaction is postponed");
     confirmed.await.inspect_err(postponed).ok()
 }

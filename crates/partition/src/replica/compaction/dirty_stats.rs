@@ -61,12 +61,12 @@ mod tests {
     #[test]
     fn a_round_is_due_at_the_dirty_ratio_or_the_maximum_compaction_lag() {
         let is_due = |compacted_mib: u64, uncompacted_mib: u64, age_ms, configs| {
-            let dirt = DirtyStats {
+            let dirty_stats = DirtyStats {
                 compacted_bytes: compacted_mib << 20,
                 uncompacted_bytes: uncompacted_mib << 20,
                 age_ms,
             };
-            dirt.is_due(&configs)
+            dirty_stats.is_due(&configs)
         };
         assert!(is_due(10, 16, 0, CONFIGS));
         assert!(!is_due(16, 16, 0, CONFIGS), "the ratio must exceed 50%");
@@ -82,26 +82,26 @@ mod tests {
 
     #[test]
     fn a_nearly_full_disk_makes_a_round_due_for_a_small_recent_log() {
-        let dirt = |compacted_bytes, uncompacted_bytes| DirtyStats {
+        let dirty_stats = |compacted_bytes, uncompacted_bytes| DirtyStats {
             compacted_bytes,
             uncompacted_bytes,
             age_ms: 0,
         };
-        let small = dirt(0, DIRTY_BYTES_EARLY);
+        let small = dirty_stats(0, DIRTY_BYTES_EARLY);
         assert!(!small.is_due(&CONFIGS) && small.is_due_early(&CONFIGS));
-        assert!(!dirt(0, DIRTY_BYTES_EARLY - 1).is_due_early(&CONFIGS));
-        assert!(!dirt(DIRTY_BYTES_EARLY, DIRTY_BYTES_EARLY).is_due_early(&CONFIGS));
+        assert!(!dirty_stats(0, DIRTY_BYTES_EARLY - 1).is_due_early(&CONFIGS));
+        assert!(!dirty_stats(DIRTY_BYTES_EARLY, DIRTY_BYTES_EARLY).is_due_early(&CONFIGS));
     }
 
     #[test]
     fn a_log_with_small_segments_is_compacted_sooner() {
         let is_due = |uncompacted_bytes, age_ms, configs| {
-            let dirt = DirtyStats {
+            let dirty_stats = DirtyStats {
                 compacted_bytes: 1,
                 uncompacted_bytes,
                 age_ms,
             };
-            dirt.is_due(&configs)
+            dirty_stats.is_due(&configs)
         };
         let short = Compaction {
             segment_ms: 100,

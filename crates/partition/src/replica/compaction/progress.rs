@@ -35,7 +35,7 @@ pub(crate) struct Progress {
     /// of the last request.
     lent: Mutex<Vec<(Arc<Prefix>, Instant)>>,
     /// The dirty part of the log at this replica's last check as the leader.
-    dirt: Mutex<DirtyStats>,
+    dirty_stats: Mutex<DirtyStats>,
     /// When the last round started.
     ran_at: Mutex<Option<Instant>>,
     /// The earliest time at which to retry after a failed step.
@@ -118,12 +118,12 @@ impl Progress {
         *self.ran_at.lock().unpoisoned() = Some(now);
     }
 
-    pub(crate) fn dirt(&self) -> DirtyStats {
-        *self.dirt.lock().unpoisoned()
+    pub(crate) fn dirty_stats(&self) -> DirtyStats {
+        *self.dirty_stats.lock().unpoisoned()
     }
 
-    pub(crate) fn set_dirt(&self, dirt: DirtyStats) {
-        *self.dirt.lock().unpoisoned() = dirt;
+    pub(crate) fn set_dirty_stats(&self, dirty_stats: DirtyStats) {
+        *self.dirty_stats.lock().unpoisoned() = dirty_stats;
     }
 
     /// Adds a prefix that is being replaced. The prefix of a never compacted log is empty, but

@@ -42,7 +42,7 @@ impl Space for Arc<Disk> {
     }
 
     fn can_spare(&self, bytes: u64) -> bool {
-        self.room().free >= self.reserve().saturating_add(bytes)
+        self.space().free >= self.reserve().saturating_add(bytes)
     }
 
     fn is_low(&self) -> bool {
@@ -57,11 +57,11 @@ pub(crate) fn on_disk(batch_bytes: u64) -> u64 {
 
 /// Space for the largest round that this broker has ordered since a round last started.
 #[derive(Default)]
-pub(crate) struct PendingReservation(Mutex<Kept>);
+pub(crate) struct PendingReservation(Mutex<ReservedSpace>);
 
 /// Reserved disk space, which is released on drop.
 #[derive(Default)]
-pub(crate) struct Kept {
+pub(crate) struct ReservedSpace {
     pub(crate) bytes: u64,
     parts: Vec<Reserved>,
 }
@@ -77,7 +77,7 @@ impl PendingReservation {
         }
     }
 
-    pub(crate) fn take(&self) -> Kept {
+    pub(crate) fn take(&self) -> ReservedSpace {
         std::mem::take(&mut self.0.lock().unpoisoned())
     }
 }

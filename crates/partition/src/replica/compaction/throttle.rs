@@ -14,7 +14,7 @@ use crate::state::log::ReadError;
 /// A round initially pauses for this multiple of its working time, to leave CPU time to clients.
 const PAUSE_RATIO: f64 = 4.0;
 /// The pauses shrink to 0 over this period of continuous compaction, which indicates a backlog.
-const PATIENCE: Duration = Duration::from_secs(600);
+const RAMP_UP: Duration = Duration::from_secs(600);
 /// Rounds with a shorter gap between them count as continuous compaction.
 const BREAK: Duration = Duration::from_secs(60);
 
@@ -40,7 +40,7 @@ impl Limit {
 /// The rate limit of all compaction rounds on this broker.
 pub struct Pace {
     space: Box<dyn Space>,
-    pub(crate) earmark: PendingReservation,
+    pub(crate) pending_reservation: PendingReservation,
     limit: Mutex<Limit>,
     /// Signalled when the rate changes or compaction stops.
     changed: Condvar,
@@ -70,7 +70,7 @@ impl Pace {
         };
         Pace {
             space: Box::new(space),
-            earmark: PendingReservation::default(),
+            pending_reservation: PendingReservation::default(),
             limit: Mutex::new(limit),
             changed: Condvar::new(),
             totals: Default::default(),
@@ -106,7 +106,8 @@ impl Pace {
 
     /// Reserves space for a round that is about to be ordered and retains at most `batch_bytes`.
     pub(crate) fn keep_space(&self, batch_bytes: u64) {
-        self.earmark.raise(self.space(), on_disk(batch_bytes));
+        self.pending_reservation
+            .raise(self.space(), on_disk(batch_bytes));
     }
 
     pub(crate) fn count_postponement(&self) {
@@ -131,7 +132,7 @@ impl Pace {
             let next_allowed_at = limit.allowed_after(bytes, now);
             let busy = busy_at(limit.busy.unwrap_or((now, now)), now);
             (limit.next_allowed_at, limit.busy) = (Some(next_allowed_at), Some(busy));
-            let until = next_allowed_at.max(now + rest(worked, now - busy.0));
+            let until = next_allowed_at.max(now + pause_after(worked, now - busy.0));
             (until, limit.bytes_per_second)
         };
         self.wait(until, rate)
@@ -179,8 +180,8 @@ fn busy_at((from, until): (Instant, Instant), now: Instant) -> (Instant, Instant
 
 /// Returns the pause after a work period of `worked`, given that compaction has run continuously
 /// for `busy`.
-fn rest(worked: Duration, busy: Duration) -> Duration {
-    let patience = 1.0 - busy.as_secs_f64() / PATIENCE.as_secs_f64();
+fn pause_after(worked: Duration, busy: Duration) -> Duration {
+    let patience = 1.0 - busy.as_secs_f64() / RAMP_UP.as_secs_f64();
     worked.mul_f64(PAUSE_RATIO * patience.max(0.0))
 }
 
@@ -249,9 +250,9 @@ mod tests {
     #[test]
     fn a_round_pauses_unless_compaction_has_a_backlog() {
         let (worked, from) = (Duration::from_millis(10), Instant::now());
-        assert_eq!(rest(worked, Duration::ZERO), 4 * worked);
-        assert_eq!(rest(worked, PATIENCE / 2), 2 * worked);
-        assert_eq!(rest(worked, 2 * PATIENCE), Duration::ZERO);
+        assert_eq!(pause_after(worked, Duration::ZERO), 4 * worked);
+        assert_eq!(pause_after(worked, RAMP_UP / 2), 2 * worked);
+        assert_eq!(pause_after(worked, 2 * RAMP_UP), Duration::ZERO);
         let busy = busy_at((from, from), from + BREAK / 2);
         assert_eq!(busy, (from, from + BREAK / 2));
         let after = busy.1 + BREAK;

@@ -79,7 +79,7 @@ pub struct FetchedBatch {
 
 /// The limits of an acquisition.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted {
+pub struct AcquisitionLimits {
     /// Maximum number of records to acquire; see `is_strict`.
     pub records_max: i64,
     /// Whether `records_max` may split a batch. Otherwise the rest of the last batch may exceed it.
@@ -188,7 +188,7 @@ impl Acquisitions {
         from: i64,
         batches: &[FetchedBatch],
         until: Millis,
-        wanted: Wanted,
+        wanted: AcquisitionLimits,
     ) -> (Vec<AcquiredRange>, Ranges<RecordState>) {
         let mut capacity = wanted.acquired_max - self.unfinished_count(stored);
         let (mut acquired, mut count) = (Vec::<AcquiredRange>::new(), 0);

@@ -41,7 +41,8 @@ use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
 use self::acquisitions::{
-    AcknowledgeError, Acknowledgement, AcquiredRange, Acquisitions, FetchedBatch, Millis, Wanted,
+    AcknowledgeError, Acknowledgement, AcquiredRange, AcquisitionLimits, Acquisitions,
+    FetchedBatch, Millis,
 };
 pub use self::commits::Pending;
 use self::commits::{Basis, Commits};
@@ -355,7 +356,7 @@ impl Shares {
         sharing: &Arc<Sharing>,
         member: &Arc<str>,
         (from, batches): (i64, &[FetchedBatch]),
-        wanted: Wanted,
+        wanted: AcquisitionLimits,
         lock: Duration,
     ) -> Result<(Vec<AcquiredRange>, bool), ShareError> {
         let until = self.now().saturating_add(millis(lock));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::acquisitions::{
-    Acknowledgement, AcquiredRange, Acquisitions, FetchedBatch, Millis, Verdict, Wanted,
+    Acknowledgement, AcquiredRange, AcquisitionLimits, Acquisitions, FetchedBatch, Millis, Verdict,
 };
 use super::undeliverable::{self, DeliveryRules};
 use crate::state::share::ranges::{Ranges, Span};
@@ -152,7 +152,7 @@ impl Simulation {
         let from = self.leader.next_offset(group);
         let batches = self.batches.iter().filter(|batch| batch.span.end > from);
         let batches: Vec<FetchedBatch> = batches.copied().collect();
-        let wanted = Wanted {
+        let wanted = AcquisitionLimits {
             is_strict,
             deliveries_max: self.rules.deliveries_max,
             ..wanted(records_max)
@@ -323,8 +323,8 @@ impl Simulation {
     }
 }
 
-fn wanted(records_max: i64) -> Wanted {
-    Wanted {
+fn wanted(records_max: i64) -> AcquisitionLimits {
+    AcquisitionLimits {
         records_max,
         is_strict: false,
         range_records: 3,

@@ -13,7 +13,7 @@ use drave_protocol::fetch::AbortedTransaction;
 
 use super::keys::{self, Keys};
 use super::raft_log::RaftLog;
-use super::scan::Reach;
+use super::scan::ReadSource;
 use super::{PartitionLog, ReadError};
 use crate::state::transactions::Aborted;
 
@@ -79,7 +79,7 @@ impl<R: RaftLog> PartitionLog<R> {
         &self,
         from: i64,
         to: i64,
-        reach: Reach,
+        reach: ReadSource,
     ) -> Result<Vec<AbortedTransaction>, ReadError> {
         let aborted = self.aborted_between(from, to, reach)?.into_iter();
         Ok(aborted
@@ -96,7 +96,7 @@ impl<R: RaftLog> PartitionLog<R> {
         &self,
         from: i64,
         to: i64,
-        reach: Reach,
+        reach: ReadSource,
     ) -> Result<Vec<Aborted>, ReadError> {
         let (newest, stored_end) = {
             let shared = self.view.read();
@@ -106,7 +106,7 @@ impl<R: RaftLog> PartitionLog<R> {
             (newest, aborted.stored_end)
         };
         let mut aborted = match stored_end > from {
-            true if reach == Reach::Memory => return Err(ReadError::NotInMemory),
+            true if reach == ReadSource::Memory => return Err(ReadError::NotInMemory),
             true => self.stored_aborted(from, stored_end, to)?,
             false => Vec::new(),
         };

@@ -15,7 +15,7 @@ use drave_storage::Block;
 use super::batch::LogBatch;
 use super::position::{Offset, Position};
 use super::records::{ReadRange, Records};
-use super::scan::Reach;
+use super::scan::ReadSource;
 
 /// The buffer for small batches starts with this size, unless the read is smaller.
 const PREALLOCATED_BYTES: usize = 1 << 20;
@@ -35,11 +35,11 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    pub(super) fn new(range: ReadRange, reach: Reach) -> Collector {
+    pub(super) fn new(range: ReadRange, reach: ReadSource) -> Collector {
         Collector {
             range,
             copied: BytesMut::new(),
-            is_long: reach == Reach::Disk,
+            is_long: reach == ReadSource::Disk,
             records: Records::default(),
             end: Offset(range.offset),
             cursor: None,

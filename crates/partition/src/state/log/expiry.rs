@@ -20,7 +20,7 @@ use super::batch::LogBatch;
 use super::position::{Offset, Position};
 use super::prefix::Prefix;
 use super::raft_log::RaftLog;
-use super::scan::Reach;
+use super::scan::ReadSource;
 use super::{PartitionLog, ReadError};
 
 /// Result of a search for retention.
@@ -191,7 +191,7 @@ impl<R: RaftLog> PartitionLog<R> {
             let from = self.skip_expired(&prefix, search.end, cutoff, age)?;
             search.end = search.end.max(from.base_offset);
             let bytes = LOG_READ_BYTES_MIN;
-            self.scan_entries(from, end.index, Reach::Disk, bytes, |entry, batch| {
+            self.scan_entries(from, end.index, ReadSource::Disk, bytes, |entry, batch| {
                 search.visit(&batch, entry.stamp)
             })?;
         }

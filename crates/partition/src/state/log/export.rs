@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::position::Offset;
 use super::raft_log::RaftLog;
-use super::scan::Reach;
+use super::scan::ReadSource;
 use super::{PartitionLog, ReadError};
 use crate::state::isolation::Isolation;
 
@@ -45,21 +45,28 @@ impl<R: RaftLog> PartitionLog<R> {
     ) -> Result<Exported, ReadError> {
         let (prefix, from, before) = (self.prefix(), Offset(offsets.start), out.len());
         let mut end = from;
-        self.scan_from(&prefix, from, isolation, Reach::Disk, bytes_max, |logged| {
-            let bytes = logged.batch.bytes;
-            let is_full = out.len() - before + bytes.len() > bytes_max;
-            if end > from && (is_full || logged.base_offset.0 >= offsets.end) {
-                return ControlFlow::Break(());
-            }
-            out.extend((logged.batch).patched_head(logged.base_offset.0, logged.leader_epoch));
-            out.extend_from_slice(&bytes[PATCHED_BYTES..]);
-            end = logged.end_offset();
-            ControlFlow::Continue(())
-        })?;
+        self.scan_from(
+            &prefix,
+            from,
+            isolation,
+            ReadSource::Disk,
+            bytes_max,
+            |logged| {
+                let bytes = logged.batch.bytes;
+                let is_full = out.len() - before + bytes.len() > bytes_max;
+                if end > from && (is_full || logged.base_offset.0 >= offsets.end) {
+                    return ControlFlow::Break(());
+                }
+                out.extend((logged.batch).patched_head(logged.base_offset.0, logged.leader_epoch));
+                out.extend_from_slice(&bytes[PATCHED_BYTES..]);
+                end = logged.end_offset();
+                ControlFlow::Continue(())
+            },
+        )?;
         // Compaction removes aborted records.
         let uncompacted = from.max(prefix.end.base_offset);
         let aborted = if isolation == Isolation::ReadCommitted && uncompacted < end {
-            self.aborted_between(uncompacted.0, end.0, Reach::Disk)?
+            self.aborted_between(uncompacted.0, end.0, ReadSource::Disk)?
         } else {
             Vec::new()
         };

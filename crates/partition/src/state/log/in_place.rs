@@ -17,7 +17,7 @@ use super::epochs::epoch_of;
 use super::position::{Offset, Position, RaftIndex};
 use super::prefix::Prefix;
 use super::raft_log::RaftLog;
-use super::scan::{Reach, Selection};
+use super::scan::{ReadSource, Selection};
 use super::{PartitionLog, ReadError};
 use crate::state::command::is_batches;
 
@@ -29,10 +29,10 @@ impl<R: RaftLog> PartitionLog<R> {
         collector: &mut Collector,
     ) -> Result<(), ReadError> {
         let (offset, isolation) = (Offset(collector.range.offset), collector.range.isolation);
-        let Some(selection) = self.select(offset, isolation, Reach::Disk)? else {
+        let Some(selection) = self.select(offset, isolation, ReadSource::Disk)? else {
             return Ok(());
         };
-        self.scan_located(prefix, &selection, Reach::Disk, |mut next| {
+        self.scan_located(prefix, &selection, ReadSource::Disk, |mut next| {
             while next.index < selection.end_index {
                 let bytes = collector.bytes_left().max(LOG_READ_BYTES_MIN);
                 let mut block = self.raft.block(next.index, selection.end_index, bytes)?;
@@ -45,7 +45,7 @@ impl<R: RaftLog> PartitionLog<R> {
                 let end = RaftIndex(next.index.0 + entries.len() as u64);
                 let mut patcher = Patcher {
                     selection: &selection,
-                    dead: self.dead_batches(next.index, end, Reach::Disk)?,
+                    dead: self.dead_batches(next.index, end, ReadSource::Disk)?,
                     spans: Vec::new(),
                 };
                 let patched = patcher.patch(entries, buffer, next, collector);

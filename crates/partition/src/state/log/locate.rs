@@ -19,7 +19,7 @@ use super::keys::{self, Point};
 use super::position::{Offset, Position, RaftIndex};
 use super::prefix::Prefix;
 use super::raft_log::RaftLog;
-use super::scan::Reach;
+use super::scan::ReadSource;
 use super::{PartitionLog, ReadError};
 
 impl<R: RaftLog> PartitionLog<R> {
@@ -37,7 +37,7 @@ impl<R: RaftLog> PartitionLog<R> {
         offset: Offset,
     ) -> Result<Position, ReadError> {
         let known = self.view.read().log.start(offset).position;
-        self.locate(prefix, offset, known, Reach::Disk)
+        self.locate(prefix, offset, known, ReadSource::Disk)
     }
 
     /// Like [`PartitionLog::position_after`]. `known` is the result from the in-memory index.
@@ -46,14 +46,14 @@ impl<R: RaftLog> PartitionLog<R> {
         prefix: &Prefix,
         offset: Offset,
         known: Option<Position>,
-        reach: Reach,
+        reach: ReadSource,
     ) -> Result<Position, ReadError> {
         if prefix.covers(offset) {
             return Ok(prefix.end);
         }
         let indexed = match known {
             Some(position) => position,
-            None if reach == Reach::Memory => return Err(ReadError::NotInMemory),
+            None if reach == ReadSource::Memory => return Err(ReadError::NotInMemory),
             None => (self.stored_point(offset)?.map(|point| point.position)).unwrap_or_default(),
         };
         let indexed = indexed.max(prefix.end);
@@ -86,19 +86,20 @@ impl<R: RaftLog> PartitionLog<R> {
         }
         let mut found = self.position(offset)?;
         if found.base_offset < offset {
-            let scanned = self.scan_entries(found, end.index, Reach::Disk, 0, |entry, batch| {
-                if entry.index != found.index.0 {
-                    found = Position {
-                        index: RaftIndex(entry.index),
-                        base_offset: batch.base_offset,
-                    };
-                }
-                if batch.end_offset() > offset {
-                    ControlFlow::Break(())
-                } else {
-                    ControlFlow::Continue(())
-                }
-            });
+            let scanned =
+                self.scan_entries(found, end.index, ReadSource::Disk, 0, |entry, batch| {
+                    if entry.index != found.index.0 {
+                        found = Position {
+                            index: RaftIndex(entry.index),
+                            base_offset: batch.base_offset,
+                        };
+                    }
+                    if batch.end_offset() > offset {
+                        ControlFlow::Break(())
+                    } else {
+                        ControlFlow::Continue(())
+                    }
+                });
             match scanned {
                 // The corrupt entry may precede the offset.
                 Err(corrupt @ ReadError::Storage(StorageError::Corrupt { .. })) => {
@@ -150,14 +151,19 @@ impl<R: RaftLog> PartitionLog<R> {
             // The offsets of this scan are relative to `from`.
             let (mut entries, mut count) = (Vec::<(RaftIndex, i64)>::new(), 0);
             let bytes = LOG_READ_BYTES_MIN;
-            let scanned =
-                self.scan_entries(from, known.index, Reach::Disk, bytes, |entry, batch| {
+            let scanned = self.scan_entries(
+                from,
+                known.index,
+                ReadSource::Disk,
+                bytes,
+                |entry, batch| {
                     if entries.last().is_none_or(|last| last.0.0 != entry.index) {
                         entries.push((RaftIndex(entry.index), batch.base_offset.0));
                     }
                     count = batch.end_offset().0;
                     ControlFlow::Continue(())
-                });
+                },
+            );
             if step > 1
                 && matches!(
                     scanned,

@@ -174,7 +174,7 @@ pub(crate) fn write_durably(store: &SharedLog, write: Write) -> Result<(), ReadE
     let closed = || Err(io::Error::other("the store is closed"));
     let written = receiver.recv().unwrap_or_else(|_| closed());
     written.map_err(|source| {
-        let doing = "writing a compacted log";
-        ReadError::Storage(StorageError::Io { doing, source })
+        let operation = "writing a compacted log";
+        ReadError::Storage(StorageError::Io { operation, source })
     })
 }

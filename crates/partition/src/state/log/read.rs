@@ -7,7 +7,7 @@ use super::position::Offset;
 use super::prefix::Prefix;
 use super::raft_log::RaftLog;
 pub use super::records::{ReadRange, Records};
-use super::scan::Reach;
+use super::scan::ReadSource;
 use super::{PartitionLog, ReadError};
 use crate::state::isolation::Isolation;
 
@@ -15,12 +15,12 @@ impl<R: RaftLog> PartitionLog<R> {
     /// Reads from memory only, without waiting. After [`ReadError::NotInMemory`], use
     /// [`PartitionLog::read`].
     pub fn read_cached(&self, range: ReadRange) -> Result<Records, ReadError> {
-        self.collect(range, Reach::Memory)
+        self.collect(range, ReadSource::Memory)
     }
 
     /// Reads from memory or disk. Blocks.
     pub fn read(&self, range: ReadRange) -> Result<Records, ReadError> {
-        self.collect(range, Reach::Disk)
+        self.collect(range, ReadSource::Disk)
     }
 
     /// Like [`PartitionLog::read`], but for a reader that continues after the returned records. A
@@ -38,9 +38,9 @@ impl<R: RaftLog> PartitionLog<R> {
         if prefix.covers(Offset(range.offset)) {
             return self.read(range);
         }
-        let mut collector = Collector::new(range, Reach::Disk);
+        let mut collector = Collector::new(range, ReadSource::Disk);
         let read = self.collect_in_place(&prefix, &mut collector);
-        self.complete(&prefix, collector, read, Reach::Disk)
+        self.complete(&prefix, collector, read, ReadSource::Disk)
     }
 
     /// Called after a read from `offset`: a trim during the read may have deleted records, or the
@@ -57,7 +57,7 @@ impl<R: RaftLog> PartitionLog<R> {
         self.check_untrimmed(prefix, offset)
     }
 
-    fn collect(&self, range: ReadRange, reach: Reach) -> Result<Records, ReadError> {
+    fn collect(&self, range: ReadRange, reach: ReadSource) -> Result<Records, ReadError> {
         // Held until the read ends, so that data replaced by a newer prefix is not deleted.
         let prefix = self.prefix();
         let mut collector = Collector::new(range, reach);
@@ -75,7 +75,7 @@ impl<R: RaftLog> PartitionLog<R> {
         prefix: &Prefix,
         mut collector: Collector,
         read: Result<(), ReadError>,
-        reach: Reach,
+        reach: ReadSource,
     ) -> Result<Records, ReadError> {
         let range = collector.range;
         let (offset, isolation, bytes_max) =

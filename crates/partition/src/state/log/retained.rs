@@ -12,7 +12,7 @@ use drave_storage::{SharedLog, Write};
 use super::keys::{self, Point};
 use super::position::{Offset, Position, RaftIndex};
 use super::raft_log::RaftLog;
-use super::scan::Reach;
+use super::scan::ReadSource;
 use super::uncompacted::first_append;
 use super::{PartitionLog, ReadError};
 
@@ -86,7 +86,7 @@ impl<R: RaftLog> PartitionLog<R> {
     fn entries_within(&self, from: Position, bytes: u64) -> Result<Vec<Position>, ReadError> {
         let end = self.view.read().log.applied_end();
         let (mut entries, mut skipped) = (Vec::<Position>::new(), 0);
-        self.scan_entries(from, end, Reach::Disk, 0, |entry, batch| {
+        self.scan_entries(from, end, ReadSource::Disk, 0, |entry, batch| {
             if entry.index != entries.last().unwrap_or(&from).index.0 {
                 entries.push(Position {
                     index: RaftIndex(entry.index),

@@ -23,7 +23,7 @@ use super::keys::Keys;
 use super::position::{Position, RaftIndex};
 use super::raft_log::RaftLog;
 use super::retained::FirstEntry;
-use super::scan::Reach;
+use super::scan::ReadSource;
 use super::{PartitionLog, ReadError};
 use crate::state::command::{Command, has_batches};
 use crate::state::machine::{PartitionMachine, StatePart, decode, encode};
@@ -152,7 +152,7 @@ impl<R: RaftLog> PartitionLog<R> {
             },
         )?;
         let offset = first.base_offset.0;
-        let aborted = self.aborted_between(offset, offset, Reach::Disk)?;
+        let aborted = self.aborted_between(offset, offset, ReadSource::Disk)?;
         state.producers.rewind(offset, &active, &aborted, clock);
         state.conditions.rewind(offset);
         state.log.rewind(first, start_offset, &replayed.log);
@@ -209,7 +209,7 @@ impl<R: RaftLog> PartitionLog<R> {
                 index: range.start.0,
             };
             let next = RaftIndex(entries.last().ok_or(missing)?.index).next();
-            let dead = self.dead_batches(range.start, next, Reach::Disk)?;
+            let dead = self.dead_batches(range.start, next, ReadSource::Disk)?;
             for entry in &entries {
                 let command = (entry.tag >= COMMAND_TAG_MIN)
                     .then(|| Command::decode(entry.tag, &entry.payload));

@@ -28,7 +28,7 @@ use crate::state::isolation::Isolation;
 
 /// The sources from which a reader may read batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum ReadSource {
     /// Only memory, without waiting; otherwise [`ReadError::NotInMemory`].
     Memory,
     /// The reader may read from memory or disk. The read blocks.
@@ -79,7 +79,7 @@ impl<R: RaftLog> PartitionLog<R> {
         prefix: &Prefix,
         offset: Offset,
         isolation: Isolation,
-        reach: Reach,
+        reach: ReadSource,
         bytes: usize,
         mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
@@ -93,7 +93,7 @@ impl<R: RaftLog> PartitionLog<R> {
             ControlFlow::Continue(())
         };
         if prefix.covers(offset) {
-            if reach == Reach::Memory {
+            if reach == ReadSource::Memory {
                 return Err(ReadError::NotInMemory);
             }
             if (self.scan_prefix(prefix, offset, bytes, &mut visitor)?).is_break() {
@@ -111,7 +111,7 @@ impl<R: RaftLog> PartitionLog<R> {
         &self,
         offset: Offset,
         isolation: Isolation,
-        reach: Reach,
+        reach: ReadSource,
     ) -> Result<Option<Selection>, ReadError> {
         let mut start = self.view.read().log.start(offset);
         let is_committed = offset < start.high_watermark;
@@ -128,7 +128,7 @@ impl<R: RaftLog> PartitionLog<R> {
                 end: start.high_watermark.0,
             });
         }
-        if reach == Reach::Disk && offset.0 > local_start_offset {
+        if reach == ReadSource::Disk && offset.0 > local_start_offset {
             start.position = start.position.max(self.cursors.at(offset));
         }
         Ok((offset < end).then_some(Selection {
@@ -146,7 +146,7 @@ impl<R: RaftLog> PartitionLog<R> {
         &self,
         prefix: &Prefix,
         selection: &Selection,
-        reach: Reach,
+        reach: ReadSource,
         mut scan: impl FnMut(Position) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
         let locate = || self.locate(prefix, selection.offset, selection.position, reach);
@@ -176,7 +176,7 @@ impl<R: RaftLog> PartitionLog<R> {
         &self,
         from: Position,
         end: RaftIndex,
-        reach: Reach,
+        reach: ReadSource,
         bytes: usize,
         mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
@@ -188,7 +188,7 @@ impl<R: RaftLog> PartitionLog<R> {
         &self,
         from: Position,
         end: RaftIndex,
-        reach: Reach,
+        reach: ReadSource,
         bytes: usize,
         mut visitor: impl FnMut(&Entry, LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
@@ -213,7 +213,7 @@ impl<R: RaftLog> PartitionLog<R> {
                         continue;
                     }
                     let end = batch.start + batch.bytes.len();
-                    let ends_read = reach == Reach::Disk
+                    let ends_read = reach == ReadSource::Disk
                         && entry.index == last.index
                         && Batches::of(&entry.payload[end..]).next().is_none();
                     let visited = LogBatch {
@@ -239,13 +239,13 @@ impl<R: RaftLog> PartitionLog<R> {
         from: RaftIndex,
         to: RaftIndex,
         bytes_max: usize,
-        reach: Reach,
+        reach: ReadSource,
     ) -> Result<Vec<Entry>, ReadError> {
         match reach {
-            Reach::Memory => (self.raft.tail(from, to, bytes_max))
+            ReadSource::Memory => (self.raft.tail(from, to, bytes_max))
                 .filter(|entries| !entries.is_empty())
                 .ok_or(ReadError::NotInMemory),
-            Reach::Disk => Ok(self.raft.entries(from, to, bytes_max)?),
+            ReadSource::Disk => Ok(self.raft.entries(from, to, bytes_max)?),
         }
     }
 
@@ -264,7 +264,7 @@ impl<R: RaftLog> PartitionLog<R> {
         }
         let from = self.position(Offset(first))?;
         let mut offset = from.base_offset;
-        self.scan(from, end, Reach::Disk, LOG_READ_BYTES_MIN, |batch| {
+        self.scan(from, end, ReadSource::Disk, LOG_READ_BYTES_MIN, |batch| {
             offset = batch.end_offset();
             ControlFlow::Continue(())
         })?;
@@ -275,11 +275,11 @@ impl<R: RaftLog> PartitionLog<R> {
         &self,
         from: RaftIndex,
         to: RaftIndex,
-        reach: Reach,
+        reach: ReadSource,
     ) -> Result<BTreeMap<RaftIndex, DeadBatches>, ReadError> {
         match self.view.read().log.dead(from, to) {
             DeadRange::Known(dead) => return Ok(dead),
-            DeadRange::Stored if reach == Reach::Memory => return Err(ReadError::NotInMemory),
+            DeadRange::Stored if reach == ReadSource::Memory => return Err(ReadError::NotInMemory),
             DeadRange::Stored => {}
         }
         let mut dead = BTreeMap::new();

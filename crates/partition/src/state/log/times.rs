@@ -9,7 +9,7 @@ use super::keys;
 use super::position::{Offset, Position};
 use super::prefix::Prefix;
 use super::raft_log::RaftLog;
-use super::scan::Reach;
+use super::scan::ReadSource;
 use super::{PartitionLog, ReadError};
 use crate::state::isolation::Isolation;
 
@@ -59,7 +59,7 @@ impl<R: RaftLog> PartitionLog<R> {
             }
         }
         let from = self.position_by_time(&prefix, timestamp)?;
-        self.scan(from, end, Reach::Disk, READ_BYTES, visitor)?;
+        self.scan(from, end, ReadSource::Disk, READ_BYTES, visitor)?;
         Ok(found)
     }
 
@@ -77,13 +77,19 @@ impl<R: RaftLog> PartitionLog<R> {
             return self.latest_retained();
         }
         let mut found = None;
-        self.scan(latest.position, end, Reach::Disk, READ_BYTES, |batch| {
-            if batch.base_offset < latest.base_offset {
-                return ControlFlow::Continue(());
-            }
-            found = record_in(&batch, latest.timestamp, batch.base_offset);
-            ControlFlow::Break(())
-        })?;
+        self.scan(
+            latest.position,
+            end,
+            ReadSource::Disk,
+            READ_BYTES,
+            |batch| {
+                if batch.base_offset < latest.base_offset {
+                    return ControlFlow::Continue(());
+                }
+                found = record_in(&batch, latest.timestamp, batch.base_offset);
+                ControlFlow::Break(())
+            },
+        )?;
         Ok(found)
     }
 
@@ -108,7 +114,7 @@ impl<R: RaftLog> PartitionLog<R> {
         }
         let end = self.view.read().log.applied_end();
         let from = self.position_after(&prefix, start_offset)?;
-        self.scan(from, end, Reach::Disk, READ_BYTES, visitor)?;
+        self.scan(from, end, ReadSource::Disk, READ_BYTES, visitor)?;
         match timestamp_max {
             ..0 => Ok(None),
             _ => self.find_by_timestamp(timestamp_max),
@@ -118,7 +124,11 @@ impl<R: RaftLog> PartitionLog<R> {
     /// Returns the first timestamp of the batch at or after `offset`, in ms; `None` if there is no
     /// such batch. Reads from disk only if `blocks`.
     pub(crate) fn timestamp_at(&self, offset: i64, blocks: bool) -> Result<Option<i64>, ReadError> {
-        let reach = if blocks { Reach::Disk } else { Reach::Memory };
+        let reach = if blocks {
+            ReadSource::Disk
+        } else {
+            ReadSource::Memory
+        };
         let mut time = None;
         let all = Isolation::ReadUncommitted;
         let prefix = self.prefix();

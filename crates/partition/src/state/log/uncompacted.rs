@@ -7,7 +7,7 @@ use drave_storage::{Entry, StorageError};
 
 use super::position::{Offset, Position, RaftIndex};
 use super::raft_log::RaftLog;
-use super::scan::Reach;
+use super::scan::ReadSource;
 use super::{PartitionLog, ReadError};
 use crate::state::command::has_batches;
 
@@ -52,7 +52,7 @@ impl<R: RaftLog> PartitionLog<R> {
         self.scan_entries(
             from,
             to.index,
-            Reach::Disk,
+            ReadSource::Disk,
             CLEANER_READ_BYTES,
             |entry, logged| {
                 if last.replace(entry.index) != Some(entry.index) && count >= records_max.max(1) {

@@ -27,7 +27,7 @@ pub(super) async fn create(
     }
     let names = topics.iter().map(|topic| &*topic.name);
     let forbidden: Vec<&str> = names
-        .filter(|name| !may_create(&context.rights, name))
+        .filter(|name| !may_create(&context.permissions, name))
         .collect();
     if !forbidden.is_empty() {
         let forbidden = forbidden.join(", ");

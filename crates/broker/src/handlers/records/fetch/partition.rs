@@ -26,7 +26,7 @@ use crate::handlers::records::disk_reads::DiskReads;
 use crate::handlers::records::record_reads::{self, RemoteReads};
 
 /// First version whose clients support zstd.
-const KNOWS_ZSTD: i16 = 10;
+const ZSTD_SINCE: i16 = 10;
 /// The timeout for a quorum to confirm the leader. After it, the quorum is considered lost.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
 
@@ -110,7 +110,7 @@ impl PartitionReader<'_> {
         topic: &TopicRef,
     ) -> Result<&'r Arc<TopicHandle>, ResponseError> {
         let found = lookup::readable_topic(registry, topic);
-        lookup::granted(&self.context.rights, Operation::Read, topic, found)
+        lookup::granted(&self.context.permissions, Operation::Read, topic, found)
     }
 
     /// Reads a partition of a topic from [`Self::topic`].
@@ -128,7 +128,7 @@ impl PartitionReader<'_> {
             return self.read_follower(slot, rack, requested, limit).await;
         }
         let mut read = PartitionRead::empty(from?, self.isolation);
-        if context.version < KNOWS_ZSTD
+        if context.version < ZSTD_SINCE
             && matches!(topic.settings.compression, Some(Compression::Zstd(_)))
         {
             return Err(ResponseError::UnsupportedCompressionType.into());

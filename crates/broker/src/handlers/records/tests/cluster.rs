@@ -49,7 +49,7 @@ pub(super) fn client(version: i16) -> Context {
         client: ([127, 0, 0, 1], 9).into(),
         connection: 0,
         fetch_pace: Arc::default(),
-        rights: Permissions::everything(),
+        permissions: Permissions::unrestricted(),
         quotas: None,
         listener: Arc::default(),
     }
@@ -104,7 +104,7 @@ pub(super) fn context(version: i16) -> Context {
         client: ([127, 0, 0, 1], 9).into(),
         connection: 0,
         fetch_pace: Arc::default(),
-        rights: Permissions::everything(),
+        permissions: Permissions::unrestricted(),
         quotas: None,
         listener: Arc::default(),
     }

@@ -219,7 +219,7 @@ impl Model {
     fn authenticate(&mut self, has_role: bool) {
         let roles = has_role.then(|| "Role:reader".to_owned());
         let (context, roles) = (&mut self.session.context, roles.into_iter().collect());
-        context.rights =
+        context.permissions =
             (self.authorizer).permissions_with_roles("User:a".into(), context.client.ip(), roles);
     }
 

@@ -19,7 +19,7 @@ use super::ReadError;
 use super::batch::LogBatch;
 use super::position::Position;
 use super::read::ReadRange;
-use super::scan::Reach;
+use super::scan::ReadSource;
 use crate::state::command::Command;
 use crate::state::isolation::Isolation;
 use crate::state::machine::{Appended, BatchOutcome, Reply};
@@ -256,7 +256,7 @@ fn a_scan_visits_every_live_batch_once() {
         ControlFlow::Continue(())
     };
     (replica.log)
-        .scan(Position::default(), end, Reach::Disk, 0, visitor)
+        .scan(Position::default(), end, ReadSource::Disk, 0, visitor)
         .expect("readable");
     assert_eq!(offsets, (0..300).collect::<Vec<i64>>());
 }
