@@ -13,7 +13,7 @@ use crate::cluster::latency::assert_latency;
 
 /// Runs a scenario that must measure these bounds.
 fn assert_recovers(scenario: Scenario, bounds: &[&str]) {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     if let Some(why) = scenario.unavailable_reason() {
         return cluster::skipped(&scenario.name(), &why);
     }

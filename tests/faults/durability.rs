@@ -33,7 +33,7 @@ const CALM: Duration = Duration::from_millis(1_500);
 
 #[test]
 fn acknowledged_records_keep_their_offsets_after_broker_kills() {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create(TOPIC, PARTITIONS, &[]);

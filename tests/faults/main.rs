@@ -7,4 +7,4 @@ mod degraded;
 mod durability;
 mod soak;
 
-use drave_test_support::{self as cluster, alone};
+use drave_test_support::{self as cluster, lock_machine};

@@ -57,7 +57,7 @@ fn cores(cluster: &Cluster, work: impl FnOnce()) -> f64 {
 
 #[test]
 fn ten_console_users_and_a_scrape_use_little_cpu_with_10000_partitions() {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     let cluster = Cluster::start();
     let (kafka, node) = (cluster.kafka(), cluster.node(1));
     for topic in (0..TOPICS).map(|at| format!("topic-{at}")) {

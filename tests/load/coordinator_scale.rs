@@ -23,7 +23,7 @@ use kafka_protocol::protocol::Request;
 
 use crate::cluster::kafka::{text, topic_name};
 use crate::cluster::wire::Wire;
-use crate::cluster::{Cluster, alone, groups};
+use crate::cluster::{Cluster, groups, lock_machine};
 
 const TOPIC: &str = "t";
 const MEASURED: usize = 2_000;
@@ -167,7 +167,7 @@ fn run(cluster: &Cluster, ids: Range<usize>, operation: Operation) -> f64 {
 
 #[test]
 fn cpu_per_operation_is_flat_from_10000_to_100000_groups_and_transactional_ids() {
-    let _alone = alone();
+    let _alone = lock_machine();
     let flags = ["--coordinator-groups=1"];
     let cluster = Cluster::start_with(1, &flags);
     cluster.kafka().create(TOPIC, 1, &[]);

@@ -41,7 +41,7 @@ fn produce(cluster: &Cluster, topic: &str, records: u64, rate: Option<u64>) -> C
 
 #[test]
 fn quiet_topics_do_not_pin_the_disk_space_of_busy_topics() {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     let cluster = Cluster::start();
     let kafka = cluster.kafka();
     let retained = BUSY_RETAINED.to_string();

@@ -9,7 +9,7 @@ const TIB: u64 = 1 << 40;
 /// Another process uses all but `free_bytes` of the disk, so that the test writes little. The
 /// broker still chooses its file sizes and its reserve by `disk_bytes`.
 fn check(disk_bytes: u64, free_bytes: u64) {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     for (kept, deleted) in [(1, 9), (7, 1)] {
         let file_system = FileSystem::Ext4(disk_bytes);
         let Some((cluster, disk)) = small_disk::prepare(1, 1, file_system, &[]) else {

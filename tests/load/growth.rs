@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::cluster::kafka::eventually;
-use crate::cluster::whole::status;
+use crate::cluster::replication::status;
 use crate::cluster::{self, Cluster};
 use crate::print_line;
 use crate::reassignments::traffic::Traffic;
@@ -29,9 +29,9 @@ const MOVED_RATIO_MAX: f64 = 1.2;
 const RATIO_MAX: f64 = 2.0;
 const SLACK: Duration = Duration::from_millis(5);
 
-fn given(variable: &str, default: u64) -> u64 {
-    let given = std::env::var(variable).ok();
-    given.map_or(default, |given| given.parse().expect("a number"))
+fn env_or(variable: &str, default: u64) -> u64 {
+    let value = std::env::var(variable).ok();
+    value.map_or(default, |value| value.parse().expect("a number"))
 }
 
 fn drave(bootstrap: &str, arguments: &[&str]) -> Child {
@@ -80,7 +80,7 @@ fn kill(cluster: &mut Cluster, moving: i32) {
 }
 
 fn grow_and_shrink(kills: bool) {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     let mut cluster = Cluster::start();
     let bootstrap = cluster.bootstrap();
     let kafka = cluster.kafka();
@@ -88,7 +88,7 @@ fn grow_and_shrink(kills: bool) {
     for (topic, partitions) in [KEPT, WRITTEN] {
         kafka.create(topic, partitions, &[("retention.ms", "-1")]);
     }
-    let kept = given("DRAVE_GROWTH_MIB", 2_048) << 20;
+    let kept = env_or("DRAVE_GROWTH_MIB", 2_048) << 20;
     let records = (kept / 1_000).to_string();
     let fill = ["bench", "produce", KEPT.0, "--record-bytes", "1000"];
     printed(drave(
@@ -96,7 +96,7 @@ fn grow_and_shrink(kills: bool) {
         &[&fill[..], &["--records", &records]].concat(),
     ));
 
-    let rate = given("DRAVE_GROWTH_BYTES_PER_SECOND", 2_000_000);
+    let rate = env_or("DRAVE_GROWTH_BYTES_PER_SECOND", 2_000_000);
     let traffic = Traffic::start(&bootstrap, WRITTEN.0, rate);
     std::thread::sleep(QUIET);
     drop(traffic.latencies());

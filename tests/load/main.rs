@@ -16,7 +16,7 @@ mod transactions;
 
 use std::io::Write;
 
-use drave_test_support::{self as cluster, alone};
+use drave_test_support::{self as cluster, lock_machine};
 
 /// Writes to stderr, because the test runner hides the output of passing tests.
 fn print_line(line: &str) {

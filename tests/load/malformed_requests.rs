@@ -34,7 +34,7 @@ const GROWTH_MAX: u64 = 64 << 20;
 
 #[test]
 fn malformed_requests_do_not_slow_down_other_clients() {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     // Random names must not create topics.
     let mut cluster = Cluster::start_with(1, &["--auto-create-topics-enable=false"]);
     let kafka = cluster.kafka();

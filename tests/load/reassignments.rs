@@ -13,7 +13,9 @@ use self::traffic::Traffic;
 use crate::cluster::Cluster;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::ledger::wait_in_sync;
-use crate::cluster::moves::{held, ongoing, partitions, try_move, wait_moved_within};
+use crate::cluster::reassignments::{
+    ongoing, partitions, stored_partitions, try_reassign, wait_reassigned_within,
+};
 use crate::print_line;
 use crate::retention_load::disk_bytes;
 
@@ -39,12 +41,12 @@ enum Victim {
 
 #[test]
 fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     let mut cluster = Cluster::start_with(6, &[]);
     let kafka = cluster.kafka();
     kafka.create(TOPIC, PARTITIONS, &[]);
-    start_move(&kafka, SIDES[1]);
-    wait_moved_within(&kafka, TOPIC, MOVED_MAX);
+    start_reassignment(&kafka, SIDES[1]);
+    wait_reassigned_within(&kafka, TOPIC, MOVED_MAX);
 
     let given = std::env::var("DRAVE_MOVES_BYTES_PER_SECOND").ok();
     let rate = given.map_or(BYTES_PER_SECOND, |given| given.parse().expect("a number"));
@@ -55,12 +57,12 @@ fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
     let victims = [None].into_iter().chain(victims.map(Some));
     for (victim, to) in victims.zip(SIDES.into_iter().cycle()) {
         let began = Instant::now();
-        start_move(&kafka, to);
+        start_reassignment(&kafka, to);
         if let Some(victim) = victim {
             wait_until_some_moved(&kafka);
             kill(&mut cluster, victim, to);
         }
-        wait_moved_within(&kafka, TOPIC, MOVED_MAX);
+        wait_reassigned_within(&kafka, TOPIC, MOVED_MAX);
         let (took, latencies) = (began.elapsed(), traffic.latencies());
         print_line(&format!(
             "{victim:?} killed, to {to:?}: {took:.1?}; {latencies}"
@@ -72,15 +74,15 @@ fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
         "{cancelled} moves cancelled; {}",
         traffic.latencies()
     ));
-    start_move(&kafka, SIDES[0]);
-    wait_moved_within(&kafka, TOPIC, MOVED_MAX);
+    start_reassignment(&kafka, SIDES[0]);
+    wait_reassigned_within(&kafka, TOPIC, MOVED_MAX);
 
     let written = traffic.stop();
     let bytes = written.check(&cluster.bootstrap(), TOPIC);
     check_placed(&kafka, |_| SIDES[0]);
     for broker in SIDES[1] {
         eventually("its data to be deleted", || {
-            let held = held(&cluster.address(broker), TOPIC);
+            let held = stored_partitions(&cluster.address(broker), TOPIC);
             held.is_empty().then_some(())
         });
     }
@@ -99,10 +101,10 @@ fn replicas(partition: i32, mut side: [i32; 3]) -> [i32; 3] {
     side
 }
 
-fn start_move(kafka: &Kafka, to: [i32; 3]) {
+fn start_reassignment(kafka: &Kafka, to: [i32; 3]) {
     let all: Vec<_> = (0..PARTITIONS).map(|index| replicas(index, to)).collect();
     let all: Vec<_> = (0..).zip(all.iter().map(|to| Some(&to[..]))).collect();
-    let codes = try_move(kafka, TOPIC, &all);
+    let codes = try_reassign(kafka, TOPIC, &all);
     assert!(codes.iter().all(|error| *error == code::NONE), "{codes:?}");
 }
 
@@ -139,11 +141,11 @@ fn kill(cluster: &mut Cluster, victim: Victim, to: [i32; 3]) {
 /// partitions.
 fn cancel_in_the_middle(kafka: &Kafka) -> usize {
     let [to, from] = SIDES;
-    start_move(kafka, to);
+    start_reassignment(kafka, to);
     wait_until_some_moved(kafka);
     let left: Vec<_> = ongoing(kafka, TOPIC).into_keys().collect();
     let cancel: Vec<_> = left.iter().map(|partition| (*partition, None)).collect();
-    let codes = try_move(kafka, TOPIC, &cancel);
+    let codes = try_reassign(kafka, TOPIC, &cancel);
     let is_cancelled: BTreeMap<i32, bool> = left
         .into_iter()
         .zip(codes.iter().map(|error| *error == code::NONE))
@@ -152,7 +154,7 @@ fn cancel_in_the_middle(kafka: &Kafka) -> usize {
     const NO_REASSIGNMENT: i16 = 85;
     let expected = [code::NONE, NO_REASSIGNMENT];
     assert!(codes.iter().all(|it| expected.contains(it)), "{codes:?}");
-    wait_moved_within(kafka, TOPIC, MOVED_MAX);
+    wait_reassigned_within(kafka, TOPIC, MOVED_MAX);
     let stays = |partition: i32| is_cancelled.get(&partition) == Some(&true);
     check_placed(kafka, |partition| if stays(partition) { from } else { to });
     is_cancelled.into_values().filter(|it| *it).count()

@@ -44,7 +44,7 @@ struct Sample {
 
 #[test]
 fn retention_frees_space_as_fast_as_records_are_written() {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     let seconds = std::env::var("DRAVE_RETENTION_SECONDS").map_or(SECONDS, |seconds| {
         seconds.parse().expect("a number of seconds")
     });

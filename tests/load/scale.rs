@@ -38,7 +38,7 @@ const READY_MAX: Duration = Duration::from_secs(2);
 
 #[test]
 fn a_cluster_with_1000_partitions_starts_quickly_uses_little_idle_cpu_and_fails_over() {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     let all: BTreeSet<i32> = (0..1_000).collect();
@@ -94,7 +94,7 @@ fn a_cluster_with_1000_partitions_starts_quickly_uses_little_idle_cpu_and_fails_
 
 #[test]
 fn thousands_of_partitions_elect_leaders_quickly_after_a_restart_or_kill() {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     let given = std::env::var("DRAVE_SCALE_PARTITIONS").ok();
     let partitions = given.map_or(MANY, |given| given.parse().expect("a number"));
     let mut cluster = Cluster::start();
@@ -157,7 +157,7 @@ fn all_led(kafka: &Kafka, partitions: i32, from: Instant) -> Duration {
 
 #[test]
 fn a_broker_with_1_gib_in_500_partitions_starts_quickly() {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     let mut cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     let all: BTreeSet<i32> = (0..500).collect();

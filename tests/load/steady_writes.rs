@@ -38,7 +38,7 @@ fn on_a_busy_machine<T>(work: impl FnOnce() -> T) -> T {
 
 #[test]
 fn producers_stall_only_briefly_with_100_mib_of_live_data_on_a_600_mib_disk() {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     let Some((cluster, _disk)) = small_disk::start(FileSystem::Tmpfs(600 * MIB), &[]) else {
         return;
     };
@@ -85,7 +85,7 @@ fn bytes_written(cluster: &Cluster) -> u64 {
 #[test]
 fn write_amplification_is_at_most_1_5_with_retention_and_a_250_mb_index() {
     const BYTES_PER_SECOND: f64 = 10e6;
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     let cluster = Cluster::start_with(1, &[]);
     // In the index, the keys of the busy topic sort between the keys of the other two topics.
     let mut before = Filler::create(&cluster, "before", Shape::SMALL, &[]);

@@ -39,7 +39,7 @@ const SLOWER_ABORTED_MAX: f64 = 10.0;
 
 #[test]
 fn a_partition_with_many_transactions_restarts_and_serves_fetches_quickly() {
-    let _alone = crate::alone();
+    let _alone = crate::lock_machine();
     let given = std::env::var("DRAVE_SCALE_TRANSACTIONS").ok();
     let aborted = given.map_or(ABORTED, |given| given.parse().expect("a number"));
     let (open, idle) = (aborted / 100, aborted / 2);

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use drave_storage::{Engine, EngineOptions, LogStore};
 
 use crate::cluster::Cluster;
-use crate::cluster::damage::noise;
+use crate::cluster::corruption::noise;
 use crate::cluster::kafka::{Kafka, eventually};
-use crate::cluster::keyed::{Left, decoded, newest};
+use crate::cluster::keyed::{StoredRecord, decoded, newest};
 use crate::cluster::keyed_writer::{KeyedWriter, live};
 
 /// The steps of a round, in order.
@@ -35,7 +35,7 @@ const CONFIGS: [(&str, &str); 3] = [
 ];
 
 /// The remaining records of each partition, by its greatest key, which identifies the partition.
-type Partitions = BTreeMap<String, Vec<Left>>;
+type Partitions = BTreeMap<String, Vec<StoredRecord>>;
 
 /// Runs all writers until `work` returns.
 fn write_while(writers: &mut [KeyedWriter], work: impl FnOnce()) {
@@ -81,7 +81,7 @@ fn left(data: &Path) -> Partitions {
             continue;
         };
         let batches = log.read_run(run, 0, usize::MAX).expect("readable");
-        let left: Vec<Left> = batches.iter().flat_map(|it| decoded(&it.bytes)).collect();
+        let left: Vec<StoredRecord> = batches.iter().flat_map(|it| decoded(&it.bytes)).collect();
         let names = left.iter().filter_map(|record| record.pair.0.clone());
         let name = names.max().expect("a key");
         partitions.insert(name, left);

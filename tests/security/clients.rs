@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::cluster::skipped;
 use crate::fixture::{ALLOW, PASSWORD, READ, Site, WRITE, run};
-use crate::{alone, print_line};
+use crate::{lock_machine, print_line};
 
 /// Clients, their toolchains, and their errors for a wrong password, CA and host name.
 const CLIENTS: [(&str, &str, [&str; 3]); 7] = [
@@ -139,7 +139,7 @@ fn authenticate(
 
 #[test]
 fn real_clients_authenticate_or_report_the_cause_of_the_failure() {
-    let _alone = alone();
+    let _alone = lock_machine();
     let folder = tempfile::tempdir().unwrap();
     let keys = folder.path().join("jwks.json");
     let token = token(&keys);

@@ -20,7 +20,7 @@ use crate::cpu::Cores;
 use crate::fixture::{ALLOW, Admin, PASSWORD, Site, WRITE};
 use crate::load::{Load, p99};
 use crate::sasl::authenticate;
-use crate::{alone, print_line};
+use crate::{lock_machine, print_line};
 
 const TOPIC: &str = "steady";
 const TENANT: (&str, &str) = ("tenant", "tenants");
@@ -150,7 +150,7 @@ pub(crate) fn publish_keys() -> io::Result<tempfile::NamedTempFile> {
 /// Uses one broker, so that the whole cluster is attacked and measured.
 #[test]
 fn hostile_clients_barely_affect_other_clients() {
-    let _alone = alone();
+    let _alone = lock_machine();
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).unwrap();

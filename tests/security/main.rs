@@ -21,7 +21,7 @@ mod user_enumeration;
 
 use std::io::Write;
 
-use drave_test_support::{self as cluster, alone};
+use drave_test_support::{self as cluster, lock_machine};
 
 /// Prints a line even if the test passes, when the test runner would hide the output.
 fn print_line(line: &str) {

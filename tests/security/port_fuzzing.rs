@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::wire::frame;
 use crate::fixture::Site;
-use crate::{alone, print_line};
+use crate::{lock_machine, print_line};
 
 /// Total fuzzing time across all ports.
 const DURATION: Duration = Duration::from_secs(60);
@@ -92,7 +92,7 @@ fn send(address: &str, bytes: &[u8]) {
 
 #[test]
 fn a_broker_survives_arbitrary_bytes_on_every_port() {
-    let _alone = alone();
+    let _alone = lock_machine();
     let mut site = Site::start(1, &[]);
     let node = site.cluster.node(1);
     let ports = [

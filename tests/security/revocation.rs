@@ -12,7 +12,7 @@ use crate::cluster::kafka::topic_name;
 use crate::cluster::wire::Wire;
 use crate::fixture::{ALLOW, Admin, DENY, PASSWORD, READ, Site};
 use crate::sasl::{authenticate, connect_from, source, try_authenticate};
-use crate::{alone, percentile, print_line};
+use crate::{lock_machine, percentile, print_line};
 
 const TOPIC: &str = "orders";
 const ROUNDS: usize = 100;
@@ -195,7 +195,7 @@ fn run_round(site: &mut Site, round: usize, kill: Kill) -> Duration {
 
 #[test]
 fn every_broker_enforces_a_revocation_within_1_s() {
-    let _alone = alone();
+    let _alone = lock_machine();
     let mut site = Site::start(3, &[]);
     let mut admin = site.admin();
     admin.create(TOPIC, 1);

@@ -13,7 +13,7 @@ use drave_client::{
 use drave_tls::{Connector, Secret, Source, Trust, Truststore};
 
 use crate::fixture::{PASSWORD, Site, run};
-use crate::{alone, print_line};
+use crate::{lock_machine, print_line};
 
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 6;
@@ -118,7 +118,7 @@ async fn rotate(site: &Site) {
 
 #[test]
 fn certificates_and_their_ca_are_rotated_under_load() {
-    let _alone = alone();
+    let _alone = lock_machine();
     let mut site = Site::start(3, &[]);
     let next = site.file("next");
     run(&["cert", "ca", "--out", &next]);

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::cluster::skipped;
 use crate::fixture::Site;
-use crate::{alone, print_line};
+use crate::{lock_machine, print_line};
 
 /// The severities of testssl.sh that indicate no problem.
 const HARMLESS: [&str; 3] = ["OK", "INFO", "DEBUG"];
@@ -40,7 +40,7 @@ fn install(name: &str) -> Option<String> {
 
 #[test]
 fn sslyze_confirms_mozillas_intermediate_profile() {
-    let _alone = alone();
+    let _alone = lock_machine();
     let Some(sslyze) = install("sslyze") else {
         return;
     };
@@ -59,7 +59,7 @@ fn sslyze_confirms_mozillas_intermediate_profile() {
 
 #[test]
 fn testssl_finds_no_weakness() {
-    let _alone = alone();
+    let _alone = lock_machine();
     let Some(testssl) = install("testssl") else {
         return;
     };

@@ -22,7 +22,7 @@ use crate::cluster::wire::Wire;
 use crate::cluster::{drave, signal};
 use crate::fixture::{PASSWORD, Site};
 use crate::sasl::{authenticate, choose, send_authenticate, try_authenticate};
-use crate::{alone, print_line};
+use crate::{lock_machine, print_line};
 
 /// The password of an ordinary user.
 const USERS_PASSWORD: &str = "canary-sings-at-noon";
@@ -189,7 +189,7 @@ fn described_configs(site: &Site) -> String {
 
 #[test]
 fn secrets_never_appear_in_any_output() {
-    let _alone = alone();
+    let _alone = lock_machine();
     let keys = crate::denial_of_service::publish_keys().unwrap();
     let url = format!(
         "--sasl-oauthbearer-jwks-endpoint-url=file://{}",

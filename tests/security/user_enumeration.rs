@@ -12,7 +12,7 @@ use crate::cluster::kafka::code;
 use crate::cluster::wire::Wire;
 use crate::fixture::Site;
 use crate::sasl::{choose, connect_from, send_authenticate, source};
-use crate::{alone, percentile, print_line};
+use crate::{lock_machine, percentile, print_line};
 
 /// Number of users of each kind. Each authenticates several times.
 const USERS: usize = 200;
@@ -171,7 +171,7 @@ fn salts_differ(seen: &[Vec<Seen>; 2]) -> Option<String> {
 
 #[test]
 fn a_failed_authentication_does_not_reveal_whether_the_user_exists() {
-    let _alone = alone();
+    let _alone = lock_machine();
     let site = Site::start(1, &["--max-connections-per-ip=10000"]);
     let mut admin = site.admin();
     let users = |name: &str| -> Vec<String> {

@@ -351,7 +351,7 @@ fn invalid_batches_are_rejected_entirely_with_kafkas_error_code() {
 
     let mut wrong = Vec::new();
     for (what, expected, corrupt) in CASES {
-        if target.is_given() && KAFKA_DIFFERS.iter().any(|(case, _)| case == what) {
+        if target.is_external() && KAFKA_DIFFERS.iter().any(|(case, _)| case == what) {
             continue;
         }
         match kafka.try_produce(&topic, 0, &corrupt(good())) {
@@ -386,7 +386,7 @@ fn undecodable_records_are_rejected_with_every_codec() {
     for packing in PACKINGS {
         for (what, expected, make) in PACKED_CASES {
             // Kafka returns UNKNOWN_SERVER_ERROR for most of these cases, and accepts one batch.
-            let kafkas = target.is_given() && *expected == code::INVALID_RECORD;
+            let kafkas = target.is_external() && *expected == code::INVALID_RECORD;
             if kafkas && *what == "a record longer than what is left" {
                 continue;
             }

@@ -270,7 +270,7 @@ fn an_unsupported_api_versions_request_gets_unsupported_version_in_a_v0_response
 #[test]
 fn connections_with_incomplete_frames_do_not_exhaust_memory() {
     let target = VICTIM.target();
-    if target.is_given() {
+    if target.is_external() {
         return; // Kafka allocates the full size and crashes
     }
     let address = target.address();
@@ -394,7 +394,7 @@ fn resident(target: &Target) -> Vec<u64> {
         Target::Own(cluster) => ids(cluster)
             .map(|id| cluster.node(id).resident_bytes())
             .collect(),
-        Target::Given(_) => Vec::new(),
+        Target::External(_) => Vec::new(),
     }
 }
 

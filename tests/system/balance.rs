@@ -6,7 +6,7 @@ mod capacity;
 use std::process::{Command, Stdio};
 
 use crate::cluster::kafka::{Kafka, eventually};
-use crate::cluster::moves::{ongoing, partitions};
+use crate::cluster::reassignments::{ongoing, partitions};
 use crate::cluster::{self, Cluster};
 use crate::security::{run, succeeds};
 

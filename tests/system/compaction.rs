@@ -16,7 +16,9 @@ use std::time::Duration;
 use crate::cluster::batch::now_ms;
 use crate::cluster::groups::commit;
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::keyed::{CODECS, KeyedBatch, Left, Pair, newest, pair, read, read_from};
+use crate::cluster::keyed::{
+    CODECS, KeyedBatch, Pair, StoredRecord, newest, pair, read, read_from,
+};
 use crate::cluster::{self, Shared, Target};
 
 /// Makes leaders check for due compaction rounds continuously.
@@ -47,7 +49,7 @@ fn write(kafka: &Kafka, topic: &str, pairs: &[Pair]) -> i64 {
 }
 
 /// Waits until exactly these records remain in partition 0.
-fn wait_remaining(kafka: &Kafka, topic: &str, expected: &[(i64, Pair)]) -> Vec<Left> {
+fn wait_remaining(kafka: &Kafka, topic: &str, expected: &[(i64, Pair)]) -> Vec<StoredRecord> {
     let mut last = Vec::new();
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         eventually("a round of cleaning", || {

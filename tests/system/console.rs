@@ -5,7 +5,7 @@ use std::process::Output;
 use serde_json::{Value, json};
 
 use crate::cluster::batch::now_ms;
-use crate::cluster::moves::throttle;
+use crate::cluster::reassignments::throttle;
 use crate::cluster::{self, Cluster, kafka::eventually};
 use crate::reassignments::{FILLED, fill};
 use crate::security::{Secured, run, succeeds};

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{self, copy, files, noise, read_with_retries};
+use crate::cluster::corruption::{self, copy, files, noise, read_with_retries};
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::whole::{directory_id, wait_fully_replicated};
+use crate::cluster::replication::{directory_id, wait_fully_replicated};
 
 const TOPIC: &str = "handled-with-care";
 const PARTITIONS: i32 = 3;
@@ -121,10 +121,10 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
         // Alternate between truncation and a flipped bit, at a different position each time.
         let at = (number as u64 * 7_919 + 4_001) % bytes;
         let what = if number % 2 == 0 {
-            damage::cut(&path, at);
+            corruption::cut(&path, at);
             format!("{kind} cut at {at} of {bytes}")
         } else {
-            damage::flip(&path, at);
+            corruption::flip(&path, at);
             format!("{kind} flipped at {at} of {bytes}")
         };
         match outcome(&mut cluster, id) {
@@ -181,7 +181,7 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
 fn corrupt_largest(data: &Path, kind: &str) {
     let of_kind = files(data).into_iter().filter(|path| kind_of(path) == kind);
     let largest = of_kind.max_by_key(|path| path.metadata().expect("a file").len());
-    damage::flip(&largest.expect("one of the kind"), 10);
+    corruption::flip(&largest.expect("one of the kind"), 10);
 }
 
 /// Data directories that a broker has quarantined.

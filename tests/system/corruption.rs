@@ -6,9 +6,9 @@ use std::time::Duration;
 use drave_storage::{Engine, EngineOptions, LogStore};
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{self, journal_files, noise, read_with_retries};
+use crate::cluster::corruption::{self, journal_files, noise, read_with_retries};
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::moves::{partitions, start_move, wait_moved};
+use crate::cluster::reassignments::{partitions, start_reassignment, wait_reassigned};
 use crate::cluster::{self, Cluster};
 
 const VALUE_BYTES: usize = 300_000;
@@ -77,8 +77,8 @@ fn a_leader_serves_no_corrupt_data_and_repairs_it_from_other_replicas() {
 
     // Corrupt one entry that only fetches read, and one that is replayed at startup.
     let data = cluster.node(leader).data();
-    let file = damage::flip_payload(&data, &value(3)[..40]);
-    damage::flip_payload(&data, &value(RECORDS - 2)[..40]);
+    let file = corruption::flip_payload(&data, &value(3)[..40]);
+    corruption::flip_payload(&data, &value(RECORDS - 2)[..40]);
     cluster.node_mut(leader).start();
     cluster.wait_ready();
     wait_led_by(&cluster, topic, leader);
@@ -106,7 +106,7 @@ fn a_leader_serves_no_corrupt_data_and_repairs_it_from_other_replicas() {
     cluster.node_mut(leader).kill();
     for path in journal_files(&data) {
         let bytes = path.metadata().expect("a file").len();
-        damage::cut(&path, bytes / 2);
+        corruption::cut(&path, bytes / 2);
     }
     cluster.node_mut(leader).start();
     cluster.wait_ready();
@@ -139,7 +139,7 @@ fn an_entry_without_an_intact_replica_is_unreadable_and_other_entries_are_served
     kafka.create(topic, 1, &[]);
     produce(&kafka, topic, 0..RECORDS);
     stop_after_a_start(&mut cluster, 1);
-    damage::flip_payload(&cluster.node(1).data(), &value(9)[..40]);
+    corruption::flip_payload(&cluster.node(1).data(), &value(9)[..40]);
     cluster.node_mut(1).start();
     cluster.wait_ready();
     kafka.wait_leaders(topic, 1);
@@ -183,8 +183,8 @@ fn lose_a_record(topic: &str) -> Cluster {
     let mut cluster = Cluster::start_with(3, &["--pack-interval-ms=0"]);
     let kafka = cluster.kafka();
     kafka.create(topic, 1, &[]);
-    start_move(&kafka, topic, 1, &[1]);
-    wait_moved(&kafka, topic);
+    start_reassignment(&kafka, topic, 1, &[1]);
+    wait_reassigned(&kafka, topic);
     for sequence in 0..200 {
         assert_eq!(
             kafka.produce(topic, 0, small_batch(sequence)).error_code,
@@ -192,7 +192,7 @@ fn lose_a_record(topic: &str) -> Cluster {
         );
     }
     assert!(cluster.node_mut(1).terminate().success());
-    damage::flip_payload(&cluster.node(1).data(), &noise(9, 40));
+    corruption::flip_payload(&cluster.node(1).data(), &noise(9, 40));
     cluster.node_mut(1).start();
     cluster.wait_ready();
     kafka.wait_leaders(topic, 1);
@@ -207,7 +207,7 @@ fn small_batch(sequence: i32) -> Vec<u8> {
 
 /// Waits until only broker 2 has the partition, and checks its records and its producer state.
 fn check_moved(kafka: &Kafka, topic: &str) {
-    wait_moved(kafka, topic);
+    wait_reassigned(kafka, topic);
     eventually("broker 2 to lead", || {
         (kafka.wait_leader(topic, 0) == 2).then_some(())
     });
@@ -238,7 +238,7 @@ fn a_lost_entry_shows_in_health_until_it_is_deleted_and_purged() {
     eventually("the purge", || {
         (node.metric("drave_tasks_stuck") == 0.0).then_some(())
     });
-    start_move(&kafka, "lost", 1, &[2]);
+    start_reassignment(&kafka, "lost", 1, &[2]);
     check_moved(&kafka, "lost");
 }
 
@@ -246,7 +246,7 @@ fn a_lost_entry_shows_in_health_until_it_is_deleted_and_purged() {
 fn a_reassignment_blocked_by_a_lost_entry_resumes_when_the_entry_is_deleted() {
     let cluster = lose_a_record("lost");
     let kafka = cluster.kafka();
-    start_move(&kafka, "lost", 1, &[2]);
+    start_reassignment(&kafka, "lost", 1, &[2]);
     eventually("the copy to reach the entry", || {
         logged(&cluster, 1, &["no live replica has a valid copy"]).pop()
     });

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{noise, read_with_retries};
+use crate::cluster::corruption::{noise, read_with_retries};
 use crate::cluster::kafka::{code, eventually};
-use crate::cluster::moves::partitions;
-use crate::cluster::whole::wait_fully_replicated;
+use crate::cluster::reassignments::partitions;
+use crate::cluster::replication::wait_fully_replicated;
 use crate::cluster::{Cluster, drave};
 
 const TOPIC: &str = "archive";

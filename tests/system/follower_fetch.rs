@@ -9,7 +9,7 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, FetchRequest};
 
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{code, eventually, text, topic_name};
-use crate::cluster::moves::{partitions, start_move, wait_moved};
+use crate::cluster::reassignments::{partitions, start_reassignment, wait_reassigned};
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::wire::Wire;
 use crate::cluster::{Cluster, skipped};
@@ -41,8 +41,8 @@ fn with_racks(mut cluster: Cluster) -> Cluster {
 }
 
 fn move_to(cluster: &Cluster, brokers: &[i32]) {
-    start_move(&cluster.kafka(), TOPIC, 1, brokers);
-    wait_moved(&cluster.kafka(), TOPIC);
+    start_reassignment(&cluster.kafka(), TOPIC, 1, brokers);
+    wait_reassigned(&cluster.kafka(), TOPIC);
 }
 
 fn append(cluster: &Cluster) -> i64 {

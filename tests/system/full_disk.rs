@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{files, noise, read_with_retries};
+use crate::cluster::corruption::{files, noise, read_with_retries};
 use crate::cluster::kafka::{self, Kafka, code, eventually};
 use crate::cluster::small_disk::{self, FileSystem, SmallDisk};
 use crate::cluster::{self, Cluster};

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::moves::partitions;
+use crate::cluster::reassignments::partitions;
+use crate::cluster::replication::status;
 use crate::cluster::transactions::{Producer, Protocol};
-use crate::cluster::whole::status;
 use crate::cluster::{self, Cluster};
 
 /// Time limit for new brokers to join while other tests keep the machine busy.

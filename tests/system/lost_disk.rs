@@ -12,11 +12,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{self, journal_files};
+use crate::cluster::corruption::{self, journal_files};
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{self, Kafka, code, eventually};
 use crate::cluster::latency::is_speed_checked;
-use crate::cluster::whole::{directory_id, status, wait_fully_replicated};
+use crate::cluster::replication::{directory_id, status, wait_fully_replicated};
 use crate::cluster::wire::Wire;
 use crate::cluster::{Cluster, Node};
 
@@ -364,7 +364,7 @@ fn a_broker_that_lost_synced_data_does_not_start_until_its_directory_is_removed(
     fs::write(&synced, kept).expect("restored");
 
     for file in journal_files(&data) {
-        damage::cut(&file, 8_000);
+        corruption::cut(&file, 8_000);
     }
     refuse(&mut cluster, &[&data_shown, "synced data was lost", remedy]);
     // Removing only the store is refused: the empty broker would vote under its old directory id.

@@ -6,13 +6,14 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::noise;
+use crate::cluster::corruption::noise;
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::keyed_writer::KeyedWriter;
 use crate::cluster::ledger::{self, Writers};
-use crate::cluster::moves::{
-    held, ongoing, partitions, start_move, throttle, try_move, wait_moved,
+use crate::cluster::reassignments::{
+    ongoing, partitions, start_reassignment, stored_partitions, throttle, try_reassign,
+    wait_reassigned,
 };
 use crate::cluster::{self, Cluster};
 
@@ -26,8 +27,8 @@ fn cluster() -> (Cluster, Kafka) {
     let cluster = Cluster::start_with(5, &[]);
     let kafka = cluster.kafka();
     kafka.create(TOPIC, PARTITIONS, &[]);
-    start_move(&kafka, TOPIC, PARTITIONS, &[1, 2, 3]);
-    wait_moved(&kafka, TOPIC);
+    start_reassignment(&kafka, TOPIC, PARTITIONS, &[1, 2, 3]);
+    wait_reassigned(&kafka, TOPIC);
     (cluster, kafka)
 }
 
@@ -47,12 +48,12 @@ fn partitions_are_reassigned_and_moved_back_while_producers_write() {
     (0..PARTITIONS).for_each(|partition| writers.follow(&cluster.bootstrap(), partition));
     writers.wait_started();
     for to in [[4, 5, 3], [2, 1, 3], [5, 1, 4]] {
-        start_move(&kafka, TOPIC, PARTITIONS, &to);
-        wait_moved(&kafka, TOPIC);
+        start_reassignment(&kafka, TOPIC, PARTITIONS, &to);
+        wait_reassigned(&kafka, TOPIC);
         check_placed(&kafka, &to);
         for broker in (1..=5).filter(|broker| !to.contains(broker)) {
             eventually("its data to be deleted", || {
-                held(&cluster.address(broker), TOPIC)
+                stored_partitions(&cluster.address(broker), TOPIC)
                     .is_empty()
                     .then_some(())
             });
@@ -68,7 +69,7 @@ fn reassignments_are_validated_listed_and_cancelled_as_in_kafka() {
     let (mut cluster, kafka) = cluster();
     const NO_REASSIGNMENT: i16 = 85;
     const INVALID_ASSIGNMENT: i16 = 39;
-    let refused = try_move(
+    let refused = try_reassign(
         &kafka,
         TOPIC,
         &[
@@ -88,7 +89,7 @@ fn reassignments_are_validated_listed_and_cancelled_as_in_kafka() {
     // A dead target blocks only the reassignment.
     cluster.node_mut(5).kill();
     let kafka = Kafka::new(&cluster.bootstrap_without(5));
-    start_move(&kafka, TOPIC, 2, &[4, 5, 3]);
+    start_reassignment(&kafka, TOPIC, 2, &[4, 5, 3]);
     let moving = ongoing(&kafka, TOPIC);
     assert_eq!(moving.keys().copied().collect::<Vec<_>>(), [0, 1]);
     let ids = |ids: &[kafka_protocol::messages::BrokerId]| -> Vec<i32> {
@@ -113,13 +114,15 @@ fn reassignments_are_validated_listed_and_cancelled_as_in_kafka() {
     in_sync.sort_unstable();
     assert_eq!(in_sync, [1, 2, 3]);
     assert_eq!(
-        try_move(&kafka, TOPIC, &[(0, None), (1, None)]),
+        try_reassign(&kafka, TOPIC, &[(0, None), (1, None)]),
         [code::NONE; 2]
     );
     assert!(ongoing(&kafka, TOPIC).is_empty());
     check_placed(&kafka, &[1, 2, 3]);
     eventually("broker 4 to delete its replicas", || {
-        held(&cluster.address(4), TOPIC).is_empty().then_some(())
+        stored_partitions(&cluster.address(4), TOPIC)
+            .is_empty()
+            .then_some(())
     });
     assert!(ledger::check(&kafka, TOPIC, &writers.stop()) > 0);
 }
@@ -143,17 +146,17 @@ fn killing_brokers_during_a_reassignment_loses_no_records() {
     let mut cluster = Cluster::start_with(5, &[]);
     let kafka = cluster.kafka();
     kafka.create(FILLED, 2, &[]);
-    start_move(&kafka, FILLED, 2, &[1, 2, 3]);
-    wait_moved(&kafka, FILLED);
+    start_reassignment(&kafka, FILLED, 2, &[1, 2, 3]);
+    wait_reassigned(&kafka, FILLED);
     (0..2).for_each(|partition| fill(&kafka, partition, 16));
     let mut writers = Writers::with_pauses(FILLED, Duration::from_millis(2));
     (0..2).for_each(|partition| writers.follow(&cluster.bootstrap(), partition));
     writers.wait_started();
     // At this rate, copying the 8 MB would take 80 s.
     throttle(&kafka, FILLED, 100_000);
-    start_move(&kafka, FILLED, 2, &[4, 5, 3]);
+    start_reassignment(&kafka, FILLED, 2, &[4, 5, 3]);
     eventually("the new replicas to be created", || {
-        let is_there = |broker| held(&cluster.address(broker), FILLED) == [0, 1];
+        let is_there = |broker| stored_partitions(&cluster.address(broker), FILLED) == [0, 1];
         (4..=5).all(is_there).then_some(())
     });
     let leader = kafka.wait_leader(FILLED, 0);
@@ -167,7 +170,7 @@ fn killing_brokers_during_a_reassignment_loses_no_records() {
         assert_eq!(ongoing(&kafka, FILLED).len(), 2, "still in progress");
     }
     throttle(&kafka, FILLED, 1 << 40);
-    wait_moved(&kafka, FILLED);
+    wait_reassigned(&kafka, FILLED);
     let ledgers = writers.stop();
     ledger::wait_in_sync(&cluster.addresses(), &[FILLED]);
     for shown in partitions(&kafka, FILLED).values() {
@@ -199,21 +202,21 @@ fn cancelling_a_reassignment_during_the_copy_keeps_the_original_replicas() {
     let cluster = Cluster::start_with(6, &[]);
     let kafka = cluster.kafka();
     kafka.create(FILLED, 2, &[]);
-    start_move(&kafka, FILLED, 2, &[1, 2, 3]);
-    wait_moved(&kafka, FILLED);
+    start_reassignment(&kafka, FILLED, 2, &[1, 2, 3]);
+    wait_reassigned(&kafka, FILLED);
     (0..2).for_each(|partition| fill(&kafka, partition, 8));
     // At this rate, copying the 4 MB would take 40 s.
     throttle(&kafka, FILLED, 100_000);
-    start_move(&kafka, FILLED, 2, &[4, 5, 6]);
+    start_reassignment(&kafka, FILLED, 2, &[4, 5, 6]);
     eventually("the new replicas to be there", || {
-        let is_there = |broker| held(&cluster.address(broker), FILLED) == [0, 1];
+        let is_there = |broker| stored_partitions(&cluster.address(broker), FILLED) == [0, 1];
         (4..=6).all(is_there).then_some(())
     });
-    let cancelled = try_move(&kafka, FILLED, &[(0, None), (1, None)]);
+    let cancelled = try_reassign(&kafka, FILLED, &[(0, None), (1, None)]);
     assert_eq!(cancelled, [code::NONE; 2]);
     for broker in 4..=6 {
         eventually("what was copied to be deleted", || {
-            let held = held(&cluster.address(broker), FILLED);
+            let held = stored_partitions(&cluster.address(broker), FILLED);
             held.is_empty().then_some(())
         });
     }
@@ -233,8 +236,8 @@ fn a_compacted_topic_is_reassigned_with_its_remaining_records() {
         ("max.compaction.lag.ms", "1"),
     ];
     kafka.create(TOPIC, 1, &compacted);
-    start_move(&kafka, TOPIC, 1, &[1, 2, 3]);
-    wait_moved(&kafka, TOPIC);
+    start_reassignment(&kafka, TOPIC, 1, &[1, 2, 3]);
+    wait_reassigned(&kafka, TOPIC);
     let mut writers = KeyedWriter::all(TOPIC, 1, || cluster.kafka());
     let writer = &mut writers[0];
     let mut write = |round: usize| {
@@ -245,9 +248,9 @@ fn a_compacted_topic_is_reassigned_with_its_remaining_records() {
     };
     (0..4).for_each(&mut write);
     for to in [[4, 5, 3], [2, 1, 4], [3, 5, 2]] {
-        start_move(&kafka, TOPIC, 1, &to);
+        start_reassignment(&kafka, TOPIC, 1, &to);
         write(to[0] as usize * 10);
-        wait_moved(&kafka, TOPIC);
+        wait_reassigned(&kafka, TOPIC);
         check_placed(&kafka, &to);
     }
     writers[0].check(&kafka);
@@ -274,7 +277,7 @@ fn a_full_or_dead_reassignment_target_is_reported() {
         .set_flag("disk-reserve-bytes", &(1u64 << 60).to_string());
     cluster.node_mut(5).start();
     cluster.wait_ready();
-    start_move(&kafka, TOPIC, 1, &[4, 5, 3]);
+    start_reassignment(&kafka, TOPIC, 1, &[4, 5, 3]);
     let waits_for = |cluster: &Cluster, what: &str| {
         eventually(what, || {
             let shown = status(cluster, TOPIC, 5);
@@ -288,7 +291,7 @@ fn a_full_or_dead_reassignment_target_is_reported() {
     waits_for(&cluster, "broker 5 is down");
     cluster.node_mut(5).set_flag("disk-reserve-bytes", "0");
     cluster.node_mut(5).start();
-    wait_moved(&kafka, TOPIC);
+    wait_reassigned(&kafka, TOPIC);
 }
 
 /// Writes more than a broker with a full disk accepts.
@@ -321,7 +324,9 @@ fn a_drained_broker_can_be_unregistered() {
     };
     run(&["cluster", "drain", "1"]);
     eventually("its data to be deleted", || {
-        held(&cluster.address(1), TOPIC).is_empty().then_some(())
+        stored_partitions(&cluster.address(1), TOPIC)
+            .is_empty()
+            .then_some(())
     });
     run(&["cluster", "remove-voter", "1"]);
     cluster.node_mut(1).terminate();

@@ -8,7 +8,7 @@ use crate::cluster::batch::Batch;
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::registry::avro_record;
-use crate::cluster::whole::wait_fully_replicated;
+use crate::cluster::replication::wait_fully_replicated;
 use crate::cluster::{self, Cluster, Node};
 
 const PARTITIONS: i32 = 6;

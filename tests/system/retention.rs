@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::cluster::batch::{self, Batch};
-use crate::cluster::damage::noise;
+use crate::cluster::corruption::noise;
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::moves::held_bytes;
+use crate::cluster::reassignments::partition_sizes;
 use crate::cluster::{self, Cluster};
 
 /// The ListOffsets timestamp for the log start offset.
@@ -90,7 +90,7 @@ fn records_written_after_the_log_was_emptied_survive_a_restart() {
     assert_eq!(kafka.delete_before(topic, -1), (code::NONE, 29));
     (29..50).for_each(|offset| produce(&offset.to_string()));
     eventually("the log to be purged", || {
-        (held_bytes(&cluster.address(1), topic)[&0] < VALUE_BYTES as i64 * 2).then_some(())
+        (partition_sizes(&cluster.address(1), topic)[&0] < VALUE_BYTES as i64 * 2).then_some(())
     });
     assert!(cluster.node_mut(1).terminate().success());
     cluster.node_mut(1).start();

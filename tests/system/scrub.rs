@@ -3,9 +3,9 @@
 use std::fs;
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{self, noise, read_with_retries};
+use crate::cluster::corruption::{self, noise, read_with_retries};
 use crate::cluster::kafka::{code, eventually};
-use crate::cluster::whole::{directory_id, wait_fully_replicated};
+use crate::cluster::replication::{directory_id, wait_fully_replicated};
 use crate::cluster::{Cluster, Node};
 use crate::packs::wait_packed;
 
@@ -40,9 +40,9 @@ fn has_logged(node: &Node, text: &str) -> bool {
 /// Stops a broker cleanly, so that its next start reads none of its records, and corrupts a file.
 fn corrupt(cluster: &mut Cluster, id: i32, extension: &str, value: &str) {
     assert!(cluster.node_mut(id).terminate().success());
-    let mut files = damage::files(&cluster.node(id).data());
+    let mut files = corruption::files(&cluster.node(id).data());
     files.retain(|path| path.extension().is_some_and(|it| it == extension));
-    damage::flip_after(&files, &value[..40]);
+    corruption::flip_after(&files, &value[..40]);
     cluster.node_mut(id).start();
 }
 

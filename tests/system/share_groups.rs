@@ -280,7 +280,7 @@ fn the_offsets_of_an_empty_share_group_can_be_altered_and_deleted() {
 #[test]
 fn the_cli_shows_the_lag_and_deletes_the_offsets_of_a_share_group() {
     let kafka = shared();
-    if cluster::shared().is_given() {
+    if cluster::shared().is_external() {
         return;
     }
     let (topic, mut member) = member(&kafka, "left-over");
@@ -416,7 +416,7 @@ fn three_java_consumers_share_records_until_each_is_settled() {
         };
         assert_eq!(*deliveries, (1..=count).collect::<Vec<u16>>(), "{value}");
     }
-    if cluster::shared().is_given() {
+    if cluster::shared().is_external() {
         return;
     }
     // A member reports the last delivery of a record before it releases the record.

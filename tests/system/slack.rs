@@ -6,9 +6,9 @@ use std::process::Command;
 use drave_storage::DiskSpace;
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::noise;
+use crate::cluster::corruption::noise;
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::moves::{held_bytes, start_move, wait_moved};
+use crate::cluster::reassignments::{partition_sizes, start_reassignment, wait_reassigned};
 use crate::cluster::{self, Cluster};
 use crate::full_disk::cluster_with_small_disk;
 
@@ -26,7 +26,7 @@ fn alter(cluster: &Cluster, topic: &str, config: &str) {
 
 fn wait_held_at_most(cluster: &Cluster, broker: i32, topic: &str, bytes_max: i64) {
     eventually(&format!("{topic} to shrink to {bytes_max} bytes"), || {
-        let held = held_bytes(&cluster.address(broker), topic);
+        let held = partition_sizes(&cluster.address(broker), topic);
         (!held.is_empty() && held.values().sum::<i64>() <= bytes_max).then_some(())
     });
 }
@@ -76,8 +76,8 @@ fn delete_records_and_retention_free_space_while_producers_are_refused() {
     let topics = ["deleted", "sized"];
     for topic in topics {
         kafka.create(topic, 1, &[]);
-        start_move(&kafka, topic, 1, &[1, 2]);
-        wait_moved(&kafka, topic);
+        start_reassignment(&kafka, topic, 1, &[1, 2]);
+        wait_reassigned(&kafka, topic);
         (0..RECORDS).for_each(|offset| produce(&kafka, topic, 0, &batch(offset)));
     }
     let reserve = 8 * DiskSpace::at(cluster.dir()).expect("a disk").free;
@@ -103,8 +103,8 @@ fn delete_records_and_retention_free_space_while_producers_are_refused() {
 
     // A new replica starts from the rebuilt checkpoint, and serves the records after a restart.
     for topic in topics {
-        start_move(&kafka, topic, 1, &[3]);
-        wait_moved(&kafka, topic);
+        start_reassignment(&kafka, topic, 1, &[3]);
+        wait_reassigned(&kafka, topic);
     }
     cluster.node_mut(3).kill();
     cluster.node_mut(3).start();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use drave_bench::network::{Link, Network};
 
 use crate::cluster::kafka::{Kafka, eventually};
-use crate::cluster::moves::{held_bytes, start_move, wait_moved};
+use crate::cluster::reassignments::{partition_sizes, start_reassignment, wait_reassigned};
 use crate::cluster::{Cluster, skipped};
 use crate::reassignments::{FILLED, fill};
 
@@ -27,8 +27,8 @@ fn a_broker_catches_up_over_a_slow_link_without_repeated_transfers() {
     let mut cluster = Cluster::start_in(&network, 3, &[]);
     let kafka = Kafka::new(&cluster.address(1));
     kafka.create(FILLED, PARTITIONS, &[]);
-    start_move(&kafka, FILLED, PARTITIONS, &[1, 2, 3]);
-    wait_moved(&kafka, FILLED);
+    start_reassignment(&kafka, FILLED, PARTITIONS, &[1, 2, 3]);
+    wait_reassigned(&kafka, FILLED);
     cluster.node_mut(3).terminate();
     eventually("one broker to lead all partitions", || {
         let leaders = kafka.leaders(FILLED).ok()?.into_values();
@@ -47,7 +47,7 @@ fn a_broker_catches_up_over_a_slow_link_without_repeated_transfers() {
     cluster.node_mut(3).start();
     cluster.wait_ready();
     let has = || {
-        held_bytes(&cluster.address(3), FILLED)
+        partition_sizes(&cluster.address(3), FILLED)
             .values()
             .sum::<i64>() as u64
     };

@@ -12,7 +12,9 @@ use kafka_protocol::messages::{GroupId, ShareFetchRequest};
 use crate::cluster::batch::Batch;
 use crate::cluster::groups::configure;
 use crate::cluster::kafka::{Kafka, code, eventually, text};
-use crate::cluster::moves::{held, held_bytes, start_move, throttle, try_move, wait_moved};
+use crate::cluster::reassignments::{
+    partition_sizes, start_reassignment, stored_partitions, throttle, try_reassign, wait_reassigned,
+};
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
 use crate::reassignments::{FILLED, fill};
@@ -68,16 +70,16 @@ fn a_stale_broker_does_not_complete_a_cancelled_reassignment() {
     remove_voter(&cluster, "5");
     let kafka = Kafka::new(&cluster.address(1));
     kafka.create(FILLED, 1, &[]);
-    start_move(&kafka, FILLED, 1, &[3, 2, 5]);
-    wait_moved(&kafka, FILLED);
+    start_reassignment(&kafka, FILLED, 1, &[3, 2, 5]);
+    wait_reassigned(&kafka, FILLED);
     fill(&kafka, 0, BATCHES);
 
     // Brokers 3 and 4 know of a started reassignment, which could complete at once if the partition
     // had a leader.
     throttle(&kafka, FILLED, 100_000);
-    start_move(&kafka, FILLED, 1, &[3, 4]);
+    start_reassignment(&kafka, FILLED, 1, &[3, 4]);
     eventually("a part of the log to be copied", || {
-        let copied = held_bytes(&cluster.address(4), FILLED).remove(&0)?;
+        let copied = partition_sizes(&cluster.address(4), FILLED).remove(&0)?;
         (copied > 0).then_some(())
     });
     stop(&mut cluster, &[2, 5]);
@@ -86,7 +88,7 @@ fn a_stale_broker_does_not_complete_a_cancelled_reassignment() {
     stop(&mut cluster, &[4, 3]);
 
     start(&mut cluster, &[2, 5]);
-    assert_eq!(try_move(&kafka, FILLED, &[(0, None)]), [code::NONE]);
+    assert_eq!(try_reassign(&kafka, FILLED, &[(0, None)]), [code::NONE]);
     // The cancelled reassignment is no longer listed, and ends when the partition has a leader.
     sleep(REACTION_TIME);
 
@@ -100,7 +102,9 @@ fn a_stale_broker_does_not_complete_a_cancelled_reassignment() {
     cluster.node_mut(3).kill();
     start(&mut cluster, &[1, 2]);
     eventually("what was copied to be deleted", || {
-        held(&cluster.address(4), FILLED).is_empty().then_some(())
+        stored_partitions(&cluster.address(4), FILLED)
+            .is_empty()
+            .then_some(())
     });
     start(&mut cluster, &[3]);
     cluster.wait_ready();
@@ -115,8 +119,8 @@ fn a_restarted_broker_does_not_apply_a_stale_retention_config() {
     let kafka = Kafka::new(&cluster.address(1));
     let (created, why) = kafka.try_create(TOPIC, 1, 1, &[("retention.ms", "60000")]);
     assert_eq!(created, code::NONE, "{why}");
-    start_move(&kafka, TOPIC, 1, &[3]);
-    wait_moved(&kafka, TOPIC);
+    start_reassignment(&kafka, TOPIC, 1, &[3]);
+    wait_reassigned(&kafka, TOPIC);
     // A broker runs its first retention check 30 s after startup.
     stop(&mut cluster, &[3]);
     start(&mut cluster, &[3]);
@@ -143,8 +147,8 @@ fn a_share_group_does_not_start_at_an_offset_from_a_stale_config() {
     let mut cluster = Cluster::start();
     let kafka = Kafka::new(&cluster.address(1));
     let id = kafka.create(TOPIC, 1, &[]);
-    start_move(&kafka, TOPIC, 1, &[3]);
-    wait_moved(&kafka, TOPIC);
+    start_reassignment(&kafka, TOPIC, 1, &[3]);
+    wait_reassigned(&kafka, TOPIC);
     let record = Batch::of(&[("k", "v")]).encode();
     assert_eq!(kafka.produce(TOPIC, 0, record).error_code, code::NONE);
     sleep(COMMIT_PERSISTED);
@@ -185,8 +189,8 @@ fn a_share_group_does_not_start_at_an_offset_from_a_stale_config() {
 fn create_on_broker_3(kafka: &Kafka, topic: &str, configs: &[(&str, &str)]) {
     let (created, why) = kafka.try_create(topic, 1, 1, configs);
     assert_eq!(created, code::NONE, "{why}");
-    start_move(kafka, topic, 1, &[3]);
-    wait_moved(kafka, topic);
+    start_reassignment(kafka, topic, 1, &[3]);
+    wait_reassigned(kafka, topic);
 }
 
 /// Waits until broker 3 has run retention with a controller, by letting a new record expire.

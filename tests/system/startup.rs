@@ -14,7 +14,7 @@ use super::topics::configs::alter;
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::latency::assert_latency;
-use crate::cluster::whole::directory_id;
+use crate::cluster::replication::directory_id;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
 

@@ -171,7 +171,7 @@ fn a_member_gets_its_tasks_once_the_topics_exist() {
     let described = member.kafka.metadata(&[&changelog]).expect("metadata");
     assert_eq!(described.topics[0].partitions.len(), 2);
 
-    if !cluster::shared().is_given() {
+    if !cluster::shared().is_external() {
         let group = member.command("describe");
         assert_eq!(group["protocol"], "streams");
         assert_eq!(group["state"], "Stable");
@@ -185,7 +185,7 @@ fn a_member_gets_its_tasks_once_the_topics_exist() {
     assert_eq!(member.delete(), NON_EMPTY_GROUP);
     member.request.member_epoch = -1;
     member.beat();
-    if cluster::shared().is_given() {
+    if cluster::shared().is_external() {
         assert_eq!(member.delete(), code::NONE);
     } else {
         let deleted = member.command("delete");

@@ -231,7 +231,7 @@ fn the_leader_of_an_auto_created_topic_accepts_the_first_record() {
 #[test]
 fn kafkas_coordinator_topics_are_not_auto_created() {
     let kafka = shared();
-    if cluster::shared().is_given() {
+    if cluster::shared().is_external() {
         return;
     }
     for topic in ["__share_group_state", "__transaction_state"] {
@@ -277,7 +277,7 @@ fn a_deleted_topic_is_recreated_only_by_a_request_that_allows_auto_creation() {
 
 #[test]
 fn a_broker_with_auto_creation_off_creates_no_topics() {
-    if cluster::shared().is_given() {
+    if cluster::shared().is_external() {
         return; // an external cluster has its own configuration
     }
     let cluster = Cluster::start_with(1, &["--auto-create-topics-enable=false"]);
@@ -383,7 +383,7 @@ fn list_offsets_finds_earliest_latest_and_timestamp_offsets() {
 
 #[test]
 fn deleting_a_topic_frees_its_space() {
-    if cluster::shared().is_given() {
+    if cluster::shared().is_external() {
         return; // an external cluster's directories are not accessible
     }
     // Write more than the spare journal files that are kept for reuse.
@@ -393,7 +393,7 @@ fn deleting_a_topic_frees_its_space() {
     let kafka = cluster.kafka();
     let topic = unique("large");
     kafka.create(&topic, 3, &[]);
-    let chunk = one(&cluster::damage::noise(1, 900_000));
+    let chunk = one(&cluster::corruption::noise(1, 900_000));
     for n in 0..CHUNKS {
         assert_eq!(
             kafka.produce(&topic, n % 3, chunk.clone()).error_code,

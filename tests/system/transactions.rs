@@ -11,8 +11,8 @@ use serde_json::Value;
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::groups::committed;
 use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::replication::wait_fully_replicated;
 use crate::cluster::transactions::{Producer, Protocol, coordinator};
-use crate::cluster::whole::wait_fully_replicated;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster, signal};
 

@@ -8,10 +8,10 @@ use drave_storage::{Engine, EngineOptions, LogStore, SharedLog, Write};
 use serde_json::{Value, json};
 
 use crate::cluster::batch::{self, Batch};
-use crate::cluster::damage::{self, noise};
+use crate::cluster::corruption::{self, noise};
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::whole::wait_fully_replicated;
-use crate::cluster::{self, Cluster, moves};
+use crate::cluster::replication::wait_fully_replicated;
+use crate::cluster::{self, Cluster, reassignments};
 
 const TOPIC: &str = "orders";
 const FAST_CLEANER: &str = "--log-cleaner-backoff-ms=100";
@@ -101,7 +101,7 @@ fn forge(log: &SharedLog, offset: i64, word: &[u8]) {
 /// Makes a broker the leader, and returns the values that it serves.
 fn served_by(cluster: &Cluster, id: i32) -> Vec<String> {
     let kafka = &cluster.kafka();
-    moves::start_move(kafka, TOPIC, 1, &[id, id % 3 + 1, (id + 1) % 3 + 1]);
+    reassignments::start_reassignment(kafka, TOPIC, 1, &[id, id % 3 + 1, (id + 1) % 3 + 1]);
     eventually("the broker to lead", || {
         let mut elect = Command::new(cluster::drave());
         elect.args(["topic", "elect", TOPIC, "--bootstrap", &cluster.bootstrap()]);
@@ -135,7 +135,7 @@ fn a_diverged_leader_is_reported_and_rebuilt_from_the_majority() {
 
     let repaired = verify(&cluster, &[TOPIC, "--repair"], 0);
     assert_eq!(repaired["findings"][0]["rebuilt"], json!([2]));
-    let replicas = &moves::partitions(&kafka, TOPIC)[&0].replica_nodes;
+    let replicas = &reassignments::partitions(&kafka, TOPIC)[&0].replica_nodes;
     assert_eq!(
         replicas.iter().map(|id| id.0).collect::<Vec<_>>(),
         [2, 3, 1]
@@ -225,7 +225,7 @@ fn with_corrupt_entry(brokers: u16) -> Cluster {
     verify(&cluster, &[], 0);
     let node = cluster.node_mut(brokers.into());
     assert!(node.terminate().success());
-    damage::flip_payload(&node.data(), &large(4)[..40]);
+    corruption::flip_payload(&node.data(), &large(4)[..40]);
     node.start();
     cluster.wait_ready();
     cluster

@@ -4,7 +4,7 @@ use drave_bench::availability::{
     AFTERMATH_US, Availability, BUCKETS_MAX, ERRORS_MAX, FaultImpact, Gap, INTERRUPTION_US_MIN,
     Latency, OUTAGE_US_DEFAULT, Spread, measure,
 };
-use drave_bench::checker::{FindingKind, judge};
+use drave_bench::checker::{FindingKind, check_history};
 use drave_bench::history::{Bound, Fault, History, Outcome, ProducerKind, Timing, Write};
 use drave_bench::record::RecordId;
 use proptest::prelude::*;
@@ -414,7 +414,7 @@ proptest! {
 
 /// The measurement for a bound, and whether the checker reports a violation of this kind.
 fn judged(history: &History, bound: Bound, kind: FindingKind) -> (String, bool) {
-    let verdict = judge(&History {
+    let verdict = check_history(&History {
         bounds: vec![bound],
         ..history.clone()
     });

@@ -2,7 +2,7 @@
 
 mod histories;
 
-use drave_bench::checker::{Counts, Finding, FindingKind, SAMPLES_MAX, Verdict, judge};
+use drave_bench::checker::{Counts, Finding, FindingKind, SAMPLES_MAX, Verdict, check_history};
 use drave_bench::history::{
     FinalRead, History, LiveRead, Outcome, ProducerKind, Rollback, Seen, Write,
 };
@@ -81,14 +81,14 @@ fn finding(kind: FindingKind, count: u64, sample: &str) -> Finding {
 
 #[track_caller]
 fn assert_only(history: &History, kind: FindingKind, sample: &str) {
-    let verdict = judge(history);
+    let verdict = check_history(history);
     assert_eq!(verdict.violations, [finding(kind, 1, sample)]);
     assert_eq!(verdict.tolerated, []);
 }
 
 #[track_caller]
 fn assert_tolerated(history: &History, kind: FindingKind) {
-    let verdict = judge(history);
+    let verdict = check_history(history);
     assert_eq!(verdict.violations, []);
     let tolerated: Vec<_> = (verdict.tolerated.iter())
         .map(|it| (it.kind, it.count))
@@ -106,7 +106,7 @@ fn a_failed_record_may_or_may_not_be_in_the_log() {
     ] {
         let mut history = history(IDEMPOTENT, &ACKED, found);
         history.live.push(live(1, log(&found[..2])));
-        let verdict = judge(&history);
+        let verdict = check_history(&history);
         let expected = Verdict {
             violations: Vec::new(),
             tolerated: Vec::new(),
@@ -126,7 +126,7 @@ fn a_failed_record_may_or_may_not_be_in_the_log() {
 
 #[test]
 fn an_empty_history_is_clean() {
-    assert_eq!(judge(&History::default()), Verdict::default());
+    assert_eq!(check_history(&History::default()), Verdict::default());
 }
 
 #[test]
@@ -166,19 +166,19 @@ fn a_restore_may_lose_only_records_written_after_the_first_backup() {
         from_us: 10,
         until_us: 28,
     });
-    assert_eq!(judge(&history).violations, []);
+    assert_eq!(check_history(&history).violations, []);
     history.rollback = Some(Rollback {
         from_us: 16,
         until_us: 28,
     });
-    assert_eq!(judge(&history).violations.len(), 1);
+    assert_eq!(check_history(&history).violations.len(), 1);
 }
 
 #[test]
 fn a_record_acknowledged_without_an_offset_must_be_in_the_log() {
     let mut history = history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1), (9, 3)]);
     history.writes[3].outcome = Outcome::Acknowledged { offset: None };
-    assert_eq!(judge(&history).violations, []);
+    assert_eq!(check_history(&history).violations, []);
     history.finals[0].seen = Ok(log(&[(0, 0), (1, 1)]));
     assert_only(
         &history,
@@ -271,7 +271,7 @@ fn records_of_two_producers_may_be_interleaved_in_any_order() {
         log.push(Seen { offset, record });
         log.sort_by_key(|it| it.offset);
     }
-    assert_eq!(judge(&history).violations, []);
+    assert_eq!(check_history(&history).violations, []);
 }
 
 #[test]
@@ -294,7 +294,7 @@ fn corruption_seen_only_by_a_consumer_does_not_hide_a_lost_record() {
     let mut seen = log(&[(0, 0), (1, 1)]);
     seen[1].record = Err("a value of 3 bytes".to_owned());
     history.live.push(live(1, seen));
-    let kinds: Vec<_> = (judge(&history).violations.iter())
+    let kinds: Vec<_> = (check_history(&history).violations.iter())
         .map(|it| it.kind)
         .collect();
     assert_eq!(
@@ -314,7 +314,7 @@ fn corruption_is_reported_in_order_and_not_attributed_to_intact_records() {
         let seen = history.finals[0].seen.as_mut().unwrap();
         seen[place].record = Err("a value of 3 bytes".to_owned());
     }
-    let verdict = judge(&history);
+    let verdict = check_history(&history);
     let kinds: Vec<_> = verdict.violations.iter().map(|it| it.kind).collect();
     let moved = FindingKind::AcknowledgedAtAnotherOffset;
     assert_eq!(kinds, [moved, FindingKind::Corrupted]);
@@ -361,7 +361,7 @@ fn a_consumer_whose_offsets_go_backwards_is_detected() {
 fn an_offset_gap_is_reported_only_if_it_skips_a_record() {
     let mut clean = history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1), (3, 3)]);
     clean.live.push(live(1, log(&[(0, 0), (1, 1), (3, 3)])));
-    assert_eq!(judge(&clean).violations, []);
+    assert_eq!(check_history(&clean).violations, []);
     clean.live.push(live(2, log(&[(0, 0), (3, 3)])));
     assert_only(
         &clean,
@@ -469,7 +469,7 @@ fn an_inconsistent_history_is_a_violation() {
         partition: 9,
         ..unknown_partition.finals[0].clone()
     });
-    let verdict = judge(&unknown_partition);
+    let verdict = check_history(&unknown_partition);
     assert_eq!(verdict.violations.len(), 1);
     assert_eq!(verdict.violations[0].kind, FindingKind::BrokenHistory);
     assert_eq!(verdict.violations[0].count, 3);
@@ -478,7 +478,7 @@ fn an_inconsistent_history_is_a_violation() {
 #[test]
 fn a_finding_counts_all_occurrences_but_caps_its_samples() {
     let acked: Vec<_> = (0..100).map(Some).collect();
-    let verdict = judge(&history(IDEMPOTENT, &acked, &[]));
+    let verdict = check_history(&history(IDEMPOTENT, &acked, &[]));
     assert_eq!(verdict.violations.len(), 1);
     assert_eq!(verdict.violations[0].count, 100);
     assert_eq!(verdict.violations[0].samples.len(), SAMPLES_MAX);
@@ -503,12 +503,12 @@ fn every_planted_defect_is_detected_in_a_complex_history() {
         .collect();
     let consumers = [(0, 100), (5, 20)];
     let clean = clean(2, &[ALL, ONE], &planned, 3, &consumers, &Settled::ALL);
-    assert!(judge(&clean).is_clean());
+    assert!(check_history(&clean).is_clean());
     let mut kinds = Vec::new();
     for defect in Defect::ALL {
         let mut history = clean.clone();
         defect.plant(&mut history, 41);
-        let verdict = judge(&history);
+        let verdict = check_history(&history);
         let found: Vec<_> = verdict.violations.iter().map(|it| it.kind).collect();
         assert_eq!(found, defect.kinds(), "{defect:?}");
         kinds.extend(found);
@@ -556,7 +556,7 @@ fn every_planted_defect_is_detected_in_a_complex_history() {
 #[test]
 fn a_verdict_round_trips_through_json_with_readable_kind_names() {
     let found = [(0, 0), (1, 1), (3, 3), (4, 1)];
-    let verdict = judge(&history(ALL, &ACKED, &found));
+    let verdict = check_history(&history(ALL, &ACKED, &found));
     let text = serde_json::to_string(&verdict).unwrap();
     assert!(text.contains(r#""kind":"duplicated""#), "{text}");
     assert_eq!(serde_json::from_str::<Verdict>(&text).unwrap(), verdict);

@@ -1,7 +1,7 @@
 //! Tests of the checker on a small hand-written history of a compacted topic. Each test plants one
 //! anomaly and expects no other finding.
 
-use drave_bench::checker::{FindingKind, judge};
+use drave_bench::checker::{FindingKind, check_history};
 use drave_bench::history::{
     Compaction, FinalRead, History, Key, LiveRead, Outcome, ProducerKind, Seen, Write,
 };
@@ -69,7 +69,7 @@ fn history(left: [&[i64]; 2]) -> History {
 }
 
 fn found(history: &History) -> Vec<FindingKind> {
-    let verdict = judge(history);
+    let verdict = check_history(history);
     verdict.violations.iter().map(|it| it.kind).collect()
 }
 

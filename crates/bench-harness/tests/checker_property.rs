@@ -3,7 +3,7 @@
 
 mod histories;
 
-use drave_bench::checker::{Verdict, judge};
+use drave_bench::checker::{Verdict, check_history};
 use drave_bench::history::{Ending, History, Outcome};
 use histories::defects::Defect;
 use histories::{Fate, Planned, Settled, TRANSACTION, clean};
@@ -93,7 +93,7 @@ fn assert_clean(verdict: &Verdict) -> Result<(), TestCaseError> {
 proptest! {
     #[test]
     fn a_valid_history_has_no_violations_and_correct_counts(history in histories()) {
-        let verdict = judge(&history);
+        let verdict = check_history(&history);
         assert_clean(&verdict)?;
         let acknowledged = (history.writes.iter())
             .filter(|it| matches!(it.outcome, Outcome::Acknowledged { .. }))
@@ -119,7 +119,7 @@ proptest! {
     ) {
         let mut history = history;
         defect.plant(&mut history, pick);
-        let verdict = judge(&history);
+        let verdict = check_history(&history);
         let kinds: Vec<_> = verdict.violations.iter().map(|it| (it.kind, it.count)).collect();
         let planted: Vec<_> = defect.kinds().into_iter().map(|kind| (kind, 1)).collect();
         prop_assert_eq!(kinds, planted, "{:?}", verdict.violations);

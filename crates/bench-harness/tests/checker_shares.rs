@@ -1,7 +1,7 @@
 //! Tests of the checker on a small hand-written history of a share group. Each test plants one
 //! anomaly and expects no other finding.
 
-use drave_bench::checker::{FindingKind, judge};
+use drave_bench::checker::{FindingKind, check_history};
 use drave_bench::history::{
     Acknowledged, Acknowledgement, Delivery, DeliveryAction, Ending, Fault, FinalRead, History,
     LostFetch, Outcome, ProducerKind, Seen, SharedRecord, Shares, Transaction, Write,
@@ -110,7 +110,7 @@ fn lose_fetch(history: &mut History, sent_us: u64) {
 
 #[track_caller]
 fn assert_found(history: &History, expected: &[FindingKind]) {
-    let verdict = judge(history);
+    let verdict = check_history(history);
     let found: Vec<_> = (verdict.violations.iter())
         .map(|it| (it.kind, it.count))
         .collect();

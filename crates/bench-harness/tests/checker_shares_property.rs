@@ -1,7 +1,7 @@
 //! The checker reports nothing for the share group of a correct broker, despite member crashes and
 //! leader changes.
 
-use drave_bench::checker::judge;
+use drave_bench::checker::check_history;
 use drave_bench::history::{
     Acknowledged, Acknowledgement, Delivery, DeliveryAction, FinalRead, History, LostFetch,
     Outcome, ProducerKind, Seen, SharedRecord, Shares, Write,
@@ -245,7 +245,7 @@ proptest! {
             broker.run_step(after_us, step);
         }
         broker.drain();
-        let verdict = judge(&history(broker.shares));
+        let verdict = check_history(&history(broker.shares));
         prop_assert!(verdict.is_clean(), "{:?}", verdict.violations);
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of the checker on small hand-written histories with transactions.
 
-use drave_bench::checker::{FindingKind, judge};
+use drave_bench::checker::{FindingKind, check_history};
 use drave_bench::history::{
     Ending, FinalRead, History, LiveRead, Outcome, ProducerKind, Seen, Transaction, Write,
 };
@@ -75,7 +75,7 @@ fn give(history: &mut History, sequence: u64, at_us: u64) {
 
 #[track_caller]
 fn assert_found(history: &History, expected: &[(FindingKind, u64)]) {
-    let verdict = judge(history);
+    let verdict = check_history(history);
     let found: Vec<_> = (verdict.violations.iter())
         .map(|it| (it.kind, it.count))
         .collect();
@@ -86,7 +86,7 @@ fn assert_found(history: &History, expected: &[(FindingKind, u64)]) {
 #[track_caller]
 fn assert_only(history: &History, kind: FindingKind, sample: &str) {
     assert_found(history, &[(kind, 1)]);
-    assert_eq!(judge(history).violations[0].samples, [sample]);
+    assert_eq!(check_history(history).violations[0].samples, [sample]);
 }
 
 #[test]
@@ -100,11 +100,11 @@ fn the_transaction_outcome_determines_which_records_must_exist() {
     ] {
         assert_found(&history(ending, found), &[]);
     }
-    let counts = judge(&history(Ending::Aborted, none)).counts;
+    let counts = check_history(&history(Ending::Aborted, none)).counts;
     assert_eq!((counts.acknowledged, counts.transactions_aborted), (4, 1));
-    let counts = judge(&history(UNKNOWN, none)).counts;
+    let counts = check_history(&history(UNKNOWN, none)).counts;
     assert_eq!((counts.read_back, counts.transactions_unknown), (0, 1));
-    let counts = judge(&history(COMMITTED, all)).counts;
+    let counts = check_history(&history(COMMITTED, all)).counts;
     assert_eq!((counts.read_back, counts.transactions_committed), (4, 1));
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use drave_bench::checker::{FindingKind, READABLE_US_MAX, judge};
+use drave_bench::checker::{FindingKind, READABLE_US_MAX, check_history};
 use drave_bench::history::{
     Assignment, Derived, Ending, Fenced, FinalRead, History, LiveRead, OffsetCommit, Outcome, Poll,
     ProducerKind, Seen, Transaction, Write,
@@ -161,7 +161,7 @@ fn history(middle: i64) -> History {
 
 #[track_caller]
 fn assert_found(history: &History, expected: &[(FindingKind, u64)]) {
-    let verdict = judge(history);
+    let verdict = check_history(history);
     let found: Vec<_> = (verdict.violations.iter())
         .map(|it| (it.kind, it.count))
         .collect();

@@ -2,7 +2,7 @@
 
 mod histories;
 
-use drave_bench::checker::judge;
+use drave_bench::checker::check_history;
 use drave_bench::history_file::{FORMAT_VERSION, Saved};
 use histories::defects::Defect;
 use histories::{Fate, Planned, Settled, clean};
@@ -38,8 +38,8 @@ fn a_saved_history_round_trips_and_gets_the_same_verdict() {
         saved.to_writer(&mut file).unwrap();
         let read = Saved::from_reader(&mut file.as_slice()).unwrap();
         assert_eq!(read, saved);
-        let verdict = judge(&read.history);
-        assert_eq!(verdict, judge(&saved.history));
+        let verdict = check_history(&read.history);
+        assert_eq!(verdict, check_history(&saved.history));
         let found: Vec<_> = verdict.violations.iter().map(|it| it.kind).collect();
         assert_eq!(found, defect.kinds(), "{defect:?}");
         for cut in [0, 1, file.len() / 2] {

@@ -1,6 +1,6 @@
 //! Tests of the checker on operations on topics and committed offsets.
 
-use drave_bench::checker::{Counts, Finding, FindingKind, Verdict, judge};
+use drave_bench::checker::{Counts, Finding, FindingKind, Verdict, check_history};
 use drave_bench::history::History;
 use drave_bench::operation::{Object, Operation, OperationKind, OperationResult};
 
@@ -48,14 +48,14 @@ fn metadata(broker: i32) -> OperationKind {
 
 #[track_caller]
 fn assert_clean(history: &History) {
-    let verdict = judge(history);
+    let verdict = check_history(history);
     assert_eq!(verdict.violations, []);
     assert_eq!(verdict.tolerated, []);
 }
 
 #[track_caller]
 fn assert_violated(history: &History, sample: &str) {
-    let verdict = judge(history);
+    let verdict = check_history(history);
     let expected = Finding {
         kind: FindingKind::NotLinearizable,
         count: 1,
@@ -117,7 +117,7 @@ fn sequential_commits_and_fetches_are_accepted_and_counted() {
         counts,
         ..Verdict::default()
     };
-    assert_eq!(judge(&history), expected);
+    assert_eq!(check_history(&history), expected);
 }
 
 #[test]
@@ -280,7 +280,7 @@ fn a_commit_without_a_response_takes_effect_at_most_once_at_any_time() {
     assert_clean(&result(2, 2));
     assert_clean(&result(2, 1));
     assert_clean(&result(1, 1));
-    let verdict = judge(&result(1, 2));
+    let verdict = check_history(&result(1, 2));
     assert_eq!(verdict.violations[0].kind, FindingKind::NotLinearizable);
 }
 
@@ -303,7 +303,7 @@ fn many_commits_without_a_response_do_not_hide_a_lost_commit() {
     assert_clean(&about(&offset(), &operations));
     let result = OperationResult::Offset(Some(1));
     operations.push((100, OperationKind::FetchOffset, 1_000, 1_001, result));
-    let verdict = judge(&about(&offset(), &operations));
+    let verdict = check_history(&about(&offset(), &operations));
     assert_eq!(verdict.violations[0].kind, FindingKind::NotLinearizable);
 }
 
@@ -355,7 +355,7 @@ fn a_fetch_of_an_uncommitted_or_rejected_offset_is_detected() {
             (0, OperationKind::CommitOffset(1), 2, 3, lost()),
         ],
     );
-    let verdict = judge(&from_the_future);
+    let verdict = check_history(&from_the_future);
     assert_eq!(verdict.violations[0].kind, FindingKind::NotLinearizable);
 }
 
@@ -458,7 +458,7 @@ fn a_create_without_a_response_may_take_effect_after_a_failed_lookup() {
         answer: OperationResult::AlreadyExists,
     });
     assert_eq!(
-        judge(&twice).violations[0].kind,
+        check_history(&twice).violations[0].kind,
         FindingKind::NotLinearizable
     );
 }
@@ -475,7 +475,7 @@ fn each_stale_metadata_response_is_reported_as_tolerated() {
             (1, metadata(2), 8, 9, OperationResult::Exists(true)),
         ],
     );
-    let verdict = judge(&history);
+    let verdict = check_history(&history);
     assert_eq!(verdict.violations, []);
     let samples = [
         "topic t: client 1 metadata of broker 2: does not exist (0.004 to 0.005 s), \
@@ -501,7 +501,7 @@ fn contradictory_metadata_responses_are_reported_even_if_neither_is_provably_sta
             (1, metadata(2), 4, 5, OperationResult::Exists(false)),
         ],
     );
-    let verdict = judge(&history);
+    let verdict = check_history(&history);
     assert_eq!(verdict.violations, []);
     assert_eq!(
         (verdict.tolerated[0].kind, verdict.tolerated[0].count),
@@ -548,7 +548,7 @@ fn an_undecided_check_is_a_violation() {
     // None of the 2^64 subsets of commits results in this offset.
     let fetched = OperationResult::Offset(Some(99));
     operations.push((64, OperationKind::FetchOffset, 10, 11, fetched));
-    let verdict = judge(&about(&offset(), &operations));
+    let verdict = check_history(&about(&offset(), &operations));
     let expected = Finding {
         kind: FindingKind::Undecided,
         count: 1,
@@ -568,7 +568,7 @@ fn an_impossible_response_makes_the_history_invalid() {
         (OperationKind::CreateTopic, 3, OperationResult::Done),
         (OperationKind::FetchOffset, 1, OperationResult::Offset(None)),
     ] {
-        let verdict = judge(&about(&offset(), &[(0, asked, 2, answered, answer)]));
+        let verdict = check_history(&about(&offset(), &[(0, asked, 2, answered, answer)]));
         let kinds: Vec<_> = verdict.violations.iter().map(|it| it.kind).collect();
         assert_eq!(kinds, [FindingKind::BrokenHistory], "{asked:?}");
     }
@@ -581,7 +581,7 @@ fn an_impossible_response_makes_the_history_invalid() {
             OperationResult::Done,
         )
     });
-    let verdict = judge(&about(&offset(), &twice));
+    let verdict = check_history(&about(&offset(), &twice));
     let sample = "offset of group g in partition 3: 7 is committed twice";
     assert_eq!(verdict.violations[0].kind, FindingKind::BrokenHistory);
     assert_eq!(verdict.violations[0].samples, [sample]);

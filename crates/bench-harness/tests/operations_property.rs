@@ -1,7 +1,7 @@
 //! The checker accepts all histories of objects that process their operations sequentially, and
 //! detects any planted contradiction.
 
-use drave_bench::checker::{FindingKind, judge};
+use drave_bench::checker::{FindingKind, check_history};
 use drave_bench::history::History;
 use drave_bench::operation::{Object, Operation, OperationKind, OperationResult};
 use proptest::prelude::*;
@@ -138,7 +138,7 @@ fn impossible(operations: &[Operation], fetch: &Operation) -> Vec<i64> {
 }
 
 fn assert_clean(history: &History) -> Result<(), TestCaseError> {
-    let verdict = judge(history);
+    let verdict = check_history(history);
     prop_assert!(verdict.is_clean(), "{:?}", verdict.violations);
     prop_assert!(verdict.tolerated.is_empty(), "{:?}", verdict.tolerated);
     let count = history.operations.len() as u64;
@@ -147,7 +147,7 @@ fn assert_clean(history: &History) -> Result<(), TestCaseError> {
 }
 
 fn assert_not_linearizable(history: &History) -> Result<(), TestCaseError> {
-    let found = judge(history).violations;
+    let found = check_history(history).violations;
     let kinds: Vec<_> = found.iter().map(|it| (it.kind, it.count)).collect();
     prop_assert_eq!(kinds, [(FindingKind::NotLinearizable, 1)], "{:?}", found);
     Ok(())

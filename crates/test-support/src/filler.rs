@@ -7,7 +7,7 @@ use kafka_protocol::messages::produce_request::PartitionProduceData;
 
 use super::Cluster;
 use super::batch::{self, Batch};
-use super::damage::noise;
+use super::corruption::noise;
 use super::kafka::{self, code};
 use super::wire::Wire;
 

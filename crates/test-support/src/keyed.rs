@@ -85,7 +85,7 @@ impl KeyedBatch {
 
 /// A record that was read back.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Left {
+pub struct StoredRecord {
     pub offset: i64,
     pub timestamp: i64,
     pub pair: Pair,
@@ -93,9 +93,9 @@ pub struct Left {
 
 /// Reads a partition from `offset` to its end. Tolerates gaps, leader changes and retention, and
 /// omits transaction markers.
-pub fn read_from(kafka: &Kafka, topic: &str, partition: i32, offset: i64) -> Vec<Left> {
+pub fn read_from(kafka: &Kafka, topic: &str, partition: i32, offset: i64) -> Vec<StoredRecord> {
     let (mut next, end) = (offset, kafka.end(topic, partition));
-    let mut left: Vec<Left> = Vec::new();
+    let mut left: Vec<StoredRecord> = Vec::new();
     let deadline = Instant::now() + Duration::from_secs(60);
     while next < end {
         assert!(
@@ -135,10 +135,10 @@ pub fn read_from(kafka: &Kafka, topic: &str, partition: i32, offset: i64) -> Vec
 }
 
 /// Decodes the records of a batch.
-pub fn decoded(batch: &[u8]) -> Vec<Left> {
+pub fn decoded(batch: &[u8]) -> Vec<StoredRecord> {
     let set = RecordBatchDecoder::decode(&mut Bytes::copy_from_slice(batch)).expect("a batch");
     let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).expect("text");
-    let left = set.records.into_iter().map(|record| Left {
+    let left = set.records.into_iter().map(|record| StoredRecord {
         offset: record.offset,
         timestamp: record.timestamp,
         pair: (record.key.map(text), record.value.map(text)),
@@ -147,13 +147,13 @@ pub fn decoded(batch: &[u8]) -> Vec<Left> {
 }
 
 /// Reads a whole partition.
-pub fn read(kafka: &Kafka, topic: &str, partition: i32) -> Vec<Left> {
+pub fn read(kafka: &Kafka, topic: &str, partition: i32) -> Vec<StoredRecord> {
     let start = kafka.offset(topic, partition, -2).offset;
     read_from(kafka, topic, partition, start)
 }
 
 /// Returns the latest value of each key.
-pub fn newest(left: &[Left]) -> BTreeMap<String, Option<String>> {
+pub fn newest(left: &[StoredRecord]) -> BTreeMap<String, Option<String>> {
     let keyed = left.iter().map(|record| record.pair.clone());
     keyed
         .filter_map(|(key, value)| Some((key?, value)))

@@ -10,7 +10,7 @@
 )]
 
 pub mod batch;
-pub mod damage;
+pub mod corruption;
 pub mod filler;
 pub mod groups;
 pub mod isolation;
@@ -20,16 +20,16 @@ pub mod keyed_writer;
 pub mod latency;
 pub mod ledger;
 pub mod local;
-pub mod moves;
 mod node;
 pub mod ports;
 pub mod raw_batch;
+pub mod reassignments;
 pub mod registry;
+pub mod replication;
 mod shared;
 pub mod small_disk;
 pub mod transactions;
 mod watchdog;
-pub mod whole;
 pub mod wire;
 
 use std::fs;
@@ -54,7 +54,7 @@ const LOG_LINES: usize = 50;
 
 /// Serializes the tests of this binary that need the whole machine. Dropping the guard lets the
 /// next test start.
-pub fn alone() -> MutexGuard<'static, ()> {
+pub fn lock_machine() -> MutexGuard<'static, ()> {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let free = ONE_AT_A_TIME.lock();
     free.unwrap_or_else(PoisonError::into_inner) // a failed test has also finished
@@ -84,9 +84,9 @@ impl Cluster {
     }
 
     /// Starts `count` brokers with a binary other than the one under test.
-    pub fn start_binary(program: &Path, count: u16) -> Cluster {
+    pub fn start_binary(binary: &Path, count: u16) -> Cluster {
         Cluster::start_at(Cluster::loopback(count), &[], |node| {
-            node.set_binary(program)
+            node.set_binary(binary)
         })
     }
 
@@ -110,7 +110,7 @@ impl Cluster {
     /// Like [`Cluster::start_on_copies`], but does not start the brokers.
     pub fn on_copies(count: u16, disks: &Path) -> Cluster {
         Cluster::at(Cluster::loopback(count), &[], |node| {
-            damage::copy(&disks.join(node.id.to_string()), &node.data());
+            corruption::copy(&disks.join(node.id.to_string()), &node.data());
         })
     }
 
@@ -346,7 +346,7 @@ pub fn skipped(what: &str, why: &str) {
 
 /// The binary under test: `TEST_PROGRAM`, else the one that was built with the tests.
 pub fn drave() -> &'static Path {
-    static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
+    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| {
         let given = std::env::var_os("TEST_PROGRAM");
         // Cargo sets `CARGO_BIN_EXE_drave` only while it compiles a test program, not a library.
         // Test programs are in `deps/`, which is next to the binary.
@@ -357,7 +357,7 @@ pub fn drave() -> &'static Path {
         };
         given.map_or_else(built, PathBuf::from)
     });
-    &PROGRAM
+    &BINARY
 }
 
 /// Name of the running test program, such as `system`, without the hash that Cargo appends.

@@ -18,7 +18,7 @@ pub struct Node {
     pub id: i32,
     pub(super) place: Place,
     flags: Vec<String>,
-    program: PathBuf,
+    binary: PathBuf,
     /// Hard limit of open files; `None` inherits the test's limit.
     pub(super) open_files: Option<u32>,
     /// Offset of the broker's wall clock, in the format of libfaketime.
@@ -68,7 +68,7 @@ impl Node {
             id,
             place,
             flags: all,
-            program: drave().to_owned(),
+            binary: drave().to_owned(),
             open_files: None,
             clock_ahead: None,
             planted_bug: None,
@@ -84,8 +84,8 @@ impl Node {
     }
 
     /// Changes the executable for the next start.
-    pub fn set_binary(&mut self, program: &Path) {
-        self.program = program.to_owned();
+    pub fn set_binary(&mut self, binary: &Path) {
+        self.binary = binary.to_owned();
     }
 
     /// Changes a flag for the next start.
@@ -185,19 +185,17 @@ impl Node {
             // `ip netns exec` replaces itself with the broker, so the pid stays the same.
             Some(namespace) => {
                 let mut command = Command::new("ip");
-                command
-                    .args(["netns", "exec", namespace])
-                    .arg(&self.program);
+                command.args(["netns", "exec", namespace]).arg(&self.binary);
                 command
             }
             None => match self.open_files {
                 Some(open_files) => {
                     let mut command = Command::new("sh");
                     let script = format!("ulimit -n {open_files} && exec \"$0\" \"$@\"");
-                    command.arg("-c").arg(script).arg(&self.program);
+                    command.arg("-c").arg(script).arg(&self.binary);
                     command
                 }
-                None => Command::new(&self.program),
+                None => Command::new(&self.binary),
             },
         };
         if let Some(ahead) = &self.clock_ahead {
@@ -207,11 +205,11 @@ impl Node {
             command.env("FAKETIME_FORCE_MONOTONIC_FIX", "0");
         }
         // Makes faults coincide with packing even in a short run.
-        if suite() == "faults" && self.program == drave() {
+        if suite() == "faults" && self.binary == drave() {
             command.env("DRAVE_PACK_INTERVAL_MS", "2000");
         }
         // Many brokers share the machine, and the tests' memory limits assume this budget.
-        if self.program == drave() {
+        if self.binary == drave() {
             let bytes = drave_config::memory::default_bytes(1).min(1 << 30);
             command.env("DRAVE_MEMORY_MAX_BYTES", bytes.to_string());
         }

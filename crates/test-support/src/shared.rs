@@ -14,7 +14,7 @@ use super::{Cluster, show_log};
 pub enum Target {
     Own(Cluster),
     /// Bootstrap addresses from `DRAVE_TEST_BOOTSTRAP`.
-    Given(String),
+    External(String),
 }
 
 impl Target {
@@ -22,7 +22,7 @@ impl Target {
     pub fn bootstrap(&self) -> String {
         match self {
             Target::Own(cluster) => cluster.bootstrap(),
-            Target::Given(bootstrap) => bootstrap.clone(),
+            Target::External(bootstrap) => bootstrap.clone(),
         }
     }
 
@@ -40,8 +40,8 @@ impl Target {
     }
 
     /// Whether this is the external cluster from `DRAVE_TEST_BOOTSTRAP`.
-    pub fn is_given(&self) -> bool {
-        matches!(self, Target::Given(_))
+    pub fn is_external(&self) -> bool {
+        matches!(self, Target::External(_))
     }
 }
 
@@ -75,7 +75,7 @@ impl Shared {
         let target = self
             .target
             .get_or_init(|| match std::env::var("DRAVE_TEST_BOOTSTRAP") {
-                Ok(bootstrap) => Target::Given(bootstrap),
+                Ok(bootstrap) => Target::External(bootstrap),
                 Err(_) => {
                     let mut cluster = Cluster::start_with(3, self.flags);
                     cluster.disable_timeout();

@@ -87,7 +87,7 @@ impl SmallDisk {
     }
 
     /// Fills the disk as another process would, until a write fails.
-    pub fn take_every_byte(&self) {
+    pub fn fill_completely(&self) {
         self.leave_free(4 * MIB);
         let file = File::options()
             .create(true)

@@ -114,7 +114,7 @@ impl Placements {
 
     /// Reassigns a group to these nodes. Existing replicas on these nodes are kept, and the other
     /// nodes get new replicas.
-    fn start_move(&self, group: u64, nodes: &[usize]) {
+    fn start_reassignment(&self, group: u64, nodes: &[usize]) {
         let since = self.end();
         let mut placement = self.at(group, since);
         let arrival = |node: &usize| match self.injected_bug {
@@ -192,7 +192,7 @@ impl Director {
         let all = 0..=homes;
         let victim = self.rng.random_range(all.clone());
         let nodes: Vec<usize> = all.filter(|node| !leaves.is_on(replica(*node))).collect();
-        placements.start_move(group, &nodes);
+        placements.start_reassignment(group, &nodes);
         if returns && self.rng.random_range(0..3) > 0 {
             let at = now_ms + self.rng.random_range(KILLED_AFTER_MS);
             self.victim = Some((victim, at));

@@ -42,7 +42,7 @@ pub(super) struct Gathering {
 
 impl Gathering {
     pub(super) fn run(&self) {
-        let _alone = crate::alone();
+        let _alone = crate::lock_machine();
         let mut cluster = self.start();
         let bytes_before = resident_bytes(&cluster);
         let (over, is_over) = watch::channel(false);

@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{interval, timeout};
 
-use crate::cluster::damage::noise;
+use crate::cluster::corruption::noise;
 
 /// Each producer writes to its own subset of the partitions.
 const PRODUCERS: usize = 4;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::noise;
+use crate::cluster::corruption::noise;
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::moves::{held_bytes, ongoing, partitions};
+use crate::cluster::reassignments::{ongoing, partition_sizes, partitions};
 use crate::cluster::small_disk::{FileSystem, MIB, SmallDisk};
 use crate::cluster::{self, Cluster};
 use crate::security::{run, succeeds};
@@ -79,7 +79,8 @@ fn replacing_a_lost_brokers_replicas_respects_disk_limits_and_it_is_refilled_lat
     // One replica is 4% of a disk.
     (0..4).for_each(|partition| write(&kafka, "orders", partition, 12, BATCH_BYTES));
     wait_for("complete replicas", || {
-        let sizes = (1..=4).flat_map(|id| held_bytes(&cluster.address(id), "orders").into_values());
+        let sizes =
+            (1..=4).flat_map(|id| partition_sizes(&cluster.address(id), "orders").into_values());
         sizes.filter(|bytes| *bytes > 10_000_000).count() == 12
     });
     // The broker counts preallocated files as free space, so use the value that it reports.

@@ -128,7 +128,7 @@ fn a_replication_factor_of_2_causes_a_warning() {
 fn sizes_are_shown_by_partition_topic_and_broker() {
     let topic = unique("sizes");
     stdout_of(&["topic", "create", &topic, "-p", "2", "-r", "3"], b"");
-    let value = cluster::damage::noise(1, 200_000);
+    let value = cluster::corruption::noise(1, 200_000);
     stdout_of(&["produce", &topic, "-p", "1", "--whole"], value.as_bytes());
     let sizes = |options: &str| -> Vec<Value> {
         let line = format!("topic sizes {topic} {options}");

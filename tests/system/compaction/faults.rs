@@ -8,9 +8,9 @@ use drave_storage::{Engine, EngineOptions, LogStore, Write};
 
 use super::*;
 use crate::cluster::Cluster;
-use crate::cluster::damage::{files, flip_after, noise};
+use crate::cluster::corruption::{files, flip_after, noise};
 use crate::cluster::keyed_writer::KeyedWriter;
-use crate::cluster::whole::wait_fully_replicated;
+use crate::cluster::replication::wait_fully_replicated;
 use crate::lost_disk::lose_disk;
 use crate::topics::configs::alter;
 use crate::topics::log_dir_bytes;

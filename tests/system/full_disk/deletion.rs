@@ -1,7 +1,7 @@
 //! Deleting a topic frees its space, although it shares the journal's files with other topics.
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{flip_payload, noise};
+use crate::cluster::corruption::{flip_payload, noise};
 use crate::cluster::filler::{Filler, Shape, check_deletion_frees_space, fill};
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::small_disk::{self, FileSystem, MIB};
@@ -56,7 +56,7 @@ fn check_startups_on_a_full_disk(startups: usize) {
     }
     for _ in 0..startups {
         cluster.node_mut(1).kill();
-        disk.take_every_byte();
+        disk.fill_completely();
         cluster.node_mut(1).start();
         cluster.wait_ready();
     }

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::noise;
+use crate::cluster::corruption::noise;
 use crate::cluster::filler::{Filler, Shape};
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::moves::{partitions, start_move, wait_moved};
+use crate::cluster::reassignments::{partitions, start_reassignment, wait_reassigned};
 use crate::cluster::small_disk::{self, FileSystem, MIB, SmallDisk};
 use crate::topics::configs::{alter, alter_brokers};
 
@@ -20,8 +20,8 @@ const VALUE_BYTES: usize = 100_000;
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(180);
 
 fn make_broker_1_the_leader(kafka: &Kafka) {
-    start_move(kafka, TOPIC, 1, &[1, 2, 3]);
-    wait_moved(kafka, TOPIC);
+    start_reassignment(kafka, TOPIC, 1, &[1, 2, 3]);
+    wait_reassigned(kafka, TOPIC);
     eventually("the large broker to lead", || {
         (kafka.leaders(TOPIC).ok()?.get(&0) == Some(&1)).then_some(())
     });

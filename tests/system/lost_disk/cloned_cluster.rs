@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::restored::{EACH, TOPIC, check, run_copy, write};
-use crate::cluster::damage::copy;
+use crate::cluster::corruption::copy;
 use crate::cluster::kafka::Kafka;
-use crate::cluster::whole::wait_fully_replicated;
+use crate::cluster::replication::wait_fully_replicated;
 use crate::cluster::{self, Cluster, Node};
 
 /// Starts a cluster with records, copies its disks while it is stopped, and restarts it. Returns

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::latency::assert_latency;
-use crate::cluster::moves::{held_bytes, partitions};
+use crate::cluster::reassignments::{partition_sizes, partitions};
 use crate::cluster::{Cluster, drave};
 use crate::reassignments::{FILLED, fill};
 use crate::security::run;
@@ -40,7 +40,7 @@ fn a_replica_on_an_empty_disk_joins_the_isr_only_after_it_has_caught_up() {
             .isr_nodes
             .contains(&lost.into())
         {
-            let held = held_bytes(&cluster.address(lost), FILLED);
+            let held = partition_sizes(&cluster.address(lost), FILLED);
             let bytes: i64 = held.values().sum();
             assert!(
                 bytes as u64 >= BATCHES * 500_000,
@@ -79,7 +79,7 @@ fn the_in_sync_health_check_fails_until_the_broker_has_caught_up() {
     });
     let limit = Duration::from_secs(30);
     assert_latency("catching up", started.elapsed(), limit);
-    let bytes: i64 = held_bytes(&cluster.address(3), FILLED).values().sum();
+    let bytes: i64 = partition_sizes(&cluster.address(3), FILLED).values().sum();
     assert!(bytes >= 10 * 500_000, "in sync with {bytes} bytes");
 }
 

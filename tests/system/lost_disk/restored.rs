@@ -7,10 +7,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::{copy, read_with_retries};
+use crate::cluster::corruption::{copy, read_with_retries};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::ports::free_ports;
-use crate::cluster::whole::{directory_id, wait_fully_replicated};
+use crate::cluster::replication::{directory_id, wait_fully_replicated};
 use crate::cluster::{self, Cluster};
 
 pub(super) const TOPIC: &str = "promised";

@@ -8,10 +8,10 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use super::Writer;
-use crate::cluster::damage::copy;
+use crate::cluster::corruption::copy;
 use crate::cluster::kafka::{Kafka, eventually};
-use crate::cluster::moves::held_bytes;
-use crate::cluster::whole::{directory_id, wait_fully_replicated};
+use crate::cluster::reassignments::partition_sizes;
+use crate::cluster::replication::{directory_id, wait_fully_replicated};
 use crate::cluster::{self, Cluster, Node, signal};
 
 const TOPIC: &str = "snapshotted";
@@ -42,7 +42,7 @@ impl Records {
     /// Waits until a broker has all records. An in-sync follower can still lack the newest records.
     fn wait_replicated(&self, cluster: &Cluster, id: i32) {
         eventually("the broker to have all records", || {
-            let held = held_bytes(&cluster.address(id), TOPIC);
+            let held = partition_sizes(&cluster.address(id), TOPIC);
             // Sizes suffice, because all batch headers together are smaller than one value.
             let is_complete = |writer: &Writer| {
                 let bytes: usize = writer.values.iter().map(String::len).sum();

@@ -9,7 +9,7 @@ use super::mock::Mock;
 use super::operator::Mirror;
 use super::{assert_mentions, assert_same, start, write};
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::noise;
+use crate::cluster::corruption::noise;
 use crate::cluster::kafka::eventually;
 use crate::cluster::small_disk::{self, FileSystem, MIB};
 

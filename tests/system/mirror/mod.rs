@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::isolation::read_committed;
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::keyed::Left;
+use crate::cluster::keyed::StoredRecord;
 
 const FLAGS: &[&str] = &[
     "--log-cleaner-backoff-ms=100",
@@ -69,7 +69,7 @@ fn wait_log_start(kafka: &Kafka, topic: &str, offset: i64) {
     });
 }
 
-fn offsets_of(records: &[Left]) -> Vec<i64> {
+fn offsets_of(records: &[StoredRecord]) -> Vec<i64> {
     records.iter().map(|it| it.offset).collect()
 }
 

@@ -9,9 +9,9 @@ use super::{
 use crate::cluster::batch::{self, Batch, now_ms};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::keyed::{CODECS, KeyedBatch, pair, read, read_from};
-use crate::cluster::moves::{start_move, wait_moved};
+use crate::cluster::reassignments::{start_reassignment, wait_reassigned};
+use crate::cluster::replication::wait_fully_replicated;
 use crate::cluster::transactions::{Producer, Protocol};
-use crate::cluster::whole::wait_fully_replicated;
 use crate::conditional_append::at;
 
 fn wait_offsets(kafka: &Kafka, topic: &str, expected: &[i64]) {
@@ -222,10 +222,10 @@ fn gaps_survive_compaction_retention_a_restart_and_a_replaced_disk() {
     destination.wait_ready();
     wait_fully_replicated(&destination, 3);
     for (topic, _) in &topics {
-        start_move(&ours, topic, 1, &[3]);
+        start_reassignment(&ours, topic, 1, &[3]);
     }
     for (topic, mut expected) in topics {
-        wait_moved(&ours, topic);
+        wait_reassigned(&ours, topic);
         source.log(topic).append(1, "value");
         mirror.wait_copied(topic, 3 * FAR + 2);
         expected.extend([3 * FAR, 3 * FAR + 1]);

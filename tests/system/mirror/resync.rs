@@ -8,7 +8,7 @@ use super::mock::{Log, Mock};
 use super::operator::{Mirror, drave};
 use super::{assert_mentions, assert_same, exists, produce_error, start, wait_log_start, write};
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::noise;
+use crate::cluster::corruption::noise;
 use crate::cluster::kafka::{Kafka, code, eventually, topic_name};
 use crate::cluster::small_disk::{self, FileSystem, MIB};
 

@@ -5,8 +5,9 @@ use std::time::Duration;
 use super::{FILLED, fill};
 use crate::cluster::Cluster;
 use crate::cluster::kafka::{code, eventually};
-use crate::cluster::moves::{
-    held, held_bytes, ongoing, partitions, start_move, throttle, wait_moved,
+use crate::cluster::reassignments::{
+    ongoing, partition_sizes, partitions, start_reassignment, stored_partitions, throttle,
+    wait_reassigned,
 };
 
 /// Number of 500 kB batches. Copying them takes about 20 s at [`SLOW`].
@@ -40,17 +41,17 @@ fn check_moves_back(replicas: i16, victim: Victim) {
     let mut away = home.clone();
     let elsewhere = (1..=3).find(|broker| !home.contains(broker));
     away[0] = elsewhere.expect("a broker without a replica");
-    start_move(&kafka, FILLED, 1, &away);
-    wait_moved(&kafka, FILLED);
+    start_reassignment(&kafka, FILLED, 1, &away);
+    wait_reassigned(&kafka, FILLED);
     eventually("its data to be deleted", || {
-        let held = held(&cluster.address(home[0]), FILLED);
+        let held = stored_partitions(&cluster.address(home[0]), FILLED);
         held.is_empty().then_some(())
     });
 
     throttle(&kafka, FILLED, SLOW);
-    start_move(&kafka, FILLED, 1, &home);
+    start_reassignment(&kafka, FILLED, 1, &home);
     eventually("three batches to be copied", || {
-        let copied = held_bytes(&cluster.address(home[0]), FILLED).remove(&0)?;
+        let copied = partition_sizes(&cluster.address(home[0]), FILLED).remove(&0)?;
         (copied >= 3 * 500_000).then_some(())
     });
     let victim = match victim {
@@ -64,7 +65,7 @@ fn check_moves_back(replicas: i16, victim: Victim) {
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(ongoing(&kafka, FILLED).len(), 1, "the copy is in progress");
     throttle(&kafka, FILLED, FAST);
-    wait_moved(&kafka, FILLED);
+    wait_reassigned(&kafka, FILLED);
     assert_eq!(on(), home);
     assert_eq!(kafka.read_all(FILLED, 0).len() as u64, BATCHES);
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{SCHEMAS_TOPIC, VERSIONS, assert_schema, wait_applied};
 use crate::cluster::Cluster;
 use crate::cluster::kafka::{Kafka, eventually};
-use crate::cluster::moves::partitions;
+use crate::cluster::reassignments::partitions;
 use crate::cluster::registry::avro_record;
 use crate::recover::recover;
 

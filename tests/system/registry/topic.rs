@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{SCHEMAS_TOPIC, VERSIONS, assert_schema};
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{code, eventually};
-use crate::cluster::moves::{partitions, wait_moved};
+use crate::cluster::reassignments::{partitions, wait_reassigned};
 use crate::cluster::registry::avro_record;
 use crate::cluster::{Cluster, drave, skipped};
 use crate::security::{fails, run, succeeds};
@@ -98,7 +98,7 @@ fn the_registry_topic_gains_replicas_as_the_cluster_grows() {
     eventually("three replicas in sync", || {
         (partitions(&kafka, SCHEMAS_TOPIC)[&0].isr_nodes.len() == 3).then_some(())
     });
-    wait_moved(&kafka, SCHEMAS_TOPIC);
+    wait_reassigned(&kafka, SCHEMAS_TOPIC);
     assert!(cluster.node_mut(2).terminate().success());
     cluster.node_mut(2).enable_registry();
     cluster.node_mut(2).start();

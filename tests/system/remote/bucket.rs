@@ -8,7 +8,7 @@ use std::process::Command;
 use drave_remote::catalog::Catalog;
 use drave_remote::format::{CATALOG_FOLDER, Key};
 
-use crate::cluster::damage::files;
+use crate::cluster::corruption::files;
 use crate::cluster::kafka::eventually;
 
 #[derive(Clone)]

@@ -11,7 +11,7 @@ use super::bucket::Bucket;
 use super::fixture::{NO_BACKUP, NO_COLLECTOR, Site};
 use super::topic::{EARLIEST, EARLIEST_LOCAL, Log, Topic, log_of};
 use crate::cluster::batch::now_ms;
-use crate::cluster::damage::{cut, flip};
+use crate::cluster::corruption::{cut, flip};
 use crate::cluster::filler::{Filler, Shape};
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::small_disk::{FileSystem, MIB, SmallDisk};

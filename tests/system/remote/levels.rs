@@ -8,7 +8,7 @@ use super::topic::{EARLIEST_LOCAL, LARGE_BYTES, LATEST};
 use super::{DAY_MS, TRANSACTION_TIMEOUT_MS};
 use crate::cluster::Cluster;
 use crate::cluster::batch::now_ms;
-use crate::cluster::damage::copy;
+use crate::cluster::corruption::copy;
 use crate::cluster::groups::committed;
 use crate::cluster::isolation::read_committed_from;
 use crate::cluster::kafka::code;

@@ -10,7 +10,7 @@ use super::fixture::{NO_BACKUP, NO_COLLECTOR, Site};
 use super::operations::metric;
 use super::topic::{Log, Topic};
 use crate::cluster::batch::Batch;
-use crate::cluster::damage::copy;
+use crate::cluster::corruption::copy;
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::small_disk::{FileSystem, MIB, SmallDisk};
 use crate::mirror::append;

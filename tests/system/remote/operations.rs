@@ -228,7 +228,7 @@ fn objects_referenced_by_a_lost_index_are_not_reported_as_orphans() {
         report.checked_bytes,
         status(&site).topics[0].sizes.remote_bytes
     );
-    for path in crate::cluster::damage::files(&site.bucket.0.join("data")) {
+    for path in crate::cluster::corruption::files(&site.bucket.0.join("data")) {
         if path != first.path {
             fs::remove_file(path).unwrap();
         }

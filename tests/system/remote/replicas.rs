@@ -5,7 +5,7 @@ use kafka_protocol::messages::FetchRequest;
 use super::fixture::Site;
 use super::topic::{EARLIEST, EARLIEST_LOCAL, log_of};
 use crate::cluster::kafka::{Kafka, code, eventually, text};
-use crate::cluster::moves::{held_bytes, start_move, wait_moved};
+use crate::cluster::reassignments::{partition_sizes, start_reassignment, wait_reassigned};
 use crate::mirror::operator::Mirror;
 use crate::mirror::produce_error;
 
@@ -18,8 +18,8 @@ fn a_new_replica_copies_only_the_local_tail_and_serves_both_tiers() {
     site.restart();
     let topic = site.tiered("orders", &[]);
     let move_to = |brokers: &[i32]| {
-        start_move(&site.kafka, topic.name, 1, brokers);
-        wait_moved(&site.kafka, topic.name);
+        start_reassignment(&site.kafka, topic.name, 1, brokers);
+        wait_reassigned(&site.kafka, topic.name);
     };
     move_to(&[1]);
     // A log is purged up to a checkpoint, and there is one every 16 MiB.
@@ -27,7 +27,8 @@ fn a_new_replica_copies_only_the_local_tail_and_serves_both_tiers() {
     topic.evict();
     // Add a local record, because an empty local log reports size 0 even before its purge.
     written.extend(topic.write(1));
-    let is_small = |broker| held_bytes(&site.cluster.address(broker), topic.name)[&0] < 8 << 20;
+    let is_small =
+        |broker| partition_sizes(&site.cluster.address(broker), topic.name)[&0] < 8 << 20;
     eventually("the evicted records to leave the disk", || {
         is_small(1).then_some(())
     });

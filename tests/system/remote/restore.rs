@@ -14,12 +14,12 @@ use super::bucket::Bucket;
 use super::fixture::{ACLS, Site};
 use super::topic::{EARLIEST, EARLIEST_LOCAL, LARGE_BYTES, LATEST};
 use crate::cluster::batch::{Batch, now_ms};
-use crate::cluster::damage::flip;
+use crate::cluster::corruption::flip;
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::isolation::{read_committed, read_committed_from};
 use crate::cluster::kafka::{code, eventually, fetch};
 use crate::cluster::keyed::{KeyedBatch, newest, pair, read};
-use crate::cluster::moves::{start_move, wait_moved};
+use crate::cluster::reassignments::{start_reassignment, wait_reassigned};
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::mirror::operator::{finish, spawn};
 use crate::mirror::{append, assert_mentions, exists, produce_error};
@@ -420,8 +420,8 @@ fn a_transaction_is_restored_with_its_offsets_or_not_at_all() {
             .create("offline", &[("min.insync.replicas", "1")])
             .name,
     ];
-    start_move(&source.kafka, names[1], 1, &[3]);
-    wait_moved(&source.kafka, names[1]);
+    start_reassignment(&source.kafka, names[1], 1, &[3]);
+    wait_reassigned(&source.kafka, names[1]);
     let mut producer = Producer::start(&source.kafka, Protocol::Two, "id", TRANSACTION_TIMEOUT_MS);
     for offset in [1, 2] {
         for name in names {

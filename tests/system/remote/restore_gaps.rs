@@ -11,7 +11,7 @@ use super::restore::{assert_contains, lose};
 use super::topic::{EARLIEST, LARGE_BYTES};
 use super::{DAY_MS, TRANSACTION_TIMEOUT_MS};
 use crate::cluster::batch::now_ms;
-use crate::cluster::damage::flip;
+use crate::cluster::corruption::flip;
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::isolation::read_committed;
 use crate::cluster::kafka::{code, eventually, fetch};

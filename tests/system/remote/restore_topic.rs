@@ -9,7 +9,7 @@ use super::topic::LATEST;
 use crate::cluster::batch::now_ms;
 use crate::cluster::isolation::read_committed;
 use crate::cluster::kafka::{code, eventually};
-use crate::cluster::moves::{start_move, wait_moved};
+use crate::cluster::reassignments::{start_reassignment, wait_reassigned};
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::mirror::assert_mentions;
 use crate::recover::recover;
@@ -138,8 +138,8 @@ fn the_remote_tier_survives_the_loss_of_all_replicas_even_without_a_backup() {
     let mut site = Site::prepared(3, &[NO_BACKUP]);
     site.restart();
     let topic = site.tiered("orders", &[("min.insync.replicas", "1")]);
-    start_move(&site.kafka, topic.name, 1, &[3]);
-    wait_moved(&site.kafka, topic.name);
+    start_reassignment(&site.kafka, topic.name, 1, &[3]);
+    wait_reassigned(&site.kafka, topic.name);
     let written = topic.write_large();
     site.bucket.wait_collection();
 

@@ -9,7 +9,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 
 use crate::cluster::Cluster;
 use crate::cluster::batch::{self, Batch, now_ms};
-use crate::cluster::damage::noise;
+use crate::cluster::corruption::noise;
 use crate::cluster::kafka::{self, Kafka, code, eventually, topic_name};
 use crate::mirror::append;
 use crate::topics::configs::alter;

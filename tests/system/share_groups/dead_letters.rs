@@ -171,7 +171,7 @@ fn records_are_dropped_if_their_dead_letter_queue_is_not_allowed() {
 #[test]
 fn an_original_record_that_is_too_large_for_the_queue_is_omitted() {
     let kafka = shared();
-    if shared_cluster().is_given() {
+    if shared_cluster().is_external() {
         // Kafka drops the whole dead letter.
         return;
     }

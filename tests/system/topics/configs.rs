@@ -229,7 +229,7 @@ fn group_configs_are_described_unless_the_group_name_is_empty() {
 
 #[test]
 fn log_levels_can_be_altered_at_runtime() {
-    if cluster::shared().is_given() {
+    if cluster::shared().is_external() {
         return; // Kafka's loggers have other names.
     }
     let broker = Kafka::new(&cluster::shared().address());

@@ -14,7 +14,9 @@ use uuid::Uuid;
 use super::{one, shared, unique};
 use crate::cluster::groups::{commit, committed, coordinator};
 use crate::cluster::kafka::{Kafka, code, eventually, topic_name};
-use crate::cluster::moves::{held, partitions, start_move, throttle, try_move, wait_moved};
+use crate::cluster::reassignments::{
+    partitions, start_reassignment, stored_partitions, throttle, try_reassign, wait_reassigned,
+};
 use crate::cluster::{self, Cluster};
 
 const OFFSETS: &str = "__consumer_offsets";
@@ -48,7 +50,7 @@ fn wait_led(kafka: &Kafka) {
 
 #[test]
 fn coordinators_are_the_partitions_of_an_internal_topic() {
-    if cluster::shared().is_given() {
+    if cluster::shared().is_external() {
         return; // another cluster has other coordinators
     }
     let kafka = shared();
@@ -82,7 +84,7 @@ fn coordinators_are_the_partitions_of_an_internal_topic() {
 
 #[test]
 fn the_internal_topic_reads_as_an_empty_log_and_rejects_records() {
-    if cluster::shared().is_given() {
+    if cluster::shared().is_external() {
         return;
     }
     let kafka = shared();
@@ -127,7 +129,7 @@ fn the_internal_topic_reads_as_an_empty_log_and_rejects_records() {
 /// A consumer that is assigned this topic commits its position, as for any other topic.
 #[test]
 fn a_group_commits_offsets_of_the_internal_topic() {
-    if cluster::shared().is_given() {
+    if cluster::shared().is_external() {
         return;
     }
     let kafka = shared();
@@ -155,20 +157,21 @@ fn coordinators_are_reassigned_and_elected_like_partitions() {
     // Set a throttle, as kafka-reassign-partitions does with --throttle.
     throttle(&kafka, OFFSETS, 10_000_000);
     for to in [[4, 2, 3], [1, 4, 2], [1, 2, 3]] {
-        let codes = try_move(&kafka, OFFSETS, &[(partition, Some(&to))]);
+        let codes = try_reassign(&kafka, OFFSETS, &[(partition, Some(&to))]);
         assert_eq!(codes, [code::NONE]);
-        wait_moved(&kafka, OFFSETS);
+        wait_reassigned(&kafka, OFFSETS);
         assert_eq!(placed(), to);
         for broker in 1..=4 {
             eventually("its data to be there, or to be deleted", || {
-                let is_held = held(&cluster.address(broker), OFFSETS).contains(&partition);
+                let is_held =
+                    stored_partitions(&cluster.address(broker), OFFSETS).contains(&partition);
                 (is_held == to.contains(&broker)).then_some(())
             });
         }
         assert_eq!(committed(&kafka, "read", group).0, 7, "on {to:?}");
     }
-    start_move(&kafka, OFFSETS, PARTITIONS, &[1, 2, 3]);
-    wait_moved(&kafka, OFFSETS);
+    start_reassignment(&kafka, OFFSETS, PARTITIONS, &[1, 2, 3]);
+    wait_reassigned(&kafka, OFFSETS);
 
     cluster.node_mut(1).kill();
     let others = Kafka::new(&cluster.bootstrap_without(1));

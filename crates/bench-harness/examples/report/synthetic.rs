@@ -1,7 +1,7 @@
 //! Generates a report from synthetic histories, which are checked and measured like real ones.
 
 use drave_bench::availability::{self, Availability, OUTAGE_US_DEFAULT};
-use drave_bench::checker::{Verdict, judge};
+use drave_bench::checker::{Verdict, check_history};
 use drave_bench::history::{
     Fault, FinalRead, History, LiveRead, Outcome, ProducerKind, Seen, Write,
 };
@@ -193,7 +193,7 @@ fn scenario(plan: &Plan) -> ScenarioReport {
     };
     let (verdict, availability) = match plan.skipped {
         None => (
-            judge(&history),
+            check_history(&history),
             availability::measure(&history, OUTAGE_US_DEFAULT),
         ),
         Some(_) => (Verdict::default(), Availability::default()),

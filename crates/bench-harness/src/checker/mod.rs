@@ -109,7 +109,7 @@ pub use verdict::{Counts, Finding, SAMPLES_MAX, Verdict};
 pub use visibility::READABLE_US_MAX;
 
 /// Checks a history for violated guarantees.
-pub fn judge(history: &History) -> Verdict {
+pub fn check_history(history: &History) -> Verdict {
     let binding = history.without_lost_time();
     let history = binding.as_ref().unwrap_or(history);
     let mut findings = Findings::default();

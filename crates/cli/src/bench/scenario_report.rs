@@ -1,7 +1,7 @@
 //! Converts the outcome of a scenario to its part of the report.
 
 use drave_bench::availability::measure;
-use drave_bench::checker::judge;
+use drave_bench::checker::check_history;
 use drave_bench::durability::ScenarioOutcome;
 use drave_bench::report::{ScenarioReport, ScenarioResult};
 
@@ -34,7 +34,7 @@ pub(super) fn checked_report(
     ScenarioReport {
         name: name.to_owned(),
         description: description.to_owned(),
-        verdict: outcome.verdict.unwrap_or_else(|| judge(&history)),
+        verdict: outcome.verdict.unwrap_or_else(|| check_history(&history)),
         availability: measure(&history, OUTAGE_US),
         faults: history.faults,
         notes: outcome.notes,

@@ -50,7 +50,7 @@ impl Placement {
     }
 
     /// Starts a reassignment, which replaces any reassignment in progress.
-    fn start_move(&mut self, to: Vec<ReplicaId>, since: u64) {
+    fn start_reassignment(&mut self, to: Vec<ReplicaId>, since: u64) {
         let is_same = |other: &[ReplicaId]| {
             other.len() == to.len() && other.iter().all(|replica| to.contains(replica))
         };
@@ -169,7 +169,7 @@ impl Image {
                 } else {
                     to
                 };
-                placement.start_move(to, since);
+                placement.start_reassignment(to, since);
             }
         }
         // A broker may have registered another directory since its replica was chosen.
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn the_old_replicas_stay_until_the_reassignment_completes() {
         let mut placed = Placement::new(1024, on(&[1, 2, 3]));
-        placed.start_move(on(&[4, 2]), 7);
+        placed.start_reassignment(on(&[4, 2]), 7);
         assert_eq!(holders(&placed), [4, 2, 1, 3]);
         assert!(placed.adding().eq(&on(&[4])));
         assert_eq!(placed.initial_voters(), on(&[1, 2, 3]));
@@ -213,8 +213,8 @@ mod tests {
     fn a_cancellation_restores_the_replicas_from_before_the_first_reassignment() {
         let mut placed = Placement::new(1024, on(&[1, 2, 3]));
         assert!(placed.cancel_move(6).is_err(), "none");
-        placed.start_move(on(&[4, 5, 6]), 7);
-        placed.start_move(on(&[5, 7]), 8);
+        placed.start_reassignment(on(&[4, 5, 6]), 7);
+        placed.start_reassignment(on(&[5, 7]), 8);
         assert_eq!(holders(&placed), [5, 7, 4, 6, 1, 2, 3]);
         assert_eq!(placed.cancel_move(9), Ok(()));
         assert_eq!(placed.replicas, on(&[1, 2, 3]));
@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn reordering_replicas_starts_no_reassignment() {
         let mut placed = Placement::new(1024, on(&[1, 2, 3]));
-        placed.start_move(on(&[3, 1, 2]), 7);
+        placed.start_reassignment(on(&[3, 1, 2]), 7);
         assert_eq!((placed.replicas, placed.moving), (on(&[3, 1, 2]), None));
     }
 }

@@ -41,7 +41,7 @@ pub(super) async fn there_and_back(testbed: &mut Testbed<'_>) -> anyhow::Result<
             let to = join_ids(&side);
             testbed.begin_fault(format!("the partitions are reassigned to brokers {to}"));
             start(testbed, side, 3).await?;
-            wait_moved(testbed).await?;
+            wait_reassigned(testbed).await?;
             testbed.end_fault().await?;
             testbed.pause(500, 1_500).await;
         }
@@ -67,7 +67,7 @@ pub(super) async fn with_kills(testbed: &mut Testbed<'_>) -> anyhow::Result<()> 
         testbed.brokers.kill(id);
         testbed.pause(500, 3_000).await;
         testbed.brokers.start_process(id)?;
-        wait_moved(testbed).await?;
+        wait_reassigned(testbed).await?;
         restart(testbed, &[]).await?;
     }
     Ok(())
@@ -127,7 +127,7 @@ pub(super) async fn reassign(
     Ok(cluster.retry(TIMEOUT, attempt).await?)
 }
 
-pub(super) async fn wait_moved(testbed: &Testbed<'_>) -> anyhow::Result<()> {
+pub(super) async fn wait_reassigned(testbed: &Testbed<'_>) -> anyhow::Result<()> {
     let deadline = Instant::now() + MOVE_TIMEOUT;
     while is_moving(&testbed.cluster).await != Some(false) {
         let seconds = MOVE_TIMEOUT.as_secs();

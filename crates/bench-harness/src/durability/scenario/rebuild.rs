@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::reassignments::{is_moving, reassign, wait_moved};
+use super::reassignments::{is_moving, reassign, wait_reassigned};
 use super::stopwatch::Stopwatch;
 use crate::durability::bulk;
 use crate::durability::testbed::Testbed;
@@ -71,7 +71,7 @@ pub(super) async fn distant_rebuild(testbed: &mut Testbed<'_>) -> anyhow::Result
     testbed.bounds.extend([rebuild, latency]);
 
     testbed.brokers.network()?.set_all(Link::default());
-    wait_moved(testbed).await?;
+    wait_reassigned(testbed).await?;
     testbed.end_fault().await?;
     bulk::verify(&cluster, PARTITIONS, RECORDS_PER_PARTITION).await
 }

@@ -11,7 +11,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 };
 
 use super::processes::{join_ids, restart};
-use super::reassignments::{SIDES, start, wait_moved};
+use super::reassignments::{SIDES, start, wait_reassigned};
 use crate::durability::testbed::Testbed;
 
 /// Time limit for a request and for its retries.
@@ -44,9 +44,9 @@ pub(super) async fn reassign_with_restart(
             join_ids(&away)
         ));
         start(testbed, home, 1).await?;
-        wait_moved(testbed).await?;
+        wait_reassigned(testbed).await?;
         start(testbed, away, 1).await?;
-        wait_moved(testbed).await?;
+        wait_reassigned(testbed).await?;
         testbed.end_fault().await?;
         testbed.pause(500, 1_500).await;
 
@@ -71,7 +71,7 @@ pub(super) async fn reassign_with_restart(
         testbed.brokers.start_process(id)?;
         testbed.brokers.wait_ready().await?;
         set_replication_throttle(testbed, FAST).await?;
-        wait_moved(testbed).await?;
+        wait_reassigned(testbed).await?;
         restart(testbed, &[]).await?;
     }
     Ok(())

@@ -27,7 +27,7 @@ fn ids(brokers: &[i32]) -> Vec<BrokerId> {
 
 /// Sends AlterPartitionReassignments for partitions of a topic; `None` cancels. Returns the error
 /// codes.
-pub fn try_move(kafka: &Kafka, topic: &str, to: &[(i32, Option<&[i32]>)]) -> Vec<i16> {
+pub fn try_reassign(kafka: &Kafka, topic: &str, to: &[(i32, Option<&[i32]>)]) -> Vec<i16> {
     let partitions = to.iter().map(|(index, brokers)| {
         ReassignablePartition::default()
             .with_partition_index(*index)
@@ -54,9 +54,9 @@ pub fn try_move(kafka: &Kafka, topic: &str, to: &[(i32, Option<&[i32]>)]) -> Vec
 }
 
 /// Starts reassigning partitions `0..partitions` of a topic to the brokers `to`.
-pub fn start_move(kafka: &Kafka, topic: &str, partitions: i32, to: &[i32]) {
+pub fn start_reassignment(kafka: &Kafka, topic: &str, partitions: i32, to: &[i32]) {
     let all: Vec<_> = (0..partitions).map(|index| (index, Some(to))).collect();
-    let codes = try_move(kafka, topic, &all);
+    let codes = try_reassign(kafka, topic, &all);
     assert!(codes.iter().all(|error| *error == code::NONE), "{codes:?}");
 }
 
@@ -76,12 +76,12 @@ pub fn ongoing(kafka: &Kafka, topic: &str) -> BTreeMap<i32, OngoingPartitionReas
 }
 
 /// Waits until a topic has no ongoing reassignment.
-pub fn wait_moved(kafka: &Kafka, topic: &str) {
-    wait_moved_within(kafka, topic, MOVED_MAX);
+pub fn wait_reassigned(kafka: &Kafka, topic: &str) {
+    wait_reassigned_within(kafka, topic, MOVED_MAX);
 }
 
-/// Like [`wait_moved`], with a custom time limit for large reassignments.
-pub fn wait_moved_within(kafka: &Kafka, topic: &str, timeout: Duration) {
+/// Like [`wait_reassigned`], with a custom time limit for large reassignments.
+pub fn wait_reassigned_within(kafka: &Kafka, topic: &str, timeout: Duration) {
     let deadline = Instant::now() + timeout;
     loop {
         let left = ongoing(kafka, topic);
@@ -94,12 +94,12 @@ pub fn wait_moved_within(kafka: &Kafka, topic: &str, timeout: Duration) {
 }
 
 /// Partitions of a topic that the broker at `address` stores.
-pub fn held(address: &str, topic: &str) -> Vec<i32> {
-    held_bytes(address, topic).into_keys().collect()
+pub fn stored_partitions(address: &str, topic: &str) -> Vec<i32> {
+    partition_sizes(address, topic).into_keys().collect()
 }
 
 /// Size of each partition of a topic on the broker at `address`.
-pub fn held_bytes(address: &str, topic: &str) -> BTreeMap<i32, i64> {
+pub fn partition_sizes(address: &str, topic: &str) -> BTreeMap<i32, i64> {
     let request = DescribeLogDirsRequest::default().with_topics(None);
     let response = Kafka::new(address).any(4, &request);
     let results = response.expect("DescribeLogDirs").results;
