@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 
 use super::super::context::Context;
 use super::{Authorize, CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, Verdict, message, take_denied};
-use crate::handlers::configs::alter_configs::{BROKER, GROUP, TOPIC};
+use crate::handlers::configs::resources::{BROKER, GROUP, TOPIC};
 use crate::handlers::configs::{mirrors, remote};
 
 /// The resource to authorize, and the error code for a denial.

@@ -17,7 +17,8 @@ use kafka_protocol::messages::*;
 use serde_json::{Map, Value, json};
 
 use super::{Described, Mutating};
-use crate::handlers::configs::alter_configs::{BROKER, BROKER_LOGGER, DELETE, GROUP, SET, TOPIC};
+use crate::handlers::configs::operations::{DELETE, SET};
+use crate::handlers::configs::resources::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 use crate::handlers::configs::{mirrors, remote};
 use crate::handlers::security::acls::{matching, read_acl, read_filter};
 use crate::handlers::security::client_quotas::read_entity;

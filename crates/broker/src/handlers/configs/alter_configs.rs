@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_base::limits::CONFIGURED_GROUPS_MAX;
-use drave_base::log_levels;
 use drave_metadata::protected_topics;
 use drave_metadata::state::command::{Command, ConfigResource, Refusal};
 use drave_metadata::state::feature_level::{CONSUMER_PROTOCOL, FeatureLevel, ROLES};
 use drave_metadata::state::group_configs::{self, Bounds};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::topic_name_fault;
-use drave_metadata::state::topic_configs::{self, Kind, tiering};
+use drave_metadata::state::topic_configs::{self, tiering};
 use drave_protocol::extensions::{MIRROR, REMOTE, ROLE};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
@@ -23,48 +22,24 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
-use tracing_subscriber::filter::LevelFilter;
 
 use super::mirrors::{self, Tags};
+use super::operations::{DELETE, Operation, SET, alter_levels, change, group_change, plain_change};
+use super::resources::{
+    BROKER, BROKER_LOGGER, GROUP, TOPIC, check_this_broker, invalid_config, invalid_request,
+    without_configs,
+};
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::duplicates;
 use crate::handlers::outcome::{done_or_refusal, nullable_text};
 use crate::handlers::security::role_configs;
 
-/// Kafka's config resource types.
-pub(crate) const TOPIC: i8 = 2;
-pub(crate) const BROKER: i8 = 4;
-pub(crate) const BROKER_LOGGER: i8 = 8;
-pub(crate) const CLIENT_METRICS: i8 = 16;
-pub(crate) const GROUP: i8 = 32;
-/// Kafka's operations of IncrementalAlterConfigs.
-pub(crate) const SET: i8 = 0;
-pub(crate) const DELETE: i8 = 1;
-const APPEND: i8 = 2;
-const SUBTRACT: i8 = 3;
-
 /// The timeout for a missing topic to appear in this broker's image.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for brokers to confirm configs. These requests have no timeout field, and clients
 /// wait for 30 s or more by default.
 const ENFORCEMENT_TIMEOUT: Duration = Duration::from_secs(10);
-
-pub(crate) fn invalid_request(message: impl Into<String>) -> Refusal {
-    Refusal::new(ResponseError::InvalidRequest, message)
-}
-
-/// The error for a resource type that has no configs.
-pub(crate) fn without_configs(kind: i8) -> Refusal {
-    invalid_request(match kind {
-        CLIENT_METRICS => "Client metrics are not supported.".to_owned(),
-        other => format!("Resources of type {other} have no configs."),
-    })
-}
-
-fn invalid_config(message: impl Into<String>) -> Refusal {
-    Refusal::new(ResponseError::InvalidConfig, message)
-}
 
 /// Replaces all configs of a resource. Omitted configs are reset to their defaults.
 pub(crate) async fn alter_configs(
@@ -229,13 +204,6 @@ async fn confirm_enforcement(
     }
 }
 
-struct Operation<'a> {
-    name: &'a str,
-    /// [`SET`], [`DELETE`], [`APPEND`] or [`SUBTRACT`].
-    number: i8,
-    value: Option<&'a str>,
-}
-
 async fn alter(
     broker: &Broker,
     requested: &mut RequestedResource<'_>,
@@ -376,59 +344,6 @@ pub(crate) async fn check_bucket(broker: &Broker) -> Result<(), Refusal> {
     access.map_err(|error| invalid_config(format!("Cannot enable remote storage: {error}")))
 }
 
-/// Refuses a request that is for another broker.
-pub(crate) fn check_this_broker(broker: &Broker, name: &str) -> Result<(), Refusal> {
-    let id = broker.config.node_id;
-    if name == id.to_string() {
-        Ok(())
-    } else {
-        Err(invalid_request(format!(
-            "Unexpected broker id, expected {id} but received {name}"
-        )))
-    }
-}
-
-/// Alters this broker's log levels until the process exits.
-fn alter_levels(operations: &[Operation<'_>], validate_only: bool) -> Result<(), Refusal> {
-    let known = log_levels::all();
-    let change = |operation: &Operation<'_>| {
-        let name = operation.name;
-        let level = match (operation.number, operation.value) {
-            (DELETE, _) if name == log_levels::ROOT => {
-                let message = "Removing the log level of the root logger is not allowed";
-                return Err(invalid_request(message));
-            }
-            (DELETE, _) => None,
-            (SET, Some("FATAL")) => Some(LevelFilter::ERROR),
-            (SET, value) => {
-                let level = value.and_then(|value| value.parse().ok());
-                Some(level.ok_or_else(|| {
-                    let value = value.unwrap_or_default();
-                    invalid_config(format!(
-                        "Cannot set the log level of {name} to {value} as it is not a supported log \
-                         level. Valid log levels are DEBUG, ERROR, FATAL, INFO, TRACE, WARN"
-                    ))
-                })?)
-            }
-            _ => {
-                return Err(invalid_request(format!(
-                    "Cannot append to or subtract from {name}, because it is not a list"
-                )));
-            }
-        };
-        if known.contains_key(name) {
-            Ok((name.to_owned(), level))
-        } else {
-            Err(invalid_config(format!("Logger {name} does not exist!")))
-        }
-    };
-    let changes = operations.iter().map(change).collect::<Result<_, _>>()?;
-    if !validate_only {
-        log_levels::alter(changes);
-    }
-    Ok(())
-}
-
 /// Checks that configs can be set for the group, and returns the group id.
 fn check_group(image: &Image, name: &str) -> Result<String, Refusal> {
     let has_capacity = image.group_configs.len() < CONFIGURED_GROUPS_MAX;
@@ -445,126 +360,9 @@ fn check_group(image: &Image, name: &str) -> Result<String, Refusal> {
     }
 }
 
-/// Like [`change`], but for a config of a group.
-fn group_change(operation: &Operation<'_>, bounds: &Bounds) -> Result<Option<String>, Refusal> {
-    let (name, value) = (operation.name, plain_change(operation)?);
-    if let Some(value) = &value {
-        group_configs::check(name, value)?;
-        bounds.check(name, value)?;
-    }
-    Ok(value)
-}
-
-/// Like [`change`], but for a non-list config. Does not validate the value.
-fn plain_change(operation: &Operation<'_>) -> Result<Option<String>, Refusal> {
-    let name = operation.name;
-    match (operation.number, operation.value) {
-        (DELETE, _) => Ok(None),
-        (SET, Some(value)) => Ok(Some(value.trim().to_owned())),
-        _ => Err(invalid_config(format!(
-            "Cannot append to or subtract from {name}, because it is not a list"
-        ))),
-    }
-}
-
-/// Returns the new value of a config, or `None` to reset it to its default.
-fn change(
-    topic_config: bool,
-    operation: &Operation<'_>,
-    current: Option<&String>,
-) -> Result<Option<String>, Refusal> {
-    let name = operation.name;
-    let row = if topic_config {
-        topic_configs::topic_config(name)
-    } else {
-        topic_configs::by_broker_name(name)
-    };
-    let value = match (operation.number, operation.value) {
-        // Deleting an unknown config succeeds too.
-        (DELETE, _) => return Ok(None),
-        // As in Kafka, spaces around a value are dropped.
-        (SET, Some(value)) => value.trim().to_owned(),
-        (APPEND | SUBTRACT, Some(value)) => {
-            let Some(row) =
-                row.filter(|row| matches!(row.kind, Kind::List | Kind::Words(_) | Kind::Replicas))
-            else {
-                return Err(invalid_config(format!(
-                    "Config value append is not allowed for config key: {name}"
-                )));
-            };
-            let current = current.map_or(row.default, String::as_str);
-            merge_list(current, value, operation.number == APPEND)
-        }
-        (other, _) => return Err(invalid_request(format!("unknown config operation {other}"))),
-    };
-    if topic_config {
-        topic_configs::check_topic_config(name, &value)?
-    } else {
-        topic_configs::check_broker_config(name, &value)?
-    }
-    Ok(Some(value))
-}
-
-/// Appends items to a list, or subtracts them.
-fn merge_list(current: &str, words: &str, add: bool) -> String {
-    let split = |list: &str| -> Vec<String> {
-        list.split(',')
-            .map(|w| w.trim().to_owned())
-            .filter(|w| !w.is_empty())
-            .collect()
-    };
-    let mut list = split(current);
-    for word in split(words) {
-        match add {
-            true if !list.contains(&word) => list.push(word),
-            true => {}
-            false => list.retain(|known| *known != word),
-        }
-    }
-    list.join(",")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn changed(name: &str, number: i8, value: Option<&str>) -> Result<Option<String>, i16> {
-        change(
-            true,
-            &Operation {
-                name,
-                number,
-                value,
-            },
-            None,
-        )
-        .map_err(|refusal| refusal.code)
-    }
-
-    #[test]
-    fn config_operations_produce_the_same_values_as_kafka() {
-        let invalid = Err(ResponseError::InvalidConfig.code());
-        assert_eq!(
-            changed("retention.ms", SET, Some("5")),
-            Ok(Some("5".into()))
-        );
-        assert_eq!(changed("retention.ms", DELETE, None), Ok(None));
-        assert_eq!(changed("retention.ms", APPEND, Some("5")), invalid);
-        assert_eq!(changed("bogus", DELETE, None), Ok(None));
-        assert_eq!(changed("bogus", SET, Some("5")), invalid);
-        assert_eq!(
-            changed("cleanup.policy", APPEND, Some("delete")),
-            Ok(Some("delete".into()))
-        );
-        assert_eq!(
-            changed("cleanup.policy", APPEND, Some("compact")),
-            Ok(Some("delete,compact".into()))
-        );
-        assert_eq!(changed("cleanup.policy", APPEND, Some("burn")), invalid);
-        assert_eq!(changed("cleanup.policy", SUBTRACT, Some("delete")), invalid);
-        let unknown = Err(ResponseError::InvalidRequest.code());
-        assert_eq!(changed("retention.ms", 9, Some("5")), unknown);
-    }
 
     #[test]
     fn null_values_duplicate_keys_and_empty_topic_names_are_invalid_requests() {
@@ -619,12 +417,5 @@ mod tests {
             let waits = requested.needs_enforcement(FeatureLevel(level));
             assert_eq!(waits, expected, "omitted {name} at level {level}");
         }
-    }
-
-    #[test]
-    fn append_and_subtract_modify_a_list_config() {
-        assert_eq!(merge_list("a,b", "c,a", true), "a,b,c");
-        assert_eq!(merge_list("a, b", "b", false), "a");
-        assert_eq!(merge_list("", "x", true), "x");
     }
 }

@@ -25,7 +25,7 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use tracing_subscriber::filter::LevelFilter;
 
-use super::alter_configs::{
+use super::resources::{
     BROKER, BROKER_LOGGER, GROUP, TOPIC, check_this_broker, invalid_request, without_configs,
 };
 use crate::broker::Broker;

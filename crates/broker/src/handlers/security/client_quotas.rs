@@ -21,7 +21,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use crate::broker::Broker;
-use crate::handlers::configs::alter_configs::invalid_request;
+use crate::handlers::configs::resources::invalid_request;
 use crate::handlers::context::Context;
 use crate::handlers::groups::group_members::text;
 use crate::handlers::outcome::{done_or_refusal, nullable_text};

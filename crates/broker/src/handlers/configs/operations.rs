@@ -1,0 +1,201 @@
+//! Computes and validates the result of an operation on one config or log level.
+
+use drave_base::log_levels;
+use drave_metadata::state::command::Refusal;
+use drave_metadata::state::group_configs::{self, Bounds};
+use drave_metadata::state::topic_configs::{self, Kind};
+use tracing_subscriber::filter::LevelFilter;
+
+use super::resources::{invalid_config, invalid_request};
+
+/// Kafka's operations of IncrementalAlterConfigs.
+pub(crate) const SET: i8 = 0;
+pub(crate) const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+
+/// An operation on one config.
+pub(super) struct Operation<'a> {
+    pub(super) name: &'a str,
+    /// [`SET`], [`DELETE`], [`APPEND`] or [`SUBTRACT`].
+    pub(super) number: i8,
+    pub(super) value: Option<&'a str>,
+}
+
+/// Alters this broker's log levels until the process exits.
+pub(super) fn alter_levels(
+    operations: &[Operation<'_>],
+    validate_only: bool,
+) -> Result<(), Refusal> {
+    let known = log_levels::all();
+    let change = |operation: &Operation<'_>| {
+        let name = operation.name;
+        let level = match (operation.number, operation.value) {
+            (DELETE, _) if name == log_levels::ROOT => {
+                let message = "Removing the log level of the root logger is not allowed";
+                return Err(invalid_request(message));
+            }
+            (DELETE, _) => None,
+            (SET, Some("FATAL")) => Some(LevelFilter::ERROR),
+            (SET, value) => {
+                let level = value.and_then(|value| value.parse().ok());
+                Some(level.ok_or_else(|| {
+                    let value = value.unwrap_or_default();
+                    invalid_config(format!(
+                        "Cannot set the log level of {name} to {value} as it is not a supported log \
+                         level. Valid log levels are DEBUG, ERROR, FATAL, INFO, TRACE, WARN"
+                    ))
+                })?)
+            }
+            _ => {
+                return Err(invalid_request(format!(
+                    "Cannot append to or subtract from {name}, because it is not a list"
+                )));
+            }
+        };
+        if known.contains_key(name) {
+            Ok((name.to_owned(), level))
+        } else {
+            Err(invalid_config(format!("Logger {name} does not exist!")))
+        }
+    };
+    let changes = operations.iter().map(change).collect::<Result<_, _>>()?;
+    if !validate_only {
+        log_levels::alter(changes);
+    }
+    Ok(())
+}
+
+/// Like [`change`], but for a config of a group.
+pub(super) fn group_change(
+    operation: &Operation<'_>,
+    bounds: &Bounds,
+) -> Result<Option<String>, Refusal> {
+    let (name, value) = (operation.name, plain_change(operation)?);
+    if let Some(value) = &value {
+        group_configs::check(name, value)?;
+        bounds.check(name, value)?;
+    }
+    Ok(value)
+}
+
+/// Like [`change`], but for a non-list config. Does not validate the value.
+pub(super) fn plain_change(operation: &Operation<'_>) -> Result<Option<String>, Refusal> {
+    let name = operation.name;
+    match (operation.number, operation.value) {
+        (DELETE, _) => Ok(None),
+        (SET, Some(value)) => Ok(Some(value.trim().to_owned())),
+        _ => Err(invalid_config(format!(
+            "Cannot append to or subtract from {name}, because it is not a list"
+        ))),
+    }
+}
+
+/// Returns the new value of a config, or `None` to reset it to its default.
+pub(super) fn change(
+    topic_config: bool,
+    operation: &Operation<'_>,
+    current: Option<&String>,
+) -> Result<Option<String>, Refusal> {
+    let name = operation.name;
+    let row = if topic_config {
+        topic_configs::topic_config(name)
+    } else {
+        topic_configs::by_broker_name(name)
+    };
+    let value = match (operation.number, operation.value) {
+        // Deleting an unknown config succeeds too.
+        (DELETE, _) => return Ok(None),
+        // As in Kafka, spaces around a value are dropped.
+        (SET, Some(value)) => value.trim().to_owned(),
+        (APPEND | SUBTRACT, Some(value)) => {
+            let Some(row) =
+                row.filter(|row| matches!(row.kind, Kind::List | Kind::Words(_) | Kind::Replicas))
+            else {
+                return Err(invalid_config(format!(
+                    "Config value append is not allowed for config key: {name}"
+                )));
+            };
+            let current = current.map_or(row.default, String::as_str);
+            merge_list(current, value, operation.number == APPEND)
+        }
+        (other, _) => return Err(invalid_request(format!("unknown config operation {other}"))),
+    };
+    if topic_config {
+        topic_configs::check_topic_config(name, &value)?
+    } else {
+        topic_configs::check_broker_config(name, &value)?
+    }
+    Ok(Some(value))
+}
+
+/// Appends items to a list, or subtracts them.
+fn merge_list(current: &str, words: &str, add: bool) -> String {
+    let split = |list: &str| -> Vec<String> {
+        list.split(',')
+            .map(|w| w.trim().to_owned())
+            .filter(|w| !w.is_empty())
+            .collect()
+    };
+    let mut list = split(current);
+    for word in split(words) {
+        match add {
+            true if !list.contains(&word) => list.push(word),
+            true => {}
+            false => list.retain(|known| *known != word),
+        }
+    }
+    list.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::ResponseError;
+
+    use super::*;
+
+    fn changed(name: &str, number: i8, value: Option<&str>) -> Result<Option<String>, i16> {
+        change(
+            true,
+            &Operation {
+                name,
+                number,
+                value,
+            },
+            None,
+        )
+        .map_err(|refusal| refusal.code)
+    }
+
+    #[test]
+    fn config_operations_produce_the_same_values_as_kafka() {
+        let invalid = Err(ResponseError::InvalidConfig.code());
+        assert_eq!(
+            changed("retention.ms", SET, Some("5")),
+            Ok(Some("5".into()))
+        );
+        assert_eq!(changed("retention.ms", DELETE, None), Ok(None));
+        assert_eq!(changed("retention.ms", APPEND, Some("5")), invalid);
+        assert_eq!(changed("bogus", DELETE, None), Ok(None));
+        assert_eq!(changed("bogus", SET, Some("5")), invalid);
+        assert_eq!(
+            changed("cleanup.policy", APPEND, Some("delete")),
+            Ok(Some("delete".into()))
+        );
+        assert_eq!(
+            changed("cleanup.policy", APPEND, Some("compact")),
+            Ok(Some("delete,compact".into()))
+        );
+        assert_eq!(changed("cleanup.policy", APPEND, Some("burn")), invalid);
+        assert_eq!(changed("cleanup.policy", SUBTRACT, Some("delete")), invalid);
+        let unknown = Err(ResponseError::InvalidRequest.code());
+        assert_eq!(changed("retention.ms", 9, Some("5")), unknown);
+    }
+
+    #[test]
+    fn append_and_subtract_modify_a_list_config() {
+        assert_eq!(merge_list("a,b", "c,a", true), "a,b,c");
+        assert_eq!(merge_list("a, b", "b", false), "a");
+        assert_eq!(merge_list("", "x", true), "x");
+    }
+}
