@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_message_reports_the_amount_kind_and_start_time_of_the_loss() {
+    fn the_divergence_message_reports_the_amount_kind_and_start_time_of_the_loss() {
         let records = Loss {
             records: 620,
             partitions: ["a-0", "a-1", "b-0", "b-1"].map(str::to_owned).to_vec(),

@@ -285,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_broker_that_joins_a_formed_cluster_is_new() {
+    fn a_broker_is_detected_as_new_only_if_it_joins_after_cluster_formation() {
         let mut known = None;
         let mut image = image(&[(1, false), (2, false)], &[1]);
         assert!(new_brokers(&mut known, &image).is_empty() && known.is_none());

@@ -44,7 +44,7 @@ pub(crate) fn wait_for(cluster: &Secured, fields: Value) -> Value {
 }
 
 #[test]
-fn logins_denials_and_changes_are_recorded_in_a_read_only_audit_log() {
+fn authentications_denials_and_changes_are_recorded_in_a_read_only_audit_log() {
     let cluster = Secured::up();
     succeeds(&cluster.drave(&["topic", "create", "orders", "--partitions", "3"], ""));
     succeeds(&cluster.drave(&["user", "add", "alice"], "wonder, land=\n"));

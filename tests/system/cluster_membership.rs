@@ -287,7 +287,7 @@ fn every_advertised_version_of_the_membership_apis_works() {
 }
 
 #[test]
-fn brokers_with_new_addresses_are_found_without_restarting_the_others() {
+fn a_broker_rejoins_at_a_new_address_without_a_restart_of_its_peers() {
     let network = match Network::new(5, 0) {
         Ok(network) => network,
         Err(why) => return skipped("brokers that move", &why.to_string()),
@@ -350,7 +350,7 @@ fn brokers_whose_addresses_changed_in_turn_reconnect_after_a_power_cut() {
 }
 
 #[test]
-fn unconfigured_voters_are_found_after_a_power_cut_until_they_are_forgotten() {
+fn an_added_voters_address_survives_a_full_restart_and_is_removed_when_unregistered() {
     let mut cluster = Cluster::start();
     assert_eq!(cluster.add(1), 4);
     let (done, printed) = cluster_command(&cluster, "add-voter", 4);

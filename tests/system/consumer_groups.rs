@@ -179,7 +179,7 @@ fn invalid_heartbeats_get_kafkas_errors() {
 }
 
 #[test]
-fn other_consumer_group_apis_return_kafkas_errors() {
+fn offset_and_classic_group_apis_return_kafkas_errors_for_a_consumer_protocol_group() {
     let kafka = cluster::shared().kafka();
     wait_for_protocol(&kafka);
     let topic = unique("epochs");

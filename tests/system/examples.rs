@@ -86,7 +86,7 @@ fn the_quick_start_produces_and_consumes_a_record() {
 }
 
 #[test]
-fn the_task_pages_have_the_documented_results() {
+fn the_shell_examples_in_the_manual_have_the_documented_results() {
     let shell = run_pages(false);
     assert_eq!(
         plan::values(&shell, "copy"),

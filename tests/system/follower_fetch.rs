@@ -149,7 +149,7 @@ fn only_consumers_in_a_followers_rack_are_redirected_and_the_leader_tracks_them(
 }
 
 #[test]
-fn a_follower_parks_a_fetch_that_is_ahead_and_leaves_invalid_offsets_to_the_leader() {
+fn a_follower_delays_a_fetch_that_is_ahead_and_redirects_out_of_range_offsets() {
     let cluster = start();
     eventually("records for a parked fetch", || {
         wait_redirect(&cluster, (LEADER, FOLLOWER), &request(0));

@@ -142,7 +142,7 @@ fn a_consumer_above_its_quota_gets_no_records_until_its_throttle_time_has_passed
 }
 
 #[test]
-fn the_mutation_quota_rejects_new_clients_and_throttles_old_clients() {
+fn the_controller_mutation_quota_rejects_create_topics_v6_and_throttles_v5() {
     let kafka = cluster::shared().kafka();
     let name = format!("quota-{}", batch::now_ms());
     // The first request exceeds this quota for 17 s.

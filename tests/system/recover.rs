@@ -36,7 +36,7 @@ fn write_all(kafka: &Kafka, topic: &str, value: &str) {
 }
 
 #[test]
-fn the_survivor_of_two_replicas_continues_after_recover() {
+fn a_partition_that_lost_one_of_two_replicas_accepts_writes_after_drave_recover() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     let (error, message) = kafka.try_create("two", PARTITIONS, 2, &[]);
@@ -217,7 +217,7 @@ fn the_schema_registry_skips_ids_once_after_a_quorum_loss() {
 }
 
 #[test]
-fn the_schema_registry_skips_ids_after_a_restore_from_copies() {
+fn the_schema_registry_skips_ids_after_drave_recover_restore() {
     let mut cluster = Cluster::start_with_registry(1, &[]);
     let before = register(&cluster, 1, "before");
     assert!(cluster.node_mut(1).terminate().success());

@@ -369,7 +369,7 @@ fn acceptable<'a>(written: impl Iterator<Item = &'a String>) -> BTreeSet<String>
 }
 
 #[test]
-fn three_java_consumers_share_records_until_each_is_settled() {
+fn three_java_share_consumers_get_each_record_until_it_is_accepted_or_archived() {
     if !has_java("share consumers") {
         return;
     }

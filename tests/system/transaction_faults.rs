@@ -195,7 +195,7 @@ fn a_transaction_accepts_requests_only_from_its_producer() {
 }
 
 #[test]
-fn transactions_are_ended_once_and_only_if_they_are_open() {
+fn end_txn_is_idempotent_and_rejects_invalid_state_transitions() {
     let kafka = cluster::shared().kafka();
     let topic = unique("wrong-end");
     kafka.create(&topic, 1, &[]);
@@ -438,7 +438,7 @@ fn write_marker(kafka: &Kafka, topic: &str, by: (i64, i16), coordinator_epoch: i
 }
 
 #[test]
-fn markers_of_former_producers_and_coordinators_are_refused() {
+fn markers_with_a_stale_producer_or_coordinator_epoch_are_rejected() {
     let kafka = cluster::shared().kafka();
     let topic = unique("wrong-marker");
     kafka.create(&topic, 1, &[]);

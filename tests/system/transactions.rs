@@ -341,7 +341,7 @@ fn a_transaction_whose_timeout_exceeds_a_lowered_maximum_is_aborted() {
 }
 
 #[test]
-fn a_member_waits_for_an_open_transaction_and_starts_at_its_offset() {
+fn a_consumer_waits_for_a_pending_transactional_offset_commit_and_starts_at_that_offset() {
     let target = cluster::shared();
     let kafka = target.kafka();
     let topic = unique("pending");

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn no_input_panics() {
+    fn mutated_input_causes_no_panic() {
         let good = [br#"a.B required /* c */ x="\377\"" y='z'; // d"#.to_vec()];
         fuzz("JAAS", &good, 5_000, |bytes| {
             drop(parse(&String::from_utf8_lossy(bytes)));

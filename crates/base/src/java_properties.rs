@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn no_input_panics() {
+    fn mutated_input_causes_no_panic() {
         let good = [
             b"# x\na\\ b : \\u00e4\\\r\n c\n".to_vec(),
             b"\xff\xfea\0=\0".to_vec(),

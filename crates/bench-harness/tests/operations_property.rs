@@ -173,7 +173,7 @@ proptest! {
     }
 
     #[test]
-    fn more_creates_than_deletes_allow_are_reported_as_not_linearizable(plans in plans()) {
+    fn excess_successful_topic_creations_are_reported_as_not_linearizable(plans in plans()) {
         let mut history = topic_history(&plans);
         assert_clean(&history)?;
         // Each delete with a lost response allows one more successful create.

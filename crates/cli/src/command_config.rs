@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn registry_credentials_in_an_unsupported_form_are_noticed() {
+    fn registry_credentials_in_an_unsupported_form_are_detected() {
         for (text, is_noticed) in [
             ("export basic.auth.user.info=a:b", true),
             (r#"{"basic.auth.user.info": "a:b"}"#, true),

@@ -166,7 +166,7 @@ fn a_former_key_is_not_in_the_help_or_in_a_converted_file() {
 }
 
 #[test]
-fn console_allow_accepts_moves_for_reassignments() {
+fn console_allow_accepts_moves_as_an_alias_of_reassignments() {
     for name in ["reassignments", "moves"] {
         let config = load(None, &["--console-allow", name]).unwrap();
         let shown = find("console.allow").unwrap().value(&config);

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_fast_consumer_gets_small_responses() {
+    fn the_disk_read_limit_grows_with_the_time_since_the_last_fetch_response() {
         let (pace, now) = (FetchPace::default(), Instant::now());
         assert_eq!(pace.disk_bytes(now), FETCH_DISK_BYTES_MIN);
         pace.responded(now, None::<i32>);

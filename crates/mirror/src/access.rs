@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_name_cannot_leave_its_directory() {
+    fn path_traversal_in_a_secret_name_is_rejected() {
         for name in ["../a", "/a", "..", "a/b", ""] {
             assert!(
                 read_secret(Some("secrets"), name)

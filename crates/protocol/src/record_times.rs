@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_cannot_be_decompressed_counts_as_its_first_record() {
+    fn timestamp_lookup_treats_a_batch_that_fails_to_decompress_as_a_single_record() {
         let mut batch = batch(Compression::Zstd);
         batch.truncate(70);
         assert_eq!(first_at(&batch, 350, 0), Some((0, 400)));

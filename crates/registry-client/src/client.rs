@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_listing_is_complete_whether_the_registry_shortens_or_ignores_pages() {
+    async fn a_listing_is_complete_if_the_registry_caps_the_page_size_or_ignores_pagination() {
         for count in [0, 1, 2, 7, 8, PAGE_LENGTH, PAGE_LENGTH + 1] {
             let short = mock(move |request| {
                 let page = names(count).into_iter().skip(parameter(request, "offset"));

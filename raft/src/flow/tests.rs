@@ -54,7 +54,7 @@ fn saturate(rate: u32, round_trip: Duration, targets: &[Duration]) -> (Vec<f64>,
 }
 
 #[test]
-fn windows_fill_a_device_and_keep_its_queue_near_the_target() {
+fn flow_control_windows_saturate_a_device_and_keep_its_queue_delay_near_the_target() {
     for (rate, round_trip) in [(15, ms(0)), (15, ms(70)), (200, ms(2)), (100, ms(70))] {
         let (shares, queue) = saturate(rate, round_trip, &[round_trip + ms(100); 3]);
         assert!(shares.iter().sum::<f64>() > 0.95, "{rate}: {shares:?}");
@@ -273,7 +273,7 @@ fn a_peer_without_reports_counts_as_faster_only_than_a_hung_disk() {
 }
 
 #[tokio::test]
-async fn a_report_shows_that_the_peer_has_active_producers() {
+async fn a_flow_control_report_shows_whether_the_peer_has_active_producers() {
     let peer = Flow::new(2);
     assert!(!node_with(&peer.report_to(1)).has_producers());
     drop(peer.admit_proposal(100).await);
@@ -282,7 +282,7 @@ async fn a_report_shows_that_the_peer_has_active_producers() {
 }
 
 #[test]
-fn a_commit_takes_the_round_trip_of_the_nearest_live_majority() {
+fn the_majority_round_trip_time_is_that_of_the_nearest_live_majority() {
     let flow = Flow::new(1);
     for (broker, round_trip) in [(2, ms(70)), (3, ms(2))] {
         let report = Report {

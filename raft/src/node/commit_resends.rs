@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn notices_stop_only_after_many_followers_have_not_responded() {
+    async fn commit_index_resends_stop_only_after_many_followers_fail_to_respond() {
         const ALL: usize = 10 * BACKGROUND_WAKES_MAX;
         let left = async |unresponsive: usize| {
             let notify = |follower: usize| async move { follower >= unresponsive };

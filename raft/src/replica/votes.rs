@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_common_log_end_is_reached_by_the_required_number_of_replicas() {
+    fn the_common_log_end_is_the_highest_that_the_required_number_of_replicas_have_reached() {
         let ends = || vec![7, 9, 3];
         let common = [1, 2, 3, 4].map(|count| common_end(ends(), count));
         assert_eq!(common, [9, 7, 3, 3]);

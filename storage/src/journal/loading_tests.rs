@@ -126,7 +126,7 @@ fn direct_reads_return_any_range_and_leave_nothing_in_the_page_cache() {
 }
 
 #[test]
-fn readers_that_follow_each_other_switch_to_the_page_cache() {
+fn repeated_reads_of_a_range_switch_from_direct_io_to_the_page_cache() {
     let cold = Cold::with_direct_reads();
     for place in cold.log(0, 1, 128 * KIB) {
         (0..5).for_each(|_| cold.read(&[place]));
@@ -150,7 +150,7 @@ fn a_slow_device_is_read_through_the_page_cache() {
 }
 
 #[test]
-fn a_reader_of_a_range_that_is_being_loaded_takes_no_turn() {
+fn a_read_of_a_range_that_is_being_loaded_waits_and_bypasses_the_read_throttle() {
     let cold = &Cold::new();
     let range = cold.place(0, 100 * KIB);
     let claim = cold.segments.claims.try_claim(range).unwrap();
@@ -177,7 +177,7 @@ fn a_reader_of_a_range_that_is_being_loaded_takes_no_turn() {
 }
 
 #[test]
-fn large_entries_are_read_without_the_other_logs_and_with_one_probe() {
+fn reading_large_entries_skips_interleaved_logs_and_probes_the_page_cache_once() {
     let cold = Cold::new();
     let places = cold.log(1, 3, 200 * KIB);
     cold.read(&places);

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn only_recent_small_misses_in_the_same_window_widen_a_read() {
+    fn only_recent_small_cache_misses_in_a_window_trigger_a_read_of_the_whole_window() {
         let (now, start) = (Instant::now(), WINDOW_BYTES);
         let after_misses = |range: Place, at: Instant| {
             let windows = Windows::default();

@@ -162,7 +162,7 @@ fn deleted_entries_are_freed_without_waiting_for_the_packer() {
 }
 
 #[test]
-fn the_dead_end_of_a_file_is_truncated_without_a_move() {
+fn trailing_garbage_in_a_segment_is_truncated_without_moving_live_payloads() {
     let mut world = world();
     append(&mut world, KEPT, 1, 12_300);
     append(&mut world, KEPT, 1, 600);

@@ -65,7 +65,7 @@ fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 #[test]
-fn replacing_a_lost_brokers_replicas_respects_disk_limits_and_it_is_refilled_later() {
+fn re_replication_respects_disk_limits_and_a_returning_broker_gets_replicas_again() {
     let flags = [
         "--balancer-dead-broker-ms=3000",
         "--balancer-new-broker-ms=1000",

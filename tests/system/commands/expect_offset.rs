@@ -58,7 +58,7 @@ fn a_competing_write_stops_the_command_which_reports_its_own_records() {
 }
 
 #[test]
-fn nothing_is_written_if_the_condition_would_not_be_enforced_or_is_ambiguous() {
+fn expect_offset_writes_nothing_without_conditional_append_a_partition_or_acks_all() {
     let kafka = cluster::shared().kafka();
     let (plain, wide) = (unique("unconditional"), unique("conditional-wide"));
     kafka.create(&plain, 1, &[]);

@@ -32,7 +32,7 @@ fn writes_resume_after_one_of_eight_equal_topics_is_deleted() {
 }
 
 #[test]
-fn a_broker_starts_and_deletes_topics_on_a_disk_filled_by_another_program() {
+fn a_broker_starts_and_deletes_topics_on_a_disk_filled_by_another_process() {
     check_startups_on_a_full_disk(1);
 }
 

@@ -66,7 +66,7 @@ fn each_promotion_copies_the_newest_schemas_and_the_last_one_makes_the_registry_
 }
 
 #[test]
-fn a_forced_promotion_skips_the_ids_that_may_not_be_copied() {
+fn a_forced_promotion_skips_schema_ids_that_may_not_have_been_mirrored() {
     let ((mut source, kafka, theirs), (mut destination, _, ours)) = (start(), start());
     kafka.create("orders", 1, &[]);
     let copied = register(&theirs, "orders");
@@ -152,7 +152,7 @@ fn protected_registry() -> String {
 }
 
 #[test]
-fn the_registrys_credentials_come_from_the_mirror_config_and_stay_with_their_url() {
+fn registry_credentials_come_from_the_mirror_config_and_are_not_reused_for_a_new_url() {
     let ((source, kafka, theirs), (destination, _, ours)) = (start(), start());
     kafka.create("orders", 1, &[]);
     let config = |token: &str| {

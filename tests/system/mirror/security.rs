@@ -367,7 +367,7 @@ fn describe_reports_missing_permissions_and_acls_are_mirrored() {
 }
 
 #[test]
-fn a_named_secret_stays_out_of_the_log_and_is_sent_only_to_its_own_servers() {
+fn a_mirror_secret_is_not_stored_in_the_data_directory_or_sent_to_other_servers() {
     let source = Broker::start("SASL_PLAINTEXT", "");
     let target = Broker::start(
         "PLAINTEXT",

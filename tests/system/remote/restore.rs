@@ -374,7 +374,7 @@ fn a_restore_stalled_at_a_corrupt_object_can_be_cancelled_or_resumed_after_a_cra
 }
 
 #[test]
-fn a_restore_is_refused_for_a_used_cluster_an_empty_bucket_and_a_newer_format() {
+fn a_restore_is_refused_for_a_non_empty_cluster_an_empty_bucket_or_a_newer_format() {
     let mut source = Site::start(&[]);
     source.create("orders", &[]).write(1);
     let restore = lose(&mut source);

@@ -67,7 +67,7 @@ fn retention_by_size_counts_each_offset_once() {
 }
 
 #[test]
-fn a_log_of_many_small_uploads_is_searched_trimmed_and_collected() {
+fn a_log_of_many_small_uploads_supports_timestamp_lookups_retention_and_object_deletion() {
     let mut site = Site::start(&[]);
     // Recent blocks are merged. Old blocks stay separate, and are listed in an index page.
     let (merged, paged) = (site.tiered("merged", &[]), site.tiered("paged", &[]));

@@ -104,7 +104,7 @@ fn expected(topic: &str, offset: i64, deliveries: u16, message: &str) -> Vec<(St
 }
 
 #[test]
-fn rejected_and_exhausted_records_are_in_the_dead_letter_queue() {
+fn records_that_are_rejected_or_exceed_the_delivery_limit_go_to_the_dead_letter_queue() {
     let kafka = shared();
     for copies in [false, true] {
         let topic = unique("undeliverable");

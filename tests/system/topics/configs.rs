@@ -257,7 +257,7 @@ fn log_levels_can_be_altered_at_runtime() {
 }
 
 #[test]
-fn the_number_of_cleaners_can_be_altered_at_runtime() {
+fn log_cleaner_threads_can_be_altered_at_runtime() {
     let kafka = shared();
     let name = "log.cleaner.threads";
     let (refused, _) = alter_brokers(&kafka, name, "0");

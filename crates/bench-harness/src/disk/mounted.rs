@@ -311,7 +311,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_under_the_lock_unwinds_past_the_disk() {
+    fn dropping_a_disk_with_a_poisoned_lock_does_not_abort() {
         let (backing, at) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (options, control) = (Options::default(), Arc::new(Control::default()));
         let file_system = FileSystem::load(backing.path(), options, Arc::clone(&control)).unwrap();

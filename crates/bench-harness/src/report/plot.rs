@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_does_not_flatten_the_throughput_curve() {
+    fn a_burst_is_clipped_and_does_not_flatten_the_throughput_chart() {
         // Ten seconds at 500 records/s, two seconds without records, and a burst of the delayed
         // records.
         let pace = (0..100).map(|_| 50);

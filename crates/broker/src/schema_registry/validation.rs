@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_outage_begins_even_if_the_request_has_a_short_timeout() {
+    async fn a_registry_outage_is_detected_even_if_the_request_times_out_first() {
         let validator = SchemaValidator::new(Arc::new(Stalled));
         let started = Instant::now();
         let result = validator.catch_up_unless_unavailable(started).await;

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_possibly_unknown_partition_invalidates_a_confirmation() {
+    fn only_a_raft_group_id_mismatch_invalidates_the_metadata_confirmation() {
         let topic = Topic {
             id: Uuid::from_u128(1),
             name: "t".to_owned(),

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_unsupported_mode_or_a_forbidden_global_mode_is_omitted() {
+    fn mode_lookup_errors_are_ignored_only_for_404_or_a_global_403() {
         for (status, subject, expected) in [
             (StatusCode::NOT_FOUND, Some("a"), true),
             (StatusCode::FORBIDDEN, None, true),

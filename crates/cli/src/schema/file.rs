@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_language_follows_from_the_extension_or_the_content() {
+    fn the_schema_type_is_inferred_from_the_file_extension_or_content() {
         let (avro, json) = (Some(SchemaType::Avro), Some(SchemaType::Json));
         let protobuf = Some(SchemaType::Protobuf);
         for (file, text, expected) in [

@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_other_brokers_have_not_reached_is_not_confirmed() {
+    fn a_timestamp_ahead_of_the_other_brokers_clocks_is_not_confirmed() {
         let check = |agreed_ms| {
             let image = Arc::default();
             Premise::Time(10_000).check(&Image::default(), &Present { image, agreed_ms })

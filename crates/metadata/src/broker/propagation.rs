@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_change_waits_until_requests_use_its_image() {
+    async fn a_metadata_change_waits_until_its_image_is_visible_to_requests() {
         let served = Served::default();
         for (index, expected) in [(None, true), (Some(6), false), (Some(7), true)] {
             served.0.send_replace(index);

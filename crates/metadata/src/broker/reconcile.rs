@@ -351,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_are_taken_in_round_robin_order() {
+    fn raft_groups_are_dequeued_in_round_robin_order() {
         let mut queue: BTreeSet<GroupId> = [1, 2, 5].map(GroupId).into();
         let mut last = GroupId(0);
         let mut taken = Vec::new();

@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_difference_lists_missing_unknown_and_moved_brokers() {
+    fn the_peer_list_diff_reports_missing_and_unknown_brokers_and_changed_addresses() {
         let between = |configured: &[&str], registered: &[&str]| {
             let parse = |text: &&str| -> (u32, HostPort) {
                 let (id, address) = text.split_once('@').unwrap();

@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_format_is_read_and_upgraded() {
+    fn checkpoint_format_1_is_read_and_upgraded() {
         let bytes = codec::encode(format1::FORMAT, &old_state());
         assert_eq!(hex(&bytes), GOLDEN_1);
         assert_eq!(decode(&bytes).expect("the first format"), state());

@@ -249,7 +249,7 @@ fn an_armed_promotion_applies_only_to_the_copies_that_were_checked() {
 }
 
 #[test]
-fn an_acl_exists_while_it_has_an_owner() {
+fn a_mirrored_acl_is_kept_while_any_mirror_or_the_operator_owns_it() {
     let mut bench = Bench::at_level(11);
     let all = MirrorChange::SetAcls(grants("earlier later revoked shared own"));
     bench.alter_acls("earlier", "");
@@ -274,7 +274,7 @@ fn the_grants_for_promoted_topics_outlive_the_mirror() {
 }
 
 #[test]
-fn the_name_of_a_deleted_copy_stays_reserved_for_the_mirror() {
+fn the_name_of_a_deleted_mirror_topic_stays_reserved_for_the_mirror() {
     let mut bench = Bench::at_level(11);
     let names = ["orders-2", "orders-3", "other"].map(String::from);
     let followed = |bench: &Bench| Vec::from_iter(bench.image().mirrors.followed(names.iter()));
@@ -344,7 +344,7 @@ fn the_registry_becomes_writable_when_the_last_topic_is_promoted() {
 }
 
 #[test]
-fn ids_are_skipped_if_the_copying_of_schemas_stops_before_the_last_promotion() {
+fn stopping_schema_mirroring_before_promotion_bumps_the_schema_history() {
     let mut bench = Bench::at_level(12);
     for (url, expected) in [(None, 0), (Some("http://a"), 0), (None, 1), (None, 1)] {
         assert!(bench.copy_schemas(1, url));

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn retention_blocks_exactly_the_groups_that_would_lose_records() {
+    fn promotion_is_blocked_if_retention_would_delete_unconsumed_records() {
         for (offset, retained_from, expected) in [
             (49, Some(50), Some(Blocked)),
             (50, Some(50), None),
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_copy_that_keeps_restarting_is_blocked() {
+    fn an_initial_copy_that_keeps_restarting_blocks_promotion() {
         for (restarts, is_first, expected) in
             [(4, true, Warning), (5, true, Blocked), (5, false, Warning)]
         {

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_slack_is_purged_until_the_total_is_well_below_the_limit() {
+    fn replicas_with_the_most_reclaimable_space_are_purged_until_well_below_the_limit() {
         let slacks = [2 * MIB, 9 * MIB, MIB, 4 * MIB, SLACK_BYTES_MIN - 1];
         assert!(chosen(&slacks, 17 * MIB).is_empty());
         assert_eq!(chosen(&slacks, 16 * MIB), [1]);
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_amount_of_slack_is_purged_in_several_steps() {
+    fn the_bytes_replayed_in_one_purge_step_are_limited() {
         assert_eq!(chosen(&[SLACK_REPLAY_BYTES_MAX / 2; 5], 0), [0, 1]);
     }
 }

@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_full_round_checks_retention_by_size() {
+    fn every_sweep_of_all_partitions_checks_retention_by_size() {
         let by_size = |is_full| {
             let numbers = (1..=8).filter(|number| Round::new(*number, false, is_full).by_size);
             numbers.collect::<Vec<u64>>()

@@ -438,7 +438,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_in_flight_limit_is_at_least_5_on_a_long_link_and_low_on_a_short_one() {
+    fn the_in_flight_limit_is_at_least_5_at_high_latency_and_low_at_low_latency() {
         let prompt = |busy, ms| in_flight_prompt(busy, Duration::from_millis(ms));
         for busy in [1, PARTITIONS_BUSY_MIN] {
             assert!(prompt(busy, 20) >= 5);

@@ -39,7 +39,7 @@ fn a_batch_is_appended_only_at_its_expected_offset() {
 }
 
 #[test]
-fn each_batch_of_an_entry_has_its_own_condition_and_no_reader_sees_a_refused_one() {
+fn expected_offsets_are_checked_per_batch_and_refused_batches_are_never_served() {
     let mut replica = Replica::new();
     let marked = |sequence| Spec { sequence, ..PLAIN };
     let mut batches = vec![
@@ -78,7 +78,7 @@ fn the_retry_of_an_accepted_batch_succeeds_with_its_offset() {
 }
 
 #[test]
-fn a_refused_batch_stops_the_batches_behind_it_and_keeps_its_sequence_number_free() {
+fn a_refused_batch_consumes_no_sequence_number_and_later_batches_are_out_of_order() {
     for is_known in [false, true] {
         let mut replica = Replica::new();
         replica.append_one(if is_known {

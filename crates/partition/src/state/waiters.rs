@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_misses_no_change_and_leaves_no_registration() {
+    fn a_waiter_misses_no_wakeup_and_is_unregistered_on_drop() {
         let waiters = Waiters::default();
         let revision = waiters.revision();
         assert!(waiters.changed_since(revision).now_or_never().is_none());

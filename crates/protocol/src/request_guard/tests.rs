@@ -104,7 +104,7 @@ fn guarded() -> impl Iterator<Item = (&'static Api, i16)> {
 }
 
 #[test]
-fn every_control_api_has_a_table() {
+fn every_api_except_produce_and_fetch_has_a_field_table() {
     for api in APIS {
         assert_ne!(
             knows(api.key),

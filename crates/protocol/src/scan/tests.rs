@@ -98,7 +98,7 @@ fn headers_that_imply_different_base_offsets_are_refused() {
 }
 
 #[test]
-fn a_malformed_header_is_refused_only_if_the_topic_enables_it() {
+fn a_malformed_expected_offset_header_is_refused_only_with_conditional_append() {
     let padded = format!("{:040}", 7);
     let too_large = "9223372036854775808";
     for value in ["", "-1", "+7", " 7", "7\n", "0x7", too_large, &padded] {

@@ -521,7 +521,7 @@ async fn a_mirror_warns_only_of_versionless_configs_that_the_source_lacks() {
 }
 
 #[tokio::test]
-async fn only_a_transient_failure_of_a_drave_resource_fails_a_copy() {
+async fn only_transient_errors_from_drave_specific_endpoints_fail_a_copy() {
     let source = registry();
     put(&source, "item", 1, 1, avro(ITEM)).await;
     for status in [200_u16, 302, 400, 401, 408, 429, 503] {
@@ -537,7 +537,7 @@ async fn only_a_transient_failure_of_a_drave_resource_fails_a_copy() {
 }
 
 #[tokio::test]
-async fn a_subject_that_no_path_can_name_is_skipped_with_a_warning() {
+async fn subjects_named_dot_or_dot_dot_are_skipped_with_a_warning() {
     for path in ["/subjects", "/drave/configured-subjects"] {
         let [from, to] = [registry(), registry()].map(|registry| {
             intercepted(&registry, Internal::Client, move |request| {

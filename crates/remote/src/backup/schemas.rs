@@ -103,7 +103,7 @@ mod tests {
     use crate::catalog::samples::catalog;
 
     #[test]
-    fn the_missing_schemas_mark_lasts_from_unconfirmed_records_until_a_complete_upload() {
+    fn may_lack_schemas_is_set_after_the_grace_period_and_cleared_by_a_schema_upload() {
         let mut previous = catalog(1, 0..10);
         for (is_held_back, has_schemas, expected) in [
             (true, false, false),

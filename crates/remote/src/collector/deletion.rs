@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_deleted_only_if_every_search_during_the_wait_finds_it() {
+    fn an_object_is_deleted_only_if_it_stays_unreferenced_for_the_whole_delay() {
         let (mut candidates, start) = (Candidates::default(), Instant::now());
         let mut update = |found: &[u8], seconds| {
             candidates.update(

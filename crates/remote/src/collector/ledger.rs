@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_with_one_stamp_are_split_and_a_repeated_key_has_one_entry() {
+    fn objects_with_the_same_stamp_span_ledger_segments_and_duplicates_are_examined_once() {
         let objects = Vec::from_iter((0..2_000).flat_map(|_| [ObjectId::random(7, 5_000); 2]));
         assert_eq!(sweep(&mut Ledger::default(), &objects, 0), [5; 2_000]);
         assert!(objects.iter().all(|it| Rank::of(*it).object() == *it));

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_counts_once_while_any_manifest_uses_one_of_its_offsets() {
+    async fn an_index_node_is_counted_once_while_any_manifest_references_one_of_its_offsets() {
         let mut trees = Trees::default();
         let blocks = vec![block(1, 0), block(2, 10), block(3, 20)];
         let low = trees.page(4, blocks.clone());
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_search_reads_only_the_pages_near_a_change() {
+    async fn a_garbage_collection_scan_rereads_only_the_index_pages_near_a_change() {
         let (mut trees, ledger) = (Trees::default(), &mut Ledger::default());
         let roots = Vec::from_iter((0..50).map(|page| {
             let blocks = (0..31).map(|it| block(page * 32 + it, i64::from(page * 31 + it) * 10));

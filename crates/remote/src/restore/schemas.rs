@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_topic_has_a_warning_if_its_schemas_stay_in_another_cluster() {
+    fn a_topic_restore_warns_if_its_schemas_are_in_another_cluster() {
         assert_eq!(check_topic(&catalog(1, 0..10), false), None);
         for backup in [with_registry(NOW_MS), marked(catalog(1, 0..10))] {
             assert!(check_topic(&backup, false).is_some());

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_moves_with_the_pages_above_it_unless_all_its_offsets_are_deleted() {
+    async fn a_repack_moves_an_index_node_and_its_ancestors_unless_all_its_offsets_are_deleted() {
         for (objects, from, bytes_max, expected, rest) in [
             (&[2][..], 19, 9_999, &[2, 6, 8][..], None),
             (&[2], 20, 9_999, &[], None),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_copy_replaces_only_the_root_from_which_it_was_made() {
+    async fn a_rebased_repack_replaces_only_the_index_roots_that_are_unchanged() {
         let (moves, sources) = search(&[2, 5], 0, 9_999).await;
         let mut target = Object::new(object(9), 0, Vec::new());
         assert_eq!(moves.edits(&mut target, &sources, BTreeMap::new()), []);

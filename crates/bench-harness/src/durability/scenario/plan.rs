@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn fault_themes_affect_three_components_a_majority_or_all_clocks_at_once() {
+    fn the_clock_fault_theme_affects_all_brokers_at_once() {
         let together = |theme, is_of: fn(&Fault) -> bool| {
             let all = plan(7, theme);
             let of_theme: Vec<_> = all.iter().filter(|it| is_of(&it.fault)).collect();

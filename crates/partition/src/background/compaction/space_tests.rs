@@ -142,7 +142,7 @@ fn a_partial_round_frees_space_and_the_next_round_matches_a_full_one() {
 }
 
 #[test]
-fn producers_cannot_take_the_space_of_an_ordered_round() {
+fn producers_cannot_use_the_disk_space_reserved_for_a_compaction_round() {
     let mut replica = distinct_keys(600);
     let round = ordered(&mut replica);
     let space = TestSpace::full(1 << 20);

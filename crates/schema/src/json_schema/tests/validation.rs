@@ -87,7 +87,7 @@ fn decoding_returns_any_json_unchanged() {
 
 proptest! {
     #[test]
-    fn decimals_agree_with_integers(a in -300..300i64, b in 1..300i64, m in 0..4u32, n in 0..4u32) {
+    fn decimal_comparison_and_divisibility_match_integer_arithmetic(a in -300..300i64, b in 1..300i64, m in 0..4u32, n in 0..4u32) {
         let x = Decimal::parse(&format!("{a}e{}", i64::from(m) - 3));
         let y = Decimal::parse(&format!("{b}.0e{}", i64::from(n) - 3));
         let (a, b) = (a * 10i64.pow(m), b * 10i64.pow(n));

@@ -132,7 +132,7 @@ fn an_import_with_a_different_preceding_batch_is_refused() {
 }
 
 #[test]
-fn a_gap_expires_with_the_batch_after_it() {
+fn an_imported_offset_gap_expires_with_the_next_batch() {
     let mut replica = begun();
     let spec = Spec {
         timestamp: 500,

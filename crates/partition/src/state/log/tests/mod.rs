@@ -41,7 +41,7 @@ fn internal_raft_entries_consume_no_offset() {
 }
 
 #[test]
-fn dead_batches_between_live_ones_are_never_served() {
+fn duplicate_and_out_of_order_batches_in_an_entry_are_never_served() {
     let mut replica = Replica::new();
     let outcomes = replica.append(&[
         idempotent(7, 0, 0, 2),
@@ -107,7 +107,7 @@ fn a_fetch_from_the_middle_of_a_batch_returns_the_whole_batch() {
 }
 
 #[test]
-fn an_oversized_first_batch_is_returned_only_with_at_least_one() {
+fn an_oversized_first_batch_is_returned_only_if_the_at_least_one_flag_is_set() {
     let mut replica = Replica::new();
     replica.append_one(Spec {
         body: 5_000,

@@ -99,7 +99,7 @@ fn every_retained_offset_is_in_a_tier_after_any_eviction_and_trim() {
 }
 
 #[test]
-fn a_block_is_committed_only_if_the_chain_stays_consecutive() {
+fn a_remote_block_is_committed_only_if_the_manifest_stays_contiguous() {
     for (from, to) in (0..=END).flat_map(|a| (1..=END + 1).map(move |b| (a, b))) {
         let fits = from < to && [0, 2, 4, 6].contains(&from) && [2, 4, 6, 7, END].contains(&to);
         assert_eq!(
@@ -138,7 +138,7 @@ fn a_rejected_upload_commit_leaves_the_manifest_unchanged() {
 }
 
 #[test]
-fn only_consecutive_nodes_are_attached_and_only_to_an_unused_log() {
+fn attaching_remote_data_requires_contiguous_offsets_and_an_unused_log() {
     let attach = |start_offset, second| TierChange::Attach {
         start_offset,
         nodes: vec![node(2..4), node(second..8)],
