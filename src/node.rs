@@ -1,8 +1,9 @@
 //! Wires the parts of a broker, starts them and stops them.
 //!
-//! Start: listeners (so that a port in use is noticed before anything else is touched), data
-//! directory, store, Raft node, metadata, coordinators, partitions, client server. Stop: leadership
-//! is transferred while clients are still served, then everything in reverse.
+//! Startup order: listeners, data directory, store, Raft node, metadata, coordinators, partitions,
+//! client server. Listeners come first, so that a port in use is detected before anything changes.
+//! On shutdown, the broker transfers its leaderships while it still serves clients, and then stops
+//! the components in reverse order.
 //!
 //! rustc compiles generic functions and `async fn` bodies in the crate that uses them. Code that
 //! runs per request or per partition is therefore started through non-generic functions that spawn
@@ -263,7 +264,8 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     })
 }
 
-/// Starts the store's packer once the feature level rules out a rollback to a release without it.
+/// Starts the store's packer once the feature level prevents a rollback to a release that cannot
+/// read packs.
 async fn start_packing(broker: Arc<Broker>) {
     let interval = Duration::from_millis(broker.config.pack_interval_ms);
     let mut images = broker.metadata.watch();

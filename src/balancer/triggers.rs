@@ -88,8 +88,8 @@ struct State {
 }
 
 impl Triggers {
-    /// Records the conditions that hold now. A broker that comes up or raises its limit adds
-    /// capacity, which ends all cooldowns.
+    /// Records the triggers that are currently active. A broker that comes up or raises its disk
+    /// usage limit adds capacity, which ends all cooldowns.
     pub(super) fn observe(&mut self, image: &Image, disks: &Disks, now: Instant) {
         let found = find(image, disks);
         self.active.retain(|trigger, _| found.contains(trigger));

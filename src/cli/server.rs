@@ -138,8 +138,8 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
     outcome
 }
 
-/// Parses a log filter. Refuses words that are neither a level nor one of our modules: the
-/// filter would take them for a module name and disable all other output.
+/// Parses a log filter. Rejects words that are neither a log level nor a drave module: the filter
+/// would treat such a word as a module name and disable all other output.
 fn log_filter(text: &str) -> anyhow::Result<EnvFilter> {
     for word in text.split(',').map(str::trim) {
         let is_level = word.parse::<LevelFilter>().is_ok();

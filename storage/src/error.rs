@@ -125,7 +125,8 @@ pub(crate) fn verify(payload: &[u8], expected: u32) -> Result<(), EntryError> {
 pub(crate) enum ReadFailure {
     /// The data is wrong or missing.
     Corrupt,
-    /// The device or the file system cannot return the data. It is lost if the failure repeats.
+    /// The device or the file system cannot return the data. The data is lost if the failure
+    /// repeats.
     Unreadable,
     /// The failure is unrelated to the data, such as a lack of memory or of file descriptors.
     Transient,

@@ -21,19 +21,19 @@ pub(crate) const SEGMENT_BYTES_MIN: u32 = 16 * MIB as u32;
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 1_024 * MIB as u32;
 /// A segment's file grows by this many bytes at a time, so that a small store stays small.
 pub(crate) const SEGMENT_ALLOCATION_BYTES: u64 = 4 * MIB as u64;
-/// Bytes of a journal record, and thus of one sync, unless a single write is larger.
+/// Maximum size of a journal record, and thus of one sync, unless a single write is larger.
 pub(crate) const RECORD_BYTES_MAX: usize = 32 * MIB;
 /// Bytes after an empty record header that a startup searches for a valid record.
 pub(crate) const RECORD_SEARCH_BYTES: usize = RECORD_BYTES_MAX + WRITE_BATCH_BYTES_MAX;
 /// The search for a valid record skips records with more bytes of contents and changes than this.
 pub(crate) const SEARCHED_FRAME_BYTES_MAX: usize = 2 * WRITE_BATCH_BYTES_MAX;
-/// Largest table that a compaction of RocksDB writes.
+/// Maximum size of a table that a compaction of RocksDB writes.
 pub(crate) const TABLE_BYTES_MAX: u64 = 64 * MIB as u64;
-/// Largest default of the reserve.
+/// Maximum default size of the reserve.
 pub(crate) const RESERVE_BYTES_MAX: u64 = 1_024 * MIB as u64;
 /// Upper bound on the part of the reserve that small entries from other brokers must leave free.
 pub(crate) const CONTROL_FLOOR_BYTES_MAX: u64 = 4 * MIB as u64;
-/// Largest ballast file.
+/// Maximum size of the ballast file.
 pub(crate) const BALLAST_BYTES_MAX: u64 = 64 * MIB as u64;
 /// Bytes that an entry takes in the journal, and again in the index, beside its payload.
 pub(crate) const ENTRY_DISK_OVERHEAD_BYTES: u64 = 96;
@@ -55,7 +55,7 @@ pub(crate) const PUNCHED_BYTES_MAX: u32 = 2 * MIB as u32;
 pub(crate) const READ_GAP_BYTES_MAX: u32 = 4 * KIB as u32;
 /// Default size of the block cache, which holds keys, indexes and state.
 pub(crate) const BLOCK_CACHE_BYTES_DEFAULT: usize = 16 * MIB;
-/// Bytes of one write batch of RocksDB, unless a single write is larger.
+/// Maximum size of a RocksDB write batch, unless a single write is larger.
 pub(crate) const WRITE_BATCH_BYTES_MAX: usize = 4 * MIB;
 /// Durable appends are indexed without delay once they total this many bytes.
 pub(crate) const INDEX_DELAY_BYTES_MAX: usize = 8 * MIB;
@@ -78,7 +78,7 @@ pub(crate) const READ_BUFFER_BYTES_DEFAULT: usize = 32 * MIB;
 /// Minimum number of bytes that a read counts against the limit on device reads.
 pub(crate) const DISK_READ_BYTES_MIN: usize = 64 * KIB;
 /// A range up to this size is read without a probe of the page cache. A miss then starts a device
-/// read of this size before it has a turn.
+/// read of this size without a read permit.
 pub(crate) const UNPROBED_BYTES_MAX: usize = 16 * KIB;
 /// Maximum bytes that can be read from the disk without a pause after heavy writes.
 pub(crate) const DISK_READ_FREE_BYTES_MAX: usize = 16 * MIB;
@@ -100,8 +100,8 @@ pub(crate) const SCRUB_STEP_BYTES_MAX: u64 = 4 * MIB as u64;
 pub(crate) const SCRUB_STEP_READS_MAX: usize = 256;
 /// Read-ahead of a scrub pass in tables. Reads with a read-ahead do not fill the block cache.
 pub(crate) const SCRUB_READ_AHEAD_BYTES: usize = 64 * KIB;
-/// Number of its own incarnations that a data directory retains. A copy that is older than all of
-/// them is not detected.
+/// Maximum number of its own incarnations that a data directory retains. A restored copy that is
+/// older than all of them is not detected.
 pub(crate) const INCARNATIONS_MAX: usize = 64;
 /// Maximum number of peer data directories that a broker records.
 pub(crate) const PEER_DIRECTORIES_MAX: usize = 1_024;

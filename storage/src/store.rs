@@ -41,8 +41,8 @@ pub trait LogStore: Send + Sync + 'static {
     /// Milliseconds since the last completed sync. Heartbeats carry it to the peers.
     fn last_sync_age_ms(&self) -> u64;
 
-    /// Runs `work`, and lets the writes that it submits share a sync. They may not start before
-    /// `work` returns, so it must not block, and must not write to another store.
+    /// Runs `work`, and lets the writes that it submits share a sync. The writes may be delayed
+    /// until `work` returns, so `work` must not block, and must not write to another store.
     fn batch(&self, work: &mut dyn FnMut()) {
         work();
     }
@@ -80,7 +80,7 @@ pub trait LogStore: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Reads the tables again for which the device has returned an I/O error. Returns a
+    /// Retries reading the tables for which the device has returned an I/O error. Returns a
     /// [`StorageError::DatabaseCorrupt`] for each one that is still unreadable. May block.
     fn unreadable_tables(&self) -> Vec<StorageError> {
         Vec::new()

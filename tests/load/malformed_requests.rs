@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(2);
 /// requests. `P99_SLACK` allows for noise in short latencies.
 const P99_RATIO_MAX: u32 = 2;
 const P99_SLACK: Duration = Duration::from_millis(20);
-/// Limit on memory growth. A leak in each of 10,000 requests of 28 APIs would exceed it.
+/// Maximum memory growth. A leak in each of 10,000 requests of 28 APIs would exceed it.
 const GROWTH_MAX: u64 = 64 << 20;
 
 #[test]

@@ -137,8 +137,8 @@ fn kill(cluster: &mut Cluster, victim: Victim, to: [i32; 3]) {
     cluster.node_mut(id).start();
 }
 
-/// Starts a reassignment to the other side and cancels it midway. Returns the number of cancelled
-/// partitions.
+/// Starts a reassignment to the other set of brokers and cancels it midway. Returns the number of
+/// cancelled partitions.
 fn cancel_in_the_middle(kafka: &Kafka) -> usize {
     let [to, from] = SIDES;
     start_reassignment(kafka, to);

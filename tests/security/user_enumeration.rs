@@ -20,8 +20,8 @@ const LOGINS: usize = 2_000;
 const CLIENTS: usize = 16;
 /// Welch's t of two samples of the same distribution practically never reaches this value.
 const T_MAX: f64 = 4.5;
-/// The samples are also compared when cropped at these percentiles, because slow responses are
-/// machine noise.
+/// The samples are also compared without the values above each of these percentiles, because slow
+/// responses are machine noise.
 const CROPS: [usize; 4] = [50, 75, 90, 100];
 /// Proportions in two equivalent groups of [`USERS`] don't differ this much by chance.
 const SHARE_DIFFERENCE_MAX: f64 = 0.25;
@@ -129,7 +129,8 @@ fn t(one: &[f64], other: &[f64]) -> f64 {
     (mean - other_mean) / (error + other_error).sqrt()
 }
 
-/// Returns the largest Welch's t over all crops, and the difference of the medians in µs.
+/// Returns the largest Welch's t statistic over all percentile cutoffs, and the difference of the
+/// medians in µs.
 fn compare(seen: &[Vec<Seen>; 2], which: usize) -> (f64, f64) {
     let micros = |seen: &Vec<Seen>| -> Vec<f64> {
         let times = seen.iter().map(|it| it.times[which].as_secs_f64() * 1e6);
@@ -143,8 +144,8 @@ fn compare(seen: &[Vec<Seen>; 2], which: usize) -> (f64, f64) {
             times.iter().copied().filter(|time| *time <= most).collect()
         };
         let (known, unknown) = (cropped(&known), cropped(&unknown));
-        // A crop with almost only one kind of user shows a difference, but gives no usable
-        // variance.
+        // If a cutoff leaves few samples of one kind of user, the timings differ, but the variance
+        // is unusable.
         if known.len() < 20 || unknown.len() < 20 {
             f64::MAX
         } else {

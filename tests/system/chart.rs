@@ -1,5 +1,5 @@
-//! The Helm chart's scale-down check, and the commands that must not trust a view that
-//! authorization has filtered. The brokers have a plaintext listener and a SASL listener.
+//! The Helm chart's scale-down check, and the commands that must not trust responses that are
+//! filtered by ACLs. The brokers have a plaintext listener and a SASL listener.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

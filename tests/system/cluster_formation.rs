@@ -1,4 +1,4 @@
-//! A new cluster returns retriable errors until it has its feature level.
+//! A new cluster returns retriable errors until its feature level is set.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -36,7 +36,8 @@ fn break_leader(cluster: &mut Cluster) -> (i32, PathBuf) {
     (leader, fault)
 }
 
-/// Restarts a broker. Returns two paths: creating them injects a bad sector and a hung disk.
+/// Restarts a broker with fault injection. Returns two paths: creating the first file injects a bad
+/// sector, and creating the second makes the disk hang.
 fn restart_with_faults(cluster: &mut Cluster, id: i32) -> [PathBuf; 2] {
     let [library, program, bad, hung] =
         ["faults.so", "faulty", "bad", "hung"].map(|it| cluster.dir().join(it));

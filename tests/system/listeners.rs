@@ -192,7 +192,7 @@ fn counts<'a>(records: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, usize
     counts
 }
 
-/// Restarts brokers with other flags, one after the other.
+/// Performs a rolling restart, applying `change` to each broker's flags.
 fn roll(
     cluster: &mut Cluster,
     ids: RangeInclusive<i32>,

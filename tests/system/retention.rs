@@ -83,7 +83,8 @@ fn records_written_after_the_log_was_emptied_survive_a_restart() {
         let produced = kafka.produce(topic, 0, Batch::of(&[("k", value)]).encode());
         assert_eq!(produced.error_code, code::NONE);
     };
-    // The last large batch passes the first checkpoint. The small batches share an index point.
+    // The last large batch passes the first checkpoint. The small batches share an offset index
+    // entry.
     let large = noise(1, VALUE_BYTES);
     (0..19).for_each(|_| produce(&large));
     (0..10).for_each(|_| produce("old"));
@@ -215,7 +216,8 @@ fn retention_limits_the_log_size_and_a_replica_that_was_down_catches_up() {
             .all(|id| isr.iter().any(|node| node.0 == *id))
             .then_some(())
     });
-    // Only the replica that was down and one other are up: both are needed, and either may lead.
+    // Only the replica that was down and one other replica stay up. A quorum needs both, and either
+    // may lead.
     cluster.node_mut(leader).kill();
     let kafka = Kafka::new(&cluster.address(down));
     eventually("another leader", || {

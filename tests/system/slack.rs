@@ -1,5 +1,5 @@
-//! Slack: deleted records that are still on disk because no checkpoint follows them. It has a limit
-//! per broker, and is purged under disk pressure.
+//! Slack: deleted records that are still on disk because no checkpoint follows them. Each broker
+//! limits its slack, and purges it under disk pressure.
 
 use std::process::Command;
 

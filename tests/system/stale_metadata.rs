@@ -1,5 +1,5 @@
 //! A broker that was stopped, paused or isolated leads partitions with stale metadata or a wrong
-//! clock. It serves them, but does nothing irreversible.
+//! clock. The broker serves the partitions, but does nothing irreversible.
 
 use std::net::TcpStream;
 use std::process::Command;

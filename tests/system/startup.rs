@@ -209,7 +209,8 @@ fn a_port_in_use_is_named_in_the_error() {
 fn a_broker_with_the_id_of_a_running_broker_is_refused() {
     let cluster = Cluster::start();
     let dir = tempfile::tempdir().expect("a folder");
-    // This happens if a replaced machine is switched on again, or a configuration is copied.
+    // A duplicate broker id occurs if a replaced machine is switched on again, or a configuration
+    // is copied.
     let mut args = alone(dir.path());
     args[0] = "--node-id=3".to_owned();
     args.push(format!("--peers={}", cluster.node(3).flag("peers")));

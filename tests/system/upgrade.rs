@@ -25,17 +25,18 @@ use crate::share_groups::{self, dead_letters};
 use crate::transactions::assert_committed;
 
 const TOPIC: &str = "kept";
-/// First level with the consumer protocol.
+/// The first feature level with the consumer protocol.
 const CONSUMER_PROTOCOL: i64 = 4;
-/// First level with share groups.
+/// The first feature level with share groups.
 const SHARE_GROUPS: i64 = 5;
-/// First level with dead-letter queues.
+/// The first feature level with dead-letter queues.
 const DEAD_LETTERS: i64 = 6;
-/// The first level with mirrors.
+/// The first feature level with mirrors.
 const MIRRORS: i64 = 9;
-/// The first level whose markers identify their transaction. Its groups start at epoch 2, not 1.
+/// The first feature level at which transaction markers identify their transaction. From this
+/// feature level on, groups start at epoch 2, not 1.
 const NAMED_MARKERS: i64 = 11;
-/// The first level with the schema registry.
+/// The first feature level with the schema registry.
 const SCHEMA_REGISTRY: i64 = 12;
 /// A topic and a group with a committed and an open transaction.
 const TRANSACTED: &str = "transacted";
@@ -256,7 +257,7 @@ pub(crate) fn unpack(archive: &Path, node: &mut Node) {
     set_back(node);
 }
 
-/// Writes a data directory of a binary's newest level to `tests/levels/`.
+/// Writes a data directory of a binary's newest feature level to `tests/levels/`.
 fn keep(program: &Path) {
     let mut cluster = Cluster::start_binary(program, 1);
     fill(&cluster.kafka());
@@ -292,7 +293,7 @@ fn keep(program: &Path) {
     tar([from[0], from[1], from[2], data.as_os_str(), OsStr::new(".")]);
 }
 
-/// The archived data directories, one for each level.
+/// The archived data directories, one for each feature level.
 fn archives() -> Vec<PathBuf> {
     let archives = fs::read_dir("tests/levels").expect("tests/levels");
     let archives = archives.map(|file| file.expect("a file").path());
@@ -314,9 +315,9 @@ fn data_directories_of_every_feature_level_can_be_opened() {
             .for_each(keep);
     }
     let archives = archives();
-    // From level 10 on, the directories have ACLs, which a broker enforces by default.
+    // From feature level 10 on, the directories have ACLs, which a broker enforces by default.
     let mut cluster = Cluster::start_with_registry(1, &["--authorizer=off"]);
-    // A new cluster is raised to the newest level once its brokers have connected.
+    // A new cluster is raised to the newest feature level once its brokers have connected.
     let newest = newest_level();
     eventually("one directory for each level", || {
         (level(&cluster) == newest).then_some(())

@@ -1,7 +1,7 @@
 //! Mutual TLS between brokers.
 //!
-//! Both ends present a certificate from a CA that is trusted to name brokers. A URI among its
-//! subject alternative names identifies the broker: `drave:broker/1`, or
+//! Both ends present a certificate from a CA that is trusted to issue broker certificates. A URI
+//! among its subject alternative names identifies the broker: `drave:broker/1`, or
 //! `drave:cluster/ID/broker/1` for one cluster only. Host names are not checked, because a broker
 //! keeps its id when it moves.
 

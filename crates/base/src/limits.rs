@@ -27,22 +27,22 @@ pub const IS_SIMULATED: bool = cfg!(feature = "simulation");
 
 /// Maximum size of a request from an unauthenticated client.
 pub const LOGIN_REQUEST_BYTES_MAX: usize = 64 * KIB;
-/// Total size of the requests of all unauthenticated clients.
+/// Maximum total size of the requests of all unauthenticated clients.
 pub const LOGIN_BYTES_MAX: usize = 32 * MIB;
-/// Connections that have not completed the TLS handshake or authentication.
+/// Maximum number of connections that have not completed the TLS handshake or authentication.
 pub const UNAUTHENTICATED_CONNECTIONS_MAX: usize = 2_048;
 /// The share of [`UNAUTHENTICATED_CONNECTIONS_MAX`] that one IP address can use.
 pub const UNAUTHENTICATED_PER_ADDRESS_MAX: usize = 256;
-/// Concurrent TLS handshake computations per CPU core.
+/// Maximum concurrent TLS handshake computations per CPU core.
 pub const HANDSHAKES_PER_CORE_MAX: usize = 2;
 /// Slots in the hash table of addresses with failed authentications.
 pub const LOGIN_FAILURES_TRACKED: usize = 4_096;
 /// Initial capacity of the buffer of a large request; it doubles as bytes arrive.
 pub const FRAME_STEP_BYTES: usize = 2 * MIB;
-/// Smallest step of a request's charge to the byte budget. The charge grows in steps as large as
-/// the bytes that have arrived.
+/// Minimum increment in which a request reserves memory from the byte budget. Each increment is as
+/// large as the bytes received so far, within the minimum and maximum.
 pub const FRAME_CHARGE_BYTES_MIN: usize = 16 * KIB;
-/// Largest step of a request's charge to the byte budget.
+/// Maximum increment in which a request reserves memory from the byte budget.
 pub const FRAME_CHARGE_BYTES_MAX: usize = 256 * KIB;
 /// A request that waits this long for the byte budget may overdraw it, one request at a time.
 /// Otherwise partly read requests could deadlock.
@@ -51,15 +51,16 @@ pub const BUDGET_WAIT_MS_MAX: u64 = 2_000;
 pub const SCRATCH_BYTES: usize = 4 * KIB;
 /// Size of a socket read after an earlier read has filled [`SCRATCH_BYTES`].
 pub const SCRATCH_BUSY_BYTES: usize = 16 * KIB;
-/// Requests of one connection that were dispatched and are not complete.
+/// Maximum in-flight requests per connection: dispatched, but not complete.
 pub const CONNECTION_REQUESTS_IN_FLIGHT_MAX: usize = 32;
-/// Requests of one connection that were read and not dispatched.
+/// Maximum queued requests per connection: read, but not dispatched.
 pub const CONNECTION_REQUESTS_QUEUED_MAX: usize = 32;
-/// Limit on a connection's unsent response bytes. Above it, the connection starts no new requests.
+/// Maximum unsent response bytes per connection. Above this limit, the connection starts no new
+/// requests.
 pub const CONNECTION_RESPONSE_BYTES_MAX: usize = 4 * MIB;
-/// Chunks per vectored write.
+/// Maximum chunks per vectored write.
 pub const WRITE_CHUNKS_MAX: usize = 64;
-/// Record bytes of one Fetch response, as Kafka's `fetch.max.bytes`.
+/// Maximum record bytes of one Fetch response, as Kafka's `fetch.max.bytes`.
 pub const FETCH_BYTES_MAX: usize = 55 * MIB;
 /// A client that reads no response bytes for this long is disconnected.
 pub const WRITE_STALLED_MS_MAX: u64 = 60_000;
@@ -74,11 +75,12 @@ pub const PEERS_MAX: usize = 4_096;
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// Maximum number of connections to the schema registry's listener.
 pub const REGISTRY_CONNECTIONS_MAX: usize = 1_024;
-/// The request line and headers of a schema registry request, which may include a token.
+/// Maximum size of the request line and headers of a schema registry request, which may include a
+/// token.
 pub const REGISTRY_HEAD_BYTES_MAX: usize = 64 * KIB;
-/// A request or response body of this size needs no share of [`REGISTRY_BODIES_BYTES_MAX`].
+/// A request or response body up to this size does not count toward [`REGISTRY_BODIES_BYTES_MAX`].
 pub const REGISTRY_SMALL_BODY_BYTES_MAX: usize = 64 * KIB;
-/// Total size of the larger request and response bodies on the schema registry's listener.
+/// Maximum total size of the larger request and response bodies on the schema registry's listener.
 pub const REGISTRY_BODIES_BYTES_MAX: usize = 64 * MIB;
 /// Bytes of one read of the schema registry's topic, unless one batch is larger.
 pub const SCHEMAS_READ_BYTES: usize = scaled!(MIB, 2 * KIB);
@@ -93,11 +95,11 @@ pub const REMOTE_BLOCK_BYTES_MAX: usize = scaled!(MIB, 2 * KIB);
 pub const REMOTE_OBJECT_BYTES_MAX: usize = scaled!(64 * MIB, 16 * KIB);
 /// A remote object with at most this many unused bytes is never repacked.
 pub const REMOTE_WASTE_BYTES_MAX: usize = scaled!(4 * KIB, 256);
-/// Remote blocks that are read ahead of one consumer.
+/// Maximum bytes of remote blocks that are read ahead for one consumer.
 pub const REMOTE_READ_AHEAD_BYTES_MAX: usize = 64 * REMOTE_BLOCK_BYTES_MAX;
 /// Maximum bytes of adjacent remote blocks read in one request, unless one block is larger.
 pub const REMOTE_RUN_BYTES_MAX: usize = 8 * REMOTE_BLOCK_BYTES_MAX;
-/// The space that an eviction leaves below `local.retention.bytes`.
+/// Maximum headroom that an eviction leaves below `local.retention.bytes`.
 pub const LOCAL_HEADROOM_BYTES_MAX: i64 = 512 * MIB as i64;
 /// Maximum size of a bucket's catalog, both compressed and decompressed.
 pub const REMOTE_CATALOG_BYTES_MAX: usize = 1024 * MIB;
@@ -107,18 +109,18 @@ pub const REMOTE_CATALOG_BASE_BYTES_MIN: usize = scaled!(16 * KIB, KIB);
 pub const RESTORE_GAPS_MAX: usize = 32;
 /// Maximum size of a bucket's JSON object, a credentials file, or a remote storage request.
 pub const REMOTE_TEXT_BYTES_MAX: usize = 64 * KIB;
-/// The read buffer of an outgoing HTTP connection.
+/// Maximum size of the read buffer of an outgoing HTTP connection.
 pub const HTTP_CLIENT_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// Maximum number of mirrors in a cluster.
 pub const MIRRORS_MAX: usize = 16;
 /// Maximum size of a request that creates or changes a mirror, including its certificates.
 pub const MIRROR_REQUEST_BYTES_MAX: usize = MIB;
-/// Records in one Fetch response from a mirror's source, if the memory budget allows that many.
+/// Maximum record bytes in one Fetch response from a mirror's source, if the memory budget allows.
 pub const MIRROR_FETCH_BYTES_MAX: usize = scaled!(8 * MIB, 16 * KIB);
 /// Minimum memory budget for responses from mirror sources, so that the largest batch fits.
 pub const MIRROR_RESPONSES_BYTES_MIN: usize = FETCH_BYTES_MAX + 8 * MIB;
-/// Consecutive offsets that compaction may have removed from a mirror's source.
+/// Maximum number of consecutive offsets that compaction may have removed from a mirror's source.
 pub const MIRROR_GAP_MAX: i64 = 1 << 42;
 /// Maximum size of a change request to the console. A record in it may be base64-encoded or
 /// escaped.
@@ -127,138 +129,148 @@ pub const CONSOLE_CHANGE_BYTES_MAX: usize = 4 * MIB;
 pub const CONSOLE_EXPRESSION_BYTES_MAX: usize = KIB;
 /// Largest key, value or header on which a filter expression is evaluated.
 pub const CONSOLE_EXPRESSION_VALUE_BYTES_MAX: usize = 256 * KIB;
-/// Indented text of a schema. Indentation can multiply the size of a deeply nested schema.
+/// Maximum size of a schema's indented text. Indentation can multiply the size of a deeply nested
+/// schema.
 pub const CONSOLE_SCHEMA_BYTES_MAX: usize = 4 * MIB;
-/// Schemas that the console caches.
+/// Maximum number of schemas that the console caches.
 pub const CONSOLE_SCHEMAS_MAX: usize = 1_000;
-/// Concurrent record searches. Each holds some fetched batches in memory.
+/// Maximum concurrent record searches. Each holds some fetched batches in memory.
 pub const CONSOLE_SEARCHES_MAX: usize = 2;
-/// Records in one response to the console.
+/// Maximum number of records in one response to the console.
 pub const CONSOLE_RECORDS_MAX: usize = 500;
-/// Candidate records that a search retains to select the newest ones.
+/// Maximum number of candidate records that a search retains to select the newest ones.
 pub const CONSOLE_CANDIDATES_MAX: usize = 4_000;
-/// Bytes of a key, value or header that are shown in a list of records.
+/// Maximum bytes of a key, value or header that are shown in a list of records.
 pub const CONSOLE_SHOWN_BYTES_MAX: usize = 2 * KIB;
-/// Bytes of a key, value or header that are shown for a single record.
+/// Maximum bytes of a key, value or header that are shown for a single record.
 pub const CONSOLE_RECORD_BYTES_MAX: usize = MIB;
-/// Partitions in one search. The URL of the next request contains a position for each.
+/// Maximum number of partitions in one search. The URL of the next request contains a position for
+/// each.
 pub const CONSOLE_PARTITIONS_MAX: usize = 1_500;
-/// Lag samples that a broker retains for all its groups. With more than 1,000 groups, the charts
-/// cover less time.
+/// Maximum number of lag samples that a broker retains for all its groups. With more than 1,000
+/// groups, the charts cover less time.
 pub const CONSOLE_LAG_SAMPLES_MAX: usize = 180_000;
-/// Committed offsets that a broker samples per interval. Beyond this, sampling is less frequent.
+/// Maximum number of committed offsets that a broker samples per interval. Beyond this, sampling is
+/// less frequent.
 pub const CONSOLE_LAG_OFFSETS_MAX: usize = 50_000;
-/// Offsets in one consumer lag request to a partition leader.
+/// Maximum number of offsets in one consumer lag request to a partition leader.
 pub const LAG_POSITIONS_MAX: usize = 20_000;
-/// Records that the leader reads from disk per lag request to determine their age.
+/// Maximum number of records that the leader reads from disk per lag request to determine their
+/// age.
 pub const LAG_DISK_READS_MAX: usize = 100;
 /// Maximum length of a topic name, as in Kafka. `apply` checks it, so it must never change.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
-/// Partitions in one DescribeTopicPartitions response, as Kafka's
+/// Maximum number of partitions in one DescribeTopicPartitions response, as Kafka's
 /// `max.request.partition.size.limit`.
 pub const DESCRIBE_PARTITIONS_MAX: i32 = 2_000;
-/// Partitions that one CreateTopics or CreatePartitions request may create.
+/// Maximum number of partitions that one CreateTopics or CreatePartitions request may create.
 pub const PARTITIONS_PER_COMMAND_MAX: usize = 10_000;
 /// Maximum number of ACLs in a cluster.
 pub const ACLS_MAX: usize = 100_000;
-/// Delegation tokens of the cluster, which every broker has in memory.
+/// Maximum number of delegation tokens in a cluster. Every broker keeps them in memory.
 pub const TOKENS_MAX: usize = 100_000;
-/// Delegation tokens that one user can have requested.
+/// Maximum number of delegation tokens per requesting user.
 pub const TOKENS_PER_USER_MAX: usize = 1_000;
-/// Total length of the owner and renewer principals of a delegation token.
+/// Maximum total length of the owner and renewer principals of a delegation token.
 pub const TOKEN_BYTES_MAX: usize = 8 * KIB;
-/// Roles of the cluster, which every broker has in memory.
+/// Maximum number of roles in a cluster. Every broker keeps them in memory.
 pub const ROLES_MAX: usize = 10_000;
 /// Maximum number of configs per role, including its members.
 pub const ROLE_CONFIGS_MAX: usize = 10_000;
-/// Recent denials that are tracked to suppress repeated log messages.
+/// Maximum number of recent denials that are tracked to suppress repeated log messages.
 pub const DENIALS_REMEMBERED_MAX: usize = 1_000;
 /// Maximum length of a client-supplied string in an audit record.
 pub const AUDIT_TEXT_BYTES_MAX: usize = 512;
-/// Total size of the audit records that are queued for writing.
+/// Maximum total size of the audit records that are queued for writing.
 pub const AUDIT_QUEUED_BYTES_MAX: usize = 4 * MIB;
-/// Size of the audit records that are written as one batch.
+/// Maximum size of the audit records that are written as one batch.
 pub const AUDIT_BATCH_BYTES_MAX: usize = MIB;
-/// Cached authentications for the console and `/metrics`.
+/// Maximum number of cached authentications for the console and `/metrics`.
 pub const HTTP_LOGINS_REMEMBERED_MAX: usize = 1_000;
 /// Bytes of one read for `drave cluster verify`.
 pub const VERIFY_READ_BYTES: usize = MIB;
-/// Bytes of a replica that one request of `drave cluster verify` scans.
+/// Maximum bytes of a replica that one request of `drave cluster verify` scans.
 pub const VERIFY_SCAN_BYTES_MAX: usize = 16 * MIB;
-/// Batches that one request of `drave cluster verify` scans.
+/// Maximum number of batches that one request of `drave cluster verify` scans.
 pub const VERIFY_SPANS_MAX: usize = 16_384;
-/// Offset ranges that `drave cluster verify` lists per partition. Further ranges are merged into
-/// the last one.
+/// Maximum number of offset ranges that `drave cluster verify` lists per partition. Further ranges
+/// are merged into the last one.
 pub const VERIFY_DIFFERENCES_MAX: usize = 100;
 /// The scrubber reads at least this fast, unless its rate limit is lower.
 pub const SCRUB_BYTES_PER_SECOND_MIN: u64 = MIB as u64;
 /// Minimum number of bytes that a step of the scrubber counts as.
 pub const SCRUB_STEP_BYTES_MIN: u64 = 64 * KIB as u64;
-/// Corrupt entries that the scrubber tracks until repaired. Its next pass finds the untracked
-/// entries again.
+/// Maximum number of corrupt entries that the scrubber tracks until they are repaired. The next
+/// pass finds the untracked entries again.
 pub const SCRUB_UNREPAIRED_MAX: usize = 1_000;
-/// Size of each file of a broker in `drave doctor --bundle`, and of the in-memory log tail.
+/// Maximum size of each file of a broker in `drave doctor --bundle`, and of the in-memory log tail.
 pub const REPORT_FILE_BYTES_MAX: usize = MIB;
-/// Raft groups that are listed in the bundle.
+/// Maximum number of Raft groups that are listed in the bundle.
 pub const REPORT_GROUPS_MAX: usize = 2_000;
-/// Threads that are profiled for the bundle.
+/// Maximum number of threads that are profiled for the bundle.
 pub const PROFILED_THREADS_MAX: usize = 128;
-/// Functions that are listed in the bundle's profile.
+/// Maximum number of functions that are listed in the bundle's profile.
 pub const PROFILE_LINES_MAX: usize = 200;
-/// Topic deletions that the metadata machine recognises when the request is repeated.
+/// Maximum number of topic deletions that the metadata state machine remembers to detect retries.
 pub const DELETIONS_REMEMBERED_MAX: usize = 1_000;
 /// The metadata group stores a checkpoint after this many bytes of log.
 pub const METADATA_CHECKPOINT_BYTES: u64 = scaled!(MIB as u64, 8 * KIB as u64);
-/// Groups whose members this broker changes at the same time, after a disk was replaced.
+/// Maximum number of Raft groups whose membership this broker changes concurrently, such as after a
+/// disk replacement.
 pub const RECONCILED_GROUPS_MAX: usize = 8;
-/// The share of [`RECONCILED_GROUPS_MAX`] for reassignments. One group fills a replica while the
-/// other changes its voters.
+/// The share of [`RECONCILED_GROUPS_MAX`] for reassignments. One Raft group copies data to a new
+/// replica while the other group changes its voters.
 pub const REASSIGNED_GROUPS_MAX: usize = 2;
-/// Concurrent redundancy checks of Raft groups, run before another broker discards its data.
+/// Maximum concurrent redundancy checks of Raft groups, run before another broker discards its
+/// data.
 pub const REDUNDANCY_CHECKS_MAX: usize = 128;
 /// A coordinator stores a checkpoint after this many bytes of log.
 pub const COORDINATOR_CHECKPOINT_BYTES: u64 = scaled!(4 * MIB as u64, 32 * KIB as u64);
 /// Maximum number of members in a consumer group.
 pub const GROUP_MEMBERS_MAX: usize = 10_000;
-/// Recent producers for which a group coordinator fences former transaction coordinators.
+/// Maximum number of recent producers for which a group coordinator fences former transaction
+/// coordinators.
 pub const FENCED_PRODUCERS_MAX: usize = 10_000;
-/// Protocol metadata of all members of a group. The limit applies separately to their assignments.
+/// Maximum total size of the protocol metadata of a group's members. The same limit applies
+/// separately to their assignments.
 pub const GROUP_BYTES_MAX: usize = 4 * MIB;
 /// Maximum number of consumer groups with config overrides. Every broker keeps these in memory.
 pub const CONFIGURED_GROUPS_MAX: usize = 10_000;
-/// Users, clients and addresses with quotas or credentials, which every broker has in memory.
+/// Maximum number of users, clients and addresses with quotas or credentials. Every broker keeps
+/// them in memory.
 pub const CLIENT_ENTITIES_MAX: usize = 10_000;
-/// Entities whose usage is tracked, per kind of quota. Further clients under a default quota share
-/// that quota.
+/// Maximum number of entities whose usage is tracked, per kind of quota. Further clients under a
+/// default quota share that quota.
 pub const USAGES_MAX: usize = 10_000;
 /// Bytes of a client id that are significant for quotas.
 pub const CLIENT_ID_BYTES_TRACKED: usize = 256;
-/// Users whose throttle time `/metrics` reports.
+/// Maximum number of users whose throttle time `/metrics` reports.
 pub const THROTTLED_USERS_MAX: usize = 1_000;
-/// Distinct regular expressions that the members of a consumer group subscribe to. Each is matched
-/// against all topics.
+/// Maximum number of distinct regular expressions that the members of a consumer group subscribe
+/// to. Each is matched against all topics.
 pub const GROUP_PATTERNS_MAX: usize = 100;
 /// Maximum number of tasks in a streams group.
 pub const STREAMS_TASKS_MAX: usize = 100_000;
 /// Default of `group.coordinator.state.max.bytes` and `transaction.coordinator.state.max.bytes`.
 pub const COORDINATOR_BYTES_MAX: usize = 128 * MIB;
-/// Refused first batches of producers that a broker remembers until they are retried.
+/// Maximum number of producers' rejected first batches that a broker tracks until they are retried.
 pub const REFUSED_BATCHES_MAX: usize = 65_536;
-/// Results of schema validation that a broker caches.
+/// Maximum number of schema validation results that a broker caches.
 pub const SCHEMA_VERDICTS_MAX: usize = 65_536;
-/// Total size of the partition and group names in one transaction.
+/// Maximum total size of the partition and group names in one transaction.
 pub const TRANSACTION_BYTES_MAX: usize = 4 * MIB;
 /// Size of a coordinator's transactional ids above which the coordinator deletes the ids that were
 /// unused for `transactional.id.expiration.ms`.
 pub const TRANSACTIONAL_IDS_BYTES_KEPT: usize = 8 * MIB;
-/// Transactions that are aborted or ended at the same time after a timeout or a change of leaders.
+/// Maximum number of transactions that are aborted or completed concurrently after a timeout or a
+/// leader change.
 pub const TRANSACTION_RECOVERIES_MAX: usize = 64;
-/// Length of the metadata of a committed offset, as Kafka's `offset.metadata.max.bytes`.
+/// Maximum length of the metadata of a committed offset, as Kafka's `offset.metadata.max.bytes`.
 pub const OFFSET_METADATA_LENGTH_MAX: usize = 4_096;
 
 /// Polling interval of requests that wait for unsent responses to go below their limit.
 pub const RESPONSE_MEMORY_POLL_MS: u64 = 20;
-/// Time for a request to arrive completely, in addition to the time for its size.
+/// Base timeout for receiving a whole request. A larger request gets additional time.
 pub const FRAME_READ_MS_MAX: u64 = 60_000;
 /// In each window of this length, [`FRAME_PROGRESS_BYTES_MIN`] of a request have to arrive.
 pub const FRAME_WINDOW_MS: u64 = 10_000;
@@ -276,49 +288,50 @@ pub const KEEPALIVE_IDLE_S: u64 = 60;
 pub const KEEPALIVE_PROBES_S: u64 = 10;
 /// Time for an HTTP client to send its request.
 pub const HTTP_REQUEST_MS_MAX: u64 = 5_000;
-/// Lifetime of an HTTP connection.
+/// Maximum lifetime of an HTTP connection.
 pub const HTTP_CONNECTION_MS_MAX: u64 = 30_000;
 /// Default of `message.max.bytes`, as in Kafka.
 pub(crate) const MESSAGE_BYTES_MAX_DEFAULT: usize = 1_048_588;
-/// Decompressed bytes of a batch that the connection's task validates. Larger batches are validated
-/// on a blocking thread.
+/// Maximum decompressed bytes of a batch that the connection's task validates. Larger batches are
+/// validated on a blocking thread.
 pub const QUICK_CHECK_DECOMPRESSED_BYTES_MAX: u64 = 256 * KIB as u64;
 /// Compressed batches above this size are always validated on a blocking thread.
 pub const QUICK_CHECK_COMPRESSED_BYTES_MAX: usize = 64 * KIB;
-/// Decompressed bytes of one request that the connection's task recompresses. Larger requests are
-/// recompressed on a blocking thread.
+/// Maximum decompressed bytes of one request that the connection's task recompresses. Larger
+/// requests are recompressed on a blocking thread.
 pub const QUICK_RECOMPRESSION_BYTES_MAX: u64 = 8 * KIB as u64;
 /// Default of `producers_per_partition_max`.
 pub const PRODUCERS_MAX_DEFAULT: u32 = 65_536;
 
-/// Bytes of one Raft entry with appended batches, unless one batch alone is larger.
+/// Maximum size of a Raft entry with appended batches, unless one batch alone is larger.
 pub const APPEND_ENTRY_BYTES_MAX: usize = scaled!(MIB, 8 * KIB);
 /// Queued batches are proposed immediately while a partition has fewer entries than this in flight.
 pub const APPENDS_IN_FLIGHT_PROMPT: usize = 2;
 /// Replaces [`APPENDS_IN_FLIGHT_PROMPT`] while [`PARTITIONS_BUSY_MIN`] partitions have entries in
-/// flight. Together they keep the disk and the peers busy, and one larger entry costs less than
+/// flight. Those partitions keep the disk and the peers busy, and one larger entry costs less than
 /// two.
 pub const APPENDS_IN_FLIGHT_PROMPT_BUSY: usize = 1;
 /// See [`APPENDS_IN_FLIGHT_PROMPT_BUSY`].
 pub const PARTITIONS_BUSY_MIN: usize = 64;
-/// One more entry may be proposed immediately for every this many ms of the quorum round trip.
+/// Each multiple of this duration in the quorum round-trip time allows one more entry to be
+/// proposed immediately.
 pub const APPEND_ROUND_TRIP_MS_PER_ENTRY: u64 = 5;
 /// Beyond the limit for immediate proposals, queued batches wait until they total this many bytes.
 pub const APPEND_ENTRY_BYTES_FULL: usize = scaled!(256 * KIB, 4 * KIB);
-/// Entries of one partition in flight.
+/// Maximum in-flight entries per partition.
 pub const APPENDS_IN_FLIGHT_MAX: usize = 8;
 /// A single batch up to this size is copied out of its request, which the tail cache would
 /// otherwise keep in memory.
 pub const APPEND_COPIED_BYTES_MAX: usize = 4 * KIB;
-/// Batch bytes queued for one partition.
+/// Maximum batch bytes queued for one partition.
 pub const PARTITION_QUEUED_BYTES_MAX: usize = 64 * MIB;
 /// Lower bound on the disk read limit of a Fetch request. It applies to fast consumers.
 pub const FETCH_DISK_BYTES_MIN: usize = scaled!(2 * MIB, 16 * KIB);
 /// Disk read limit of a Fetch request per ms since the previous response, if above the minimum.
 pub const FETCH_DISK_BYTES_PER_MS: usize = scaled!(128 * KIB, KIB);
-/// Bytes that are prefetched after one Fetch response.
+/// Maximum bytes that are prefetched after one Fetch response.
 pub const PREFETCHED_BYTES_MAX: usize = scaled!(8 * MIB, 64 * KIB);
-/// Threads of a broker that prefetch at the same time.
+/// Maximum concurrent prefetch threads per broker.
 pub const PREFETCH_THREADS_MAX: usize = 32;
 /// Maximum number of prefetched reads per broker.
 pub const PREFETCHED_READS_MAX: usize = 128;
@@ -334,60 +347,67 @@ pub const PARTITION_SHARE_GROUPS_MAX: usize = 1_000;
 pub const SHARE_ENTRY_UPDATES_MAX: usize = 256;
 /// Maximum length of a share group id or member id at a partition, which stores the group id.
 pub const SHARE_ID_LENGTH_MAX: usize = KIB;
-/// Record bytes of one partition in a ShareFetch response, unless one batch alone is larger.
+/// Maximum record bytes of one partition in a ShareFetch response, unless one batch alone is
+/// larger.
 pub const SHARE_READ_BYTES_MAX: usize = MIB;
-/// Dead letters that are written as one batch.
+/// Maximum number of dead letters that are written as one batch.
 pub const DEAD_LETTERS_AT_ONCE_MAX: usize = 500;
-/// Bytes of a batch of dead letters, unless its first record alone is larger.
+/// Maximum size of a batch of dead letters, unless its first record alone is larger.
 pub const DEAD_LETTERS_BYTES_MAX: usize = MIB;
-/// Share groups and partitions whose dead letters are written at the same time.
+/// Maximum concurrent dead-letter writers. Each serves one share group and one source partition.
 pub const DEAD_LETTER_WRITERS_MAX: usize = 16;
-/// Partitions of all share sessions.
+/// Maximum total number of partitions in all share sessions.
 pub const SHARE_SESSION_PARTITIONS_MAX: usize = 1_000_000;
-/// Threads that read from the store. Their memory and disk I/O are limited separately.
+/// Maximum number of threads that read from the store. Their memory and disk I/O are limited
+/// separately.
 pub const STORE_READS_MAX: usize = 128;
-/// Compacted logs that are cleaned at the same time.
+/// Maximum number of logs that are compacted concurrently.
 pub const CLEANERS_MAX: usize = 8;
-/// Replicas that are opened at the same time. The same limit applies separately to closing.
+/// Maximum number of replicas that are opened at the same time. The same limit applies separately
+/// to closing.
 pub const REPLICAS_CHANGING_MAX: usize = 16;
 /// Batches retained per idempotent producer; clients have at most as many in flight.
 pub const PRODUCER_BATCHES_MAX: usize = 5;
-/// Fetching clients per partition whose last fetch time the leader tracks.
+/// Maximum number of fetching clients per partition whose last fetch time the leader tracks.
 pub const PARTITION_READERS_MAX: usize = 16;
-/// Client ids and addresses that a follower reports to a leader in one response.
+/// Maximum bytes of client ids and addresses that a follower reports to a leader in one response.
 pub const REPORTED_READERS_BYTES_MAX: usize = 4 << 20;
 /// Maximum open transactions per partition. Part of the format: all replicas must agree on it.
 pub const OPEN_TRANSACTIONS_MAX: usize = 16_384;
-/// Length of a pattern for transactional ids.
+/// Maximum length of a pattern for transactional ids.
 pub(crate) const PATTERN_LENGTH_MAX: usize = 4 * KIB;
-/// Memory of a compiled pattern.
+/// Maximum memory of a compiled pattern.
 pub(crate) const PATTERN_BYTES_MAX: usize = MIB;
-/// Confirmed transactions that a partition's leader tracks until they appear in its log.
+/// Maximum number of confirmed transactions that a partition's leader tracks until they appear in
+/// its log.
 pub const CONFIRMED_TRANSACTIONS_MAX: usize = 1_024;
-/// Newest aborted transactions of a partition that are in memory.
+/// Maximum number of aborted transactions that a partition keeps in memory. It keeps the newest.
 pub const ABORTED_IN_MEMORY_MAX: usize = scaled!(512, 2);
 /// Lower bound on a partition's limit of idempotent producers, whatever the broker's total is.
 pub const PARTITION_PRODUCERS_MIN: u32 = 16;
-/// Leader epochs retained per partition. Part of the format, because all replicas must agree on it.
+/// Maximum leader epochs retained per partition. Part of the format, because all replicas must
+/// agree on it.
 pub const LEADER_EPOCHS_MAX: usize = 4_096;
-/// Newest entries of a partition whose positions are in memory.
+/// Maximum number of entry positions that a partition keeps in memory. It keeps the newest.
 pub const INDEX_POSITIONS_MAX: usize = scaled!(64, 4);
-/// Newest points of a partition's sparse index that are in memory.
+/// Maximum number of sparse index entries that a partition keeps in memory. It keeps the newest.
 pub const INDEX_POINTS_MAX: usize = scaled!(1_024, 2);
 /// Per partition, the number of newest entries whose dead batches are tracked in memory.
 pub const INDEX_DEAD_MAX: usize = scaled!(4_096, 2);
-/// Keys of a batch that are buffered before all its records are known to be readable. A batch with
-/// more keys is read twice.
+/// Maximum number of a batch's keys that are buffered before all its records are known to be
+/// readable. A batch with more keys is read twice.
 pub const CLEANED_BATCH_KEYS_MAX: usize = 16 * KIB;
 /// Smallest read of a partition's log from the store.
 pub const LOG_READ_BYTES_MIN: usize = scaled!(64 * KIB, KIB);
-/// Bytes of expired records that a retention check scans per partition. The next check resumes.
+/// Maximum bytes of expired records that a retention check scans per partition. The next check
+/// resumes the scan.
 pub const EXPIRY_SCAN_BYTES_MAX: usize = scaled!(32 * MIB, 4 * KIB);
 /// Deleted records that are not purged yet may occupy the disk's size divided by this number.
 pub const SLACK_DISK_SHARE: u64 = scaled!(50, u64::MAX);
-/// No checkpoint is rebuilt to purge a replica with fewer bytes of deleted records than this.
+/// Minimum bytes of deleted records in a replica that justify rebuilding a checkpoint to purge
+/// them.
 pub const SLACK_BYTES_MIN: u64 = scaled!(4 * KIB as u64, 1_500);
-/// Bytes of deleted records that one round replays to rebuild checkpoints before it purges.
+/// Maximum bytes of deleted records that one round replays to rebuild checkpoints before it purges.
 pub const SLACK_REPLAY_BYTES_MAX: u64 = 256 * MIB as u64;
 /// Uncompacted bytes that suffice for another compaction round, even if `segment.bytes` is larger.
 pub const DIRTY_BYTES_ENOUGH: u64 = 16 * MIB as u64;
@@ -399,15 +419,16 @@ pub const CLEANER_STEP_BYTES: usize = 128 * KIB;
 pub const CLEANER_ABORTED_OFFSETS: i64 = scaled!(64 * KIB as i64, 8);
 /// Bytes of a compacted log that are written at once, as one file of the store.
 pub const PREFIX_WRITE_BYTES: usize = scaled!(8 * MIB, KIB);
-/// Compacted logs that are copied from other replicas concurrently.
+/// Maximum number of compacted logs that are copied from other replicas concurrently.
 pub const PREFIX_COPIES_MAX: usize = 4;
 /// Bytes of a compacted log that a replica fetches from another replica in one request.
 pub const PREFIX_COPY_BYTES: usize = scaled!(256 * KIB, 512);
-/// Initial distance in bytes between the index points of a compacted log.
+/// Initial distance in bytes between the sparse index entries of a compacted log.
 pub const PREFIX_POINT_BYTES: u64 = scaled!(16 * KIB as u64, 256);
-/// Index points of a compacted log. Beyond this, every second point is dropped.
+/// Maximum number of sparse index entries of a compacted log. At the limit, every second entry is
+/// dropped.
 pub const PREFIX_POINTS_MAX: usize = scaled!(4_096, 4);
-/// Keys of a partition's index that are read or deleted at once.
+/// Maximum number of keys of a partition's index that are read or deleted at once.
 pub const INDEX_KEYS_SCANNED_MAX: usize = scaled!(4_096, 3);
 
 /// Largest line, JSON record or whole file that `drave produce` reads.

@@ -1,4 +1,4 @@
-//! Keeps log filters working that name modules by their paths in earlier releases.
+//! Maps module paths of earlier releases to the current paths, so that old log filters still work.
 
 /// The former and the current path of every moved module that logs.
 #[rustfmt::skip]

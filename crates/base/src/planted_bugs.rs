@@ -22,7 +22,7 @@ pub const LATE_OFFSET_MARKERS: PlantedBug = PlantedBug::named("late-offset-marke
 /// The controller applies every copy of a retried request.
 pub const REPEAT_REQUESTS: PlantedBug = PlantedBug::named("repeat-requests");
 
-/// Offsets that are committed in a transaction are visible before it is committed, or aborted.
+/// A transaction's offset commits are visible before the transaction commits or aborts.
 pub const SHOW_PENDING_OFFSETS: PlantedBug = PlantedBug::named("show-pending-offsets");
 
 /// A fenced producer can still write in transactions.
@@ -58,11 +58,12 @@ pub const KEEP_IMPORTED_PRODUCERS: PlantedBug = PlantedBug::named("keep-imported
 pub const EVICT_BEFORE_COMMIT: PlantedBug = PlantedBug::named("evict-before-commit");
 /// An upload that was prepared in an earlier term can be committed.
 pub const COMMIT_LATE_UPLOAD: PlantedBug = PlantedBug::named("commit-late-upload");
-/// A repacked page keeps the stamps of its original, which hides its new blocks from the collector.
+/// A repacked page keeps the object stamps of the original page, so the garbage collector misses
+/// its new blocks.
 pub const REPACK_KEEPS_STAMPS: PlantedBug = PlantedBug::named("repack-keeps-stamps");
 /// The collector deletes a sparse object when it requests the repack.
 pub const DELETE_BEFORE_REPACK: PlantedBug = PlantedBug::named("delete-before-repack");
-/// A backup reads its consistent point while transactions commit.
+/// A backup takes its consistent snapshot of offsets without pausing transaction commits.
 pub const SKIP_COMMIT_PAUSE: PlantedBug = PlantedBug::named("skip-commit-pause");
 /// The newest catalog is selected from the bucket listing alone.
 pub const TRUST_LISTING: PlantedBug = PlantedBug::named("trust-listing");

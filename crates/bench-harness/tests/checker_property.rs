@@ -19,7 +19,7 @@ fn fates() -> impl Strategy<Value = Fate> {
 }
 
 /// Records that every history contains, so that every defect can be planted. Producer
-/// `transactional` has a transaction with each ending.
+/// `transactional` has a transaction with each outcome.
 fn planned_always(transactional: u32) -> Vec<Planned> {
     let fates = [
         Fate::Acknowledged,

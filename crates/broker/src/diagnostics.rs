@@ -28,7 +28,8 @@ const WATCHED: Duration = Duration::from_secs(1);
 
 /// Collects the files. Takes about 1 s, during which the threads are sampled.
 pub(crate) async fn of(broker: &Arc<Broker>) -> Files {
-    // Timed separately: the profiler may be forbidden by the kernel, or wait for another profile.
+    // Measure thread CPU time independently of the profiler, which may be denied by the kernel or
+    // wait for another profile.
     let busy = async {
         let before = threads();
         tokio::time::sleep(WATCHED).await;

@@ -1,7 +1,7 @@
 //! Reports this broker's disk state to the other brokers, and polls their disk states.
 //!
-//! One task on every broker. The reports go to the placement planner, and to the Raft node, which
-//! keeps leadership away from a broker that refuses producers.
+//! Each broker runs one task. The task passes the reports to the placement planner and to the Raft
+//! node. The Raft node keeps leadership away from a broker that rejects produce requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

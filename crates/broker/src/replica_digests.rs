@@ -133,7 +133,8 @@ struct Scanner<'a> {
     next: i64,
     end: i64,
     bytes: usize,
-    /// The number of failed reads. Each triggers a search, and counts as one full read.
+    /// The number of failed reads. Each triggers a search for the next readable offset, and is
+    /// charged to the scan's budget as one full read.
     failures: usize,
     spans: Vec<Span>,
 }
@@ -233,9 +234,10 @@ impl Scanner<'_> {
         }
     }
 
-    /// Retention keeps the last compacted batch that starts at or before the log start offset. If
-    /// that batch is gone, it was lost, and its offsets look like a gap that compaction has left.
-    /// All replicas may have lost it, so a comparison would not find it.
+    /// Detects the loss of the last compacted batch that starts at or before the log start offset.
+    /// Retention keeps that batch, so its absence means data loss, although its offsets look like a
+    /// compaction gap. A comparison of replicas would miss the loss if all replicas have lost the
+    /// batch.
     fn check_compacted_start(&mut self) -> Result<(), ReadError> {
         let (log, view) = (&self.replica.log, &self.replica.view);
         let (prefix, log_start) = (log.prefix(), view.local_start_offset());
@@ -249,7 +251,7 @@ impl Scanner<'_> {
         }
         let following = store.read_run(prefix.round, position, 1)?;
         let following = following.first().map(|batch| batch.position.cast_signed());
-        // Otherwise a later trim has removed the batch.
+        // If the log start offset has changed, a concurrent trim may have removed the batch.
         if view.local_start_offset() == log_start {
             self.add(
                 following.unwrap_or(self.compacted_end),

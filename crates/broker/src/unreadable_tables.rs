@@ -1,10 +1,11 @@
-//! Escalates a RocksDB table that the device cannot read. One task on every broker.
+//! Handles persistent read errors on a RocksDB table. Each broker runs one task.
 //!
-//! 1. The store reads the table again every second. A success ends the escalation.
-//! 2. After [`TRANSFER_AFTER`] failures the broker reports the table in its health, and transfers
-//!    the leadership of its partitions. Its peers poll this state, and transfer none back.
-//! 3. After [`REPLACE_AFTER`] failures it replaces its data directory, as soon as the other brokers
-//!    can rebuild it. Until then it keeps running as a follower.
+//! 1. The store retries the read every second. A successful read resets the failure count.
+//! 2. After [`TRANSFER_AFTER`] failures, the broker reports the table in its health status, and
+//!    transfers the leadership of its partitions. Peers poll this state and do not transfer
+//!    leadership back.
+//! 3. After [`REPLACE_AFTER`] failures, the broker replaces its data directory as soon as the other
+//!    brokers can rebuild the data. Until then, the broker keeps running as a follower.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -118,8 +119,8 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Transfers the leadership of all partitions to brokers whose tables are readable. The metadata
-/// and coordinator groups stay, because they serve from memory.
+/// Transfers the leadership of all partitions to brokers whose tables are readable. The broker
+/// keeps leading the metadata and coordinator groups, because they are served from memory.
 async fn transfer_leadership(raft: &RaftNode) {
     let peers = poll(raft).await.into_iter();
     let readable: Vec<u32> = peers

@@ -1,11 +1,11 @@
 //! Ctrl-C and SIGTERM for all client commands.
 //!
-//! By default a signal ends a command immediately, by the signal's default action, so that a shell
-//! also stops the script around the command. There are two exceptions:
+//! By default, a signal's default action terminates the command immediately, so that a shell also
+//! stops the calling script. There are two exceptions:
 //!
-//! - A command with a last step, such as committing offsets, starts a [`Cancellation`] once that
-//!   step becomes necessary. The step gets [`GRACE`], or the time until a second signal.
-//! - A command that must stop its child processes takes over the [`Signals`].
+//! - A command that needs cleanup, such as committing offsets, starts a [`Cancellation`] once the
+//!   cleanup becomes necessary. The process exits after [`GRACE`] or on a second signal.
+//! - A command that must stop its child processes handles the [`Signals`] itself.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::output::print_message;
 
-/// Time limit for the last step of a cancelled command.
+/// Timeout for the cleanup of a cancelled command.
 const GRACE: Duration = Duration::from_secs(10);
 /// Time limit for the last message, because standard error may be a full pipe.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -63,7 +63,7 @@ impl Signals {
     }
 }
 
-/// Notifies a command of a signal, and exits the process if the command's last step times out.
+/// Notifies a command of a signal, and exits the process if the command's cleanup times out.
 pub(crate) struct Cancellation(watch::Receiver<bool>);
 
 impl Cancellation {

@@ -97,7 +97,8 @@ fn check_registry_credentials(properties: &Properties) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Also finds unsupported settings, and those of a file in another format, such as JSON.
+/// Whether any key or value names a registry credential setting. Matches substrings, to also find
+/// unsupported settings and settings in another file format, such as JSON.
 fn mentions_registry_credentials(properties: &Properties) -> bool {
     let mut texts = properties.keys().chain(properties.values());
     texts.any(|it| it.contains("basic.auth.user") || it.contains("bearer.auth."))

@@ -206,7 +206,8 @@ impl Plan {
             .map(|it| self.url(it)))
     }
 
-    /// The port of a broker's schema registry. The broker runs without one if the port is taken.
+    /// Returns the port of a broker's schema registry. `None` if the port is in use: the broker
+    /// then runs without a registry.
     fn free_registry_port(&self, node: u32) -> Option<u16> {
         let port = self.port(node, 2).checked_add(1)?;
         let free = wait_for_port(port, Duration::ZERO).inspect_err(|error| {

@@ -1,9 +1,9 @@
 //! Connects to the cluster's schema registry: `--schema-registry`, or the address that a broker
 //! reports.
 //!
-//! The registry gets the TLS settings and the user of the Kafka connection, unless it has its own.
-//! HTTP sends a password as it is, even where Kafka uses SCRAM. That user is therefore sent only
-//! over TLS or to the local machine.
+//! The registry client inherits the TLS settings and the credentials of the Kafka connection,
+//! unless it has its own. HTTP Basic sends the password itself, even if the Kafka connection uses
+//! SCRAM. Inherited credentials are therefore sent only over TLS or to the local machine.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -52,8 +52,8 @@ pub(crate) struct RegistryConnect(RegistryArgs);
 impl FromArgMatches for RegistryConnect {
     fn from_arg_matches(matches: &ArgMatches) -> Result<RegistryConnect, clap::Error> {
         let mut args = RegistryArgs::from_arg_matches(matches)?;
-        // As for `--bootstrap`, the flag `--profile` overrides a variable, which may belong to
-        // another cluster.
+        // As with `--bootstrap`, the flag `--profile` overrides an environment variable, which may
+        // refer to another cluster.
         let is_overridden =
             matches.value_source("schema_registry") < matches.value_source("profile");
         (args.schema_registry).take_if(|url| url.is_empty() || is_overridden);

@@ -23,7 +23,8 @@ pub(crate) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
     let broker = args.broker;
     let begun = args.connect.run(async |cluster| {
         let overview = visible_overview(cluster).await?;
-        // Hidden topics do not matter: the brokers plan the drain, and list all its reassignments.
+        // The client need not be authorized to describe all topics: the brokers plan the drain, and
+        // list all its reassignments.
         if overview.hidden == Some(Hidden::Cluster) {
             return Err(Hidden::Cluster.into());
         }

@@ -70,7 +70,8 @@ struct Node {
 
 enum State {
     Running,
-    /// The process has exited. Holds the time of its restart; `None` means never.
+    /// The process has exited. Holds the time of its automatic restart; `None` if it restarts only
+    /// on request.
     Ended(Option<Instant>),
 }
 

@@ -286,7 +286,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Sends one Fetch. The flag is set when the broker no longer leads one of the partitions.
+    /// Sends one Fetch. The returned flag is set if the broker no longer leads one of the
+    /// partitions.
     async fn fetch(&self, broker: i32) -> Result<(Vec<Fetched>, bool), ClientError> {
         let wanted: BTreeMap<i32, i64> = {
             let positions = self.positions.lock().unpoisoned();

@@ -21,7 +21,7 @@ use super::connection::Connection;
 use super::error::{ClientError, check};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for a leader when the caller does not want to wait for slow leaders.
+/// Timeout for each leader's response, if the caller does not wait for slow leaders.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// ListOffsets timestamp for the log start offset.

@@ -3,9 +3,9 @@
 //! kafka-protocol allocates an array before it reads the elements, and a failed allocation aborts
 //! the process. The decoder's buffer therefore bounds lengths by the remaining bytes.
 //!
-//! In a flexible version, every varint is a length or a tag. In older versions, a length looks like
-//! any other INT32, so a trial run caps all of them: a capped length still fails to decode, and
-//! other values do not affect the structure.
+//! In a flexible version, every varint is a length or a tag. In older versions, a length is
+//! indistinguishable from any other INT32, so a first decoding pass caps every INT32. An excessive
+//! length still fails to decode when capped, and other values do not affect the structure.
 
 use std::ops::Range;
 

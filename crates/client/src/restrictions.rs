@@ -33,7 +33,8 @@ impl AsRef<[u8]> for Counted {
 }
 
 impl Restrictions {
-    /// Limits all responses in memory to `bytes_max`. A response waits in its socket until it fits.
+    /// Limits the total size of the responses in memory to `bytes_max`. A response is not read from
+    /// its socket until it fits.
     pub fn new(bytes_max: usize, check_address: Box<CheckAddress>) -> Arc<Restrictions> {
         Arc::new(Restrictions {
             check_address,

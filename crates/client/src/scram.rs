@@ -53,7 +53,8 @@ impl ScramHash {
     }
 }
 
-/// Generates unguessable text: a 130-bit number in base 36, like the salts of Kafka's tools.
+/// Generates a cryptographically random string: a 130-bit number in base 36, like the salts of
+/// Kafka's tools.
 pub fn random_text() -> String {
     let mut bytes = [0; 17];
     rand::fill(&mut bytes).expect("the system's random number generator works");

@@ -17,8 +17,7 @@ use super::tls_fault::TlsFault;
 /// Larger responses are treated as malformed.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
-/// How long a dropped connection may take to write its queued requests and to be closed by the
-/// broker.
+/// Maximum time for a dropped connection to write its queued requests and be closed by the broker.
 const LINGER: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 10_000 });
 
 /// Smaller buffers are not reused.

@@ -73,7 +73,8 @@ impl Container {
         }
     }
 
-    /// Puts the data on the volume that was mounted for Kafka. Never abandons existing data.
+    /// Places the data directory on the volume that was mounted for Kafka. Keeps the default
+    /// directory instead if the broker's data is already there.
     fn complete_data(&self, draft: &mut Draft) {
         let is_mounted = |path: &str| self.mount_points.iter().any(|point| point == path);
         let volumes: Vec<&str> = (KAFKA_DATA.into_iter())

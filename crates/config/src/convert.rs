@@ -58,7 +58,8 @@ pub fn convert(path: &Path) -> Result<(String, Report), ConfigError> {
         }
     }
     if !report.errors.is_empty() {
-        // This unknown key keeps a broker from starting with a file that lacks a security setting.
+        // A broker refuses this unknown key, so it cannot start with a converted file that may lack
+        // a security setting.
         lines.push("unresolved_errors = \"remove this line when the errors are fixed\"".to_owned());
     }
     Ok((lines.join("\n") + "\n", report))

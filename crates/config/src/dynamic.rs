@@ -147,8 +147,9 @@ const SUBJECT_STRATEGIES: &[&str] = &[
     TOPIC_RECORD_NAME_STRATEGY,
 ];
 
-/// Whether the config is a flag without a broker default that is set to `true`. A default would
-/// bypass the per-topic checks, or make a partition's leaders accept different records.
+/// Whether this config and value enable a per-topic flag. These flags have no broker default,
+/// because a default would bypass the per-topic checks, or make successive leaders of a partition
+/// accept different records.
 pub fn sets_topic_switch(name: &str, value: &str) -> bool {
     let switches = [
         CONDITIONAL_APPEND_ENABLE,

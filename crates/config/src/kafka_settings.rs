@@ -1,8 +1,8 @@
 //! Classifies the broker settings of Kafka that drave does not have under the same name.
 //!
-//! The table of settings and the table of topic configs take precedence over this one: a new row
-//! there makes a setting honoured. `kafka-4.4.txt` lists all of Kafka's settings for the test that
-//! none is unclassified.
+//! The table of settings and the table of topic configs take precedence over this table, so adding
+//! a row to either makes drave honour the setting. `kafka-4.4.txt` lists all of Kafka's settings,
+//! and a test checks that each one is classified.
 
 use self::Class::{Checked, Ignored, Irrelevant, Refused, Renamed, Users};
 use super::canonical;
@@ -20,8 +20,9 @@ pub enum Class {
     Ignored(&'static str),
     /// Unsupported, and affects security, data location or membership. The broker does not start.
     Refused(&'static str),
-    /// Defines SASL users. Refused in a file. A variable gets a warning: it may be meant for
-    /// another program, and a SASL listener does not start without drave's own administrator.
+    /// Defines SASL users. Refused in a file. An environment variable causes only a warning: it may
+    /// be meant for another program, and a SASL listener does not start without drave's own
+    /// administrator.
     Users,
 }
 

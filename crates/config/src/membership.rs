@@ -49,9 +49,10 @@ pub(crate) fn check_quorum(draft: &mut Draft, is_single_replica: bool) {
     }
 }
 
-/// Brokers of a ZooKeeper cluster do not list each other, so each would form its own cluster. A
-/// single Kafka broker needs a replication factor of 1 for its offsets, and is usually numbered 0
-/// or 1. A broker with data has already formed its cluster.
+/// Refuses a ZooKeeper setting: such brokers do not list each other, so each would form its own
+/// cluster. Only warns if the broker already has data, and so has formed its cluster, or appears to
+/// be the only broker. A single Kafka broker needs a replication factor of 1 for its offsets, and
+/// usually has the id 0 or 1.
 fn check_zookeeper(draft: &mut Draft, entry: &Entry, is_single_replica: bool) {
     let config = &draft.config;
     let is_single =

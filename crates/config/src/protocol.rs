@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Kafka's security protocol of a listener. Persisted by its position, which is Kafka's id: never
-/// reorder.
+/// Kafka's security protocol of a listener. Persisted by variant index, which equals Kafka's id:
+/// never reorder the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecurityProtocol {
     /// No encryption and no authentication.

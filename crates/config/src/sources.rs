@@ -181,7 +181,8 @@ pub(crate) fn drave_variables(variables: &[(String, String)]) -> Vec<Entry> {
     entries.collect()
 }
 
-/// Set when the broker restarts itself because of corruption: describes it to the new process.
+/// Environment variable that describes the corruption to the new process when the broker restarts
+/// itself.
 pub const CORRUPTION_FOUND: &str = "DRAVE_DAMAGE_FOUND";
 
 const OTHER_VARIABLES: [&str; 8] = [

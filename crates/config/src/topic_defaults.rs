@@ -18,8 +18,8 @@ const COARSER: [(&str, &str, i64); 4] = [
 /// The broker's defaults for configs that a topic does not override.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicDefaults {
-    /// The values by broker setting name, each with the unit in which it was given, in
-    /// milliseconds.
+    /// The defaults by broker setting name. Each entry is the unit of the setting that the operator
+    /// used, in milliseconds, and the value.
     values: BTreeMap<&'static str, (i64, String)>,
 }
 

@@ -286,7 +286,7 @@ impl Value for ConsoleChanges {
     }
 }
 
-/// A text is not a valid value of a setting. The message describes the expected value.
+/// The error for an invalid setting value. The message describes the expected value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidValue(pub(crate) String);

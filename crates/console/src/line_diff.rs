@@ -7,15 +7,15 @@ use std::iter::repeat_n;
 
 use serde::Serialize;
 
-/// The number of added and removed lines in a minimal diff. Memory grows with its square.
+/// Maximum edit distance for a minimal diff. Memory use is quadratic in this value.
 const EDITS_MAX: usize = 1_000;
-/// The work for a minimal diff, in compared bytes.
+/// Maximum bytes compared in the search for a minimal diff.
 const WORK_MAX: usize = 256 << 20;
 /// The fixed cost of comparing two lines, in the same unit.
 const WORK_PER_LINE: usize = 16;
 /// The number of unchanged lines before and after a change.
 const CONTEXT_LINES: usize = 3;
-/// The number of lines in a result.
+/// Maximum number of lines in a result.
 const LINES_MAX: usize = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -28,12 +28,13 @@ use super::schemas::Schemas;
 
 /// Time budget of a request.
 const TIME: Duration = Duration::from_millis(1_500);
-/// Additional time for a single record that is within the log, and may be in remote storage.
+/// Extra time to read a single record whose offset is within the log, because the record may be in
+/// remote storage.
 const REMOTE_TIME: Duration = Duration::from_secs(3);
 /// Default number of records per request.
 const COUNT: usize = 50;
-/// The position for the newest records, newest first. Other positions are as in `drave consume
-/// --from`.
+/// The start position that selects the newest records, newest first. The other start positions are
+/// those of `drave consume --from`.
 const NEWEST: &str = "newest";
 
 /// The parameters of a search. Unknown fields are rejected, because a misspelled filter would

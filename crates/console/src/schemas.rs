@@ -68,8 +68,9 @@ pub(crate) struct BuiltIn {
 }
 
 impl BuiltIn {
-    /// Whether `bytes` start with an id that this broker knows. Any binary data can look like an
-    /// id, and a request for an unknown id would call the controller and audit a denial. May block.
+    /// Whether `bytes` start with a schema id that this broker knows. May block. Any binary data
+    /// can look like a schema id, and requesting an unknown id would call the controller and write
+    /// a denial to the audit log.
     fn has_registered_id(&self, bytes: &[u8]) -> bool {
         let Some((id @ SchemaId::Id(_), _)) = SchemaId::split(bytes) else {
             return false;

@@ -62,8 +62,8 @@ pub(crate) enum GroupCommand {
     EndPendingOffsets(EndPendingOffsets),
     /// Stores the state of a transactional id. From feature level 3 on.
     StoreTransaction(StoreTransaction),
-    /// Stores member changes of a consumer group (from feature level 4 on), or of a share or
-    /// streams group (from level 5 on).
+    /// Stores member changes of a group. Requires feature level 4 for a consumer group, and feature
+    /// level 5 for a share or streams group.
     ChangeMembers(ChangeMembers),
     /// Deletes expired offsets of topics that no member of their group subscribes to. From feature
     /// level 8 on.

@@ -93,7 +93,8 @@ pub struct GroupsConfig {
     /// Maximum size of the protocol metadata of a group's members and, separately, of their
     /// assignments.
     pub group_bytes_max: usize,
-    /// Maximum size of the members of a coordinator's groups and, separately, of its stored state.
+    /// Maximum total size of the members in a coordinator's groups. The same limit applies
+    /// separately to the coordinator's stored state.
     pub coordinator_bytes_max: usize,
     /// `offset.metadata.max.bytes`
     pub offset_metadata_length_max: usize,

@@ -64,8 +64,8 @@ pub(crate) struct CoordinatorMachine {
 }
 
 impl CoordinatorMachine {
-    /// Creates a machine without groups, and the view of its state. Once `may_store_parts` is set,
-    /// checkpoints are in parts.
+    /// Creates a state machine without groups, and a view of its state. Once `may_store_parts` is
+    /// set, the state machine stores its checkpoints as separate parts.
     pub(crate) fn new(may_store_parts: Arc<AtomicBool>) -> (CoordinatorMachine, StateView) {
         let machine = CoordinatorMachine {
             may_store_parts,

@@ -46,8 +46,9 @@ pub struct CommittedOffset {
 }
 
 impl CommittedOffset {
-    /// The stored leader epoch of an offset that a mirror has copied. The source's epochs have no
-    /// meaning here, and a Java consumer waits indefinitely for an epoch that is too high.
+    /// The leader epoch stored with a committed offset that a mirror has copied. The source
+    /// cluster's epochs have no meaning in this cluster, and a Java consumer waits indefinitely for
+    /// an epoch that is too high.
     pub const IMPORTED_EPOCH: i32 = i32::MIN;
 
     /// Returns the leader epoch to report to clients.

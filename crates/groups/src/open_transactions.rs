@@ -1,8 +1,10 @@
 //! [`OpenTransactions`]: the transaction that a producer's pending offsets in a group belong to.
 //!
-//! A transaction is identified by (producer epoch, revision of its coordinator's record). Pending
-//! offsets carry the revision at which they were verified, and a marker the revision at which the
-//! outcome was decided. A marker whose pair is not greater belongs to an earlier transaction.
+//! A transaction is identified by its producer epoch and the revision of its record in the
+//! transaction coordinator. Pending offsets carry the revision at which they were verified. A
+//! transaction marker carries the revision at which the outcome was decided. A marker ends the open
+//! transaction only if the marker's (epoch, revision) is greater. Any other marker belongs to an
+//! earlier transaction.
 //!
 //! Owned by the coordinator's state machine. Commands have no revision below feature level 11.
 

@@ -20,7 +20,7 @@ use super::coordinator::Coordinator;
 use super::machine::CoordinatorMachine;
 use super::{Groups, Opened, raft_group};
 
-/// From this level on, the checkpoints of coordinators are in parts, one for each group.
+/// From this feature level on, a coordinator's checkpoint has one part for each group.
 const CHECKPOINT_PARTS: FeatureLevel = FeatureLevel(2);
 /// Backoff after a coordinator fails to open.
 const OPEN_RETRY: Duration = Duration::from_secs(1);
@@ -41,8 +41,8 @@ impl Groups {
                 }
                 continue;
             }
-            // After a restart, a stale image may list a former replica, which must not open its
-            // successor's log.
+            // After a restart, a stale image may list a replica that has been replaced. That
+            // replica must not open the log of its replacement.
             let stored = self.raft.stored_log(raft_group(position), replica).await;
             if stored == StoredLog::Foreign && !has_caught_up(image, &self.raft) {
                 all_open = false;

@@ -18,8 +18,8 @@ use super::pending_offsets::PendingOffsets;
 
 /// Key tag of the checkpoint parts that hold groups. Persisted.
 pub(crate) const PART_TAG: u8 = 1;
-/// The version that introduced each field of a part. A part contains all fields up to the last
-/// field that its group uses.
+/// The format version that introduced each field of a checkpoint part. A part contains all fields
+/// up to the last field that its group uses.
 mod version {
     /// Members with the classic protocol, and offsets.
     pub(super) const FIRST: u8 = 1;

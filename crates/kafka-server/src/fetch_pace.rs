@@ -1,4 +1,4 @@
-//! Sizes the reads from disk of a connection's Fetch requests.
+//! Adapts the limit on the bytes that a connection's Fetch request reads from disk.
 //!
 //! A response is sent only when all of it has been read. With small responses, the disk, the broker
 //! and a fast consumer work concurrently, and the bytes stay in the CPU cache. A slow or distant

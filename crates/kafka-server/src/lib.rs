@@ -70,8 +70,8 @@ pub type Pending = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 pub enum Dispatched {
     /// The request's batches are queued on their partitions: the next request may start.
     Running(Pending),
-    /// The batches are queued when this completes; no other request of the connection starts
-    /// before that.
+    /// The request's batches are queued when this future completes. No other request of the
+    /// connection starts until then.
     Preparing(Pin<Box<dyn Future<Output = Pending> + Send>>),
 }
 

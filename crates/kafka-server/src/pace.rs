@@ -66,7 +66,7 @@ impl Progress {
         }
     }
 
-    /// Moves the deadlines by the time in which the broker did not read from the socket.
+    /// Extends both deadlines by the time during which the broker did not read from the socket.
     pub(crate) fn postpone(&mut self, paused: Duration) {
         self.window_end += paused;
         self.total_end += paused;

@@ -1,7 +1,7 @@
 //! Counts, sizes and durations of completed requests, by API.
 //!
-//! Every connection's task updates them: a few relaxed additions per
-//! request, never a lock, nothing per record.
+//! Each connection's task updates the metrics with a few relaxed atomic additions per request. An
+//! update takes no lock and does no work per record.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -50,7 +50,8 @@ pub enum Action {
         /// Topic names.
         topics: Vec<String>,
     },
-    /// Promotes each topic when its source is quiet. Until then producers get a retriable error.
+    /// Promotes each topic automatically once its source topic receives no more writes. Until then
+    /// producers get a retriable error.
     Arm {
         /// Topic names.
         topics: Vec<String>,
@@ -69,7 +70,8 @@ pub enum Action {
         /// The names of all unpromoted topics.
         topics: Vec<String>,
     },
-    /// Like `Create`, but with a schema registry to copy. An older broker would ignore a new field.
+    /// Like `Create`, but with a schema registry to copy. This is a separate action because an
+    /// older broker would ignore a new field in `Create`.
     CreateWithSchemas {
         /// The source, and the selection of data to copy.
         settings: Settings,

@@ -87,7 +87,8 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Returns a warning if the lag exceeds the interval by more than an election or retry takes.
+    /// Returns a warning if the backup lag exceeds the backup interval by more than 60 s, which
+    /// allows for an election or a retry.
     pub fn overdue(&self) -> Option<String> {
         const TOLERANCE_MS: u64 = 60_000;
         let (lag, interval) = (self.lag_ms / 1000, self.interval_ms);

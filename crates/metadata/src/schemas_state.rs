@@ -3,9 +3,10 @@
 
 use crate::state::image::Image;
 
-/// Changes whenever acknowledged records of `__schemas` may have been lost: with the completion of
-/// a cluster restore, and before a broker registers after `drave recover`. It also changes when the
-/// operator stops a mirror's copying of schemas. It is 0 until then.
+/// Returns the schema history id, which is initially 0. The id changes whenever acknowledged
+/// records of `__schemas` may have been lost: when a cluster restore completes, and before a broker
+/// registers after `drave recover`. The id also changes when the operator stops a mirror from
+/// copying schemas.
 pub fn history(image: &Image) -> u128 {
     image.schema_history.as_u128()
 }

@@ -17,7 +17,8 @@ pub const SCHEMAS_TOPIC: &str = "__schemas";
 /// The config that marks the registry's topic. It is not in the table of topic configs.
 const MARKER: &str = "drave.schema.registry";
 
-/// The configs of a new topic. With `LogAppendTime`, a writer's wrong clock refuses no record.
+/// The configs with which the topic is created. With `LogAppendTime`, no record is rejected because
+/// the writer's clock is wrong.
 const CONFIGS: [(&str, &str); 5] = [
     (MARKER, "true"),
     ("cleanup.policy", "compact"),

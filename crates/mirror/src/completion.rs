@@ -1,8 +1,9 @@
-//! Carries out decided promotions, after any failure and without the source.
+//! Completes promotions that the controller has decided. Resumes after any failure, and does not
+//! need the source.
 //!
-//! Each leader ends the imports of its partitions. When all have ended, the controller makes the
-//! topics writable with one command. After `promote --now`, it first makes the schema registry skip
-//! ids, and a new controller does so again.
+//! Each leader ends the imports of its partitions. When all imports have ended, the controller
+//! makes the topics writable with one command. After `promote --now`, the controller first makes
+//! the schema registry skip ids. A new controller repeats that step.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Stores a source group's offsets at the group's coordinator in this cluster.
 //!
-//! A copied offset replaces an earlier copy, so a reset in the source is followed. It replaces an
-//! offset that was committed here only if it is greater, so a group that has moved is not rewound
-//! while its consumers restart. A group with members is never changed.
+//! A copied offset replaces an earlier copy, so an offset reset in the source is mirrored. It
+//! replaces a locally committed offset only if the copied offset is greater, so a migrated group is
+//! not rewound while its consumers restart. A group with members is never changed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -83,7 +83,8 @@ pub(crate) struct Observed {
     pub end: Option<(i64, Instant)>,
     pub caught_up_at: Option<Instant>,
     pub problem: Option<Problem>,
-    /// A stop that may not be durable yet, and the local log end offset if the stop depends on it.
+    /// The reason why mirroring stopped, which may not be persisted yet. Includes the local log end
+    /// offset if the reason depends on that offset.
     pub held: Option<(Stop, Option<i64>)>,
 }
 
@@ -123,7 +124,7 @@ impl Progress {
             .is_some_and(|it| it.held.is_some())
     }
 
-    /// Forgets a stop that was derived from an outdated log.
+    /// Clears a stop event that was derived from an outdated log.
     pub(crate) fn release(&self, replica: &Partition) {
         if let Some(it) = self
             .partitions

@@ -25,7 +25,7 @@ use crate::progress::Observed;
 use crate::{Mirroring, problems};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// An older response of the source does not prove that a partition is still caught up.
+/// Maximum age of a source response that shows that a partition is still caught up.
 const FRESH: Duration = Duration::from_secs(5);
 
 /// One broker's share of a mirror's status. Sent between brokers.

@@ -1,8 +1,9 @@
-//! Makes the stops and the first catch-ups of this broker's partitions durable.
+//! Persists two events of this broker's mirrored partitions: mirroring has stopped, and the initial
+//! sync has completed.
 //!
-//! A fetcher holds a stop in memory at once. A deposed leader's short log can look as if the source
-//! had deleted records, so the stop is submitted only after a quorum has confirmed the log's end.
-//! Below feature level 11, a stop lasts as long as the leadership.
+//! A fetcher records a stop event in memory immediately. A deposed leader's shorter log can look as
+//! if the source had deleted records, so the event is submitted only after a quorum has confirmed
+//! the log end offset. Below feature level 11, the event is lost on a leader change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,8 @@ use crate::{Mirroring, TICK};
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Submits the stops and catch-ups of a mirror, even while it is paused.
+/// Submits a mirror's `Stopped` and `CaughtUp` events to the controller, even while the mirror is
+/// paused.
 pub(crate) async fn run(broker: Arc<Mirroring>, name: String, mirror: Arc<Mirror>) {
     let progress = broker.progress_of(&mirror);
     loop {

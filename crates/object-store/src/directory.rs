@@ -132,7 +132,8 @@ fn upload(root: &Path, key: &str, parts: &[Bytes]) -> io::Result<()> {
         .create_new(true)
         .mode(0o660)
         .open(&temporary)?;
-    // The new file has the file server's time, which the broker's clock may not agree with.
+    // Use the new file's modification time as the current time, because the file server's clock may
+    // differ from the broker's.
     remove_abandoned(&uploads, file.metadata()?.modified()?);
     let outcome = write(file, parts).and_then(|()| publish(&temporary, root, key));
     outcome.inspect_err(|_| drop(fs::remove_file(&temporary)))

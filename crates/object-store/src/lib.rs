@@ -102,7 +102,7 @@ pub trait Backend: Send + Sync {
     fn size<'a>(&'a self, key: &'a str) -> Call<'a, u64>;
     /// Deletes an object.
     fn delete<'a>(&'a self, key: &'a str) -> Call<'a, ()>;
-    /// Lists all objects below a folder, in any order.
+    /// Lists all objects under the prefix `folder`, in any order.
     fn list<'a>(&'a self, folder: &'a str) -> BoxStream<'a, Result<Listed, StoreError>>;
 }
 
@@ -223,7 +223,8 @@ impl Store {
         }
     }
 
-    /// Visits all objects below a folder. The deadline applies to each page of the listing.
+    /// Visits all objects under the prefix `folder`. The timeout applies to each page of the
+    /// listing.
     pub async fn list(
         &self,
         folder: &str,

@@ -7,7 +7,8 @@ pub(crate) const PAGE_BYTES_MAX: usize = 16 << 20;
 /// Large enough for uploads and deletions to run alongside all of a broker's downloads.
 const CONNECTIONS_MAX: usize = 96;
 
-/// The connections or files that stores keep open, in a process that may open `limit` files.
+/// Maximum number of connections or files that stores keep open, given the process's file
+/// descriptor `limit`.
 pub fn descriptors_max(limit: usize) -> usize {
     (limit / 12).clamp(THREADS_MAX, CONNECTIONS_MAX)
 }

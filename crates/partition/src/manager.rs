@@ -79,7 +79,8 @@ struct Placed {
 /// The replicas that wait to be opened.
 ///
 /// Groups that a peer has requested go first, so that active partitions recover before idle ones.
-/// The others are opened by id on every broker, because an election needs a majority.
+/// Every broker opens the remaining groups in the same order, by id, because an election needs a
+/// majority of a group's replicas to be open.
 struct OpenQueue<T> {
     waiting: BTreeMap<GroupId, T>,
     requested: Vec<GroupId>,

@@ -81,7 +81,8 @@ macro_rules! control_requests {
             }
         })+
 
-        /// Decodes a body without the guard, and encodes it again. Fails if bytes are left over.
+        /// Decodes a body without the checks of `request_guard`, and encodes it again. Fails if
+        /// bytes are left over.
         #[cfg(test)]
         pub(crate) fn read_and_write(api: ApiKey, body: Bytes, version: i16) -> Result<Bytes, String> {
             $(if api as i16 == $request::KEY {

@@ -29,7 +29,8 @@ pub struct FetchRequest {
     pub min_bytes: i32,
     /// Maximum record bytes in the response. The first batch may exceed this limit.
     pub max_bytes: i32,
-    /// Whether to leave out records of open and aborted transactions.
+    /// Whether the isolation level is `read_committed`: reads stop at the last stable offset, and
+    /// the response lists aborted transactions.
     pub read_committed: bool,
     /// Fetch session, 0 for none (version 7 and later).
     pub session_id: i32,
@@ -107,7 +108,7 @@ pub struct FetchTopicResponse {
 pub struct FetchPartitionResponse {
     /// Partition index.
     pub index: i32,
-    /// 0 without an error.
+    /// Error code; 0 on success.
     pub error_code: i16,
     /// Offset after the last committed record; -1 with an error.
     pub high_watermark: i64,

@@ -206,7 +206,8 @@ pub(crate) fn encode(message: &impl Value, version: i16) -> BytesMut {
     writer.buffer().split()
 }
 
-/// Decodes a message from the front of `buffer`. The guard has bounded a request's elements.
+/// Decodes a message from the front of `buffer`. For a request, `request_guard` has already bounded
+/// the number of elements.
 pub(crate) fn decode<T: Value>(buffer: &mut impl ByteBuf, version: i16) -> Result<T, Malformed> {
     let length = buffer.remaining();
     let body = buffer.peek_bytes(0..length);

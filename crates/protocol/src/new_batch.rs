@@ -70,7 +70,7 @@ impl NewBatch {
         true
     }
 
-    /// Completes the batch, whose records get this time.
+    /// Completes the batch. All records get the timestamp `timestamp_ms`.
     ///
     /// # Panics
     /// When it has no records.

@@ -229,7 +229,7 @@ impl Client {
         Ok(optional(self.get::<Config>(&path).await)?.map(without_nulls))
     }
 
-    /// Fails if the subject is an alias, for which a registry would change another subject.
+    /// Fails if the subject is an alias, because the registry would then change the alias's target.
     pub async fn check_not_alias(&self, subject: &str) -> anyhow::Result<()> {
         let config = self.config(Some(subject)).await?.unwrap_or_default();
         let other = config.get(ALIAS).and_then(Value::as_str).unwrap_or("");

@@ -32,7 +32,7 @@ pub struct DecoderLimits {
     pub record_bytes: usize,
     /// The number of cached schemas.
     pub schemas: usize,
-    /// The number of lookups in 30 s. Any bytes can look like a schema id.
+    /// Maximum number of lookups in 30 s. Arbitrary bytes can look like a schema id.
     pub lookups: usize,
     /// The number of a schema's direct and indirect references.
     pub references: usize,
@@ -207,7 +207,7 @@ impl Decoder {
     async fn load(&self, id: SchemaId) -> anyhow::Result<Schema> {
         let definition = self.client.schema(id).await;
         let mut definition = definition.context("cannot fetch the schema")?;
-        // Such a record is JSON already, so it is readable even if its schema is not.
+        // A JSON Schema record is already JSON, so it is readable even if its schema is not.
         if definition.schema_type == SchemaType::Json {
             definition.schema = "{}".to_owned();
             definition.references.clear();
@@ -217,8 +217,8 @@ impl Decoder {
     }
 }
 
-/// Whether a failed lookup leaves open if the record is valid. A missing permission or a wrong URL
-/// also fails for a schema that exists.
+/// Whether a lookup error is inconclusive about the record's validity. With a missing permission or
+/// a wrong URL, the lookup fails even if the schema exists.
 fn is_inconclusive(error: &anyhow::Error) -> bool {
     let is_refusal = |it: &ApiError| matches!(it.status.as_u16(), 403 | 404) && !it.is_not_found();
     is_outage(error) || ApiError::of(error).is_some_and(is_refusal)

@@ -28,7 +28,8 @@ const RESPONSE_BYTES_MAX: usize = 8 << 20;
 const LISTING_BYTES_MAX: usize = 64 << 20;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_CONNECTIONS_MAX: usize = 8;
-/// Below the idle timeouts of servers, so that no request races with the closing of its connection.
+/// Shorter than the idle timeouts of servers, so that no request races with the closing of its
+/// connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 const INVALID_URL: &str = "invalid URL: expected http://HOST[:PORT][/PATH] or https://HOST[:PORT][/PATH], \
                            with special characters in a password percent-encoded";

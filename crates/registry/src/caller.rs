@@ -35,7 +35,7 @@ pub struct Change<'a> {
     pub action: &'static str,
     /// `None` for the global config or mode.
     pub subject: Option<&'a str>,
-    /// Facts such as the version, the id or the new mode. Never a schema's text.
+    /// Details such as the version, the id or the new mode. Never a schema's text.
     pub details: Vec<(&'static str, String)>,
     /// The REST API's error code and message, if the change failed.
     pub error: Option<(u32, String)>,

@@ -114,8 +114,8 @@ pub(crate) struct Snapshot {
 struct Attempts {
     /// The number and the result of the last one that has finished.
     last: Option<(u64, Result<Snapshot, Unavailable>)>,
-    /// The history that the local state belongs to. It starts at 0, because the follower may have
-    /// read the log, and the log may have lost records, before the first attempt.
+    /// The log's `history` value for the local state. It starts at 0, because the follower may have
+    /// read the log, and the log may have lost records, before the first catch-up attempt.
     history: u128,
 }
 

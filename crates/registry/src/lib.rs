@@ -2,7 +2,7 @@
 //!
 //! Every broker applies the log's records to an immutable state (`follower`). A request catches up
 //! and then plans its response and its records from one snapshot of that state (`api`). The records
-//! are appended on condition that the log still ends where the snapshot does (`writer`). Otherwise
+//! are appended only if the log end offset is unchanged since the snapshot (`writer`). Otherwise
 //! the request plans again.
 
 mod api;

@@ -29,7 +29,8 @@ pub struct Head {
 /// The result of [`Log::read`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetched {
-    /// As in [`Head`]. If it is not the requested log, the records start at that log's beginning.
+    /// As in [`Head`]. If the id differs from the requested id, the records start at the beginning
+    /// of the log.
     pub log_id: u128,
     /// Committed records, in order. The last one ends its batch.
     pub records: Vec<Record>,

@@ -1,8 +1,8 @@
 //! The records of the log. Keys and values are JSON, and every value has the format version `v`.
 //!
-//! A record replaces all that earlier records with its key have said, and says nothing about other
-//! keys. The last record of each key therefore determines the state, in any order, and compaction
-//! changes nothing. A removal is a value without the optional fields, never a tombstone.
+//! A record replaces all earlier records with the same key, and does not affect other keys. The
+//! last record of each key therefore determines the state, in any order, and compaction changes
+//! nothing. A removal is a value without the optional fields, never a tombstone.
 //!
 //! | Key | Value |
 //! | --- | --- |
@@ -28,7 +28,7 @@ use crate::log::Record;
 
 const FORMAT_VERSION: u32 = 1;
 
-/// A decoded record. `None` as a subject is the global setting, and as a value is a removal.
+/// A decoded record. A `None` subject means the global setting. A `None` value means a removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
     Schema(Arc<Stored>),
@@ -95,8 +95,9 @@ impl Default for Counter {
 }
 
 impl Counter {
-    /// Two restores of one backup start from the same counter, so the distance depends on the
-    /// history, which each restore or recovery chooses at random.
+    /// Returns the counter after skipping ids. Two restores of one backup start from the same
+    /// counter. The number of skipped ids therefore depends on `history`, which each restore or
+    /// recovery chooses at random.
     pub(crate) fn skipped(self, history: u128) -> Counter {
         // Coprime to the spread and near its golden section, to separate consecutive histories.
         const STRIDE: u128 = 6_180_339;

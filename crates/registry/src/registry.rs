@@ -119,7 +119,7 @@ impl Registry {
         self.follower.revision()
     }
 
-    /// Leaves at least 100,000 ids unused, because clients may have cached ids that were lost.
+    /// Skips at least 100,000 ids, because clients may have cached ids that were lost.
     pub fn skip_ids(&self) -> BoxFuture<'_, Result<(), Unavailable>> {
         let skip = async {
             let mut write = self.writer.begin(&self.follower);

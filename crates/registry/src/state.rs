@@ -2,7 +2,7 @@
 //!
 //! The collections are persistent, so a clone is a cheap snapshot that needs no lock. Schemas are
 //! kept as text. While a compacted log is being loaded, a version can lack its schema and a schema
-//! its versions; no method relies on the contrary.
+//! its versions; all methods tolerate this.
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Appends planned records, on condition that the log is still that of the plan's snapshot.
+//! Appends records with optimistic concurrency control: an append succeeds only if the log is
+//! unchanged since the snapshot that the write was planned on.
 //!
-//! A request plans for the first time without waiting for other requests, so a slow schema delays
-//! no other write. It then takes the broker's turn and keeps it through its retries, so only
-//! different brokers conflict.
+//! The first attempt is planned without a lock, so a slow schema delays no other write. The request
+//! then holds the broker's write lock across retries, so conflicts occur only between brokers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,14 +17,15 @@ use crate::log::{APPEND_BYTES_MAX, Appended, Head, Log, Record, Unavailable};
 use crate::planted_bugs::UNCONDITIONAL_REGISTRATION;
 use crate::record::Entry;
 
-/// The broker that leads the log wins every conflict. A broker that has written without a break for
-/// [`STREAK_MAX`] therefore pauses for this time, which lets the other brokers write.
+/// The partition leader wins every conflict. To avoid starving other brokers, a broker backs off
+/// for this long after writing continuously for [`STREAK_MAX`].
 const PAUSE: Duration = Duration::from_millis(100);
 const STREAK_MAX: Duration = Duration::from_secs(2);
-/// How long a request waits for this broker to apply the batch that has won, its own or another's.
+/// Maximum wait for this broker to apply the committed batch, which may be from a conflicting
+/// write.
 const APPLY_WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// The times of the first and the last of a series of appends without a pause.
+/// The times of the first and the last append in a period of continuous writing.
 type Streak = Option<(Instant, Instant)>;
 
 pub(crate) struct Writer {

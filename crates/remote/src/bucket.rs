@@ -29,7 +29,8 @@ use crate::format::{
 };
 use crate::problems::Problems;
 
-/// A response can be corrupted in transit, and the listing that replaces the pointer can be stale.
+/// Maximum attempts to read the pointer to the newest catalog. A response can be corrupted in
+/// transit, and the fallback, a listing, can be stale.
 const LATEST_READS_MAX: usize = 5;
 
 /// A broker's access to remote storage.
@@ -129,7 +130,7 @@ impl Bucket {
         }
     }
 
-    /// Checks the credentials, and that the bucket is this cluster's or still to be claimed.
+    /// Checks the credentials, and that the bucket is owned by this cluster or unclaimed.
     pub async fn check_access(&self) -> Result<(), RemoteError> {
         let is_claimed = self.image().remote.is_claimed;
         match self.owned().await {
@@ -138,8 +139,8 @@ impl Bucket {
         }
     }
 
-    /// Marks an unused bucket as this cluster's. A bucket that has only lost its marker is refused,
-    /// because the collector would empty it.
+    /// Claims an unused bucket by writing this cluster's ownership marker. A bucket that has data
+    /// but no marker is rejected, because the garbage collector would empty it.
     pub(crate) async fn claim(&self) -> Result<(), RemoteError> {
         let outcome = self.owned().await;
         let Err(RemoteError::Unmarked(url)) = &outcome else {

@@ -36,11 +36,11 @@ const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
 /// A log may exceed `retention.bytes` by 1/N between the periodic checks.
 const EXCESS_FRACTION: u64 = 32;
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
-/// A log is purged in steps of this size, so headroom cannot keep it within a smaller limit.
+/// A log is purged in steps of this size, so headroom cannot keep the log within a smaller limit.
 const PURGE_STEP_BYTES: i64 = 16 << 20;
 
-/// The bytes that an eviction keeps. The rest of `limit` is for the records that arrive until the
-/// next eviction, and for evicted ones that are not purged yet.
+/// Returns the local bytes to keep after an eviction. The rest of `limit` is headroom for the
+/// records that arrive until the next eviction, and for evicted ones that are not purged yet.
 fn kept_bytes(limit: i64, retention_bytes: Option<i64>) -> i64 {
     if retention_bytes == Some(limit) {
         // This is the default local limit, which keeps the whole log local.

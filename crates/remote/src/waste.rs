@@ -6,7 +6,8 @@
 //! 1. Its block becomes unused. For a compacted record, the leader copies the log again.
 //! 2. The object is repacked, however small its unused blocks are.
 //!
-//! Both waits count from the previous copy, so each copies a record at most once in that time.
+//! Both waits are measured from the previous copy, so each step copies a record at most once per
+//! wait period.
 
 use drave_base::limits::REMOTE_WASTE_BYTES_MAX;
 use drave_config::Config;

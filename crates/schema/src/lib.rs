@@ -141,7 +141,7 @@ impl Schema {
         }
     }
 
-    /// The text that a registry stores. It omits the formatting, and nothing that has a meaning.
+    /// The text that a registry stores. Only the formatting is removed.
     pub fn canonical(&self) -> String {
         dispatch!(self, it => it.canonical())
     }

@@ -2,15 +2,15 @@
 
 use crate::{Error, Import};
 
-/// The size of a schema's text.
+/// Maximum size of a schema's text.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
-/// The size of a schema's text together with all schemas that it refers to.
+/// Maximum size of a schema's text together with all schemas that it refers to.
 pub const TOTAL_BYTES_MAX: usize = 16 << 20;
-/// The number of a schema's direct and indirect references.
+/// Maximum number of a schema's direct and indirect references.
 pub const IMPORTS_MAX: usize = 1_000;
-/// The size of a decoded record's JSON.
+/// Maximum size of a decoded record's JSON.
 pub const JSON_BYTES_MAX: usize = 4 << 20;
-/// The number of incompatibilities that a comparison lists.
+/// Maximum number of incompatibilities that a comparison lists.
 pub const INCOMPATIBILITIES_MAX: usize = 100;
 
 pub(crate) fn check_size(text: &str, imports: &[Import]) -> Result<(), Error> {

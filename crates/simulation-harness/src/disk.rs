@@ -257,7 +257,8 @@ impl DiskLog {
 
 impl Log for DiskLog {
     fn submit(&self, write: Write, done: Option<Completion>) {
-        // Compaction blocks its thread until such a write is durable, and there is only one thread.
+        // Sync these writes immediately: compaction blocks its thread until they are durable, and
+        // the simulation has only one thread.
         let is_awaited = done.is_some() && matches!(write, Write::Run { .. } | Write::Keys(_));
         self.enqueue(write, done);
         if is_awaited {

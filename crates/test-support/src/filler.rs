@@ -150,7 +150,8 @@ impl Filler {
         }
     }
 
-    /// Checks that the broker serves the newest record of every key, and only records as written.
+    /// Checks that the broker serves the newest record of every key, and that every served record
+    /// matches what was written.
     pub fn check(&mut self) {
         for (partition, end) in (0..).zip(self.ends.clone()) {
             let (mut next, deadline) = (0, Instant::now() + Duration::from_secs(120));
@@ -178,7 +179,7 @@ impl Filler {
     }
 }
 
-/// Runs the fillers in turn, each for its number of requests, until the disk is full.
+/// Runs the fillers round-robin, each for its number of requests, until the disk is full.
 pub fn fill(fillers: &mut [(&mut Filler, u32)]) {
     loop {
         for (filler, requests) in fillers.iter_mut() {

@@ -80,7 +80,7 @@ pub mod code {
     pub const RETRIABLE: [i16; 11] = [3, 5, 6, 7, 13, 14, 19, 20, 56, 74, 75];
 }
 
-/// How often one produce call waits for a leader that cannot serve reads yet: about 10 s in total.
+/// Maximum retries of one produce call while the leader cannot serve reads yet (about 10 s).
 const LOOKUP_RETRIES_MAX: u32 = 200;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 

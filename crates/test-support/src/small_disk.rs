@@ -1,6 +1,6 @@
-//! Real file systems of a given size under a broker's data directory.
+//! Mounts size-limited file systems for a broker's data directory.
 //!
-//! Only root can mount them; without it the tests are skipped, with a message.
+//! Mounting requires root; otherwise the tests are skipped with a message.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};

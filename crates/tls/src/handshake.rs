@@ -27,7 +27,7 @@ use crate::trust::Trust;
 
 tokio::task_local! {
     /// A rustls error can select the right alert or carry a message, but not both. The verifier
-    /// runs while the handshake is polled, and leaves the message here.
+    /// runs while the handshake is polled, and stores the message here.
     static REFUSAL: Cell<Option<Refusal>>;
 }
 

@@ -1,7 +1,7 @@
 //! Flow control: keeps the queues of all disks and links short, whatever the load.
 //!
 //! The store and the connections are FIFO queues. Records enter them only with credit from a
-//! [`Window`], of which a node has one for its own disk, and one per peer and [`Class`]. Votes and
+//! [`Window`]. A node has one window for its own disk, and one per peer and [`Class`]. Votes and
 //! other control writes need no credit, so they wait for about 100 ms of records at most. Records
 //! without credit stay where they are: in a client's request, or in the leader's log.
 //!

@@ -10,7 +10,8 @@ use super::disk::DiskTimes;
 
 /// A shorter sync is never an outlier.
 const SLOW_SYNC: Duration = Duration::from_millis(500);
-/// A disk is much faster than another if its syncs take less than this fraction of the time.
+/// A disk is much faster than another if its sync latency is below the other's divided by this
+/// value.
 const FASTER_DIVISOR: u32 = 4;
 /// Outliers with a shorter gap between them count as one period.
 const GAP_MAX: Duration = Duration::from_millis(1_500);

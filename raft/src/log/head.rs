@@ -1,4 +1,4 @@
-//! The state of a log that is cached in memory: its ends, its vote and the terms of its entries.
+//! The in-memory state of a log: its bounds, its vote and the terms of its entries.
 
 use std::ops::RangeInclusive;
 

@@ -75,7 +75,8 @@ impl LogStorage {
         let noted = commit_index::read(&log)?;
         // A checkpoint covers only committed entries.
         let checkpointed = state.checkpoints.last().copied();
-        // A power cut may have lost the last entries here; the other replicas have them.
+        // This replica may have lost its last entries in a power failure. The other replicas have
+        // them.
         let end = state.next_index();
         let head = Head {
             committed_end: noted

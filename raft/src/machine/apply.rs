@@ -215,8 +215,8 @@ impl Driver {
         self.checkpoint(Some(&self.machine.checkpoint()))
     }
 
-    /// Takes the parts for the next checkpoint, under their keys in the store; `None` if the state
-    /// is stored as a whole.
+    /// Takes the state's parts for the next checkpoint, with their keys in the store. Returns
+    /// `None` if the state is stored as a whole.
     fn take_parts(&mut self) -> Option<Parts> {
         let parts = self.machine.take_parts();
         assert!(
@@ -383,8 +383,8 @@ impl RaftStateMachine<Types> for OwnedMutexGuard<Driver> {
         }
         let mut keys = self.machine.take_keys();
         if !keys.is_empty() {
-            // Persist the commit index too, so that the store has keys only of entries known to be
-            // committed.
+            // Persist the commit index too, so that every stored key comes from an entry that is
+            // known to be committed.
             keys.extend(
                 self.applied
                     .map(|applied| commit_index::pair(applied.index())),

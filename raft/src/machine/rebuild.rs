@@ -17,9 +17,9 @@ use crate::machine::checkpoint::{self, StoredMembership};
 use crate::machine::checkpoints::Checkpoints;
 use crate::machine::state_machine::AnyMachine;
 
-/// Returns the checkpoint after the entry at `index`. Restores the empty `machine` from the earlier
-/// checkpoint at `base`, if there is one, and applies the entries that `read` returns from an index
-/// up to `index`. Blocks.
+/// Returns the checkpoint after the entry at `index`. Restores the empty `machine` from the
+/// checkpoint at `base`, if any, and applies the following entries up to `index`. `read` returns
+/// the entries that start at a given index. Blocks.
 pub(crate) fn replay(
     log: &SharedLog,
     base: Option<u64>,

@@ -70,11 +70,12 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Returns the parts of the state that have changed since the last call, so that a checkpoint
     /// need not write the whole state. The first call, and the first after
-    /// [`StateMachine::restore`], returns all parts, and deletes those that are gone.
+    /// [`StateMachine::restore`], returns all parts, and deletions for the parts that no longer
+    /// exist.
     ///
-    /// `None` if the state is stored as a whole, which is not possible any more once parts were
-    /// returned. Only for groups that purge behind their checkpoints: a replica that starts from
-    /// parts gets the present state, and would miss the log before it.
+    /// Returns `None` if the state is stored as a whole. Once this method has returned parts, it
+    /// must not return `None`. Only groups that purge their log after checkpoints may use parts: a
+    /// replica that starts from parts gets the current state, and would miss the earlier entries.
     fn take_parts(&mut self) -> Option<Parts> {
         None
     }

@@ -1,8 +1,8 @@
 //! Sends the commit index again to followers that may have missed it.
 //!
-//! openraft sends a commit index once. If it is lost with its connection, or the leader is parked
-//! before it is sent, a follower would keep the old one until the next write. A parked leader sends
-//! it without waking.
+//! openraft sends each commit index once. The message can be lost with its connection, or the
+//! leader can be parked before sending it. The follower would then keep a stale commit index until
+//! the next write. A parked leader resends the commit index without waking.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,7 +6,8 @@
 //!
 //! Thousands of groups may need a leader at the same moment, but at most [`CAMPAIGNS_MAX`] campaign
 //! at once. An election is wasted if it outlasts the candidate's wait for votes, which would happen
-//! if all groups campaigned together. Parked replicas go last, and take at most half of the places.
+//! if all groups campaigned together. Parked replicas have lower priority, and use at most half of
+//! this limit.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard};

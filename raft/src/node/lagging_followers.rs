@@ -111,7 +111,8 @@ fn unblock_purge(node: &NodeInner, group: &ReplicaInner, last: Option<Marks>) ->
     let (purge, ends) = (group.raft.postponed_purge(), group.raft.follower_ends());
     let is_overdue = last.is_some_and(|last| purge.start < last.purge_end)
         && !planted_bugs::POSTPONE_PURGES.is_planted();
-    // A follower past the last boundary is interrupted only if it alone blocks the purge.
+    // A follower that has passed the previous round's purge boundary is interrupted only if no
+    // follower before that boundary blocks the purge.
     let blocks = |boundary: &u64| {
         ends.iter()
             .any(|(_, end)| (purge.start..*boundary).contains(end))

@@ -218,8 +218,8 @@ pub(crate) async fn run_balance(node: Arc<NodeInner>) {
     }
 }
 
-/// The transfers of one round, each with its successor. Running replicas go first, and parked
-/// replicas have a limit of their own.
+/// Returns the groups to transfer in this round, each with its successor. Running replicas come
+/// first. Parked replicas have a separate limit.
 fn due_transfers<G>(
     led: Vec<G>,
     is_parked: impl Fn(&G) -> bool,

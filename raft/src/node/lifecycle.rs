@@ -59,8 +59,8 @@ pub struct GroupSpec {
     pub first_term: u64,
     /// Bytes of log between two retained checkpoints. Restart checkpoints are stored in between.
     pub checkpoint_bytes: u64,
-    /// Each retained checkpoint purges the log up to the one `n` checkpoints before it. `None`:
-    /// only [`crate::Replica::purge_before`] purges.
+    /// With `Some(n)`, each retained checkpoint purges the log up to the `n`th checkpoint before
+    /// it. With `None`, only [`crate::Replica::purge_before`] purges the log.
     pub purge_behind_checkpoints: Option<u32>,
     /// Maximum delay before a follower learns of a commit that no new entry carries; see
     /// [`COMMIT_NOTICE_WAIT`] and [`crate::Replica::set_serving_followers`].

@@ -1,8 +1,8 @@
 //! The task that parks idle replicas (`crate::replica::instance`), and wakes the parked leaders
 //! that a follower needs. It visits only running replicas.
 //!
-//! A restart, a failover or a returning broker affects every replica of a node. Such work wakes few
-//! replicas at a time, and they are parked again as soon as memory is short.
+//! A restart, a failover or a returning broker affects every replica of a node. In these cases only
+//! a few replicas are woken at a time, and they are parked again under memory pressure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

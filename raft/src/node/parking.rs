@@ -97,8 +97,8 @@ impl Parking {
         self.lock().wanted.insert(group);
     }
 
-    /// Takes the next group of [`Parking::wake_later`]. Groups take turns by id, so that repeated
-    /// requests for one group starve no other group.
+    /// Takes the next group of [`Parking::wake_later`]. Groups are served round-robin by id, so
+    /// that repeated requests for one group cannot starve other groups.
     pub(crate) fn take_wanted(&self) -> Option<GroupId> {
         let state = &mut *self.lock();
         let later =

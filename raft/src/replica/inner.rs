@@ -1,7 +1,7 @@
-//! The state that a replica's tasks share, and the I/O shell around its leadership record.
+//! The state that a replica's tasks share, and the I/O shell around its leadership state machine.
 //!
-//! Events go to the record (`crate::replica::leadership`), which returns actions. This module
-//! executes the actions that need no waiting. The task that reported the event executes the rest.
+//! The state machine (`crate::replica::leadership`) turns events into actions. This module executes
+//! the synchronous actions. The task that reported the event executes the asynchronous actions.
 
 use std::any::TypeId;
 use std::sync::Arc;
@@ -75,8 +75,8 @@ pub(crate) struct ReplicaInner {
 }
 
 impl ReplicaInner {
-    /// Passes an event to the leadership record, and executes the actions that need no waiting.
-    /// Returns all actions; the caller executes the rest.
+    /// Passes an event to the leadership state machine, and executes the synchronous actions.
+    /// Returns all actions; the caller executes the asynchronous actions.
     pub(crate) fn step(&self, event: Event) -> Vec<Action> {
         let mut record = self.leadership.lock();
         if self.is_closed() {
@@ -178,7 +178,7 @@ impl ReplicaInner {
         None
     }
 
-    /// Executes an action under the record's lock, so that leaderships are published in order.
+    /// Executes an action under the leadership lock, so that leader changes are published in order.
     fn act(&self, action: Action) {
         match action {
             Action::Publish(known) => self.leadership.publish(known),
@@ -220,7 +220,8 @@ impl ReplicaInner {
                 if is_parked {
                     self.step(Event::LeaderStalled);
                 }
-                // A woken replica keeps its backoff, but its check may still be low-priority.
+                // A woken replica keeps its election backoff, but its leader check may still be
+                // queued at low priority.
                 self.elections.check_soon(self.id);
             }
         } else if is_parked && (self.raft.slowest_follower(|it| self.can_store(it))).is_some() {
@@ -258,7 +259,8 @@ impl ReplicaInner {
         self.raft.successor(&placement, is_usable)
     }
 
-    /// Reports changes of openraft's state to the record, until the replica is closed.
+    /// Forwards openraft's state changes to the leadership state machine, until the replica is
+    /// closed.
     pub(crate) async fn follow(&self) {
         let mut changes = self.raft.instance.server_changes();
         loop {
@@ -312,8 +314,8 @@ impl ReplicaInner {
         drop(closed.wait_for(|closed| *closed).await);
     }
 
-    /// Waits until a quorum has confirmed that this replica still leads, and all earlier commits
-    /// are applied. A slow quorum is no failure: the caller sets the deadline.
+    /// Waits until a quorum has confirmed this replica's leadership, and all earlier commits are
+    /// applied. Does not time out on a slow quorum: the caller sets the deadline.
     pub(crate) fn confirm_quorum(&self) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async {
             let mut lost_quorum = std::pin::pin!(self.leadership.lost_quorum());
@@ -356,7 +358,7 @@ impl ReplicaInner {
         confirmed.await.ok().map(|()| true)
     }
 
-    /// Checks with a quorum that this replica still leads, and reports the check to the record.
+    /// Confirms leadership with a quorum, and reports the check to the leadership state machine.
     pub(crate) async fn reconfirm_quorum(&self) {
         let outcome = timeout(LEASE, self.confirm_quorum()).await;
         if !matches!(outcome, Ok(Ok(()))) {

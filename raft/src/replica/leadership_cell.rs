@@ -1,7 +1,7 @@
-//! Shares a replica's leadership record between its tasks.
+//! Shares a replica's leadership state machine between its tasks.
 //!
-//! The record is locked to handle a leadership event. The values that every request reads and every
-//! append writes are kept outside the lock, in atomics.
+//! The state machine is locked while it handles an event. The values that every request reads and
+//! every append writes are kept outside the lock, in atomics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -15,10 +15,10 @@ use tokio::time::Instant;
 use crate::replica::leadership::Record;
 use crate::types::Leadership;
 
-/// A leadership record, and the related state that is accessed without a lock.
+/// A leadership state machine, and the related state that is accessed without a lock.
 pub(crate) struct LeadershipCell {
     record: Mutex<Record>,
-    /// Term in which this replica serves, copied from the record; 0 if the replica is not serving.
+    /// Term in which this replica serves, copied from the state machine; 0 if it is not serving.
     ready_term: AtomicU64,
     /// See [`crate::RaftNode::leaderships_lost`].
     lost: Arc<AtomicU64>,
@@ -46,7 +46,7 @@ impl LeadershipCell {
         self.record.lock().unpoisoned()
     }
 
-    /// Copies the term from the record, whose lock the caller holds.
+    /// Copies the term from the state machine. The caller holds the leadership lock.
     pub(crate) fn set_ready_term(&self, term: Option<u64>) {
         assert!(term != Some(0), "term 0 has no leader");
         let before = self.ready_term.swap(term.unwrap_or(0), Ordering::AcqRel);
@@ -60,7 +60,7 @@ impl LeadershipCell {
         Some(self.ready_term.load(Ordering::Acquire)).filter(|term| *term > 0)
     }
 
-    /// Publishes the leadership of the record, whose lock the caller holds.
+    /// Publishes the state machine's leadership. The caller holds the leadership lock.
     pub(crate) fn publish(&self, known: Option<Leadership>) {
         self.published.send_replace(known);
     }

@@ -39,8 +39,8 @@ impl OpenraftGroup {
     pub(crate) fn view(&self) -> RaftView {
         self.instance.server_metrics(|metrics| {
             let leads = metrics.state == ServerState::Leader;
-            // openraft reports the replica in the vote. After a restart that may be this broker's
-            // replica, which no longer leads.
+            // openraft reports the replica in its vote as the leader. After a restart, the vote may
+            // name this broker's replica, which no longer leads.
             let other = metrics
                 .current_leader
                 .filter(|leader| leader.broker != self.replica.broker);
@@ -98,7 +98,8 @@ impl OpenraftGroup {
 
     /// Stands for election, with a pre-vote first.
     pub(crate) async fn campaign(&self) {
-        // A transfer to no replica ends openraft's lease on the last leader, which never expires.
+        // openraft's leader lease never expires. A transfer request with a nonexistent target
+        // releases the lease.
         let release = TransferLeaderRequest::new(self.vote(), ReplicaId::default(), None);
         let was_parked = self.instance.is_parked();
         self.request(async |core| {
@@ -186,9 +187,10 @@ impl OpenraftGroup {
             .await;
     }
 
-    /// Ends the transfer of an only voter, whose log ends with `last`. openraft cannot cancel a
-    /// transfer, and a leader cannot start an election. This replica therefore steps down by voting
-    /// for `target`, which never receives that vote, and is elected again in the term after it.
+    /// Aborts a leadership transfer by the group's only voter, whose log ends with `last`. openraft
+    /// cannot cancel a transfer, and a leader cannot start an election. This replica therefore
+    /// steps down by voting for `target`, which never receives that vote. This replica is then
+    /// re-elected in the following term.
     pub(crate) async fn abort_transfer(&self, target: ReplicaId, last: Option<EntryId>) {
         let Some(term) = self.leading_term().filter(|_| target != self.replica) else {
             return;

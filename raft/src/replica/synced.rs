@@ -75,9 +75,9 @@ impl Replica {
         self.inner.progress.applied_term()
     }
 
-    /// Returns the first index that was certainly on fewer than `count` voters when this replica
-    /// was elected for `term`, if any. A voter that did not vote is assumed to have had every
-    /// entry.
+    /// Returns the first index that is known to have been on fewer than `count` voters when this
+    /// replica was elected for `term`, if any. A voter that did not vote is assumed to have had
+    /// every entry.
     pub fn first_underreplicated_index(&self, term: u64, count: usize) -> Option<u64> {
         let voters = self.voters().into_iter();
         (self.inner.network.votes).first_underreplicated_index(term, count, voters)

@@ -17,7 +17,7 @@ use crate::replication::history_requests::is_shared;
 use crate::replication::messages::Append;
 use crate::types::ReplicaId;
 
-/// After this time, the leader knows that a follower's disk is full, and refuses producers.
+/// Time after which the leader knows that a follower's disk is full, and rejects produce requests.
 const AWAITED_AFTER: Duration = Duration::from_secs(3);
 
 /// Returns whether an append with entries may be stored. A refused append gets no response, and the
@@ -46,14 +46,15 @@ pub(super) fn admits(
     has_space
 }
 
-/// Takes the disk space for an append to a partition. Returns whether it may be written.
+/// Reserves disk space for an append to a partition. Returns whether the append may be written.
 ///
 /// Entries that the replica already has need no space. A new leader sends such entries to find out
 /// where the logs match, and could not commit anything if a full replica refused them.
 ///
-/// An append that is still not committed after [`AWAITED_AFTER`] may use more of the reserve. The
-/// group has no majority without this replica, and no deletion can be committed behind that append.
-/// Until then, uncommitted entries leave the most space, as a margin for the appends in flight.
+/// An append that is still uncommitted after [`AWAITED_AFTER`] may use more of the disk reserve. In
+/// that case the group has no majority without this replica, and the append blocks the commit of
+/// any later deletion. Before that timeout, uncommitted entries must leave the most free space, as
+/// a margin for the appends in flight.
 fn take_space_for_append(node: &NodeInner, group: &ReplicaInner, append: &Append) -> bool {
     let entries = || append.entries.iter().map(LogEntry::stored);
     let all_bytes = entries().map(|entry| entry.payload.len() as u64).sum();

@@ -1,8 +1,9 @@
 //! [`Confirmations`]: which followers have accepted a heartbeat that was sent after a read barrier
 //! began.
 //!
-//! openraft's own check is not enough. It dates an acknowledgement by the newest request that ends
-//! with the same entry, so a delayed response can confirm a leader that has since been deposed.
+//! openraft's own check is not enough. openraft credits an acknowledgement with the send time of
+//! the newest request that ends with the same entry. A delayed response can therefore confirm a
+//! leader that has since been deposed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};

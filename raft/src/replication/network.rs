@@ -316,7 +316,8 @@ impl NetSnapshot<Types> for Client {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let replay = self.network.replay.of(self.route.target);
         if replay.is_some() && replay >= snapshot.meta.last_log_id {
-            // A woken leader with a fully purged log probes with a snapshot, so replay the reply.
+            // A woken leader with a fully purged log probes the follower with a snapshot. Replay
+            // the follower's earlier acknowledgement.
             return Ok(SnapshotResponse { vote });
         }
         if !self.network.transport.is_replica_alive(self.route.target) {

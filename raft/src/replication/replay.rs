@@ -1,9 +1,9 @@
 //! [`Replay`]: the acknowledgements that a woken leader had when it was parked.
 //!
 //! A new openraft instance knows nothing about its followers, and accepts no write until a quorum
-//! has responded. The network clients therefore repeat each follower's last acknowledgement of this
-//! term, without a request. A follower syncs an entry before it acknowledges it, so the
-//! acknowledgement is as true as it would be for a leader that was never parked.
+//! has responded. The network clients therefore replay each follower's last acknowledgement of this
+//! term, without sending a request. A follower syncs an entry before acknowledging it, so the
+//! acknowledgement remains valid while the leader is parked.
 //!
 //! A replayed heartbeat confirms no read barrier (`crate::replication::confirmations`).
 

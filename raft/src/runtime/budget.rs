@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 
 use tokio::task::coop;
 
-/// Operations per turn, the same number as in tokio's budget.
+/// Maximum operations before a task yields, the same number as in tokio's budget.
 const OPERATIONS: u32 = 128;
 
 thread_local! {

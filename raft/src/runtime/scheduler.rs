@@ -1,17 +1,18 @@
 //! [`Scheduler`]: runs the replicas of a node and its socket writers from one FIFO queue.
 //!
-//! A Produce request, a sync or a read from a peer wakes many replicas at once. As tokio tasks they
-//! would wake other threads, and the first frame and the first entry would each get a system call
-//! of their own. Here they are *jobs*, and the whole burst wakes one tokio task, a *driver*. A
-//! writer that the first replica wakes is queued behind the other replicas, so it sends the frames
-//! of all of them in one write. The store's committer is woken when the driver pauses.
+//! A Produce request, a sync or a read from a peer wakes many replicas at once. As separate tokio
+//! tasks, the replicas would wake other threads, and the first frame and the first entry would each
+//! need a separate system call. Here replicas and writers are *jobs*, and the whole burst wakes one
+//! tokio task, a *driver*. A writer that the first replica wakes is queued behind the other
+//! replicas, so it sends all their frames in one write. The store's committer is woken when the
+//! driver pauses.
 //!
 //! Each job has a tokio task as its *owner*, which sleeps until it is recruited as a driver. The
 //! scheduler therefore has no tasks of its own, and dropping an owner drops its job.
 //!
-//! Invariant: while a job with an owner is queued, at least one owner is a driver. A backlog
-//! recruits up to one driver for each worker thread. A queue that stalls recruits more, because
-//! tokio may keep a driver behind a task that runs for long.
+//! Invariant: while a job with an owner is queued, at least one owner is a driver. Under a backlog,
+//! the scheduler recruits up to one driver per worker thread. If the queue stalls, the scheduler
+//! recruits more, because tokio may have queued a driver behind a long-running task.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -36,14 +37,14 @@ const SLICE: Duration = Duration::from_millis(1);
 const SLICE_JOBS_MAX: usize = 256;
 /// The queue has stalled if no job has started for this many slices.
 const STALL_SLICES: u32 = 2;
-/// A writer waits for at most this many jobs, because it also sends the heartbeats.
+/// Maximum jobs that run ahead of a queued writer, which also sends the heartbeats.
 const AHEAD_OF_WRITER_MAX: usize = 128;
 
 /// Bits of [`Job::state`]. A job is in the queue if only `WOKEN` is set.
 const WOKEN: u8 = 1;
 const RUNNING: u8 = 2;
 
-/// Decides a job's place in the queue.
+/// Determines a job's position in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Replica,

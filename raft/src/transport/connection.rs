@@ -214,8 +214,8 @@ async fn run_incoming_split(
 ) {
     let (identity, cluster_id) = (hello.identity, hello.cluster_id);
     let mut reader = FrameReader::new(read);
-    // A hello may be stale after a long wait in the backlog. This frame follows our response, so it
-    // is fresh.
+    // A hello may be stale after a long wait in the listen backlog. The peer sends its first frame
+    // after this node's response, so that frame is recent.
     let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, reader.next(&|| ()));
     let first = tokio::select! {
         first = first => first,

@@ -89,7 +89,7 @@ pub(crate) struct Peer {
 #[derive(Default)]
 struct State {
     addresses: Addresses,
-    /// Whether the peer has left the cluster, so that no connection is attached any more.
+    /// Whether the peer has left the cluster. If so, no new connection is attached.
     forgotten: bool,
     identity: Option<Identity>,
     /// When the peer's current process first completed a handshake.

@@ -284,8 +284,8 @@ pub(crate) async fn run_node(
     std::future::pending().await
 }
 
-/// Opens a replica. Groups are of three kinds: those that keep their log, those that purge behind
-/// checkpoints and store their state in parts, and those that their owner purges.
+/// Opens a replica. A group either keeps its whole log, purges it after checkpoints and stores its
+/// state in parts, or leaves purging to the group's owner.
 pub(crate) async fn open(
     cluster: &Arc<Cluster>,
     raft: &RaftNode,

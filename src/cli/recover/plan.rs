@@ -93,7 +93,8 @@ pub(super) fn choose(reports: &[Report], options: &RestoreOptions) -> anyhow::Re
             );
             unknown.push(copy.name.clone());
         }
-        // A broker does not open a copy that the kept metadata places on other brokers.
+        // A broker does not open its copy if the retained metadata assigns the group to other
+        // brokers.
         let mut usable = own.clone();
         if let Some(placed) = kept.placed.get(&group)
             && placed.iter().any(|id| own.contains_key(id))
@@ -253,8 +254,8 @@ fn plan(group: u64, copies: &BTreeMap<u32, &ReplicaReport>, leader: u32) -> Grou
     }
 }
 
-/// The number of records in `copy` from the index `fork` on. One of the two logs starts a term or
-/// ends at that index, so its report has the offset.
+/// Returns the number of records in `copy` from the index `fork` onward. One of the two logs starts
+/// a term or ends at `fork`, so the report of that log has the offset.
 fn records_after(copy: &ReplicaReport, other: &ReplicaReport, fork: u64) -> Option<i64> {
     let offset = |copy: &ReplicaReport, at: u64| {
         let mut offsets = copy.offsets.iter();

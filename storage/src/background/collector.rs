@@ -5,10 +5,11 @@
 //! While the disk has enough free space, the collector moves the live payloads of a segment with
 //! enough garbage, sorted by group. The whole file is then reused.
 //!
-//! The survivors go to a pack segment of their own. Among new entries, they would be moved again
-//! as soon as those are packed or deleted. They go to the journal only under disk pressure, or if
-//! the format has no pack segments yet. A segment with entries that the packer has yet to visit is
-//! left to the packer, unless deletions alone justify the move.
+//! Live payloads are moved to a dedicated pack segment. If they were mixed with new entries, they
+//! would be moved again as soon as those entries are packed or deleted. Payloads are moved to the
+//! journal only under disk pressure, or if the format has no pack segments yet. A segment with
+//! entries that the packer has not visited is left to the packer, unless deletions alone justify
+//! the move.
 //!
 //! Under disk pressure, the collector first punches holes in the dead ranges, which needs no free
 //! space. It then moves payloads from the end of the file, and truncates the file after each chunk.
@@ -72,7 +73,8 @@ impl Collector {
         matches!(&self.task, Some((_, Task::Evacuate(it))) if it.has_chunk())
     }
 
-    /// Whether a segment with garbage was sealed since the last call. It needs another round.
+    /// Whether a segment with garbage was sealed since the last call. If so, another garbage
+    /// collection round is needed.
     pub(crate) fn take_sealed(&mut self) -> bool {
         std::mem::take(&mut self.has_sealed)
     }

@@ -147,8 +147,8 @@ impl Housekeeper {
         self.lock().closing
     }
 
-    /// Waits for the next round of upkeep: for work or `deadline`, and then for `pause`. Returns
-    /// the bytes that were synced since the last round, or `None` when the store closes.
+    /// Waits for the next housekeeping round: until there is work or `deadline` passes, and then
+    /// for `pause`. Returns the bytes synced since the last round, or `None` when the store closes.
     pub(crate) fn wait_for_upkeep(
         &self,
         deadline: Option<Instant>,

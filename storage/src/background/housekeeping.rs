@@ -28,8 +28,8 @@ const PINNED: Duration = Duration::from_secs(60);
 const FREED_SEGMENTS_MAX: usize = 256;
 
 impl Shared {
-    /// Flushes the index if a startup would replay too much, or if enough dead bytes wait for the
-    /// flush. Under pressure, completes the current segment if enough of it is dead.
+    /// Flushes the index if a startup would replay too much, or if a flush would allow enough dead
+    /// bytes to be freed. Under disk pressure, seals the current segment if enough of it is dead.
     pub(crate) fn flush_if_due(&self, pressure: Pressure) -> Result<bool, StorageError> {
         let index = &self.index;
         let (complete, current) = {
@@ -70,7 +70,8 @@ impl Shared {
         Ok(true)
     }
 
-    /// Whether a flush fits, deleting the ballast if needed. Running out of space would abort.
+    /// Whether the disk has space for a flush. Deletes the ballast if needed. Running out of space
+    /// during a flush would abort the process.
     fn has_space_to_flush(&self) -> io::Result<bool> {
         let needed = self.index.unflushed_changes() + self.sizes.ballast_bytes / 8;
         Ok(self.ballast.free_up(needed)? >= needed)

@@ -49,8 +49,8 @@ pub(super) struct Visit {
     pub(super) work: usize,
 }
 
-/// Does about `limit` bytes of work on a log. `searched` holds the progress of each unfinished
-/// search for a last blob.
+/// Processes about `limit` bytes of a log. `searched` holds the progress of each unfinished search
+/// for a log's last blob entry.
 pub(super) fn visit_log(
     shared: &Shared,
     mut rewrite: Rewrite,
@@ -111,8 +111,8 @@ fn read_log(
             break;
         };
         let piece = Piece::decode(group, key, value)?;
-        // An earlier release could leave the key of a truncated entry, also beside a valid key of
-        // the same index and term. Two packs must never include the same index.
+        // An earlier release could leave the key of a truncated entry behind, even next to a valid
+        // key of the same index and term. Two packs must never include the same index.
         let is_valid =
             piece.last() >= next && rewrite.state.term_at(piece.last()) == Some(piece.term());
         next = piece.last() + 1;

@@ -9,7 +9,7 @@ use crate::space::ledger::Pressure;
 
 /// The packer's time in each round while producers need the disk's whole throughput.
 const SLICE_WRITE_BOUND: Duration = Duration::from_millis(10);
-/// An early pass needs at least this many bytes in the journal. With fewer, few packs of a log
+/// Minimum bytes written to the journal before an early pass. With less data, few packs of a log
 /// would be adjacent.
 const EARLY_PASS_BYTES_MIN: u64 = 16 << 20;
 
@@ -27,8 +27,8 @@ pub(super) struct Packing {
 }
 
 impl Packing {
-    /// Begins a pass if one is due. An early pass is due when half a tail cache has been written.
-    /// Small entries are then packed before a consumer has to read them from the journal.
+    /// Begins a pass if one is due. An early pass is due after writes of half the tail cache's
+    /// size. Small entries are then packed before a consumer has to read them from the journal.
     pub(super) fn schedule(&mut self, shared: &Shared, now: Instant, written_bytes: u64) {
         let Some(interval) = shared.housekeeper.pack_interval() else {
             return;

@@ -2,13 +2,13 @@
 //!
 //! A *pass* visits every open log that has changed. The packer reads a chunk of entries, appends
 //! their packs to a pack segment, and syncs it. A journal record then replaces the keys of the
-//! entries. Garbage collection ([`crate::background::collector`]) later frees their former places.
+//! entries. Garbage collection ([`crate::background::collector`]) later frees the old copies.
 //!
-//! An *early pass* runs between two such passes under heavy writes. It writes only full packs, so
-//! it causes no byte to be packed twice.
+//! Under heavy writes, an *early pass* runs between two regular passes. An early pass writes only
+//! full packs, so it causes no data to be packed twice.
 //!
-//! Packs have segments of their own, so the journal segments of a load of small entries become
-//! entirely dead and need no moves. The packer pauses while the disk is under pressure.
+//! Packs are stored in dedicated segments. Journal segments that hold only small entries therefore
+//! become entirely dead, and no payload needs to be moved. The packer pauses under disk pressure.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -100,7 +100,8 @@ impl Packer {
         shared.index.occupancy().end_deferrals();
     }
 
-    /// Begins a pass over the logs that have grown by a pack. Does nothing during another pass.
+    /// Begins a pass over the logs that have grown by at least the size of a pack. Does nothing
+    /// during another pass.
     pub(crate) fn begin_early_pass(&mut self, shared: &Shared) {
         if self.is_in_pass() {
             return;
@@ -274,7 +275,7 @@ impl Packer {
         Ok(Progress::Waiting(last_ticket))
     }
 
-    /// Writes and syncs the extents of a chunk, and sets the places of its packs.
+    /// Writes and syncs the extents of a chunk, and sets the disk locations of its packs.
     fn append(&mut self, shared: &Shared, batches: &mut [Batch]) -> Result<(), StorageError> {
         let extents = batches.iter().flat_map(|batch| &batch.extents);
         let chunk = extents.map(|it| &it[..]).collect::<Vec<_>>().concat();

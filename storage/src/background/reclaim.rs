@@ -36,7 +36,8 @@ const BLOB_BYTES_MIN: u64 = 16 << 20;
 /// RocksDB approximates the size of a range in whole blocks.
 const BLOCK_BYTES: u64 = 16 << 10;
 const PAUSE: Duration = Duration::from_millis(500);
-/// A survey that waited for a hung disk must not suspend the reclaimer long after it.
+/// Maximum pause, so that a scan that waited for a hung disk does not suspend the reclaimer long
+/// after the disk has recovered.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Within these limits, the pause after a survey is this multiple of its duration.
 const SURVEY_PAUSE_RATIO: u32 = 10;
@@ -218,7 +219,7 @@ impl Reclaimer {
     }
 }
 
-/// The minimum of dead bytes for a compaction, and the maximum of rewritten bytes per dead byte.
+/// Returns the minimum dead bytes for a compaction, and the maximum bytes rewritten per dead byte.
 fn thresholds(table: u64, pressure: Pressure) -> (u64, u64) {
     match pressure {
         Pressure::None => (table / 4, 2),
@@ -284,7 +285,7 @@ fn gaps(
     Ok(gaps)
 }
 
-/// The part of a log that the packer has passed. `key` and `value` are the log's first record.
+/// Returns the packed prefix of a log as a gap. `key` and `value` are the log's first record.
 fn packed_part(shared: &Shared, key: &[u8], value: &[u8]) -> Option<Gap> {
     // An entry in a blob file keeps its key, however small it is.
     let group = keys::group_of(key).filter(|_| blob_bytes(&shared.index.db) == 0)?;

@@ -16,7 +16,7 @@ use crate::limits::RECORD_OVERHEAD_BYTES;
 use crate::log::{GroupState, Write};
 use crate::planted_bugs::{IGNORE_REWRITES, MOVE_TRUNCATED};
 
-/// A change to the places of one group's entries.
+/// A change to the disk locations of one group's entries.
 pub(super) struct Rewrite {
     pub(super) group: Arc<GroupLog>,
     /// The group's state before the index was read.
@@ -95,8 +95,8 @@ impl Rewrite {
         }
     }
 
-    /// Queues the change unless it is outdated. Returns a ticket and whether it is queued. The
-    /// ticket also follows every earlier write of the group.
+    /// Queues the change unless it is outdated. Returns a ticket, and whether the change was
+    /// queued. In either case, the ticket completes after every earlier write of the group.
     pub(super) fn queue(mut self, shared: &Shared) -> (u64, bool) {
         let bytes = self.weight();
         shared.writer.reserve(bytes);

@@ -1,4 +1,4 @@
-//! The time slices in which the jobs of the housekeeping thread take turns.
+//! Time slicing for the jobs of the housekeeping thread.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ pub(crate) enum Progress {
     Waiting(u64),
 }
 
-/// Repeats `step` until it returns `false` or `time` is over. Returns whether work is left.
+/// Repeats `step` until it returns `false` or `time` has elapsed. Returns whether work is left.
 pub(super) fn repeat(
     time: Duration,
     mut step: impl FnMut() -> Result<bool, StorageError>,

@@ -1,8 +1,9 @@
 //! Lists the live payloads of a complete segment, and frees its dead pages, in bounded steps.
 //!
-//! The index changes between the steps, but a complete segment never gains a payload. The list can
-//! therefore only have too many payloads. A slice that replaces a pack has a lower key than the
-//! pack, so a step continues right after the last key that was read, and not at the next key.
+//! The index changes between steps, but a complete segment never gains a payload. The list may
+//! therefore include dead payloads, but never omits a live payload. A slice that replaces a pack
+//! has a lower key than the pack, so a step resumes right after the last key that was read, and not
+//! at the next key.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -200,7 +201,7 @@ impl Survey {
     }
 }
 
-/// The bytes of a file that one step frees. It is a multiple of the page size.
+/// Returns the size of the file range that one step frees. It is a multiple of the page size.
 pub(super) fn window_bytes(shared: &Shared) -> u64 {
     let bytes = (shared.sizes.segment_bytes / 2).clamp(1, PUNCHED_BYTES_MAX);
     bytes.next_multiple_of(RECORDS_START).into()
@@ -211,7 +212,8 @@ pub(super) fn write_watermark(shared: &Shared) -> Result<(), StorageError> {
     (shared.housekeeper.write_watermark(&shared.index.db)).map_err(freeing)
 }
 
-/// Frees the pages of a segment from `from` on that no range of `live` uses. The ranges ascend.
+/// Frees the pages of a segment, starting at offset `from`, that no range in `live` uses. The
+/// ranges must be in ascending order.
 pub(super) fn release(
     shared: &Shared,
     segment: u32,

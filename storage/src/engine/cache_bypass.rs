@@ -10,7 +10,7 @@ use crate::journal::Route;
 use crate::limits::LAGGING_READ_BYTES_MIN;
 
 const WINDOW: Duration = Duration::from_secs(1);
-/// The page cache is bypassed if filling it would take more than this in a [`WINDOW`].
+/// Maximum time per [`WINDOW`] for copying records to the page cache before it is bypassed.
 const COPY_TIME_MAX: Duration = Duration::from_millis(50);
 /// The page cache is filled for this long after a reader has lagged.
 const READER_LIFETIME: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const SAMPLE_DECAY: f64 = 0.875;
 #[derive(Default)]
 pub(super) struct CacheBypass {
     window_start: Option<Instant>,
-    /// The time that the records of this window took, or would have taken, in the page cache.
+    /// The actual or estimated time to copy this window's records to the page cache.
     copy_time: Duration,
     /// Whether that time exceeded its limit in the previous window.
     was_costly: bool,

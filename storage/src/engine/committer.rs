@@ -53,9 +53,9 @@ pub(crate) struct Committer {
     ticket: u64,
     /// No record is written until this ticket is indexed.
     barrier: u64,
-    /// Each group's last ticket that is left to the indexer to complete. It may be indexed already.
+    /// Each group's last ticket that the indexer must complete. The ticket may already be indexed.
     deferred: HashMap<GroupId, u64>,
-    /// The last ticket and the bytes of changes of each record. May include indexed records.
+    /// Each record's last ticket and the size of its index changes. May include indexed records.
     unindexed: VecDeque<(u64, u64)>,
     /// The total bytes of changes in `unindexed`.
     unindexed_bytes: u64,
@@ -145,8 +145,8 @@ impl Committer {
         if self.must_wait_for(shared, &record, indexed) {
             self.barrier = self.ticket;
         }
-        // This precedes the index update, so that the watermark can cover any deletion visible in
-        // the index.
+        // Report the sync before the index update, so that the watermark can cover any deletion
+        // visible in the index.
         shared.housekeeper.synced(record.end, size.bytes);
         (shared.backlog).push(record, has_deferred || self.barrier == self.ticket);
         Ok(true)

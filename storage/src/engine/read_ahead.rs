@@ -20,8 +20,9 @@ use crate::limits::{DISK_DEPTH_BYTES_MAX, DISK_DEPTH_BYTES_MIN};
 
 /// Requests beyond this number are dropped.
 const REQUESTS_MAX: usize = 128;
-/// A log is read ahead only if it was read within the last N reads, which bounds the prefetched
-/// bytes. A reader of more logs would return too late, when the prefetched pages may be evicted.
+/// Read-ahead applies only to a log that was read within the last N reads, which bounds the
+/// prefetched bytes. A reader of more than N logs would return to each log too late: the prefetched
+/// pages may be evicted by then.
 const RECENT_READS: usize = 16;
 /// One request loads at most this many pieces.
 const PIECES_MAX: usize = 256;

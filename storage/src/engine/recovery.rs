@@ -131,8 +131,8 @@ fn check_segments(index: &Index, flushed: Position, pack_segments: &[u32]) -> Re
     Ok(())
 }
 
-/// The segments before `end` that have a key in the database, but no file. Reads only the gaps
-/// between the files, since the values are large.
+/// Returns the segments before `end` that have a key in the database, but no file. Scans only the
+/// segment numbers without a file, because the values are large.
 fn keys_without_files(index: &Index, end: u32) -> Result<Vec<u32>, rocksdb::Error> {
     let (mut found, mut from) = (Vec::new(), 0);
     let numbers = index.segments.numbers().into_iter();

@@ -101,7 +101,8 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// Whether this write changes files of the database. No later write may precede that change.
+    /// Whether this write adds or deletes database files. No later write may be applied before the
+    /// files have changed.
     pub(crate) fn changes_files(&self) -> bool {
         self.table.is_some() || self.empties_tables || self.runs_removed().is_some()
     }

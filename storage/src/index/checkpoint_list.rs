@@ -4,9 +4,9 @@
 //! therefore has a *marker*: a key without a value, which is written and deleted with it.
 //!
 //! An earlier release ignores the markers, so they can be missing or stale. Such a release deletes
-//! checkpoints only from the oldest ones on, or when it adds a newest one. The markers are used if
-//! they agree with the checkpoints at both ends. Otherwise all checkpoints are read, and the
-//! group's next state change corrects the markers.
+//! checkpoints only oldest first, or when it adds a new checkpoint. The markers are used if they
+//! agree with the checkpoints at both ends. Otherwise all checkpoints are read, and the group's
+//! next state change corrects the markers.
 
 use rocksdb::{ColumnFamilyRef, WriteBatch};
 
@@ -95,7 +95,7 @@ pub(crate) fn read(
     Ok((indexes, Some(Box::new(corrections))))
 }
 
-/// Returns the indexes in the first `count_max` keys of a kind, from the index `from` on.
+/// Returns the indexes of up to `count_max` keys of `kind`, starting at the index `from`.
 fn scan(
     reader: &Reader<'_>,
     group: GroupId,

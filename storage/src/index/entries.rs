@@ -173,7 +173,8 @@ impl Reader<'_> {
                     None => return Ok(()),
                 }
             };
-            // A background job may have moved the entry and freed its place since it was listed.
+            // Since the listing, a background job may have moved the entry and freed its old
+            // location.
             let current = self.piece(group, failure.index).ok().flatten();
             let has_moved = current.is_some_and(|piece| piece != listing.pieces[failure.at]);
             if !has_moved || READ_STALE_PLACE.is_planted() {

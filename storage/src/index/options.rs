@@ -155,8 +155,9 @@ fn family(cache: &Cache, sizes: &Sizes) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_block_size((sizes.table_bytes / 4).min(16 << 10) as usize);
-    // Otherwise the indexes of all open tables stay in memory, outside the cache. Two levels keep a
-    // cache miss small. There are no Bloom filters, because nearly all reads are seeks.
+    // Index blocks go into the block cache. Otherwise the indexes of all open tables would stay in
+    // memory. A two-level index keeps the read after a cache miss small. There are no Bloom
+    // filters, because nearly all reads are seeks.
     table.set_cache_index_and_filter_blocks(true);
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     let mut family = Options::default();

@@ -1,7 +1,7 @@
 //! Tracks the RocksDB tables for which the device has returned an I/O error.
 //!
 //! One such error does not prove data loss: network storage returns it during a short outage. The
-//! owner of the store therefore has these tables read again at intervals, and acts on a lasting
+//! owner of the store therefore retries these tables periodically, and acts on a persistent
 //! failure. A table is forgotten once it is completely readable, or deleted.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::error::{ReadFailure, StorageError, unreadable_table};
 
 const READ_BYTES: usize = 256 << 10;
 
-/// The number of each table, and the position up to which it has been read again.
+/// Maps each table's file number to the position up to which the table has been read again.
 #[derive(Default)]
 pub(crate) struct UnreadableTables(Mutex<BTreeMap<u64, u64>>);
 

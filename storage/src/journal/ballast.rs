@@ -68,7 +68,7 @@ impl Ballast {
         Ok(ballast)
     }
 
-    /// Bytes that the ballast will take when it is created. No other writer may count on them.
+    /// Bytes that the ballast has yet to allocate. Other writers must not use this space.
     pub(crate) fn missing_bytes(&self) -> u64 {
         match *self.state.lock().unpoisoned() {
             State::Missing => self.bytes,
@@ -95,8 +95,8 @@ impl Ballast {
         Ok(())
     }
 
-    /// Reserves a part of the space that a startup has left, so that another startup can follow on
-    /// a disk that stays full. The rest is for deletions.
+    /// Reserves part of the space that is free after startup, so that the next startup succeeds
+    /// even if the disk stays full. The remaining space is for deletions.
     pub(crate) fn restore_part(&self) -> io::Result<()> {
         let mut state = self.state.lock().unpoisoned();
         if *state == State::Missing {

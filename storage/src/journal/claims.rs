@@ -1,7 +1,8 @@
 //! The ranges that are being loaded from the device.
 //!
-//! A page that is being read looks like a missing one. Without claims, each concurrent reader of a
-//! range would count it against the limits on device reads, and would cause a pause of its own.
+//! A page that is still being read looks like a page cache miss. A reader therefore *claims* the
+//! range that it loads. Otherwise each concurrent reader would count the range against the limits
+//! on device reads, and would cause an additional throttling pause.
 
 use std::sync::{Condvar, Mutex};
 
@@ -42,7 +43,7 @@ impl Claims {
         })
     }
 
-    /// Waits while the range is being loaded. The caller must have no claim and no turn.
+    /// Waits while the range is being loaded. The caller must hold no claim and no read permit.
     pub(super) fn wait_for(&self, range: Place) {
         let ranges = self.ranges.lock().unpoisoned();
         let waited = (self.released).wait_while(ranges, |ranges| is_claimed(ranges, range));

@@ -33,8 +33,8 @@ pub(crate) enum Content {
     Displaced { segment: u32, bytes: u64 },
 }
 
-/// Returns the last index of the pack whose first index is in `contents[at]`. It is in the previous
-/// item if the record itself contains the pack, and otherwise in the next item.
+/// Returns the last index of the pack whose first index is in `contents[at]`. The last index is in
+/// the previous item if the record itself contains the pack, and otherwise in the next item.
 pub(super) fn end_of_pack(contents: &[Content], at: usize, is_in_record: bool) -> u64 {
     match contents.get(if is_in_record {
         at.wrapping_sub(1)

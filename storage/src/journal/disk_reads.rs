@@ -25,7 +25,7 @@ const WRITE_BOUND_RECORD_BYTES: usize = 256 << 10;
 /// Reads resume after this time, however slow the disk is.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Grants turns to read from the device, one waiter at a time.
+/// Grants read permits (`Turn`) for the device, one waiter at a time.
 #[derive(Debug, Default)]
 pub(super) struct DiskReads {
     /// Held by the next reader in line, so that only one of possibly hundreds of waiters is woken.
@@ -38,9 +38,9 @@ pub(super) struct DiskReads {
 struct State {
     /// Bytes that are being read.
     bytes: usize,
-    /// The number of turns granted since startup.
+    /// The number of permits granted since startup.
     turns: u64,
-    /// When the last turn ended.
+    /// When the last permit was released.
     read: Option<Instant>,
     depth: ReadDepth,
     /// Moving average of the size of a journal record.
@@ -89,7 +89,7 @@ impl DiskReads {
         state.depth.bytes(state.has_writes(Instant::now())) >= DISK_DEPTH_BYTES_INITIAL
     }
 
-    /// Waits for a turn to read from the device. The turn may grant fewer bytes than `wanted`.
+    /// Waits for a permit to read from the device. The permit may cover fewer bytes than `wanted`.
     pub(super) fn take(&self, wanted: usize) -> Turn<'_> {
         let _next = self.next.lock().unpoisoned();
         let mut state = self.state.lock().unpoisoned();
@@ -99,7 +99,7 @@ impl DiskReads {
                 None => state = self.ended.wait(state).unpoisoned(),
             }
         };
-        // No other reader gets a turn during the pause.
+        // No other reader gets a permit during the pause.
         let pause = (state.pause_end).map(|end| end.saturating_duration_since(Instant::now()));
         drop(state);
         std::thread::sleep(pause.unwrap_or_default());
@@ -164,8 +164,8 @@ impl Turn<'_> {
         self.bytes
     }
 
-    /// Adds a request to this turn if the request fits and no other reader is waiting. Returns the
-    /// granted bytes.
+    /// Adds a request to this permit if the request fits and no other reader is waiting. Returns
+    /// the granted bytes.
     pub(super) fn extend(&mut self, wanted: usize) -> Option<usize> {
         let _next = self.reads.next.try_lock().ok()?;
         let mut state = self.reads.state.lock().unpoisoned();

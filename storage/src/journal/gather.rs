@@ -1,4 +1,4 @@
-//! Reads several places into one buffer, within the limits on device reads.
+//! Reads several journal locations into one buffer, within the limits on device reads.
 //!
 //! A small range in the page cache takes one system call. A large range that is not cached is read
 //! with direct I/O, if the device is fast and [no other reader](super::sharing) follows. All other
@@ -32,21 +32,21 @@ fn space(range: Place) -> usize {
     }
 }
 
-/// The places to read. They fit into a slab, unless the first one alone is larger.
+/// The locations to read. They fit into a slab, unless the first location alone is larger.
 #[derive(Default)]
 pub(crate) struct Gather {
-    /// Each range covers consecutive places, and takes one system call.
+    /// Each range covers consecutive locations, and takes one system call.
     ranges: Vec<Place>,
-    /// The range of each place, and the place's offset within it.
+    /// For each location: the index of its range, and its offset within that range.
     places: Vec<(usize, usize)>,
     /// The size of the buffer.
     bytes: usize,
 }
 
-/// The places that were read. They are not verified.
+/// The data that was read. Its checksums are not verified yet.
 pub(crate) struct Gathered {
     pub(crate) buffer: Buffer,
-    /// The position of each place in the buffer.
+    /// The position of each location in the buffer.
     pub(crate) starts: Vec<usize>,
     /// The position of the reserved bytes.
     pub(crate) reserved: usize,
@@ -62,7 +62,7 @@ impl Gather {
         fits
     }
 
-    /// Adds a place. Returns whether it fits.
+    /// Adds a location. Returns whether it fits.
     pub(crate) fn add(&mut self, place: Place) -> bool {
         let last = self.ranges.last().copied();
         let (range, replaced) = match last.and_then(|last| last.join(place)) {
@@ -101,11 +101,12 @@ impl Segments {
             starts.push(start);
             let part = start..start + range.bytes as usize;
             if is_direct && is_large(range) {
-                // A probe that misses is a device read, so the first miss decides for all ranges.
+                // A page cache probe that misses causes a device read. After the first miss, the
+                // remaining ranges therefore count as uncached.
                 let probed = (!is_cold).then(|| loader.missing_byte(range)).flatten();
                 is_cold |= probed.is_some();
                 if is_cold {
-                    // A thread must not wait for a turn while it has one.
+                    // A thread must not wait for a read permit while it holds one.
                     loader.wait();
                     let pages = &mut memory[start - range.offset as usize % PAGE_BYTES..];
                     is_direct = self.read_direct(range, pages).is_ok();

@@ -5,8 +5,8 @@
 //! logs and escape the limits. [`super::claims`] keeps concurrent readers from counting a range
 //! twice, and [`super::windows`] replaces many small reads with a large one.
 //!
-//! To avoid deadlocks, a loader releases its turn before it waits for another turn. It releases its
-//! turn and its claims before it waits for another loader's claim.
+//! To avoid deadlocks, a loader releases its read permit (`Turn`) before it waits for another
+//! permit. It releases its permit and its claims before it waits for another loader's claim.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::segments::Segments;
 use crate::limits::{DISK_READ_BYTES_MIN, READ_AHEAD_BYTES};
 
 impl Segments {
-    /// Loads the places that are not in memory. The read that follows reports any error.
+    /// Loads the locations that are not in the page cache. The subsequent read reports any error.
     pub(crate) fn load(&self, places: impl Iterator<Item = Place>) {
         let (mut places, mut loader) = (places.peekable(), Loader::new(self));
         while let Some(mut range) = places.next() {
@@ -47,14 +47,14 @@ impl Segments {
     }
 }
 
-/// Loads the ranges of one read. The requests of one turn are in flight together. Dropping the
-/// loader waits for them.
+/// Loads the ranges of one read. The requests of one read permit are in flight together. Dropping
+/// the loader waits for them.
 pub(super) struct Loader<'a> {
     segments: &'a Segments,
     /// The segment of the last range. Its file is not reused while it is held.
     open: Option<(Arc<Segment>, Arc<dyn DeviceFile>)>,
     turn: Option<Turn<'a>>,
-    /// The file and the last byte of each request of the turn.
+    /// The file and the last byte of each request under the current permit.
     requests: Vec<(Arc<dyn DeviceFile>, u64)>,
     /// The ranges that are requested completely.
     claims: Vec<Claim<'a>>,
@@ -133,7 +133,7 @@ impl<'a> Loader<'a> {
         probes.take(pages as usize).find(|at| !file.is_cached(*at))
     }
 
-    /// Requests a range in as many turns as it needs.
+    /// Requests a range, with as many read permits as it needs.
     fn request(&mut self, range: Place) {
         let Ok(file) = self.file(range.segment).cloned() else {
             return;
@@ -153,7 +153,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Waits for the requests, and releases the turn and the claims.
+    /// Waits for the requests, and releases the read permit and the claims.
     pub(super) fn wait(&mut self) {
         for (file, last_byte) in self.requests.drain(..) {
             if let Err(error) = file.read(last_byte, 1) {

@@ -65,7 +65,7 @@ impl Cold {
         entries.map(|at| self.place(at * bytes, bytes)).collect()
     }
 
-    /// Reads places as one block, and compares them.
+    /// Reads journal locations as one block, and checks their contents.
     fn read(&self, places: &[Place]) {
         let mut gather = Gather::default();
         assert!(places.iter().all(|place| gather.add(*place)));

@@ -166,8 +166,8 @@ impl Journal {
         self.end
     }
 
-    /// The size limit of the next record. A large record ends with its segment, so that it does not
-    /// leave much of the segment unused.
+    /// The maximum size of the next record. A large record is limited to the rest of the current
+    /// segment, so that little of the segment stays unused.
     pub(crate) fn record_bytes_max(&self) -> usize {
         let available = self.segment_bytes.saturating_sub(self.end.offset) as usize;
         let available = if self.current.is_some() && available >= WRITE_BATCH_BYTES_MAX {
@@ -202,8 +202,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Appends a record with its changes to the database. Returns the route that its payloads took,
-    /// which is the page cache if direct I/O is not possible.
+    /// Appends a record with its changes to the database. Returns how the payloads were written:
+    /// the page cache is the fallback if direct I/O is not possible.
     pub(crate) fn write(
         &mut self,
         record: &Record<'_>,

@@ -28,8 +28,9 @@ const DEAD_FRACTION_MIN: u64 = 4;
 const ALL_DEAD_FRACTION_MIN: u64 = 6;
 /// A segment that is at most 1/N live after packing is always collected.
 const LIVE_FRACTION_AFTER_PACKING: u64 = 8;
-/// Under pressure, a segment is examined again when another 1/N of it may be dead. Under critical
-/// pressure, 1/N is enough to move its payloads, and any deletion is enough to examine it.
+/// Under disk pressure, a segment is examined again when another 1/N of it may be dead. Under
+/// critical pressure, its payloads are moved once 1/N is dead, and it is examined after any
+/// deletion.
 const DEAD_FRACTION_MIN_UNDER_PRESSURE: u64 = 50;
 
 /// The deleted payloads of a group.
@@ -193,7 +194,7 @@ impl Occupancy {
         self.segments.entry(segment).or_default();
     }
 
-    /// Restores the stored holdings of the segment in the middle of which the replay starts.
+    /// Restores the stored holdings of a segment, for a replay that starts in its middle.
     pub(crate) fn resume(&mut self, segment: u32, stored: &[u8]) {
         self.written.insert(segment, Holdings::from_stored(stored));
     }
@@ -366,7 +367,8 @@ impl Occupancy {
     }
 
     /// Returns the `stored` ranges of a segment that are not deleted, by group and index. Updates
-    /// the segment's estimate, which is current as of this number of `deletions`.
+    /// the segment's estimate, and records `deletions` as the deletion count at which the estimate
+    /// was made.
     pub(crate) fn estimate(
         &mut self,
         segment: u32,
@@ -472,7 +474,7 @@ impl Occupancy {
             }
             let is_small = |part: u64| part * DEAD_FRACTION_MIN_UNDER_PRESSURE < bytes;
             let is_movable = can_move && Victim::is_worth_moving(dead, bytes, pressure);
-            // On a large disk, a small part of every segment can be many times the reserve.
+            // On a large disk, a little dead space per segment can total many times the reserve.
             let needs_holes =
                 pressure == Pressure::Critical && !is_movable && known.unexamined() > Some(0);
             let may_move = pressure == Pressure::None

@@ -1,15 +1,17 @@
 //! Adapts the limits on device reads to the device. The code is pure.
 //!
-//! The *depth* is the number of bytes that may be read at a time. It grows while reads complete
-//! quickly. While the journal is written, a second limit applies: it rises only while syncs during
-//! reads take little longer than syncs without reads. At its lowest, reads also pause.
+//! The *depth* is the maximum number of bytes being read at a time. It grows while reads complete
+//! quickly. While the journal is written, a second limit applies, which is set by a *level*. The
+//! level rises only while concurrent reads barely slow down syncs. At the lowest levels, reads also
+//! pause.
 
 use std::time::Duration;
 
 use crate::limits::{DISK_DEPTH_BYTES_INITIAL, DISK_DEPTH_BYTES_MAX, DISK_DEPTH_BYTES_MIN};
 
-/// The depth doubles after a full read that is faster than this, and halves after one that takes
-/// twice as long. It bounds the wait of the first write after an idle time.
+/// The depth doubles after a read that is faster than this, if over half of the depth was in use.
+/// It halves after a read that takes more than twice as long. This bounds the wait of the first
+/// write after an idle period.
 const READ_TIME: Duration = Duration::from_millis(4);
 /// The pause after a read at each of the lowest levels, as a multiple of the read's duration.
 const PAUSE_RATIOS: [f64; 2] = [3.0, 1.0];

@@ -44,7 +44,7 @@ impl Place {
         self.segment == other.segment && self.offset <= other.offset && other.end() <= self.end()
     }
 
-    /// The range that covers both places, if `next` follows closely.
+    /// The range that covers both locations, if `next` follows closely.
     pub(super) fn join(self, next: Place) -> Option<Place> {
         let gap = u64::from(next.offset).checked_sub(self.end())?;
         let bytes = u32::try_from(next.end() - u64::from(self.offset)).ok()?;
@@ -91,7 +91,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Adds an entry's payload, or the extent of a pack that ends at `index`. Returns its place.
+    /// Adds an entry's payload, or the extent of a pack that ends at `index`. Returns its location.
     pub(crate) fn add_payload(
         &mut self,
         group: GroupId,

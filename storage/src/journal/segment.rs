@@ -18,8 +18,8 @@ use crate::planted_bugs::REUSE_UNRECOGNIZED_FILES;
 const MAGIC: [u8; 8] = *b"DRAVEJR1";
 /// The magic of a pack segment.
 const PACKS_MAGIC: [u8; 8] = *b"DRAVEPK1";
-/// Magic, number, number and end of the previous segment, random bytes, and a checksum of these
-/// fields.
+/// Magic, segment number, the previous segment's number and end, random bytes, and a checksum of
+/// these fields.
 const HEADER_BYTES: usize = 8 + 4 + 4 + 4 + 16 + 4;
 /// Position of the first record. Later writes never touch the page that holds the header.
 pub(crate) const RECORDS_START: u32 = 4096;

@@ -2,8 +2,9 @@
 //!
 //! Small entries of all logs are interleaved until they are packed. A reader of one log needs a few
 //! pages of each *window* of the journal, and a reader of all logs needs nearly every page. The
-//! store cannot know which of them it serves, so it counts the small reads that miss the page
-//! cache. Once they have cost a window more than reading it whole, the next miss loads all of it.
+//! store cannot know which kind of reader it serves, so it counts the small reads that miss the
+//! page cache. Once the misses in a window have cost more than one read of the whole window, the
+//! next miss loads the whole window.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -15,7 +16,8 @@ use crate::limits::{DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN};
 
 /// Small enough that a window is read with one request under any limit on device reads.
 const WINDOW_BYTES: u32 = DISK_DEPTH_BYTES_MIN as u32;
-/// Misses before a whole window is read. At 3,000 IOPS and 125 MB/s, 6 misses cost as much.
+/// Number of misses before a whole window is read. At 3,000 IOPS and 125 MB/s, 6 misses cost as
+/// much as reading the window.
 const MISSES_MAX: u8 = 8;
 /// The count starts again after this time without a miss.
 const MISS_LIFETIME: Duration = Duration::from_secs(2);

@@ -20,7 +20,7 @@ use crate::index::keys::{self, END_MAX, INDEX_MAX};
 use crate::journal::Place;
 use crate::limits::RECORD_OVERHEAD_BYTES;
 
-/// First index, term, end, tags, payload bytes, checksum, place.
+/// First index, term, end, tags, payload bytes, checksum, location.
 const VALUE_BYTES: usize = 4 * 8 + 2 * 4 + 12;
 
 /// The index record of a pack, or of a slice.
@@ -47,7 +47,7 @@ fn tag_bit(tag: u8) -> u64 {
 }
 
 impl Pack {
-    /// The place of a range of the extent.
+    /// The journal location of a range of the extent.
     pub(crate) fn part(&self, bytes: std::ops::Range<u32>) -> Place {
         Place {
             segment: self.place.segment,

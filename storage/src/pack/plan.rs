@@ -137,7 +137,8 @@ mod tests {
         }
     }
 
-    /// The packs, as pairs of first and last piece, and the number of settled pieces.
+    /// Returns the packs, as pairs of first and last piece, and the number of pieces that need not
+    /// be examined again.
     fn planned(pieces: impl Iterator<Item = Piece>) -> (Vec<(usize, usize)>, usize) {
         let mut plan = Plan::new(Sizes::of(1 << 40, 16 << 20));
         pieces.for_each(|piece| plan.push(piece, true));

@@ -11,8 +11,8 @@ pub struct ScrubCursor {
     pub(super) family: Family,
     /// The next key to read; empty before the first group.
     pub(super) key: Vec<u8>,
-    /// The end of the current group's keys when the pass reached the group. Later writes wait for
-    /// the next pass, or the pass would never finish a busy group.
+    /// The end of the current group's keys when the pass reached the group. Later writes are
+    /// verified by the next pass. Otherwise a pass would never finish a busy group.
     pub(super) group_end: Vec<u8>,
 }
 

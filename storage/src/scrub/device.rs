@@ -106,7 +106,7 @@ impl<'a> DeviceReader<'a> {
         Ok(None)
     }
 
-    /// Returns the bytes of a place, or the reason why they are lost.
+    /// Returns the bytes at a journal location, or the reason why they are lost.
     fn read_or_loss(&mut self, place: Place) -> Result<Result<Bytes, EntryError>, StorageError> {
         self.reads += 1;
         match self.read(place) {

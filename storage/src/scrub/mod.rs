@@ -180,7 +180,7 @@ impl Shared {
 
     /// Makes ordinary reads see a payload that is corrupt on the device, by evicting its cached
     /// copies. An intact cached copy is written back. Returns `None` if the entry was deleted or
-    /// moved while it was read, so that its former place proves nothing.
+    /// moved during the read, because its old location may have been reused.
     fn expose(
         &self,
         reader: &Reader<'_>,

@@ -130,7 +130,7 @@ impl World {
         Ok(Reader::new(&process.shared.index).piece(group, index)?)
     }
 
-    /// Flips a bit at an offset within a place.
+    /// Flips a bit at an offset within a journal location.
     pub(super) fn flip(&self, place: Place, offset: u64) {
         let segment = self.process().shared.index.segments.get(place.segment);
         let mut state = self.device.state();

@@ -97,7 +97,8 @@ impl Process {
         let step = move || {
             let (shared, mut committer) =
                 (shared.upgrade().unwrap(), committer.lock().unpoisoned());
-            // The caller cannot return the error, so the run ends after one more try with space.
+            // The caller cannot return the error. Record it to end the run, and retry the step with
+            // unlimited disk space.
             let has_committed = committer.step(&shared).unwrap_or_else(|error| {
                 *failure.lock().unpoisoned() = Some(error);
                 device.state().capacity = u64::MAX;
@@ -196,7 +197,7 @@ impl Process {
         Ok(())
     }
 
-    /// Whether the packer plans no further visit, although a log has entries that it must visit.
+    /// Whether a log has entries that the packer must visit, but no packer pass is running or due.
     pub(super) fn packer_overlooks_entries(&self) -> bool {
         let packer = self.packer.lock().unpoisoned();
         if packer.is_in_pass() || packer.needs_pass() {

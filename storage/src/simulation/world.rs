@@ -267,7 +267,7 @@ impl World {
         ))
     }
 
-    /// Fills the disk, drops one of the equal groups, and expects producers to be served.
+    /// Fills the disk with groups of equal size, drops one group, and expects appends to resume.
     fn recover_from_a_full_disk(&mut self) -> Result<(), Violation> {
         let mut refusals = 0;
         while refusals < 2 {

@@ -98,7 +98,8 @@ impl Ledger {
     /// that are available to writers.
     pub fn measure(&self, measure: impl FnOnce() -> io::Result<DiskSpace>) -> io::Result<()> {
         let _one_at_a_time = self.measuring.lock().unpoisoned();
-        // The stages are read in the order in which bytes pass them, so that none is missed.
+        // Bytes are first granted, then queued, then written. Reading the counts in that order
+        // misses no bytes.
         let taken = self.taken.load(Ordering::Acquire);
         let waiting = self.waiting.load(Ordering::Acquire) as u64;
         let DiskSpace { total, free } = measure()?;

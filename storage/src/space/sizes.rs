@@ -11,7 +11,7 @@ use crate::limits::{
 const SEGMENTS_MIN: u64 = 64;
 /// A disk holds at least this many tables.
 const TABLES_MIN: u64 = 256;
-/// A pack takes this share of a small disk, because a purge frees only whole packs.
+/// On a small disk, a full pack is 1/N of the disk, because a purge frees only whole packs.
 const PACK_FRACTION: u64 = 2_048;
 const BALLAST_FRACTION: u64 = 50;
 const STEP_KEYS: usize = 2_048;

@@ -1,8 +1,8 @@
 //! Tracks partition ownership from the members' point of view.
 //!
-//! A claim's age is counted from the sending of the last heartbeat that confirmed it. While it is
-//! below the session timeout, the coordinator can't have assigned the partition to another member,
-//! however slow the machine is.
+//! A claim's age is the time since the member sent the last heartbeat that confirmed the claim.
+//! While the age is below the session timeout, the coordinator can't have assigned the partition to
+//! another member, however slow the machine is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

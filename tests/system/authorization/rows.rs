@@ -57,8 +57,9 @@ impl Row {
 }
 
 /// Returns all rows. Each required permission is an operation and a resource; `new` is a
-/// nonexistent topic. Without a permission that ends in `?`, the response omits names. Without any
-/// other, it has the resource's authorization error, or the error or text after `=`.
+/// nonexistent topic. If a permission that ends in `?` is missing, the response omits names. If any
+/// other permission is missing, the response has the resource's authorization error, or the error
+/// or text after `=`.
 #[rustfmt::skip] // one case per paragraph
 pub(super) fn rows() -> Vec<Row> {
     vec![

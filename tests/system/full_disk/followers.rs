@@ -138,14 +138,15 @@ fn a_full_follower_trims_its_compacted_prefix_before_the_deletion_reaches_it() {
         set_policy(&kafka, "delete");
         filler.write(95 * MIB);
     };
-    // All deleted records are in the prefix, so a purge of the Raft log frees nothing.
+    // All deleted records are in the compacted prefix, so purging the Raft log frees nothing.
     check_full_follower_catches_up(Shape::LARGE, fill, |kafka| {
         assert_eq!(kafka.delete_before(TOPIC, 420).0, code::NONE);
     });
 }
 
-/// Broker 3 writes the result of a round, and its disk fills with `bytes` more before any other
-/// broker finishes that round. Then the round is confirmed, and `free` is called.
+/// Broker 3 finishes a compaction round. Before any other broker finishes that round, `bytes` more
+/// are produced, which fills the disk of broker 3. Then the round is confirmed, and `free` is
+/// called.
 fn check_follower_that_fills_during_a_round(bytes: u64, free: impl FnOnce(&Kafka)) {
     let fill = |cluster: &Cluster, filler: &mut Filler| {
         let kafka = cluster.kafka();

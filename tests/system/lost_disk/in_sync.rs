@@ -97,8 +97,8 @@ fn with_a_follower_that_cannot_catch_up(flags: &[&str]) -> Cluster {
 #[test]
 fn a_new_leader_does_not_assume_that_its_followers_are_in_sync() {
     let mut cluster = with_a_follower_that_cannot_catch_up(&[]);
-    // No broker has a record of broker 3's lag, and the next leader never observes broker 3 as
-    // down.
+    // After the restart, no broker remembers broker 3's lag, and the next leader never observes
+    // broker 3 as down.
     cluster.node_mut(1).kill();
     cluster.node_mut(2).kill();
     for broker in [3, 1, 2] {

@@ -112,7 +112,8 @@ fn new_producers_that_reuse_source_producer_ids_lose_no_records() {
     theirs.create("orders", 1, &[]);
     let ids = [(); 3].map(|()| ours.producer_id().unwrap().0);
     let batch = |value, id, epoch| Batch::of(&[("key", value)]).by(id, epoch, 0).encode();
-    // An equal source epoch could make a new batch a duplicate, and a higher one could fence it.
+    // If the source's producer state were kept, an equal producer epoch could make a new batch a
+    // duplicate, and a higher epoch could fence the new producer.
     for (id, epoch) in ids.into_iter().zip([0, 9, 0]) {
         append(&theirs, "orders", batch("old", id, epoch));
     }

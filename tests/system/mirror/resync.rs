@@ -1,4 +1,4 @@
-//! Persistent stops, the restart of an initial copy, and `mirror resync`.
+//! Partitions whose mirroring stays stopped, the restart of an initial copy, and `mirror resync`.
 
 use drave_metadata::mirror_api::ProblemKind;
 use kafka_protocol::messages::MetadataRequest;

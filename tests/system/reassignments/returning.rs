@@ -24,8 +24,8 @@ enum Victim {
     Target,
 }
 
-/// The Raft group is young, so the first membership that a new replica replays is that of the
-/// initial voters.
+/// The Raft group was created recently, so the first membership that a new replica replays is that
+/// of the initial voters.
 fn check_moves_back(replicas: i16, victim: Victim) {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();

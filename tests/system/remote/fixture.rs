@@ -1,4 +1,4 @@
-//! A cluster with its bucket.
+//! A test cluster and its remote storage bucket.
 
 use std::fs;
 use std::time::{Duration, Instant};

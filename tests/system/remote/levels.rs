@@ -17,7 +17,7 @@ use crate::mirror::assert_mentions;
 use crate::topics::configs::alter;
 use crate::upgrade::{newest_level, unpack};
 
-/// The first level with remote storage.
+/// The first feature level with remote storage.
 pub(crate) const REMOTE_STORAGE: i16 = 10;
 /// Enough blocks to fill an index page.
 const BLOCKS: i64 = 50;

@@ -445,7 +445,8 @@ fn a_transaction_is_restored_with_its_offsets_or_not_at_all() {
     source
         .kafka
         .produce(names[0], 0, Batch::of(&[("key", "plain")]).encode());
-    // The restore point still needs the deleted records, which the group had not consumed then.
+    // The restore point still needs the deleted records, which the group had not consumed at that
+    // time.
     source.topic(names[0]).wait_uploaded();
     assert_eq!(source.kafka.delete_before(names[0], 2).0, code::NONE);
     let has_all = |it: &PartitionBackup| {

@@ -69,7 +69,7 @@ fn a_cluster_restore_includes_the_schemas_and_skips_the_ids_that_may_be_lost() {
 
 #[test]
 fn every_catalog_contains_the_schemas_of_its_records() {
-    // With this interval, records wait for 16 s for a slow upload of their schemas.
+    // With this interval, a backup of records waits up to 16 s for a slow upload of their schemas.
     let (site, registry) = start(&["--remote-backup-interval-ms=8000"]);
     let orders = site.create("orders", &[]);
     // The end of the registry's log before each record.

@@ -80,8 +80,8 @@ impl Topic {
         vec![(end..end + count, checksum)]
     }
 
-    /// Appends a record that a restore leaves in the bucket, together with all earlier ones. A
-    /// restore downloads the small blocks at the end of a log.
+    /// Appends a large record. A restore downloads only the small blocks at the end of a log, so
+    /// this record and all earlier records stay in the bucket.
     pub(super) fn write_large(&self) -> Log {
         let written = self.write_batches(1, LARGE_BYTES);
         self.wait_uploaded();

@@ -11,8 +11,8 @@ use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::ledger::wait_in_sync;
 
-/// Environment variable with the path of that version's binary, which `scripts/earlier fdec004`
-/// builds. If it is set, the test first rewrites the directories.
+/// Environment variable with the path of the last binary without feature levels, which
+/// `scripts/earlier fdec004` builds. If it is set, the test first rewrites the directories.
 const BEFORE_LEVELS: &str = "TEST_BEFORE_LEVELS";
 const TRIMMED: &str = "trimmed";
 /// Number of records in the trimmed log, including the deleted ones.

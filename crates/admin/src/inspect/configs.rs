@@ -106,7 +106,7 @@ pub struct EffectiveConfig {
     pub source: Source,
 }
 
-/// Returns the configs of `owner` that differ from their defaults, sorted by name.
+/// Returns the explicitly set configs of `owner`, sorted by name.
 pub async fn changed(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<EffectiveConfig>> {
     let mut configs = all(cluster, owner).await?;
     configs.retain(|config| config.source != Source::Default);

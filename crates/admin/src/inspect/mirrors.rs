@@ -187,7 +187,7 @@ pub fn late_writes(mirror: &Description) -> impl Iterator<Item = &Problem> {
         .filter(|it| it.kind == ProblemKind::Diverged)
 }
 
-/// A problem of a mirror, or the problems of partitions that have the same kind and remedy.
+/// A mirror-wide problem, or a set of partition problems with the same kind and remedy.
 #[derive(Debug, Serialize)]
 pub struct Fault {
     /// The problem of the first affected partition. The other partitions can report different

@@ -108,7 +108,7 @@ impl Printer {
         Ok(())
     }
 
-    /// Like [`Printer::print`], with JSON in place of the keys and values that name a schema.
+    /// Like [`Printer::print`], but decodes schema-encoded keys and values to JSON.
     pub fn print_decoded<'a>(
         &'a mut self,
         output: &'a mut dyn Write,

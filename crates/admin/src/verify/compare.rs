@@ -1,4 +1,5 @@
-//! Compares the spans of a partition's replicas and decides which replicas are wrong. Pure.
+//! Compares the scanned offset ranges (spans) of a partition's replicas, and decides which replicas
+//! have diverged. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

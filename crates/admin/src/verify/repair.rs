@@ -3,7 +3,8 @@
 //! A replica that applied a wrong entry may also have wrong offsets, indexes, producer state and
 //! compacted records, so it is replaced as a whole, by two ordinary reassignments. The first
 //! removes the minority, whose brokers then delete their data. The second adds those brokers again,
-//! and the leader, which is now one of the majority, fills them. The partition stays available.
+//! and they replicate the log from the leader, which now belongs to the majority. The partition
+//! stays available.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -45,8 +45,8 @@ pub fn local_security(properties: &Properties, resolve: Resolve<'_>) -> anyhow::
     .security()
 }
 
-/// Returns the security settings that are in use, with placeholders resolved and stores as
-/// unencrypted PEM. The result is empty for PLAINTEXT.
+/// Returns the security settings that are in use. Placeholders are resolved, and keystores and
+/// truststores are converted to unencrypted PEM. The result is empty for PLAINTEXT.
 pub fn portable(properties: &Properties, resolve: Resolve<'_>) -> anyhow::Result<Properties> {
     let client = Client::read(Settings {
         properties,

@@ -1,4 +1,4 @@
-//! Tokens that are accepted and refused, signed with keys that the tests generate.
+//! Tests of token validation. The tokens are signed with keys that the tests generate.
 
 use std::fs;
 use std::path::Path;

@@ -181,8 +181,8 @@ impl Cached {
         found.as_ref().map(|found| found.client.clone())
     }
 
-    /// Returns the cached client, after looking it up again if the version or the names have
-    /// changed.
+    /// Returns the cached client. Repeats the lookup first if the quota version, the user or the
+    /// client id has changed.
     pub(super) fn client_of(
         &self,
         version: u64,

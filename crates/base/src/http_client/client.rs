@@ -88,8 +88,8 @@ impl Client {
         })
     }
 
-    /// After a response, a second task returns the connection to hyper-util's pool. A request that
-    /// overtook that task would open another connection.
+    /// Waits for the task that returns the connection to hyper-util's pool after a response. A
+    /// request sent before that task finishes would open another connection.
     async fn settle(&mut self) {
         let settled = poll_fn(|context| {
             let tasks = &mut self.tasks.lock().unpoisoned().0;

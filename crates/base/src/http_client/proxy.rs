@@ -1,7 +1,7 @@
 //! Chooses the proxy for a URL.
 //!
-//! `HTTPS_PROXY` and `HTTP_PROXY` apply only on request. Container platforms set them for every
-//! process, and brokers that reach their object store directly must continue to do so.
+//! `HTTPS_PROXY` and `HTTP_PROXY` apply only if the operator opts in. Container platforms set them
+//! for every process, and brokers that reach their object store directly must continue to do so.
 
 use std::net::{IpAddr, Ipv6Addr};
 

@@ -1,4 +1,5 @@
-//! Requests through a proxy on loopback, which also plays the server. No name is looked up.
+//! Tests of requests through a mock proxy on loopback, which also acts as the server. The tests
+//! make no DNS lookups.
 
 use std::io;
 use std::sync::Arc;

@@ -33,8 +33,8 @@ pub(super) fn acknowledgements(history: &History) -> Vec<Acknowledgements> {
     partitions
 }
 
-/// Returns the partition's gaps in order. They cover the time from the first record to the stop
-/// of the producers; empty ones are left out.
+/// Returns the partition's gaps in order. The gaps cover the time from the first record until the
+/// producers stop. Empty gaps are omitted.
 pub(super) fn gaps(acknowledgements: &Acknowledgements, stopped_us: u64) -> Vec<Gap> {
     let Some(first_sent_us) = acknowledgements.first_sent_us else {
         return Vec::new();

@@ -1,8 +1,8 @@
 //! Measures the availability of a cluster from a history.
 //!
 //! **Gaps.** The gaps of a partition are the intervals between consecutive events: its first
-//! record, each acknowledgement, and the stop of the producers. A gap that begins before the stop
-//! and ends with a later acknowledgement counts in full. An unresponsive partition is
+//! record, each acknowledgement, and the time when the producers stop. A gap that begins before
+//! that time and ends with a later acknowledgement counts in full. An unresponsive partition is
 //! indistinguishable from one that receives no records, so the numbers are meaningful only under a
 //! steady load on all partitions.
 //!

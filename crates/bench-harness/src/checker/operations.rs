@@ -12,10 +12,11 @@ use super::{Checker, describe};
 use crate::linearizable::{Call, CheckResult, Model, Stuck, check};
 use crate::operation::{Object, Operation, OperationKind};
 
-/// Limit for a search. A correct history of a thousand operations takes a few thousand steps.
+/// Maximum steps of a search. A correct history of a thousand operations takes a few thousand
+/// steps.
 const STEPS_MAX: u64 = 1_000_000;
 
-/// Limit for a search that only improves the description of a known violation.
+/// Maximum steps of a search that only improves the description of a known violation.
 const EXPLAIN_STEPS_MAX: u64 = 200_000;
 
 impl Checker<'_> {
@@ -92,8 +93,8 @@ fn check_topic(findings: &mut Findings, object: &Object, all: &[RecordedCall<'_,
         CheckResult::Linearizable(_) => return,
         joint => joint,
     };
-    // Reports each Metadata response that prevents an order on its own. There may be none: when
-    // two brokers contradict each other, either can be wrong.
+    // Report each Metadata response that alone makes the history non-linearizable. There may be no
+    // such response: when two brokers contradict each other, either can be wrong.
     let mut found = false;
     for read in reads {
         let (operation, _) = read;
@@ -119,8 +120,8 @@ fn check_topic(findings: &mut Findings, object: &Object, all: &[RecordedCall<'_,
     }
 }
 
-/// Checks with [`ForeseenOffset`], which can't locate a violation. To describe one, searches again
-/// with [`CommittedOffset`] for a limited time.
+/// Checks linearizability with [`ForeseenOffset`], which can't locate a violation. To describe a
+/// violation, searches again with [`CommittedOffset`] for a limited number of steps.
 fn check_offset(findings: &mut Findings, object: &Object, calls: &[RecordedCall<'_, OffsetStep>]) {
     let foreseen = ForeseenOffset::new(calls.iter().map(|(_, call)| &call.step));
     match search(&foreseen, calls, STEPS_MAX) {

@@ -78,7 +78,7 @@ fn describe((partition, offset, id): RecordAt) -> String {
 struct LostFetches {
     /// The send times of the fetches, by partition.
     sent_us: BTreeMap<u32, Vec<u64>>,
-    /// Longest time until a broker may have processed such a fetch. TCP doubles its retransmission
+    /// Maximum delay before a broker processes such a fetch. TCP doubles its retransmission
     /// timeout, so a segment can arrive as long after a fault as the fault lasted.
     late_us: u64,
 }

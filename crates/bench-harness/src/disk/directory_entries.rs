@@ -27,8 +27,8 @@ impl Tree {
         Ok(())
     }
 
-    /// A moved directory exists in one place only: when its old entry is removed durably, the
-    /// new one is durable too, and vice versa.
+    /// Keeps a moved directory under exactly one parent. The removal of its old entry and the
+    /// creation of its new entry become durable together.
     fn settle_moved(&mut self, moved: &BTreeSet<u64>) -> io::Result<()> {
         let mut done = Vec::new();
         for node in self.nodes.values_mut() {

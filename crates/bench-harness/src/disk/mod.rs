@@ -64,9 +64,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NamesPolicy {
-    /// Immediately and in order, as in a journaling file system at its best. File content does
-    /// not: a file that was renamed over another without a sync has the new name after a power
-    /// cut, but is empty.
+    /// Directory entries become durable immediately and in order, as in an ideal journaling file
+    /// system. File content still needs a sync: an unsynced file that was renamed over another has
+    /// the new name after a power cut, but is empty.
     #[default]
     Durable,
     /// Directory entries become durable when the directory is synced, which is all that POSIX

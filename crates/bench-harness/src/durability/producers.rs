@@ -1,4 +1,4 @@
-//! Producers that record the result of every record.
+//! Producers that log the outcome of every record in the history.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -171,7 +171,7 @@ impl RecordedWrites {
 }
 
 /// Writes until the scenario stops. A producer that fails permanently, for example on an invalid
-/// sequence, is replaced by one with a new number.
+/// sequence, is replaced by a producer with a new number.
 pub(super) async fn produce(
     task: ProducerTask,
     mut stop: watch::Receiver<bool>,

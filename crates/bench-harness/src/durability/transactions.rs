@@ -1,8 +1,8 @@
 //! Transactional producers that record how each transaction ended.
 //!
-//! A transaction ends when all its records are acknowledged. 20% of the transactions are aborted.
-//! After an error, the producer initialises its transactional id again. The cluster then aborts the
-//! open transaction, or completes it if the commit request had arrived.
+//! The producer ends a transaction once all its records are acknowledged. 20% of the transactions
+//! are aborted. After an error, the producer initialises its transactional id again. The cluster
+//! then aborts the open transaction, or completes it if the commit request had arrived.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};

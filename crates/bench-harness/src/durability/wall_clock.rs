@@ -35,8 +35,8 @@ pub(super) fn environment(file: &Path) -> anyhow::Result<[(&'static str, PathBuf
         ("LD_PRELOAD", library()?),
         ("FAKETIME_TIMESTAMP_FILE", file.to_owned()),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
-        // Prevents a workaround for timed waits, which makes waits on the monotonic clock return at
-        // once.
+        // Disable libfaketime's workaround for timed waits. With the workaround, waits on the
+        // monotonic clock return immediately.
         ("FAKETIME_FORCE_MONOTONIC_FIX", "0".into()),
         ("FAKETIME_NO_CACHE", "1".into()),
     ])

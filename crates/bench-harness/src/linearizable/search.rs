@@ -9,22 +9,23 @@ use super::{Call, CheckResult, Model, Stuck};
 pub(super) struct Search<'a, M: Model> {
     model: &'a M,
     calls: &'a [Call<M::Step>],
-    /// Completed operations that are not placed yet.
+    /// Completed operations that are not linearized yet.
     left: Entries,
-    /// A bitmap of the completed operations in call order. A bit is set if its operation is placed.
+    /// A bitmap of the completed operations in call order. A bit is set if its operation is
+    /// linearized.
     placed: Vec<u64>,
     /// Bit number of each operation.
     bits: Vec<usize>,
     /// Operations without a result, grouped by their effect, in order of calls.
     alike: Vec<Vec<usize>>,
-    /// Number of placed operations in each group.
+    /// Number of linearized operations in each group.
     used: Vec<usize>,
     state: M::State,
-    /// Placed operations in order.
+    /// Linearized operations in order.
     stack: Vec<PlacedOperation<M::State>>,
     /// Visited configurations.
     seen: HashSet<Configuration<M::State>>,
-    /// Largest number of completed operations that were placed, with their order.
+    /// Largest number of completed operations that were linearized, with their order.
     deepest: Option<(usize, Stuck<M::State>)>,
     /// Length of the common prefix of the `deepest` order and the stack.
     shared: usize,
@@ -39,10 +40,12 @@ struct PlacedOperation<T> {
     before: T,
 }
 
-/// A configuration of the search, which determines whether the rest can be placed.
+/// A configuration of the search, which determines whether the remaining operations can be
+/// linearized.
 ///
-/// Every completed operation called before the first unplaced one is placed, and none called after
-/// the first remaining return is placed. Only the bits in between are therefore needed.
+/// All completed operations that were called before the first remaining call are linearized. No
+/// operation that was called after the first remaining return is linearized. Only the bits in
+/// between are therefore needed.
 #[derive(PartialEq, Eq, Hash)]
 struct Configuration<T> {
     first: usize,
@@ -53,10 +56,10 @@ struct Configuration<T> {
 
 /// The next attempt of the search.
 enum Next {
-    /// Place the completed operation whose call is at this position. If the entry is a return, no
-    /// candidates remain.
+    /// Linearize the completed operation whose call is at this position. If the entry is a return,
+    /// no candidates remain.
     At(Position),
-    /// Place an operation without a result from this group. After the last group, backtrack.
+    /// Linearize an operation without a result from this group. After the last group, backtrack.
     Alike(usize),
 }
 
@@ -132,7 +135,7 @@ impl<'a, M: Model> Search<'a, M> {
         CheckResult::Undecided
     }
 
-    /// Places a completed operation if its result fits the state and the new configuration was
+    /// Linearizes a completed operation if its result fits the state and the new configuration was
     /// not visited.
     fn place_completed(&mut self, operation: usize) -> bool {
         let Some(state) = (self.model).apply(&self.state, &self.calls[operation].step) else {
@@ -152,7 +155,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Places the next operation of a group without results, if it changes the state.
+    /// Linearizes the next operation of a group without results, if it changes the state.
     fn place_pending(&mut self, alike: usize) -> bool {
         let operation = self.alike.get(alike);
         let operation = operation.and_then(|all| all.get(self.used[alike]));
@@ -183,7 +186,7 @@ impl<'a, M: Model> Search<'a, M> {
 
     /// Records the configuration. Returns `false` if it was visited before.
     fn record_configuration(&mut self) -> bool {
-        // All operations are placed: the search is done.
+        // All operations are linearized: the search is done.
         let (Some(first), Some(limit)) = (self.left.first(), self.left.first_return()) else {
             return true;
         };

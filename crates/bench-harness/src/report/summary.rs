@@ -245,8 +245,9 @@ pub(super) fn headline(target: &TargetReport) -> (ScenarioResult, String) {
     (result, sentence)
 }
 
-/// The end of the headline: longest gap and worst failover. Empty if no record was acknowledged. It
-/// has no median, which would mix different kinds of faults.
+/// Formats the last part of the headline: the longest gap and the worst failover. Returns an empty
+/// string if no record was acknowledged. A median is omitted, because it would mix different kinds
+/// of faults.
 fn availability(target: &TargetReport) -> String {
     let run = || {
         let scenarios = target.scenarios.iter();

@@ -111,9 +111,9 @@ impl Defect {
     }
 
     /// Plants the defect. Requires a history from [`clean`] with at least two partitions and one
-    /// replica, and a complete transaction with each ending. Partition 0 must have these records of
-    /// producer 0: three acknowledged with offsets, one that failed but was written, and one that
-    /// failed and was not written.
+    /// replica, and a complete transaction with each outcome. Partition 0 must have these records
+    /// of producer 0: three acknowledged with offsets, one that failed but was written, and one
+    /// that failed and was not written.
     pub(crate) fn plant(self, history: &mut History, pick: usize) {
         match self {
             Self::Lost => {

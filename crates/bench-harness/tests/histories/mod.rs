@@ -64,8 +64,8 @@ pub(crate) const TRANSACTION: u64 = 3;
 /// Each of `consumers` is the number of records that a consumer skips at the start of every
 /// partition, and the most that it reads.
 ///
-/// With `transactions`, one more producer writes transactions of [`TRANSACTION`] records with
-/// these endings in turn. Its records are always acknowledged.
+/// With `transactions`, one more producer writes transactions of [`TRANSACTION`] records with these
+/// outcomes in rotation. Its records are always acknowledged.
 pub(crate) fn clean(
     partitions: u32,
     others: &[(i16, bool)],

@@ -77,7 +77,7 @@ pub(super) fn forget(history: &mut History) {
     history.transactions.clear();
 }
 
-/// Complete transactions with this ending.
+/// Complete transactions with a matching outcome.
 fn transactions(history: &History, ending: impl Fn(&Ending) -> bool) -> Vec<Transaction> {
     let whole = |it: &&Transaction| {
         let writes = history.writes.iter();
@@ -89,7 +89,7 @@ fn transactions(history: &History, ending: impl Fn(&Ending) -> bool) -> Vec<Tran
     all.copied().collect()
 }
 
-/// Picks a record from a transaction with a matching ending. `there` selects whether the record is
+/// Picks a record from a transaction with a matching outcome. `there` selects whether the record is
 /// in the log.
 fn record(
     history: &History,

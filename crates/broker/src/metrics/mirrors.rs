@@ -26,8 +26,8 @@ impl MirrorMetrics {
             let (following, promoted): (Vec<_>, Vec<_>) = mirrors
                 .topics_of(name)
                 .partition(|(_, it)| it.phase.follows_source());
-            // Once all topics are promoted, only a diverged source is a problem, and a missing
-            // source is not.
+            // Once all topics are promoted, report only a diverged source. A missing source is no
+            // longer a problem.
             let is_complete = following.is_empty() && !promoted.is_empty();
             let (_, mut problems) = status.sync.unwrap_or_default();
             problems.retain(|it| !is_complete || it.kind == ProblemKind::Diverged);

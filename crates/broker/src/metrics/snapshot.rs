@@ -86,7 +86,7 @@ pub(crate) struct Snapshot {
     pub disk_reserve: u64,
     /// Bytes of requests that are being read or handled.
     pub request_bytes_in_use: usize,
-    /// The limit of `request_bytes_in_use`.
+    /// Maximum value of `request_bytes_in_use`.
     pub request_bytes_max: usize,
     /// Every broker of the cluster, and 1 if it is up, else 0.
     pub brokers_up: Vec<(u32, usize)>,

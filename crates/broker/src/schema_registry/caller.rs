@@ -142,8 +142,9 @@ impl registry::Caller for Principal<'_> {
 }
 
 impl Principal<'_> {
-    /// The request was authorized with metadata that may have been stale. By now the registry has
-    /// caught up, which includes the metadata.
+    /// Whether the caller's credential and granted permissions are still valid. The request was
+    /// first authorized with metadata that may have been stale. The registry has caught up since
+    /// then, which also updates the metadata.
     fn is_still_authorized(&self) -> bool {
         let (
             image,

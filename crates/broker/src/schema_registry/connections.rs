@@ -1,9 +1,10 @@
-//! Limits the connections of the registry's listener, and the memory of their bodies.
+//! Limits the connections of the registry's listener, and the memory of their HTTP bodies.
 //!
-//! No client waits for another. At the connection limit, a new connection replaces the least
-//! recently active one of the address that has the most. A small body is always admitted, because
-//! the connection limit bounds such bodies. Large bodies share a budget. If it is exhausted, the
-//! request is refused, and the connections that have held their share for long are closed.
+//! No client waits for another. At the connection limit, a new connection evicts the least recently
+//! active connection of the IP address with the most connections. A small body is always admitted,
+//! because the connection limit bounds the memory of small bodies. Large bodies share a memory
+//! budget. If the budget is exhausted, the listener refuses the request and closes the slow
+//! connections that hold part of the budget.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -17,9 +18,9 @@ use drave_storage::Unpoisoned;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-/// The time in which a client must send its next request, send a body, or read a response.
+/// Maximum time for a client to send its next request, send a body, or read a response.
 const IDLE_MAX: Duration = Duration::from_secs(120);
-/// The time after which a large body yields its memory to other clients.
+/// Inactivity after which a connection with a large body is closed if the budget is exhausted.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
 
 /// The open connections of a listener.

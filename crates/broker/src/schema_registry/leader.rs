@@ -75,7 +75,8 @@ pub(super) fn serve(raft: &RaftNode, partitions: &Arc<Partitions>) {
 async fn respond(partitions: &Partitions, request: Request) -> Result<Slice, Refused> {
     let (Request::End { topic } | Request::Read { topic, .. }) = request;
     let replica = replica(partitions, topic).ok_or(Refused::NotLeader)?;
-    // Taken first, so that no later record and no closing of the replica is missed.
+    // Read the revision first, so that the wait cannot miss a later append or the replica's
+    // closing.
     let revision = replica.view.waiters.revision();
     replica.serving_epoch().ok_or(Refused::NotLeader)?;
     match request {

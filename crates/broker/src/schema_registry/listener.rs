@@ -70,7 +70,7 @@ async fn accept(
     connections_max: usize,
 ) {
     let mut http = http1::Builder::new();
-    // Without `writev`, hyper would copy a response into a buffer that has no memory charge.
+    // Without `writev`, hyper would copy a response into a buffer outside the memory budget.
     http.header_read_timeout(None)
         .max_buf_size(REGISTRY_HEAD_BYTES_MAX)
         .writev(true);

@@ -1,8 +1,9 @@
 //! The registry's [`Log`], which is the only partition of the topic `__schemas`.
 //!
-//! Every broker follows the log. It reads its own replica while that has unread records, which
-//! needs no quorum. Otherwise it waits at the leader, so a missing or lagging replica makes no
-//! difference. While the topic does not exist, a broker waits for the metadata and sends nothing.
+//! Every broker tails the log. A broker reads its local replica while the replica has unread
+//! records, which needs no quorum. Otherwise the broker long-polls the partition leader, so it does
+//! not depend on a missing or lagging replica. While the topic does not exist, a broker waits for a
+//! metadata change and sends no requests.
 
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
@@ -131,8 +132,9 @@ impl TopicLog {
         })
     }
 
-    /// After `drave recover`, a broker can lead the shortened log before it has changed the
-    /// history. It does so before it registers.
+    /// Fails unless the partition leader is registered. After `drave recover`, a broker can lead
+    /// the truncated log before it has changed the schema history id in the metadata. The broker
+    /// changes that id before it registers.
     fn check_leader_registered(&self, image: &Image, target: Target) -> Result<(), Unavailable> {
         let leadership = self.raft.leadership(target.group);
         if leadership.is_some_and(|it| has_registration(image, &self.raft, it.leader.broker)) {
@@ -299,7 +301,7 @@ impl TopicLog {
     }
 }
 
-/// Replaces the known end, even with a lower one. Wakes a waiting read only if the end has changed.
+/// Sets the known log end, even if it decreases. Wakes waiting reads only if the value has changed.
 fn note_end(known_end: &watch::Sender<(u128, i64)>, end: (u128, i64)) {
     known_end.send_if_modified(|known| std::mem::replace(known, end) != end);
 }

@@ -11,7 +11,7 @@ use drave_protocol::extensions::registry_status::RegistryStatus;
 
 use crate::broker::Broker;
 
-/// Shorter than the client's timeout, so that a broker that lags can still report it.
+/// Shorter than the client's timeout, so that a lagging broker can still report that it lags.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns `None` if the registry is not in use. Omits topics that the caller may not describe.
@@ -41,8 +41,8 @@ pub(crate) async fn of(broker: &Arc<Broker>, permissions: &Permissions) -> Optio
     })
 }
 
-/// The topics with schema validation, each with a subject that it needs. Under the other
-/// strategies, the subject depends on the record.
+/// Returns the topics that validate schemas with the topic name strategy, each with a subject that
+/// it requires. With the other strategies, the subject depends on the record.
 fn required_subjects(broker: &Broker) -> Vec<(String, String)> {
     let image = broker.metadata.image();
     let mut required = Vec::new();

@@ -1,13 +1,14 @@
 //! Schema validation: checks that the schema ids of a produced batch are registered under the
 //! subjects that the topic's strategy names.
 //!
-//! Verdicts are cached until the registry changes, so a valid batch usually costs one lookup per
-//! distinct id. An id that this broker does not know may have been registered a moment ago, and is
-//! refused only after a catch-up that began after the batch arrived. A catch-up calls the
-//! controller, so all batches share one, and at most one begins in [`CATCH_UP_INTERVAL`].
+//! Results are cached until the registry changes, so a valid batch usually costs one lookup per
+//! distinct id. An unknown id may have just been registered. The broker therefore rejects it only
+//! after catching up with the registry, in a catch-up that began after the batch arrived. A
+//! catch-up calls the controller, so concurrent batches share one, and at most one begins per
+//! [`CATCH_UP_INTERVAL`].
 //!
-//! After a catch-up has failed, a task repeats it until it succeeds. Meanwhile, batches with
-//! unknown ids get the retriable error at once, so that they do not stall their connections.
+//! A background task retries a failed catch-up until it succeeds. Meanwhile, batches with unknown
+//! ids fail immediately with a retriable error, so that they do not stall their connections.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,7 +32,7 @@ use uuid::Uuid;
 
 /// The minimum time between the starts of two catch-ups.
 pub(crate) const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
-/// The longest wait for a catch-up, which also delays the connection's later requests.
+/// Maximum wait for a catch-up. The wait also delays the connection's later requests.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The methods of [`Registry`] that validation uses.
@@ -221,7 +222,7 @@ impl SchemaValidator {
         if let Some(is_valid) = self.cached(revision, usage) {
             return is_valid;
         }
-        // An id that does not exist is never cached, so that a flood of them evicts nothing.
+        // Nonexistent ids are never cached, so that a flood of them cannot evict cached results.
         let is_valid = if usage.strategy == SubjectStrategy::Topic {
             let subject = format!("{topic}-{}", usage.part.name());
             if !self.schemas.subject_has_schema(&subject, usage.id) {
@@ -268,7 +269,8 @@ impl SchemaValidator {
         if let Some(reason) = self.outage_reason() {
             return Err(reason);
         }
-        // The task outlives a short deadline, which must neither begin an outage nor prevent one.
+        // Run the catch-up in its own task. A short request deadline must neither mark the registry
+        // as unavailable nor prevent the detection of an outage.
         let validator = Arc::clone(self);
         let task = tokio::spawn(async move { validator.catch_up_or_begin_outage().await });
         match timeout_at(deadline, task).await {

@@ -29,9 +29,10 @@ use progress::{Progress, pause_after};
 
 /// The file with the progress, in the store's directory.
 pub const PROGRESS_FILE: &str = "scrub-progress";
-/// The longest delay after startup, which leaves the disk to replicas that are catching up.
+/// Maximum delay after startup. The delay leaves disk bandwidth to replicas that are catching up.
 const START_DELAY_MAX: Duration = Duration::from_secs(600);
-/// The longest interval between saves of the progress, which bounds the work a restart repeats.
+/// Maximum interval between saves of the progress. Bounds the work that is repeated after a
+/// restart.
 const SAVE_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The interval between checks for repaired entries.
 const REPAIR_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -183,8 +184,9 @@ impl Scrubber {
         pause_after(step.bytes, step.stored_bytes, self.interval, rate_max)
     }
 
-    /// Handles a corrupt table. A broker that stops to replace its data directory stays down if its
-    /// peers can't rebuild it, which is worse than corruption that no client has read yet.
+    /// Handles a corrupt table. Restarts the broker to replace its data directory only if its peers
+    /// can rebuild the data. Otherwise the broker would stay down, which is worse than corruption
+    /// that no client has read yet.
     async fn handle_table(
         &mut self,
         corruption: StorageError,

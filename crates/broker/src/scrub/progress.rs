@@ -11,7 +11,7 @@ use drave_storage::ScrubCursor;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-/// The pauses of a pass take this fraction of the interval, and the reads take the rest.
+/// Fraction of the scrub interval that a pass spends in pauses. The rest is left for reads.
 const PLANNED_SHARE: f64 = 0.8;
 
 /// The scrubber's progress, persisted as JSON.
@@ -65,7 +65,8 @@ impl Progress {
         interval: Duration,
     ) -> Result<ScrubCursor, Duration> {
         if self.cursor.is_none() {
-            // A start in the future comes from a wrong clock, and must not postpone the pass.
+            // A start time in the future is caused by a wrong clock, and must not postpone the
+            // pass.
             let since = self.started_at_ms.map(|at| now_ms.saturating_sub(at));
             let since = since.and_then(|ms| u64::try_from(ms).ok());
             match since.map(Duration::from_millis) {

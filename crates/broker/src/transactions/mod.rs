@@ -158,7 +158,8 @@ impl Transactions {
             .await
     }
 
-    /// The revision to send to participants; `None` while a broker may be unable to read it.
+    /// The revision to send to participants. `None` below the feature level at which all brokers
+    /// can decode it.
     fn name(&self, revision: u64) -> Option<u64> {
         (self.metadata.image().feature_level >= NAMED_MARKERS).then_some(revision)
     }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{TransactionalProducer, Transactions, routing};
 
-/// How long a verification is retried while the coordinator has no leader, or its leader changes.
+/// Maximum time to retry a verification while the coordinator has no leader or changes its leader.
 const COORDINATOR_WAIT: Duration = Duration::from_secs(4);
 /// The timeout of one verification RPC. It exceeds the wait for the transactional id's lock.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -64,7 +64,7 @@ enum Response {
     ErrorCode(i16),
     /// Participants that have no marker yet.
     Missing(Participants),
-    /// The participants are in the transaction, which has this revision. From feature level 11 on.
+    /// The participants are in the transaction, which has this revision. Requires feature level 11.
     Verified(u64),
 }
 

@@ -18,7 +18,7 @@ use tracing::debug;
 use super::id_locks::IdLock;
 use super::{TransactionalProducer, Transactions, markers};
 
-/// How long a request waits for the transactional id's lock.
+/// Maximum time that a request waits for the transactional id's lock.
 const TURN_WAIT: Duration = Duration::from_secs(2);
 /// EndTxn responds after this time even if markers are missing, since the outcome is decided.
 const MARKERS_WAIT: Duration = Duration::from_millis(50);

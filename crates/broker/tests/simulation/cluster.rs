@@ -80,7 +80,8 @@ pub(crate) struct Cluster {
     pub(crate) writing: AtomicBool,
     /// Node that is kept down after most clients have finished.
     outage: Mutex<Option<usize>>,
-    /// Set at the end of the outage, until that node reports that it is in sync.
+    /// The node that is catching up after the outage. Cleared when the node reports that it is in
+    /// sync.
     catching_up: Mutex<Option<CatchingUp>>,
     /// Clients that have not finished their work.
     pub(crate) busy: AtomicUsize,

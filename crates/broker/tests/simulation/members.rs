@@ -31,7 +31,7 @@ pub(crate) const READERS: &str = "readers";
 const SESSION_MS: i32 = 6_000;
 /// A member that does not join again within this time is removed.
 const REBALANCE_MS: i32 = 1_000;
-/// The longest pause of a member.
+/// Maximum pause of a member.
 const SILENT_MS: u64 = 4_000;
 /// A member pauses before 1 in N commits.
 const SILENT: u64 = 15;

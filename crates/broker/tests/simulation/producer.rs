@@ -28,7 +28,7 @@ const VALUE_LENGTH: u64 = 600;
 const RECORDS: u64 = 5;
 /// One batch in N is abandoned.
 const GIVEN_UP: u64 = 60;
-/// The longest time before a client abandons a batch.
+/// Maximum time before a client abandons a batch.
 const GIVE_UP_MS: u64 = 100;
 
 #[derive(Clone, Copy, Debug)]

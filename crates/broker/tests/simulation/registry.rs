@@ -125,7 +125,8 @@ impl Scenario {
         })
     }
 
-    /// Repeats a request while the registry is unavailable. Any status but 200 is a violation.
+    /// Retries while the registry is unavailable or the outcome is unknown. Any other status but
+    /// 200 is a violation.
     async fn call(&self, broker: &SimulatedBroker, path: &str, body: Option<&Value>) -> Value {
         loop {
             let (status, response) = broker.call_registry(path, body).await;

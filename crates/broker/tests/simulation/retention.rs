@@ -36,7 +36,7 @@ use super::trace::now_ms;
 
 const TOPIC_RESOURCE: i8 = 2;
 const TIMEOUT_MS: i32 = 3_000;
-/// The most batches written without a pause. They span more than one checkpoint interval.
+/// Maximum number of batches written without a pause. They span more than one checkpoint interval.
 const BURST_BATCHES_MAX: u64 = 12;
 const VALUE_BYTES_MAX: u64 = 200;
 /// Keys that are overwritten. Every third record has a key of its own.
@@ -45,7 +45,8 @@ const KEYS: u64 = 6;
 const FIRST_ROUND: Duration = Duration::from_millis(1_000);
 const POLL: Duration = Duration::from_millis(20);
 const IDLE_MS_MAX: u64 = 1_200;
-/// Groups per topic with large offset metadata, which makes a coordinator's state exceed a frame.
+/// Number of groups per topic that commit large offset metadata, so that a coordinator's state
+/// exceeds one frame.
 const LARGE_GROUPS: usize = 20;
 const METADATA_BYTES: usize = 4_000;
 /// `retention.ms` while [`Operator::check_retention_by_time`] runs.
@@ -162,7 +163,8 @@ impl Operator {
         let producer = Producer::init(&mut self.client, None).await;
         let mut producer = producer.map_err(|error| format!("no producer id: {error}"))?;
         self.write(&mut producer).await?;
-        // Further compaction rounds would hide bugs in a log that keeps an old round's prefix.
+        // Further compaction rounds would hide bugs in a log that keeps the compacted prefix of an
+        // earlier round.
         let is_compacted_once = self.place == TRIMMED && self.cluster.random(0..3) > 0;
         if is_compacted_once {
             sleep(FIRST_ROUND).await;

@@ -36,10 +36,12 @@ const GROUP_RESOURCE: i8 = 32;
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const RECORDS_MAX: i32 = 20;
-/// A member abandons its records after 1 in N fetches, and releases them after 1 in `RELEASING`.
+/// A member abandons its records after 1 in `FORGETTING` fetches, and releases them after 1 in
+/// `RELEASING`.
 const FORGETTING: u64 = 12;
 const RELEASING: u64 = 6;
-/// The group is drained after this many empty fetches, with pauses in which locks expire.
+/// Number of empty fetches after which the group counts as drained. Pauses between the fetches let
+/// record locks expire.
 const EMPTY_MAX: usize = 3;
 
 /// The records that the group's members have accepted, by offset.

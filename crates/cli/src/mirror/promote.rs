@@ -77,7 +77,7 @@ struct Aborted<'a> {
 pub(super) async fn run(args: PromoteArgs) -> anyhow::Result<()> {
     let session = args.mirror.session();
     let mut before = session.describe().await?;
-    // The pattern is evaluated only here, and can match source topics that are not mirrored.
+    // The pattern is evaluated only in the CLI, and can match source topics that are not mirrored.
     let has_left_out = !readiness::left_out(&before, &args.selection).is_empty();
     if args.dry_run || args.arm || (has_left_out && !args.now && !args.disarm) {
         before = readiness::wait(&session, &args.selection)

@@ -7,7 +7,8 @@ use drave_admin::inspect::configs::{self, Owner};
 use drave_client::{BatchReport, Cluster};
 use drave_protocol::conditional_append::TOPIC_CONFIG;
 
-/// Returns the partition to write. Without the topic config, a broker would ignore the condition.
+/// Checks that the topic enables conditional append, because a broker would otherwise ignore the
+/// expected offset. Returns the partition to write to.
 pub(super) async fn check_topic(
     cluster: &Cluster,
     topic: &str,
@@ -28,7 +29,8 @@ pub(super) async fn check_topic(
     })
 }
 
-/// Detects a batch that the leader has appended elsewhere, because the topic config had changed.
+/// Returns an error message if the leader appended a batch at an unexpected offset. This happens if
+/// the topic config was changed after the check.
 pub(super) fn ignored_condition(first_offset: u64, batch: &BatchReport) -> Option<String> {
     let offset = u64::try_from(*batch.outcome.as_ref().ok()?).ok()?;
     let (expected, records) = (first_offset + batch.first, batch.appended_at.len());

@@ -146,7 +146,8 @@ pub(super) async fn get(args: GetArgs) -> anyhow::Result<()> {
     print_schema(&found.definition)
 }
 
-/// Standard output gets only the text, which is exact unless it goes to a terminal.
+/// Prints the schema text to standard output, and its references to standard error. The text is
+/// reformatted only for a terminal.
 fn print_schema(definition: &Definition) -> anyhow::Result<()> {
     for it in &definition.references {
         let reference = format!("{}={}:{}", it.name, it.subject, it.version);

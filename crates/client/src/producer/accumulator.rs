@@ -129,9 +129,8 @@ impl Accumulator {
         if let Some(retry_at) = self.retry_at.filter(|time| *time > now) {
             return Err(Some(retry_at));
         }
-        // Nothing may follow a batch that is sent again until its response arrives: the log may
-        // contain it already, and a leader recognises only a producer's last five batches as
-        // duplicates.
+        // Send no further batch while a retried batch is in flight. The log may already contain the
+        // retried batch, and a leader detects duplicates only among a producer's last 5 batches.
         let repeating = self.in_flight.first();
         if repeating.is_some_and(|order| *order < self.retried_end) {
             return Err(None);
@@ -143,8 +142,8 @@ impl Accumulator {
                 Err(None)
             };
         }
-        // A response may be handled after the responses of later batches. If it is an error, the
-        // batch is retried, and the leader must still be able to recognise it as a duplicate.
+        // A batch's response may be handled after the responses of later batches. An error causes a
+        // retry, so the oldest in-flight batch must stay within the leader's deduplication window.
         let oldest_known = self.last_sent.front();
         let is_last_chance = |oldest: &u64| oldest_known.is_some_and(|known| oldest <= known);
         if self.last_sent.len() == DUPLICATES_KNOWN

@@ -237,7 +237,7 @@ impl Sender {
             }
         });
         broker.in_flight += 1;
-        // The queue's capacity is the number of requests in flight, so it is never full.
+        // The queue's capacity is the maximum number of in-flight requests, so it is never full.
         if broker.requests.try_send(batches).is_err() {
             self.fail(ClientError::Undelivered(
                 "the task that sends requests to the broker has stopped".to_owned(),

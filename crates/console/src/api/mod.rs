@@ -71,7 +71,8 @@ impl<T: Serialize> IntoResponse for UncachedJson<T> {
 pub(crate) type ApiResult<T> = Result<UncachedJson<T>, ApiError>;
 
 impl Console {
-    /// Fails unless the broker belongs to the cluster, whether it is up or not.
+    /// Fails if current metadata shows that the broker does not exist. Succeeds if the metadata may
+    /// be stale.
     pub(crate) fn check_broker(&self, broker: u32) -> Result<(), ApiError> {
         let metadata = &self.broker.metadata;
         if metadata.is_current() && !metadata.image().brokers.contains_key(&broker) {

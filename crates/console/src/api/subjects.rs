@@ -27,7 +27,8 @@ use crate::{Console, built_in_registry, line_diff};
 
 /// The suffixes of a topic's subjects under `TopicNameStrategy`.
 const SUFFIXES: [&str; 2] = ["-key", "-value"];
-/// The number of versions that are read concurrently, and so share a request to the log's leader.
+/// Maximum number of schema versions read concurrently. Concurrent reads share one request to the
+/// leader of the registry's log.
 const CONCURRENT_READS: usize = 20;
 
 fn api_error(error: anyhow::Error) -> ApiError {

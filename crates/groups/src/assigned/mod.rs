@@ -109,8 +109,8 @@ struct Session {
     revoked_by: Option<Millis>,
     /// Id of the static member that this member has replaced.
     replaced: Option<String>,
-    /// The member's reported tasks differ from its assignment, which is resent once the target is
-    /// current.
+    /// Whether the member's reported tasks differ from its assignment. If so, the coordinator
+    /// resends the assignment once the target assignment is current.
     lacks_tasks: bool,
 }
 

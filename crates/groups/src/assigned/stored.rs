@@ -79,8 +79,9 @@ pub struct Member {
     /// separately.
     #[serde(skip)]
     pub streams: Option<StreamsClient>,
-    /// `assigned` and `revoking`, by the epoch in which the member received them. Persisted in the
-    /// group's details, so it is incomplete for a member from before feature level 11.
+    /// The partitions in `assigned` and `revoking`, by the epoch in which the member received them.
+    /// Persisted in the group's details, so this is incomplete for a member that was stored below
+    /// feature level 11.
     #[serde(skip)]
     pub assigned_at: BTreeMap<i32, Partitions>,
 }

@@ -44,8 +44,8 @@ pub(super) fn assign(
                     None => member.target.topics().any(|(known, _)| *known == topic.id),
                 };
                 let wanted = subscribed(&member.subscription, &matched, is_seen, image).into_iter();
-                // A share group stores its progress in each partition's log, which coordinators do
-                // not support.
+                // A share group stores its progress in each partition's log. The internal topic's
+                // partitions are coordinators, which cannot store that progress.
                 let wanted = wanted.filter(|topic| !group.kind.is_share() || !topic.is_internal());
                 let wanted: Vec<(Uuid, i32)> = wanted.map(size).collect();
                 let ids = wanted.iter().map(|(id, _)| *id).collect::<BTreeSet<Uuid>>();
@@ -54,8 +54,8 @@ pub(super) fn assign(
                 subscriptions.len() - 1
             });
     }
-    // A static member that restarts with a new id keeps its position in the order, and thus its
-    // range.
+    // Sort by instance id, so that a static member that restarts with a new member id keeps its
+    // position, and thus its range of partitions.
     let mut ordered: Vec<(&String, &Member)> = members.iter().collect();
     ordered.sort_by_key(|(id, member)| member.instance_id.as_ref().unwrap_or(id));
     let subscribers = ordered.iter().map(|(id, member)| Subscriber {

@@ -47,7 +47,8 @@ pub(crate) struct Limits {
     pub members_max: usize,
     /// Maximum size of the members' protocol metadata and, separately, of their assignments.
     pub bytes_max: usize,
-    /// Maximum size of the members of a coordinator's groups and, separately, of its stored state.
+    /// Maximum total size of the members in a coordinator's groups. The same limit applies
+    /// separately to the coordinator's stored state.
     pub coordinator_bytes_max: usize,
 }
 
@@ -175,7 +176,8 @@ impl ClassicGroup {
         group
     }
 
-    /// Takes over the members of a consumer group, and proposes the record that replaces it.
+    /// Creates a classic group with the members of a downgraded consumer group, and proposes the
+    /// record that replaces the consumer group.
     pub(crate) fn downgraded(
         id: &str,
         limits: Limits,

@@ -169,7 +169,8 @@ impl Coordinator {
         }
     }
 
-    /// Logs that a coordinator's limit on memory is reached, and returns the error for the client.
+    /// Logs that the coordinator has reached its memory limit, and returns the error for the
+    /// client.
     fn refuse_full(&self, id: &str, error: ResponseError) -> ResponseError {
         if let Some(withheld) = log_message_rate::pass("coordinator full") {
             let coordinator = self.group.id();

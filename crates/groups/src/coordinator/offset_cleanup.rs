@@ -179,7 +179,8 @@ fn due_groups(
     one_command(expired.map(|(id, _)| id.clone()), String::len)
 }
 
-/// Whether the topic is mirrored, or was within `retention_ms`. If so, its offsets do not expire.
+/// Whether the topic is mirrored, or was promoted less than `retention_ms` ago. The committed
+/// offsets of such a topic do not expire.
 fn is_mirrored(image: &Image, topic: &str, now: i64, retention_ms: i64) -> bool {
     let mirrored = image.mirrors.topics.get(topic);
     mirrored.is_some_and(|it| {

@@ -48,7 +48,8 @@ impl Coordinator {
             && (state.transactions).has_capacity(id, record, bytes_max)
     }
 
-    /// The groups in which a producer has pending offsets. Scans all groups, for operator markers.
+    /// Returns the groups in which a producer has pending offsets. Scans all groups, and is meant
+    /// for transaction markers that an operator writes.
     pub fn groups_in_transaction(&self, producer_id: i64) -> Result<Vec<String>, ResponseError> {
         drop(self.serving()?);
         let state = self.state();

@@ -212,8 +212,9 @@ impl<'a> Division<'a> {
         }
     }
 
-    /// Chooses the member for a standby task. Its process must not have the task. Different tag
-    /// values rank first, then spare capacity, then existing state.
+    /// Chooses the member for a standby task, among the processes that do not have the task yet.
+    /// Prefers members whose client tag values differ from those of `holders`, then members with
+    /// spare capacity, then members that have the task's state.
     fn place_for_copy(&self, task: Task, holders: &[usize], share: usize) -> usize {
         let process = |member: usize| self.threads[member].0;
         let is_elsewhere = |member: &usize| {

@@ -179,8 +179,9 @@ pub fn end(
         };
     }
     of_producer(Some(stored), producer)?;
-    // In version 2, partition leaders begin the transaction. A producer whose records were refused
-    // cannot know whether the transaction is open, and aborts it regardless.
+    // In version 2 of the transaction protocol, partition leaders begin the transaction. A producer
+    // whose records were refused cannot know whether the transaction is open, and aborts it
+    // regardless.
     let aborts_anyway = bumps_epoch && !committed;
     if stored.state != TransactionState::Ongoing && !aborts_anyway {
         return Err(ResponseError::InvalidTxnState);
@@ -237,7 +238,8 @@ pub fn expire(
     }
 }
 
-/// Aborts an open transaction with a bumped epoch. Only the producer `previous` may resume with it.
+/// Aborts an open transaction and bumps the producer epoch. Only the producer `previous` may resume
+/// with the new epoch.
 fn fence(stored: &TransactionRecord, previous: Option<Producer>, now: i64) -> TransactionRecord {
     TransactionRecord {
         state: TransactionState::PrepareAbort,

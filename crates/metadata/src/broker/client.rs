@@ -59,7 +59,8 @@ async fn call_with_retry(
             }
             Response::Reply { index, reply } => {
                 let applied = metadata.wait_applied(index, deadline).await;
-                // A change is committed even if this broker's image lags; a read would be stale.
+                // A change succeeds even if this broker's image lags, because the change is
+                // committed. A catch-up must fail, because its caller would read a stale image.
                 if !applied && matches!(request, Request::CatchUp) {
                     return Err(SubmitError::NoController);
                 }
@@ -109,8 +110,8 @@ async fn attempt_once(metadata: &Metadata, request: Request, timeout: Duration) 
     }
 }
 
-/// Turns a refusal into success if it only shows that an earlier attempt with an unknown outcome
-/// succeeded.
+/// Converts the refusal of a retry into success, if the refusal only shows that an earlier attempt
+/// with an unknown outcome succeeded.
 fn resolve_retry(
     metadata: &Metadata,
     request: &Request,

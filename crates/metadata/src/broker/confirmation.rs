@@ -75,8 +75,8 @@ pub enum Unconfirmed {
 /// The current metadata and time after a catch-up.
 struct Present {
     image: Arc<Image>,
-    /// `None` if no other broker's clock has confirmed the time, unless this broker is the only
-    /// voter.
+    /// The time that the brokers agree on. `None` if this broker knows no other broker's clock and
+    /// is not the only voter.
     agreed_ms: Option<i64>,
 }
 

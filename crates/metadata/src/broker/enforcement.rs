@@ -95,7 +95,8 @@ pub(crate) async fn lagging_brokers(
     lagging.map(|(broker, _)| broker).collect()
 }
 
-/// A broker that only other brokers reach is not dead, because it can lead partitions.
+/// A broker that is unreachable from here but reachable from other brokers does not count as dead,
+/// because it can still lead partitions.
 async fn confirmed_or_dead(raft: &RaftNode, broker: u32, index: u64) {
     let confirmed = async {
         let request = IsServed(index);

@@ -33,8 +33,9 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 const CATCH_UP_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// Delay between winning an election and checking the group, because elections come in bursts.
 const ELECTION_DELAY: Duration = Duration::from_millis(50);
-/// Minimum check interval per out-of-sync replica. Each check visits and reports all of them, so
-/// the checks would otherwise run continuously while a broker with 100,000 replicas restarts.
+/// Minimum check interval per out-of-sync replica. Each check visits and reports every out-of-sync
+/// replica. Without this minimum, checks would run continuously while a broker with 100,000
+/// replicas restarts.
 const INTERVAL_PER_REPLICA: Duration = Duration::from_micros(25);
 
 /// A follower that lacks entries.

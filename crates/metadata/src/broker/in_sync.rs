@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use crate::Metadata;
 use crate::peer_calls::{self, PeerRequest, Service};
 
-/// Timeout of a report. A broker that misses it gets the report again at the next check.
+/// Timeout of an ISR report. A broker that misses a report receives it again at the next check.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Brokers that support only this feature level or lower send no reports.
 const LAST_LEVEL_WITHOUT_REPORTS: u16 = 6;
@@ -151,8 +151,9 @@ pub(crate) struct IsrPublisher {
 }
 
 impl IsrPublisher {
-    /// Sends the findings to the live brokers that have not acknowledged them. `peers` must date
-    /// from the check, so that a restarted broker does not get findings about its previous process.
+    /// Sends the ISR state in `findings` to the live brokers that have not acknowledged it. `peers`
+    /// must come from the same check, so that a restarted broker does not receive state that
+    /// describes its previous process.
     pub(crate) async fn publish(
         &mut self,
         metadata: &Metadata,

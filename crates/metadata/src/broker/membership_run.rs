@@ -32,8 +32,8 @@ const POLL: Duration = Duration::from_millis(50);
 /// A learner may become a voter if it lags the committed log by at most this time. The promotion
 /// can delay producers by about as much.
 const CAUGHT_UP_LAG: Duration = Duration::from_millis(200);
-/// On slow disks a learner never gets within `CAUGHT_UP_LAG`, so the allowed lag grows to the
-/// duration of the run divided by this number.
+/// On slow disks a learner never gets within `CAUGHT_UP_LAG`. The maximum lag therefore grows to
+/// the elapsed time of the membership change divided by this number.
 const CAUGHT_UP_LAG_DIVISOR: u32 = 10;
 /// A group yields to other groups if its learners' lag has not decreased for this long.
 const TURN_MAX: Duration = Duration::from_secs(30);
@@ -44,7 +44,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum RunOutcome {
     /// The members match the placement.
     Complete,
-    /// Progress needs a change of a peer, the image or the leader, which triggers a recheck.
+    /// No progress is possible until a peer, the image or the leader changes. Such a change
+    /// triggers a new check.
     Blocked,
     Retry,
 }
@@ -134,8 +135,8 @@ impl MembershipRun {
                     let handed =
                         raft.transfer_group_leadership(group.id(), Some(to), CHANGE_TIMEOUT);
                     handed.await;
-                    // The transfer returns at once if the leader has just changed, which the status
-                    // may not show yet.
+                    // The leadership transfer returns immediately if the leader has just changed.
+                    // The group's status may not show that change yet.
                     sleep(POLL).await;
                     Ok(())
                 }

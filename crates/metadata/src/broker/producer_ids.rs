@@ -6,7 +6,7 @@ use uuid::Uuid;
 use crate::Metadata;
 use crate::state::command::{Command, PRODUCER_ID_BLOCK, Refusal, Reply};
 
-/// The rest of this broker's block. If the broker stops, these ids are never used.
+/// The unused ids in this broker's block. If the broker stops, these ids are never used.
 #[derive(Debug, Default)]
 pub(crate) struct Block(Mutex<std::ops::Range<i64>>);
 

@@ -42,7 +42,7 @@ impl Served {
 }
 
 impl Metadata {
-    /// Notes that requests now use the topics and configs of the image with this applied index.
+    /// Records that requests now use the topics and configs of the image with this applied index.
     pub fn note_served(&self, index: u64) {
         self.served.0.send_replace(Some(index));
     }

@@ -1,9 +1,9 @@
 //! Reports that `drave recover` may have lost schemas, so that the registry does not reuse their
 //! ids.
 //!
-//! The command runs offline, and can only mark the data directory. The broker changes the
-//! [history](crate::schemas_state::history) before it registers, and removes the mark afterwards. A
-//! crash in between changes the history twice, which is harmless.
+//! The command runs offline, so it can only set a recovery flag in the data directory. Before the
+//! broker registers, it changes the schema [history](crate::schemas_state::history) id and then
+//! clears the flag. A crash between these steps changes the id twice, which is harmless.
 
 use tracing::info;
 use uuid::Uuid;
@@ -12,7 +12,7 @@ use crate::state::command::Command;
 use crate::state::feature_level::SCHEMA_REGISTRY;
 use crate::{Metadata, SUBMIT_TIMEOUT, done_or_refusal};
 
-/// Succeeds once the data directory has no mark.
+/// Succeeds once the data directory's recovery flag is clear.
 pub(crate) async fn report(metadata: &Metadata) -> anyhow::Result<()> {
     let Some(directory) = metadata.raft.directory() else {
         return Ok(());

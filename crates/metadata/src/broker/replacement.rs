@@ -264,7 +264,8 @@ pub(crate) mod tests {
         assert_eq!(step(&learner), Step::AddLearners(vec![placed[0]]));
         let voted = status(&placed, &[NEW]);
         assert_eq!(step(&voted), Step::RemoveLearners(vec![NEW]));
-        // During the first change, both earlier replicas are kept until the third has caught up.
+        // The second disk loss occurs during the first voter change. Both earlier replicas are kept
+        // until the third replica has caught up.
         let mut both = status(&[OLD, NEW, B, C], &[placed[0]]);
         assert_eq!(step(&both), Step::ChangeVoters(placed.to_vec()));
         both.matched.clear();

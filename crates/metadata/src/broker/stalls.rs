@@ -142,8 +142,8 @@ fn names(image: &Image, groups: &[GroupId]) -> String {
 }
 
 impl Metadata {
-    /// Returns one message for each broker with stalled or overtaken replicas in the groups that
-    /// this broker leads.
+    /// Returns messages, by broker, about followers that are stalled or have fallen behind
+    /// retention. Covers only the groups that this broker leads.
     pub fn stalled_replicas(&self) -> Vec<String> {
         let (image, stalls) = (self.image(), self.stalls.stalled.load());
         let sentence = |(broker, stalled): (&u32, &Stalled)| {

@@ -135,9 +135,9 @@ impl<'a> ClusterView<'a> {
                     !shown.in_sync.contains(&(here as i32))
                         || !self.has_reached_leader(GroupId(placement.group))
                 }
-                // An election is running, or this broker does not know its result yet. Without a
-                // majority no replica can catch up, and the operator must be able to restart
-                // brokers.
+                // An election is running, or this broker does not know the result yet. The replica
+                // counts as out of sync only if a majority is up. Otherwise no replica can catch
+                // up, and the operator must be able to restart brokers.
                 None => self.is_majority_up(voters),
             }
         };
@@ -145,8 +145,8 @@ impl<'a> ClusterView<'a> {
         placed + usize::from(self.is_metadata_behind())
     }
 
-    /// Whether the local replica has applied an entry from the current leader. Unlike the leader's
-    /// findings, which may predate its election, this is never stale.
+    /// Whether the local replica has applied an entry from the current leader. This is never stale,
+    /// whereas the leader's ISR report may predate its election.
     fn has_reached_leader(&self, group: GroupId) -> bool {
         let known = self.raft.group(group).zip(self.raft.leadership(group));
         known.is_some_and(|(replica, leadership)| replica.applied_term() >= leadership.term)
@@ -197,8 +197,8 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-/// Infers the non-voting replicas of a reassignment on a broker other than the leader. The voters
-/// change all at once, and only then can a new replica lead.
+/// Infers which replicas of a reassignment are not voters, for a partition that another broker
+/// leads. The voters change all at once, and a new replica can lead only after that change.
 fn not_voting(placement: &Placement, leader: u32) -> Vec<ReplicaId> {
     let has_changed = placement.adding().any(|replica| replica.broker == leader);
     match (placement.origin(), &placement.moving) {

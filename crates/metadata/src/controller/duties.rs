@@ -149,8 +149,9 @@ fn fencing(image: &Image, peers: &[PeerStatus], may_fence: bool) -> Vec<Command>
     for (&broker, known) in &image.brokers {
         let peer = peers.iter().find(|peer| peer.broker == broker);
         let incarnation = known.incarnation;
-        // A restarted broker unfences itself by registering again. A broker that only other brokers
-        // reach is not fenced, because it keeps leading its groups with their votes.
+        // A restarted broker unfences itself by registering again. A broker that the controller
+        // cannot reach is not fenced while other brokers can reach it, because it keeps leading its
+        // groups with their votes.
         let alive = peer.is_some_and(|peer| peer.present && peer.incarnation == incarnation);
         if !alive && !known.fenced && may_fence {
             commands.push(Command::FenceBroker {

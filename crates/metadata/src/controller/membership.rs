@@ -71,8 +71,9 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
     }
 }
 
-/// Returns the voter set with each voter on its broker's current directory, or `None` if no change
-/// is needed. Also completes a change that an earlier leader has begun.
+/// Returns the voter set in which each voter is the replica on its broker's current data directory,
+/// or `None` if no change is needed. Also returns the set if an earlier leader left a voter change
+/// unfinished.
 fn new_voters(peers: &[PeerStatus], status: &GroupStatus) -> Option<Vec<ReplicaId>> {
     let mut wanted = BTreeMap::new();
     for voter in voters(status) {

@@ -46,7 +46,7 @@ pub(crate) enum Request {
     Drain {
         broker: u32,
     },
-    /// An attempt of a request that must be applied once. From feature level 11 on.
+    /// One attempt of a request that must be applied at most once. Requires feature level 11.
     Once {
         id: RequestId,
         /// An earlier attempt may have been applied, or may still arrive.

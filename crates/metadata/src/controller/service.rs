@@ -48,9 +48,9 @@ pub(crate) async fn handle(metadata: &Metadata, request: Request, timeout: Durat
         } => (Some(id), is_retry, *request),
         request => (None, false, request),
     };
-    // The state machine deduplicates single commands. It never sees a request that planning
-    // refuses, nor a multi-step request as a whole, so those replies are looked up and recorded
-    // here.
+    // The state machine deduplicates only single commands. It sees neither a request that fails
+    // planning nor a multi-step request as a whole. This function therefore looks up and records
+    // the replies to those requests.
     let has_steps = matches!(request, Request::Drain { .. } | Request::ChangeMembers(_));
     let recorded = id.filter(|_| is_retry || has_steps);
     let _in_steps = if has_steps {

@@ -15,8 +15,8 @@ use crate::state::topic_configs::QUORUM_AUTO_JOIN;
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The desired number of metadata voters. An even number tolerates no more failures than the odd
-/// number below it.
+/// The desired number of metadata voters. The number is odd, because 4 voters tolerate no more
+/// failures than 3.
 pub(crate) fn voters_wanted(brokers: usize) -> usize {
     match brokers {
         0..=2 => 1,

@@ -259,7 +259,8 @@ impl Planner {
             let rank = |id, broker: &Broker| match replicas[..] {
                 [] => (broker.load.leaders, 0),
                 [leader] => (self.followers.of(leader, id).as_successor, 0),
-                // On failover, a later replica becomes leader if its log is ahead of the second's.
+                // On failover, any follower can become leader if its log is ahead of the second
+                // replica's log.
                 [leader, ..] => (0, self.followers.of(leader, id).total),
             };
             let Some(id) = self.best(free, replicas, rank) else {

@@ -53,8 +53,9 @@ impl Planner {
         planned != partitions
     }
 
-    /// Moves replicas off a broker until its disk is a margin below the limit. `leaving_bytes` are
-    /// already being moved off it. Returns the bytes by which the disk stays above the limit.
+    /// Moves replicas off a broker until its disk usage is `MARGIN` below the limit.
+    /// `leaving_bytes` is the size of the replicas that are already being moved off the broker.
+    /// Returns the bytes by which the disk usage remains above the limit.
     pub fn relieve(&mut self, from: u32, leaving_bytes: u64, partitions: &mut [Partition]) -> u64 {
         let Some(disk) = self.brokers.get(&from).and_then(|broker| broker.disk) else {
             return 0;

@@ -75,7 +75,7 @@ pub(crate) struct State {
     pub(crate) next_group: u64,
     /// First producer id that was never allocated.
     pub(crate) next_producer_id: i64,
-    /// Encoded as a separate checkpoint field, from level 11 on.
+    /// Encoded as a separate checkpoint field, from feature level 11 on.
     #[serde(skip)]
     pub(crate) answered: ReplyCache,
 }
@@ -336,7 +336,7 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Broker 1 was on directory 7 when the partitions were placed, and is on 9 now.
+    /// Broker 1 had data directory 7 when the partitions were placed, and now has directory 9.
     fn state() -> State {
         let initial_voters = vec![replica(1, 7), replica(2, 8)];
         let placement = |group| Placement {

@@ -155,7 +155,8 @@ pub enum Command {
     Remote(Box<RemoteChange>),
     /// Applies a command unless its request has a recorded reply. From feature level 11 on.
     Once(RequestId, Box<Command>),
-    /// Changes nothing, and returns this reply for [`Command::Once`] to record. From level 11 on.
+    /// Changes nothing, and returns this reply for [`Command::Once`] to record. From feature level
+    /// 11 on.
     Answer(Reply),
     /// Applies a command if a resource has the expected configs. From feature level 11 on.
     IfConfigs {

@@ -9,7 +9,8 @@ use drave_base::limits::DELETIONS_REMEMBERED_MAX;
 use drave_storage::Unpoisoned;
 use uuid::Uuid;
 
-/// Topic ids and request ids. The state machine adds them, and the controller reads a clone.
+/// The topic id and request id of each deletion. The state machine adds entries, and the controller
+/// reads them through a shared handle.
 #[derive(Clone, Default)]
 pub(crate) struct RecentDeletions(Arc<Mutex<VecDeque<(Uuid, Uuid)>>>);
 

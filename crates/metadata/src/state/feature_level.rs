@@ -35,8 +35,9 @@ pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
 pub const COMPACTION: FeatureLevel = FeatureLevel(3);
 /// The level that enables the consumer rebalance protocol.
 pub const CONSUMER_PROTOCOL: FeatureLevel = FeatureLevel(4);
-/// From this level on groups store shared topic lists, the assignment epoch of each partition and
-/// the retention of a commit, and can return to the classic protocol with their members.
+/// From this level on, groups store shared topic lists, the assignment epoch of each partition and
+/// the retention time of an offset commit. A non-empty group can also be downgraded to the classic
+/// protocol.
 pub const GROUP_DETAILS: FeatureLevel = FeatureLevel(11);
 /// The level that enables reassignments.
 pub(crate) const MOVES: FeatureLevel = FeatureLevel(5);
@@ -71,7 +72,7 @@ pub const SHARE_TICKETS: FeatureLevel = FeatureLevel(11);
 pub(crate) const SHARE_RENEWAL_SWITCH: FeatureLevel = FeatureLevel(11);
 /// The level that enables streams groups.
 pub const STREAMS_GROUPS: FeatureLevel = FeatureLevel(5);
-/// From this level on a round of compaction may rewrite less of the log than it reads.
+/// From this level on, a compaction round may rewrite only a part of the log range that it reads.
 pub const PARTIAL_ROUNDS: FeatureLevel = FeatureLevel(8);
 /// From this level on, a group's offsets of unsubscribed topics expire.
 pub const UNSUBSCRIBED_EXPIRY: FeatureLevel = FeatureLevel(8);

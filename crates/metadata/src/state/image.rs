@@ -55,34 +55,35 @@ pub struct Image {
     /// Quotas and users. [`crate::state::clients`] describes how they are stored.
     #[serde(skip)]
     pub clients: Clients,
-    /// ACLs. A separate checkpoint field, from level 7 on.
+    /// ACLs. A separate checkpoint field, from feature level 7 on.
     #[serde(skip)]
     pub acls: Acls,
-    /// Delegation tokens. A separate checkpoint field, from level 7 on.
+    /// Delegation tokens. A separate checkpoint field, from feature level 7 on.
     #[serde(skip)]
     pub tokens: Tokens,
-    /// Roles. A separate checkpoint field, from level 7 on.
+    /// Roles. A separate checkpoint field, from feature level 7 on.
     #[serde(skip)]
     pub roles: Roles,
-    /// The cluster's secret, known only to brokers. A separate checkpoint field, from level 7 on.
+    /// The cluster's secret, known only to brokers. A separate checkpoint field, from feature level
+    /// 7 on.
     #[serde(skip)]
     pub secret: Option<Secret>,
-    /// Mirrors. A separate checkpoint field, from level 9 on.
+    /// Mirrors. A separate checkpoint field, from feature level 9 on.
     #[serde(skip)]
     pub mirrors: Mirrors,
-    /// The remote storage state. A separate checkpoint field, from level 10 on.
+    /// The remote storage state. A separate checkpoint field, from feature level 10 on.
     #[serde(skip)]
     pub remote: Arc<RemoteState>,
     /// Changes whenever acknowledged schemas may have been lost; see
-    /// [`crate::schemas_state::history`]. A separate checkpoint field, from level 12 on.
+    /// [`crate::schemas_state::history`]. A separate checkpoint field, from feature level 12 on.
     #[serde(skip)]
     pub schema_history: Uuid,
-    /// Configs by consumer group. A separate checkpoint field, from level 4 on.
+    /// Configs by consumer group. A separate checkpoint field, from feature level 4 on.
     #[serde(skip)]
     pub group_configs: OrdMap<String, BTreeMap<String, String>>,
     /// Index of the last applied entry of the metadata group.
     pub applied_index: u64,
-    /// The cluster's feature level. A separate checkpoint field, from level 2 on.
+    /// The cluster's feature level. A separate checkpoint field, from feature level 2 on.
     #[serde(skip)]
     pub feature_level: FeatureLevel,
     /// The coordinators as a topic ([`crate::state::internal_topic`]); only in published images.

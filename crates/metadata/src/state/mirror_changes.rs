@@ -53,16 +53,18 @@ pub enum MirrorChange {
         /// The source's configs, which must apply from the first record on.
         configs: Vec<(String, Option<String>)>,
     },
-    /// Arms the promotion of these topics with a quiet period in ms, or disarms it.
+    /// Enables automatic promotion of these topics once the source has had no writes for the given
+    /// time in ms. `None` disables automatic promotion.
     Arm(Vec<String>, Option<u32>),
-    /// Promotes armed topics. Each item is a topic name and the Raft groups that were checked.
+    /// Promotes topics that have automatic promotion enabled. Each item is a topic name and the
+    /// Raft groups that were checked.
     PromoteArmed(Vec<(String, Vec<u64>)>),
     /// Deletes the mirror and these topics, unless one of them is promoted or being promoted.
     DeleteWithTopics(Vec<String>),
     /// Like `Create`, but with the URL of a schema registry to copy. From feature level 12 on.
     CreateWithSchemas(Settings, Credentials, String),
-    /// As `Update`, and also sets or clears the URL of the schema registry to copy. From feature
-    /// level 12 on.
+    /// Like `Update`, but also sets or clears the URL of the schema registry to copy. Requires
+    /// feature level 12.
     UpdateWithSchemas(Settings, Option<Credentials>, Option<String>),
 }
 

@@ -1,4 +1,5 @@
-//! Stops and restarts the copies of individual mirrored partitions.
+//! Stops and restarts the replication of individual mirrored partitions. A *copy* is the local Raft
+//! group into which a source partition is replicated.
 //!
 //! A restart gives the partition a new Raft group with an empty log, and the brokers erase the old
 //! group as if its topic were deleted. Every command identifies its target group, so a late or

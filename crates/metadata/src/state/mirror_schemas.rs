@@ -75,7 +75,8 @@ impl Image {
             return Err(MirrorError::Draining);
         }
         if url.is_none() && mirror.copied_registry().is_some() {
-            // Mirrored records can have ids that were not copied, so the registry must skip ids.
+            // Mirrored records can refer to schema ids that were not copied. A new history id makes
+            // the registry skip ahead, so that it does not reuse those ids.
             self.schema_history = Uuid::from_u128(self.schema_history.as_u128().wrapping_add(1));
         }
         mirror.schemas = url.map(|url| SchemaSource {

@@ -1,4 +1,5 @@
-//! Stops, restarts, conditional deletions, ACL owners and schema sources in the metadata machine.
+//! Tests of mirror commands in the metadata state machine: stopped and restarted replication,
+//! conditional deletions, ACL ownership and schema sources.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

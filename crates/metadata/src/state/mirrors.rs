@@ -21,7 +21,8 @@ pub struct Mirrors {
     #[serde(with = "shared_map")]
     pub by_name: OrdMap<String, Arc<Mirror>>,
     /// Mirrored topics by name. A topic is listed before it is created, so it never accepts a
-    /// producer. A promoted topic stays listed after its deletion, so it is not mirrored again.
+    /// produce request while mirrored. A promoted topic stays listed after its deletion, so it is
+    /// not mirrored again.
     #[serde(with = "shared_map")]
     pub topics: OrdMap<String, MirroredTopic>,
 }
@@ -140,10 +141,10 @@ pub struct Mirror {
     pub promotion: Option<Promotion>,
     /// The ACLs that this mirror owns. A mirror deletes only ACLs that it owns.
     pub acls: BTreeSet<Acl>,
-    /// The operator's changes. A separate checkpoint field, from level 11 on.
+    /// The operator's changes. A separate checkpoint field, from feature level 11 on.
     #[serde(skip)]
     pub state: MirrorState,
-    /// The source's schema registry. A separate checkpoint field, from level 12 on.
+    /// The source's schema registry. A separate checkpoint field, from feature level 12 on.
     #[serde(skip)]
     pub schemas: Option<SchemaSource>,
 }
@@ -307,7 +308,7 @@ pub struct MirroredTopic {
     pub phase: Phase,
     /// When the topic became writable, in ms since 1970.
     pub promoted_at_ms: Option<i64>,
-    /// The state of the partition copies. A separate checkpoint field, from level 11 on.
+    /// The state of the partition copies. A separate checkpoint field, from feature level 11 on.
     #[serde(skip)]
     pub state: Arc<TopicState>,
 }
@@ -329,8 +330,8 @@ impl MirroredTopic {
 /// The copies of a topic's partitions, and its armed promotion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicState {
-    /// Whether each partition's first catch-up is recorded. If not, a partition that is missing
-    /// from `copies` is assumed to have caught up.
+    /// Whether the completion of each partition's initial sync is recorded. If not, a partition
+    /// that is missing from `copies` is assumed to have completed its initial sync.
     pub records_catch_ups: bool,
     /// The copy state by partition index.
     pub copies: BTreeMap<i32, PartitionCopy>,
@@ -355,7 +356,8 @@ impl TopicState {
 /// The copy of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionCopy {
-    /// The copy has never caught up, so it restarts if the source's retention overtakes it.
+    /// Whether the initial sync is incomplete. If so, replication restarts when the source deletes
+    /// records that were not copied yet.
     pub is_first: bool,
     /// Why the copy has stopped. Only a resync clears it.
     pub stop: Option<Stop>,

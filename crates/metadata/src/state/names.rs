@@ -9,9 +9,9 @@ use uuid::Uuid;
 /// Kafka's name of the metadata log.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// The state topics of Kafka's coordinators, which are never created. The first is derived
-/// ([`crate::state::internal_topic`]). A client that looks up one of the others must not get an
-/// empty topic.
+/// The state topics of Kafka's coordinators, which are never created. `__consumer_offsets` is
+/// derived from the coordinators ([`crate::state::internal_topic`]). A lookup of the other two must
+/// not create an empty topic.
 pub const COORDINATOR_TOPICS: [&str; 3] = [
     "__consumer_offsets",
     "__share_group_state",

@@ -13,7 +13,8 @@ use crate::state::restore_gaps::{Gap, Losses, Options};
 /// The cluster's bucket.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RemoteState {
-    /// Whether this cluster has written its marker. If so, a bucket without it is the wrong bucket.
+    /// Whether this cluster has written its ownership marker to the bucket. If so, a bucket without
+    /// that marker is the wrong bucket.
     pub is_claimed: bool,
     /// The newest catalog.
     pub catalog: Option<CatalogRef>,
@@ -111,7 +112,8 @@ pub struct Source {
     pub catalog: CatalogRef,
     /// The origins of the bucket's objects.
     pub origins: BTreeSet<u64>,
-    /// The owner counts as stopped if it has written no catalog by this time, in ms since 1970.
+    /// The cluster that owns the bucket is considered stopped if it has written no catalog by this
+    /// time, in ms since 1970.
     pub silent_at_ms: i64,
 }
 
@@ -147,7 +149,8 @@ pub struct RestoredTopic {
     pub source_id: Uuid,
     /// The replication factor in this cluster.
     pub replication_factor: u16,
-    /// Each partition's end offset in the catalog, and the time up to which it is complete.
+    /// For each partition, the end offset in the catalog and the time up to which the backup is
+    /// complete.
     pub ends: Vec<(i64, i64)>,
 }
 
@@ -227,7 +230,8 @@ impl RemoteState {
         self.restore.as_ref().filter(|it| it.step.is_active())
     }
 
-    /// The id of the last restore, if it is of the whole cluster and has imported all records.
+    /// Returns the id of the last restore, if that restore covers the whole cluster and has
+    /// imported all records.
     pub(crate) fn completed_cluster_restore(&self) -> Option<Uuid> {
         let restore = self.restore.as_ref()?;
         let is_complete = matches!(restore.step, Step::Adoption | Step::Done);
@@ -244,7 +248,8 @@ impl RemoteState {
         source.is_own || source.origins.is_subset(&self.adopted)
     }
 
-    /// Whether a topic may be created. False for reserved names and late commands of the restore.
+    /// Whether a topic may be created. Returns `false` if a restore has reserved the name, or for a
+    /// restore's own command that arrives after the step that creates topics.
     pub(crate) fn may_create(&self, name: &str, id: Uuid) -> bool {
         let key = collision_key(name);
         match &self.restore {

@@ -30,13 +30,15 @@ pub struct Gap {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// The object with this key is missing or corrupt. Further objects of the gap are not named.
+    /// The object with this key is missing or corrupt. Any other affected objects in the gap are
+    /// not listed.
     Object(String),
     /// Retention or DeleteRecords has deleted the records.
     Deleted,
     /// Compaction has run after the chosen time.
     Compacted,
-    /// The first batch is newer than the chosen time, but some records in this range are not.
+    /// Timestamps are out of order: the range's first batch is newer than the chosen time, but some
+    /// later records are not.
     Unordered,
     /// The backup has not reached the chosen time, or its first upload has not finished.
     NotUploaded,

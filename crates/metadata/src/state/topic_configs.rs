@@ -49,8 +49,9 @@ const OF_VALIDATION: [&str; 4] = [
     VALUE_SUBJECT_STRATEGY,
 ];
 
-/// Whether a change of this topic config succeeds only once the brokers enforce it. Below level 12,
-/// such a config can only be deleted, and brokers may lack the service that confirms it.
+/// Whether a change of this topic config succeeds only once the brokers enforce it. Below feature
+/// level 12, such a config can only be deleted, and brokers may lack the service that confirms
+/// enforcement.
 pub fn needs_enforcement(name: &str, level: FeatureLevel) -> bool {
     (name == conditional_append::TOPIC_CONFIG && level >= CONDITIONAL_APPEND)
         || (OF_VALIDATION.contains(&name) && level >= SCHEMA_REGISTRY)
@@ -80,8 +81,8 @@ pub fn check_broker_config(name: &str, value: &str) -> Result<(), Refusal> {
     }
 }
 
-/// Rejects a config of the internal topic that would act on records. The topic's partitions are
-/// coordinators, which retain their state by other rules. `now` holds its current configs.
+/// Rejects a config change of the internal topic that would affect records. The topic's partitions
+/// are coordinators, which have their own retention rules. `now` holds the topic's current configs.
 pub fn check_internal(
     now: &BTreeMap<String, String>,
     name: &str,

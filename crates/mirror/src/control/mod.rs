@@ -1,6 +1,6 @@
-//! The controller's part of a mirror: periodic passes that copy [`topics`] with their configs,
-//! group [`offsets`] and [`acls`] and check the [`schemas`] and the [`readiness`], and the decision
-//! on a [`promotion`].
+//! The controller's part of a mirror. Periodic passes copy [`topics`] with their configs, group
+//! [`offsets`] and [`acls`], and check the [`schemas`] and the [`readiness`]. The controller also
+//! decides each [`promotion`].
 //!
 //! One task does all of this, so a periodic copy of group offsets never overwrites the final one.
 

@@ -1,9 +1,9 @@
 //! Decides planned and armed promotions.
 //!
-//! A topic is promoted when the source's log ends have been constant for the quiet period, and a
-//! closing pass finds no obstacle. A planned promotion covers all its topics or none, and is
-//! refused at the first write. An armed topic waits for its own source, without a deadline. A new
-//! controller restarts the quiet period.
+//! A topic is promoted when the source's log end offsets have been constant for the quiet period,
+//! and a final control pass has no blocking finding. A planned promotion covers all its topics or
+//! none, and is refused at the first write to the source. An armed promotion waits for each topic
+//! separately, without a deadline. A new controller restarts the quiet period.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -33,15 +33,17 @@ impl Control<'_> {
         }
     }
 
-    /// Copies the schemas again if a promotion `is_closing`, and reports the missing subjects of
-    /// topics that validate schemas. The status of `topics` was collected before this call.
+    /// Reports the missing subjects of topics with schema validation. If the mirror copies a
+    /// registry, first copies the schemas again when `is_closing` is set or a subject is missing.
+    /// The status of `topics` was collected before this call.
     pub(super) async fn confirm_schemas(
         &self,
         topics: &[TopicStatus],
         is_closing: bool,
         report: &mut Report,
     ) -> Result<(), Problem> {
-        // This kind of finding, such as a failing or unfinished copy, blocks every promotion.
+        // A mirror-wide finding, such as a failed or incomplete schema copy, already blocks every
+        // promotion.
         if readiness::obstacle(&report.findings, |_| false).is_some() {
             return Ok(());
         }
@@ -87,8 +89,8 @@ impl Control<'_> {
     }
 }
 
-/// Describes the subject without which a topic accepts no key or no value. If the record's name is
-/// part of the subject's, any subject of that form suffices.
+/// Returns a description of the missing subject that the topic needs to validate keys or values.
+/// For the record-name strategies, any subject that matches the naming pattern suffices.
 fn missing_subject(
     subjects: &BTreeSet<String>,
     topic: &str,

@@ -1,8 +1,9 @@
-//! The position of a fetcher in one source partition, and the checks that it continues the copy.
+//! A fetcher's position in one source partition, and the checks that the source has not diverged
+//! from the local log.
 //!
-//! A cursor is rebuilt from the local log after every error and every change of a leader. It then
-//! fetches the last imported batch again and compares it, because the source may have been
-//! truncated and written again in between.
+//! A cursor is rebuilt from the local log after every error and every leader change. The cursor
+//! then fetches the last imported batch again and compares it with the local batch, because the
+//! source may have been truncated and rewritten in the meantime.
 
 use std::sync::Arc;
 

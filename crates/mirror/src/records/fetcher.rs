@@ -353,7 +353,8 @@ async fn import(
     }
     .await;
     // Trim even on a full disk, to free space. After a failed append, the source's log start offset
-    // can be beyond the copy, where a delayed trim would delete a promoted topic's records.
+    // can exceed the local log end offset. Cap the trim there: a delayed trim could otherwise
+    // delete records that were produced after a promotion.
     let offset = step.start.min(replica.view.log_end());
     if offset > replica.view.log_start_offset() {
         let decision = replica.decide(Trim { offset }, registry.image());

@@ -1,5 +1,5 @@
-//! The two registries of one copy. Each notes its own outages, because the error of a copy does not
-//! identify the registry.
+//! The transports to the source and local schema registries. Each transport records its own
+//! outages, because the error of a schema copy does not identify the registry that failed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -56,7 +56,8 @@ impl Transport for Source {
     }
 }
 
-/// The creator of a mirror chooses the URL, so a problem never quotes that server's error text.
+/// Removes the text of an error response. The creator of a mirror chooses the URL, so a problem
+/// report must never quote that server's error text.
 fn without_error_text(response: Response<Bytes>) -> Response<Bytes> {
     if response.status().is_success() {
         return response;
@@ -94,7 +95,8 @@ impl Local {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    /// The registry obeys a mirror at any time, and this broker may be a deposed controller.
+    /// Checks the mirror against current metadata. The registry accepts a mirror's writes at any
+    /// time, and this broker may be a deposed controller.
     async fn confirm_mirror(&self) -> anyhow::Result<()> {
         self.metadata.catch_up(SUBMIT_TIMEOUT).await?;
         let image = self.metadata.image();

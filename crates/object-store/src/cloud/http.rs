@@ -157,8 +157,8 @@ impl Http {
         let parts = collect(body, lengths_max, stall_max)
             .await
             .map_err(|it| broken(&it))?;
-        // After a server error, a new connection may reach another server. A refused upload may
-        // still hold its payload.
+        // Don't reuse the connection after a server error, because a new one may reach another
+        // server. Don't reuse it after a rejected upload, because it may still hold the payload.
         if head.status.is_success() || !(head.status.is_server_error() || has_payload) {
             let used_at = Instant::now();
             IDLE.lock().unpoisoned().push(Connection {

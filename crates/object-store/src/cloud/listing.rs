@@ -1,7 +1,7 @@
-//! Keeps the objects of other programs from failing a listing.
+//! Prevents objects that other programs wrote from causing a listing to fail.
 //!
-//! The library refuses a whole page for one key that is not a normalized path, such as `a//b`, and
-//! it lists `a/` as `a`. drave writes no such keys.
+//! The `object_store` library rejects a whole page if one key is not a normalized path, such as
+//! `a//b`. It also lists `a/` as `a`. drave writes no such keys.
 
 use bytes::Bytes;
 use object_store::path::Path;

@@ -17,7 +17,7 @@ const CONNECTION_STRING: &str = "AZURE_STORAGE_CONNECTION_STRING";
 /// The variable that holds the JSON of a service account key.
 pub(super) const GOOGLE_KEY: &str = "GOOGLE_SERVICE_ACCOUNT_KEY";
 
-/// Other names of a variable, as [`simplified`] returns them.
+/// Aliases of each variable, normalized by [`simplified`].
 #[rustfmt::skip]
 const ALIASES: [(&str, &str); 13] = [
     ("AWS_ACCESS_KEY_ID", "accesskeyid accesskey awsaccesskey"),
@@ -54,7 +54,7 @@ pub(super) struct Variables {
     origin: String,
 }
 
-/// Reads a small text file in any encoding.
+/// Reads a small text file in UTF-8 or UTF-16.
 pub(super) fn read(path: &str) -> Result<String, StoreError> {
     let invalid = |reason: &str| StoreError::Invalid(format!("credentials file {path}: {reason}"));
     let mut bytes = Vec::new();

@@ -1,4 +1,4 @@
-//! A directory as a store.
+//! Tests of the local directory backend.
 
 use std::fs::{self, File};
 use std::path::Path;

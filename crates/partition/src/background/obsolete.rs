@@ -1,18 +1,20 @@
 //! Lets a follower with a full disk purge records that its leader no longer has in its Raft log.
 //!
-//! A deletion or a round of compaction reaches a follower as a log entry. A full follower can't
-//! store the entries before that one, so it would keep exactly the data that fills its disk. It
-//! therefore learns from the leader which records are *obsolete*:
+//! A deletion or a compaction round reaches a follower as a log entry. A follower with a full disk
+//! can't store the preceding entries, so it would never free the data that fills its disk. The
+//! follower therefore queries the leader for the records that are *obsolete*:
 //!
-//! - those before the leader's log start offset, if the follower refuses entries and no round of
-//!   compaction is open;
-//! - those before its own log start offset, if it lacks the space or input for a confirmed round;
-//! - those that the leader's compacted prefix replaces, if the leader sends a snapshot and the copy
-//!   of that prefix fits only in their place.
+//! - records before the leader's log start offset, if the follower rejects entries and no
+//!   compaction round is open;
+//! - records before the follower's log start offset, if the follower lacks the space or input for a
+//!   confirmed round;
+//! - records that the leader's compacted prefix replaces, if the leader sends a snapshot and the
+//!   copy of that prefix fits only after they are purged.
 //!
-//! These facts are committed. A read of purged records fails until the follower has applied the
-//! deletion or copied the prefix. It copies the result of a round that needs those records.
-//! `compaction/early_adoption.rs` frees the input of a round that the follower has finished.
+//! In each case, the deletion or the round is committed. A read of purged records fails until the
+//! follower has applied the deletion or copied the prefix. If a round needs purged records, the
+//! follower copies the round's result instead. `compaction/early_adoption.rs` frees the input of a
+//! round that the follower has finished.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

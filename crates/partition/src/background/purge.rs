@@ -4,16 +4,17 @@
 //! 256 MiB of a log, and every 128 MiB before that. The deleted entries after the last usable
 //! checkpoint are the replica's *slack*.
 //!
-//! The slack of all replicas is limited to a share of the disk, and to nothing while the disk is
+//! The total slack of all replicas is limited to a share of the disk, or to 0 while the disk is
 //! under pressure. Above the limit, the replicas with the most slack rebuild a checkpoint right
-//! before their first retained entry. A rebuild reads the slack once, which is why it does not
-//! follow every trim.
+//! before their first retained entry. A rebuild reads all of the slack, so it does not run after
+//! every trim.
 //!
-//! A leader keeps no compacted slack while a follower's disk is full. That follower can't store the
-//! entries before the round, so only a snapshot lets it replace its log with the result.
+//! While a follower's disk is full, the leader purges all slack that is already compacted. That
+//! follower can't store the entries before the compaction round, so it needs a snapshot to replace
+//! its log with the compacted prefix.
 //!
-//! No replica keeps slack with a corrupt entry that cannot be repaired, because a new replica could
-//! not get past that entry: see [`crate::state::log::salvage`].
+//! Every replica purges slack that contains an unrepairable entry, because a new replica could not
+//! replicate past that entry: see [`crate::state::log::salvage`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

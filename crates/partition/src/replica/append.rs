@@ -5,9 +5,9 @@
 //! are sent in append order. A batch that is alone in the queue is proposed immediately, unless the
 //! broker's disk is saturated: batches stay in the queue until flow control admits them.
 //!
-//! The limit on entries in flight grows with the *unloaded* round trip to the followers. On a long
-//! link, a held batch would only lose time. When commits are slow because the CPU is busy, the
-//! limit stays low, and batches share entries.
+//! The maximum number of entries in flight grows with the *unloaded* round-trip time to the
+//! followers, because on a high-latency link, delaying a batch would only add latency. When commits
+//! are slow because the CPU is busy, the maximum stays low, and batches share entries.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -376,8 +376,9 @@ impl Appender {
                 duplicate_timestamp,
                 log_start_offset,
             });
-            // A refusal must not name a log end offset that consumers cannot reach yet, nor
-            // overtake the acknowledgements of the producer's earlier batches.
+            // The error for a failed condition waits too. It must not report a log end offset above
+            // the high watermark, or overtake the acknowledgements of earlier batches of the
+            // producer.
             let awaits_replicas = result.is_ok() || batch.expected_offset.is_some();
             match batch.responder {
                 Responder::Never => {}

@@ -1,8 +1,9 @@
-//! Delays DeleteRecords and compaction on a leader while a backup uploads a consistent point.
+//! Delays DeleteRecords and compaction on a leader while a backup uploads the records up to a
+//! consistent restore point.
 //!
-//! A restore aborts the transactions that committed after that point, so it needs the input that
-//! they consumed and the values that they overwrote. A pin is only in memory and expires. The
-//! backup therefore also checks whether such records were removed.
+//! A restore aborts the transactions that committed after the restore point. It therefore needs the
+//! records that those transactions consumed and the values that they overwrote. A pin is not
+//! persisted and expires, so the backup also checks whether such records were removed.
 
 use std::sync::Mutex;
 use std::time::Duration;

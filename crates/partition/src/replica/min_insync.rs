@@ -5,14 +5,15 @@
 //! the replicas' progress, from the first append of a term until the replica stops leading. If a
 //! majority is enough, nothing waits, and the check costs an append a few atomic loads.
 //!
-//! A new leader must also hold back the records that its predecessor held back. It has two sources
-//! for that:
+//! A new leader must also hold back the records that the previous leader held back. It identifies
+//! those records in two ways:
 //!
-//! - The leader knows which entries its voters lacked at the election. An entry that too many of
-//!   them lacked can't have been visible.
-//! - An unreachable replica may have had every entry. So when records have waited for 1 second, a
-//!   leader writes their first offset to the partition's log ([`Command::Withhold`]). It exposes
-//!   none of them until a later entry ends the hold.
+//! - The leader knows which entries its voters lacked at the election. An entry that too many
+//!   voters lacked can't have been visible to consumers.
+//! - An unreachable replica may have had every entry, so the first check is not sufficient. When
+//!   records have waited for 1 second, a leader therefore writes a *hold* with their first offset
+//!   to the partition's log ([`Command::Withhold`]). The high watermark does not pass that offset
+//!   until a later entry ends the hold.
 //!
 //! All other entries may have been visible to consumers, so they remain visible.
 
@@ -33,8 +34,8 @@ use crate::state::log::PartitionLog;
 use crate::state::machine::PartitionMachine;
 use crate::state::view::PartitionView;
 
-/// How long a record waits before the hold is written to the log. Most missing replicas are only
-/// late.
+/// How long a record waits before the hold is written to the log. Most replicas that have not
+/// synced a record are only briefly delayed.
 const HOLD_AFTER: Duration = Duration::from_secs(1);
 /// Delay before retrying a hold command that was not committed.
 const HOLD_RETRY: Duration = Duration::from_millis(100);

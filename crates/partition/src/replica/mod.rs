@@ -63,7 +63,7 @@ pub struct Partition {
     pub traffic: Traffic,
     /// The clients that fetch from this replica.
     pub readers: Readers,
-    /// Set while a backup uploads a consistent point.
+    /// Set while a backup uploads the records up to a consistent restore point.
     pub backup_pin: backup_pin::BackupPin,
     pub(crate) read_grants: follower_fetch::Grants,
     pub(crate) read_lease: follower_fetch::HeldLease,

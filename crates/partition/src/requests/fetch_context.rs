@@ -98,16 +98,16 @@ impl PartialEq for Conditions {
     }
 }
 
-/// The partitions of a fetch, as Kafka's `FetchContext`. Each has a *place*, which stays the same
-/// until the client removes the partition from its session.
+/// The partitions of a fetch, like Kafka's `FetchContext`. Each partition has a slot index
+/// (`place`), which is stable until the client removes the partition from its session.
 #[derive(Default)]
 pub struct FetchContext {
-    /// The partitions, indexed by place.
+    /// The partitions, indexed by slot.
     partitions: Vec<Option<SessionPartition>>,
     free_places: Vec<usize>,
-    /// The place of each partition. Empty without a session.
+    /// The slot of each partition. Empty without a session.
     places: HashMap<(TopicRef, i32), usize>,
-    /// The places to read next, apart from those that `waiter` has marked.
+    /// The slots to read next, in addition to the dirty slots of `waiter`.
     due: Vec<usize>,
     waiter: Arc<Waiter>,
     /// The conditions and the time of the last read of all partitions.
@@ -116,7 +116,7 @@ pub struct FetchContext {
     is_unfinished: bool,
     /// The idle partitions report this as the consumer's last fetch. Each scan replaces it.
     last_fetch: Option<LastFetch>,
-    /// The place at which reading begins, so that no partition starves.
+    /// The slot at which reading begins, so that no partition starves.
     pub first: usize,
 }
 
@@ -195,12 +195,12 @@ impl FetchContext {
         self.len() == 0
     }
 
-    /// The number of places, including the free ones.
+    /// The number of slots, including the free ones.
     pub(crate) fn capacity(&self) -> usize {
         self.partitions.len()
     }
 
-    /// The partition at a place that [`FetchContext::take_due`] has returned.
+    /// The partition in a slot that [`FetchContext::take_due`] has returned.
     pub fn partition(&self, place: usize) -> &SessionPartition {
         self.partitions[place].as_ref().expect("a used place")
     }
@@ -210,7 +210,7 @@ impl FetchContext {
         self.partitions[place].as_mut().expect("a used place")
     }
 
-    /// Returns the places to read now, in ascending order. The caller passes each one to
+    /// Returns the slots to read now, in ascending order. The caller passes each slot to
     /// [`FetchContext::keep_due`], or to [`FetchContext::watch`] if its partition is idle.
     pub fn take_due(&mut self, conditions: Conditions, now: Instant) -> Vec<usize> {
         let mut due = std::mem::take(&mut self.due);
@@ -229,12 +229,12 @@ impl FetchContext {
         due
     }
 
-    /// Includes a place in the next result of [`FetchContext::take_due`].
+    /// Includes a slot in the next result of [`FetchContext::take_due`].
     pub fn keep_due(&mut self, place: usize) {
         self.due.push(place);
     }
 
-    /// Marks a place as due as soon as `replica` has changed since the `revision` that was read.
+    /// Schedules a slot for reading as soon as `replica` has changed since `revision`.
     pub fn watch(&mut self, place: usize, replica: &Arc<Partition>, revision: Revision) {
         if self.partition(place).watched.as_ptr() != Arc::as_ptr(replica) {
             self.unwatch(place);

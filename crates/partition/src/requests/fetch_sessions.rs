@@ -37,7 +37,7 @@ struct Session {
     has_topic_ids: bool,
     context: FetchContext,
     _slot: OwnedSemaphorePermit,
-    /// One permit for each place of the context.
+    /// One permit for each partition slot of the fetch context.
     places: OwnedSemaphorePermit,
 }
 

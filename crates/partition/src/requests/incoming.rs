@@ -181,7 +181,8 @@ impl Incoming {
         })
     }
 
-    /// Whether the topic's configs need the records, even if the broker does not validate them.
+    /// Whether the topic's configs require inspecting the records, even if the broker's record
+    /// validation is off.
     fn always_inspects(&self) -> bool {
         self.topic.settings.compaction.is_some() || self.wanted != ScanOptions::default()
     }

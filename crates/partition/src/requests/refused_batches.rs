@@ -5,8 +5,8 @@
 //! accepted, the retry is out of order and fails permanently. The broker therefore remembers such a
 //! refusal, and refuses the higher sequence numbers until the retry arrives.
 //!
-//! A refusal for a schema or a malformed condition is remembered too, because franz-go reports the
-//! batches behind it as refused.
+//! The broker also remembers a refusal for an invalid schema or a malformed append condition,
+//! because franz-go reports the subsequent batches as refused.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

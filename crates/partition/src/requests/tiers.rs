@@ -17,7 +17,7 @@ use crate::state::tiers::manifest::{Manifest, TierChange, Upload};
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The local log may exceed a limit on bytes by this fraction.
 const EXCESS_FRACTION: u64 = 32;
-/// Compaction does not wait for a copy that has made no progress for this long.
+/// Compaction stops waiting for an upload that has made no progress for this long.
 const COPY_STALL_SECONDS: u64 = drave_base::scaled!(3_600, 10);
 
 /// Why a change failed or has an unknown outcome. The caller resumes from the manifest.
@@ -127,8 +127,8 @@ impl Partition {
 }
 
 impl Partitions {
-    /// The brokers that need uploaded records evicted early. Another broker's reserve is assumed to
-    /// be the same share of its disk as this broker's.
+    /// The brokers that are low on disk space, and so need uploaded records evicted early. Assumes
+    /// that every broker reserves the same fraction of its disk as this broker.
     pub fn brokers_under_pressure(&self) -> Vec<u32> {
         let share = 2.0 * self.disk.reserve() as f64 / self.disk.space().total.max(1) as f64;
         let disks = self.metadata.capacity.disks.load();

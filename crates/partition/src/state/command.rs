@@ -52,31 +52,32 @@ pub(crate) enum Command {
     },
     /// Sets the maximum number of idempotent producers whose state is kept.
     BoundProducers { producers_max: u32 },
-    /// Begins a compaction round. Written from level 3 on; a partial round from level 8 on.
+    /// Begins a compaction round. Requires feature level 3, or 8 for a partial round.
     Clean(Order),
-    /// A majority of the replicas has finished a round. Written from level 3 on.
+    /// A majority of the replicas has finished a compaction round. Requires feature level 3.
     ConfirmRound {
         round: u64,
         /// Digest of the round's output.
         digest: u64,
     },
-    /// Stores the delivery state of records for share groups. Written from level 5 on.
+    /// Stores the delivery state of records for share groups. Requires feature level 5.
     Share(Vec<ShareUpdate>),
-    /// Holds the high watermark at an offset on every leader, or ends the hold. Written from level
-    /// 7 on.
+    /// Caps the high watermark at an offset across leader changes, or removes the cap. Requires
+    /// feature level 7.
     Withhold { from: Option<i64> },
-    /// Makes an unused log start at `offset` and refuse producers. Written from level 9 on.
+    /// Sets the start offset of a log that has never had records, and rejects produce requests from
+    /// then on. Requires feature level 9.
     BeginImport { offset: i64 },
-    /// Record batches whose headers have their final offsets, and then the CRC of the batch that
-    /// precedes them, 0 if there is none. Written from level 9 on.
+    /// Record batches with their final offsets, followed by the CRC of the preceding batch (0 if
+    /// none). Requires feature level 9.
     Import(Bytes),
-    /// Makes the log writable, with an abort marker for each open transaction. Written from level 9
-    /// on.
+    /// Makes the log writable, with an abort marker for each open transaction. Requires feature
+    /// level 9.
     EndImport(Bytes),
-    /// Changes the manifest of remote storage. Written from level 10 on.
+    /// Changes the remote storage manifest. Requires feature level 10.
     Tiers(Box<TierChange>),
     /// Like [`Command::Append`], but some batches are appended only at a given offset. The offsets
-    /// are stored after the batches, where readers ignore them. Written from level 12 on.
+    /// are stored after the batches, where readers ignore them. Requires feature level 12.
     AppendConditionally {
         batches: Bytes,
         /// The expected base offset of each batch, if the batch is conditional.

@@ -7,13 +7,14 @@
 //! Invariant: a batch that an idempotent producer reports as refused is not in the log. Three cases
 //! need more than the comparison of offsets:
 //!
-//! - franz-go reports the batches behind a refused one as refused too. The sequence check stops
-//!   them only if the partition knows the producer, so the refusal of an unknown one is remembered.
-//! - The log can still reach an offset that is ahead of it. Such a refusal is remembered, so that a
-//!   delayed copy of the batch is refused again.
+//! - franz-go also reports the batches that follow a refused batch as refused. The sequence check
+//!   rejects them only for a known producer, so the partition records an unknown producer's
+//!   refusal.
+//! - An expected offset beyond the log end offset can become valid later. The partition records
+//!   such a refusal, so that a delayed copy of the batch is refused again.
 //! - After any refusal, Java and librdkafka resend their unacknowledged batches in a new producer
-//!   epoch, in which duplicates are not detected. A batch that resembles one of the earlier epoch
-//!   gets an error that leaves its outcome open.
+//!   epoch, in which duplicates are not detected. A batch that resembles a batch of the earlier
+//!   epoch gets an error that means that its outcome is unknown.
 
 use drave_protocol::batches::Batch;
 use serde::{Deserialize, Serialize};

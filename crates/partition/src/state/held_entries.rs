@@ -13,7 +13,8 @@ use drave_raft::Applied;
 use drave_storage::Unpoisoned;
 use serde::{Deserialize, Serialize};
 
-/// The limit on tracked entries. Further entries, as written while a replica is down, are merged.
+/// Maximum number of tracked entries. Further entries are merged, for example while a replica is
+/// down.
 const ENTRIES_MAX: usize = 4096;
 
 /// A limit on the high watermark. It is recorded in the log, so every later leader respects it.

@@ -1,23 +1,24 @@
 //! The transaction state of one partition: the open transactions and each producer's last marker.
 //! Part of the partition's state machine.
 //!
-//! Invariant: a transaction begins in the partition only if its marker is still to come. Otherwise
-//! a delayed batch could begin a hanging transaction, which would block `read_committed` consumers
-//! permanently.
+//! Invariant: a transaction begins in the partition only if its marker has not been written yet.
+//! Otherwise a delayed batch could begin a hanging transaction, which would block `read_committed`
+//! consumers permanently.
 //!
 //! Invariant: a marker ends only its own transaction, however late it arrives.
 //!
-//! Batches therefore name their transaction by a *revision* of the coordinator's record. The first
-//! batch has the revision at which the coordinator verified the transaction, and a marker has the
-//! revision at which the outcome was decided. Within a producer epoch, the partition rejects a
+//! Batches therefore identify their transaction by a *revision* of the coordinator's record. The
+//! first batch has the revision at which the coordinator verified the transaction, and a marker has
+//! the revision at which the outcome was decided. Within a producer epoch, the partition rejects a
 //! revision that is lower than the last one.
 //!
-//! Below feature level 11, markers have no name, and the first batch carries the leader's high
+//! Below feature level 11, markers have no revision, and the first batch carries the leader's high
 //! watermark from before the verification. If the producer's last marker is not before that offset,
 //! the marker may have ended the same transaction, and the batch is rejected.
 //!
-//! Both are stored in the base offset of the batch header, which is 0 from a client and unused
-//! until the batch is served: a high watermark as a positive number, a revision as a negative one.
+//! The revision or high watermark is stored in the base offset of the batch header, which is 0 from
+//! a client and unused until the batch is served. A high watermark is stored as a positive number,
+//! a revision as a negative number.
 
 use std::collections::{BTreeMap, BTreeSet};
 

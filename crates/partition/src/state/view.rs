@@ -129,7 +129,8 @@ impl PartitionView {
 
     /// Returns the offsets that exist only in remote storage.
     pub fn remote_offsets(&self) -> Range<i64> {
-        // A trim stores the log start offset first, so it never looks like an eviction.
+        // A trim updates the log start offset before the local one. With this read order, a
+        // concurrent trim never looks like an eviction.
         let end = self.local_start_offset();
         self.log_start_offset()..end
     }

@@ -1,12 +1,13 @@
 //! Notifies fetches of changes to their partitions.
 //!
-//! A [`Waiter`] belongs to a request or to a fetch session, which identifies each of its partitions
-//! by a *place*. A change marks the place, and wakes a waiting fetch once it has enough bytes.
+//! A [`Waiter`] belongs to a request or fetch session, which identifies each partition by a slot
+//! index (`place`). A change marks the slot dirty, and wakes the fetch once enough bytes are
+//! available.
 //!
-//! A change also ends the registration, unless the fetch keeps waiting. An abandoned session
-//! therefore costs a partition one notification. A registration never ends without a mark.
+//! A change also unregisters the slot unless the fetch keeps waiting, so an abandoned session costs
+//! a partition one notification. Unregistering always marks the slot dirty.
 //!
-//! The lock of a partition's [`Waiters`] is taken before that of a [`Waiter`].
+//! Lock order: a partition's [`Waiters`], then a [`Waiter`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -48,7 +49,7 @@ struct State {
     /// The isolation level of the waiting fetch, and the bytes that it still needs.
     missing: Option<(Isolation, i64)>,
     places: Vec<Place>,
-    /// The places whose `is_changed` flag is set.
+    /// The slots whose `is_changed` flag is set.
     changed: Vec<usize>,
 }
 
@@ -78,7 +79,7 @@ impl Waiter {
         self.state.lock().unpoisoned()
     }
 
-    /// Starts waiting for a total of `bytes` new bytes, unless a place is already marked.
+    /// Starts waiting for `bytes` new bytes in total, unless a slot is already dirty.
     pub(crate) fn begin_wait(&self, isolation: Isolation, bytes: i64) {
         let mut state = self.lock();
         state.missing = state
@@ -100,7 +101,7 @@ impl Waiter {
         }
     }
 
-    /// Ends a wait, and moves the marked places to `places`.
+    /// Ends the wait, and drains the dirty slots into `places`.
     pub(crate) fn take_changed(&self, places: &mut Vec<usize>) {
         let state = &mut *self.lock();
         state.missing = None;
@@ -114,14 +115,14 @@ impl Waiter {
         self.lock().mark(place);
     }
 
-    /// Marks a place whose registration has ended.
+    /// Marks a slot as unregistered and dirty.
     pub(crate) fn unregistered(&self, place: usize) {
         let mut state = self.lock();
         state.mark(place);
         state.places[place].is_registered = false;
     }
 
-    /// Returns whether the place stays registered.
+    /// Returns whether the slot stays registered.
     fn notify(&self, place: usize, new: NewBytes) -> bool {
         let mut state = self.lock();
         state.mark(place);
@@ -197,7 +198,7 @@ impl Waiters {
         self.notify(NewBytes::ENOUGH);
     }
 
-    /// Registers a place, unless it is registered already.
+    /// Registers a waiter's slot, unless it is already registered.
     pub(crate) fn add(&self, waiter: &Arc<Waiter>, place: usize) {
         let mut registered = self.lock();
         if !std::mem::replace(&mut waiter.lock().place(place).is_registered, true) {

@@ -3,9 +3,9 @@
 //! A registry may reformat the schemas that it imports. Definitions with different fingerprints are
 //! therefore fetched and parsed before they count as a conflict.
 //!
-//! A source reuses version numbers after a permanent deletion. A mirror follows it, because drave
-//! keeps the id of a replaced version readable. It replaces a live version only if the registries
-//! have another one in common, which shows that the target is a copy.
+//! A source reuses version numbers after a permanent deletion. A mirror copies the reused number,
+//! because drave keeps the id of a replaced version readable. The mirror replaces a live version
+//! only if the registries have another version in common, which shows that the target is a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,7 +93,8 @@ pub(super) async fn check(
 }
 
 /// Fails if a new alias would hide live versions that only the target has. With
-/// `follows_deletions`, the copy soft-deletes those of a subject that has versions in the source.
+/// `follows_deletions`, the copy instead soft-deletes such versions, provided that their subject
+/// has versions in the source.
 fn check_aliases(
     source: &Inventory,
     target: &Inventory,
@@ -119,7 +120,7 @@ fn check_aliases(
     refuse(&conflicts, remedy)
 }
 
-/// Fails if the target would refuse a registration because of a schema that it has or had.
+/// Fails if a current or deleted schema in the target would make the target reject a registration.
 pub(super) async fn check_registrations(
     (source_client, source): (&Client, &Inventory),
     (target_client, target): (&Client, &Inventory),

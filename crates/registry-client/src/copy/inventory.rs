@@ -196,8 +196,8 @@ impl Inventory {
         Ok(())
     }
 
-    /// Also finds what listings can omit: other contexts, and referenced versions that are new or
-    /// that the user may read only as references.
+    /// Reads the source registry, including data that listings can omit: other contexts, and
+    /// referenced versions that are new or that the user may read only as references.
     pub(super) async fn read_source(client: &Client) -> anyhow::Result<Inventory> {
         let mut inventory = Inventory::read(client).await?;
         for context in list_contexts(client).await? {
@@ -225,7 +225,8 @@ impl Inventory {
         Ok(inventory)
     }
 
-    /// Fetches one of the inventory's versions. Those of an alias can be read only by id.
+    /// Fetches one of the inventory's versions. The versions of an aliased subject can be read only
+    /// by id.
     pub(super) async fn fetch(&self, client: &Client, key: &Key) -> anyhow::Result<Version> {
         let config = self.configs.get(&Some(key.subject.clone()));
         if config.is_none_or(|it| !it.contains_key(ALIAS)) {
@@ -271,7 +272,7 @@ fn is_inaccessible(error: &anyhow::Error) -> bool {
     ApiError::of(error).is_some_and(|it| it.is_unsupported() || it.status.as_u16() == 403)
 }
 
-/// Returns `None` if a resource under `/drave/` is unavailable for a lasting reason. Other
+/// Returns `None` if a resource under `/drave/` is unavailable with a non-retriable error. Other
 /// registries and their proxies respond to an unknown path in many ways.
 pub(super) fn if_drave<T>(result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
     let error = match result {

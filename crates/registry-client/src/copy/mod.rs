@@ -43,8 +43,9 @@ pub enum Mode {
     Import,
     /// Checks and reports an import, without any write.
     DryRun,
-    /// For a target that treats the caller as a mirror. Switches no mode, makes the configs equal,
-    /// follows subjects that were deleted and recreated, and refuses a source with contexts.
+    /// For a target that authorizes the caller as a mirror. The copy switches no mode, synchronizes
+    /// the configs, and follows subjects that were deleted and recreated. It rejects a source with
+    /// contexts.
     Mirror,
 }
 
@@ -232,7 +233,8 @@ impl Job<'_> {
             if has_versions || config.is_empty() || source.configs.contains_key(scope) {
                 continue;
             }
-            // The source may have the config without listing it. A failure only keeps the warning.
+            // The source may have the config without listing it. If the read fails, the warning
+            // stays.
             if !source.has_all_configs {
                 let read = read_config(self.source, Some(subject.as_str())).await;
                 if read.is_ok_and(|it| !it.is_empty()) {

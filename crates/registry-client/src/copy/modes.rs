@@ -1,9 +1,9 @@
 //! Switches the target to IMPORT mode, and back.
 //!
-//! The global mode is switched, so that the target assigns no id that the import still needs. So is
-//! a subject's own mode, which would override it. Each previous mode is first saved in the target,
-//! as the mode of a marker subject without versions. If the process is killed, the next import
-//! finds the marker and restores the mode.
+//! The global mode is switched, so that the target assigns no id that the import still needs. A
+//! subject's own mode is also switched, because it would override the global mode. Each previous
+//! mode is first saved in the target, as the mode of a marker subject without versions. If the
+//! process is killed, the next import finds the marker and restores the mode.
 
 use anyhow::Context;
 use futures_util::future::try_join_all;

@@ -61,8 +61,8 @@ impl Plan {
         keys.map(|key| key.subject.clone()).collect()
     }
 
-    /// Soft-deletes what the source has permanently deleted between two copies. A subject that the
-    /// source does not list stays, because an ACL may hide it.
+    /// Soft-deletes the versions that the source has permanently deleted since the last copy. A
+    /// subject that the source does not list is kept, because an ACL may hide it.
     fn hide_removed_versions(&mut self, source: &Inventory, target: &Inventory) {
         for (key, entry) in &target.versions {
             if !entry.is_deleted()

@@ -91,7 +91,7 @@ async fn dump(registry: &Arc<Registry>) -> Vec<Value> {
     dump
 }
 
-/// A client whose writes fail from the given one on, and the number of its writes.
+/// Returns a client whose writes fail after the first `from` writes, and a counter of its writes.
 fn failing(target: &Arc<Registry>, caller: Internal, from: usize) -> (Client, Arc<AtomicUsize>) {
     let writes = Arc::new(AtomicUsize::new(0));
     let counted = writes.clone();

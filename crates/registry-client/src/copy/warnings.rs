@@ -1,4 +1,4 @@
-//! Collects the differences that a copy leaves, as one sentence for each kind.
+//! Collects warnings about the differences that remain after a copy, one for each kind.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

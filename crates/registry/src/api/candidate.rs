@@ -1,7 +1,7 @@
 //! The parsed schema of a request, and the results of comparing it with registered schemas.
 //!
-//! A request keeps them when it plans again. A retry after a conflict therefore compares only the
-//! versions that are new, and an expensive registration does not lose against every cheap one.
+//! A request caches these results across retries. A retry after a conflict therefore compares only
+//! the versions that are new, and cheap registrations do not starve an expensive one.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -30,7 +30,7 @@ pub(super) struct Command<'a> {
 
 impl<'a> Command<'a> {
     /// Authorizes and decodes a request. A large body is expensive, so it is decoded only for a
-    /// caller whose permissions can suffice.
+    /// caller that may be authorized.
     pub(super) async fn admit(
         parser: &Parser,
         caller: &dyn Caller,
@@ -128,8 +128,8 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// The subject, or `None` for the cluster, on which the caller needs the operation. There is
-    /// none if the permission depends on the state; the plan then checks it.
+    /// The ACL resource to authorize: a subject, or `Some(None)` for the cluster. Returns `None` if
+    /// authorization depends on the registry's state and is left to the planning function.
     fn acl_subject(&self) -> Option<Option<&'a str>> {
         match self.route {
             _ if self.imported_id().is_some() => Some(None),
@@ -186,8 +186,8 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Follows an alias, which needs the permission on both subjects. Imports and mirrors copy
-    /// subjects as they are.
+    /// Resolves an alias. The caller needs the permission on both the alias and its target. Imports
+    /// and mirrors do not resolve aliases.
     async fn resolve<'s>(
         &self,
         cx: &Context<'s>,

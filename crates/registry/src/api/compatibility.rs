@@ -16,7 +16,7 @@ use crate::error::{ApiError, Result};
 use crate::record::Version;
 use crate::state::Filter;
 
-/// The metadata property with the names that no top-level field may have, separated by commas.
+/// The metadata property that lists reserved top-level field names, separated by commas.
 const RESERVED_PROPERTY: &str = "confluent:reserved";
 
 /// The compatibility endpoint.
@@ -42,8 +42,9 @@ pub(super) async fn check<'a>(
     }
 }
 
-/// Explains why the proposal is incompatible with `only`, or with the newest incompatible one of
-/// the versions that the level covers. The messages have the layout of Confluent's.
+/// Explains why the proposed schema is incompatible with version `only`. Without `only`, explains
+/// the newest incompatible version that the compatibility level covers. The messages use
+/// Confluent's format.
 pub(super) async fn problems<'a>(
     cx: &Context<'a>,
     proposal: &Proposal<'_>,

@@ -1,4 +1,4 @@
-//! What a request plans from: a snapshot of the state, the caller and the query.
+//! The inputs for planning a request: a snapshot of the state, the caller and the query.
 
 use std::sync::Arc;
 

@@ -84,8 +84,8 @@ fn is_among(name: &str, versions: &[&Version], (subject, version): (&str, &Versi
     subject == name && (versions.binary_search_by_key(&version.number, |it| it.number)).is_ok()
 }
 
-/// Fails if a version that stays refers to one of `versions`. A mirror follows its source
-/// regardless.
+/// Fails if a remaining version refers to one of `versions`. A mirror is exempt, because it must
+/// follow its source.
 fn check_not_referenced(cx: &Context<'_>, name: &str, versions: &[&Version]) -> Result<()> {
     if cx.access.caller.is_mirror() {
         return Ok(());

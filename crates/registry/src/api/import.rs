@@ -1,4 +1,4 @@
-//! Imports: registrations that bring their id, and keep their text exactly.
+//! Imports: registrations that specify the schema id, and whose text is stored verbatim.
 //!
 //! Compatibility is not checked, and configs do not apply. Repeating an import changes nothing.
 

@@ -1,8 +1,9 @@
 //! Confluent's Schema Registry API.
 //!
-//! A request is authorized and decoded. It then catches up, plans, and commits the planned records,
-//! until no other write has intervened. A read is a plan without records. Only a schema that is
-//! requested by its id or guid is served without catching up, because an id never changes.
+//! A request is authorized and decoded. It then catches up with the log, plans its records and
+//! commits them. It repeats these three steps after a write conflict. A read is a plan without
+//! records. Only a schema that is requested by its id or guid is served without catching up,
+//! because an id never changes.
 
 mod access;
 mod candidate;

@@ -49,8 +49,8 @@ fn live_target<'a>(
 }
 
 impl<'a> Proposal<'a> {
-    /// A request without metadata or without a rule set inherits that of the latest version. A
-    /// request with only those inherits the schema.
+    /// A request that omits the metadata or the rule set inherits it from the latest version. A
+    /// request with metadata or a rule set but no schema text inherits the latest version's schema.
     pub(super) fn new(
         cx: &Context<'a>,
         subject: &'a str,

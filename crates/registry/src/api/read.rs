@@ -46,7 +46,7 @@ pub(super) async fn list_configured_subjects(cx: Context<'_>) -> Result<Plan> {
     Ok(page.finish())
 }
 
-/// Includes the ids that no version has, because of a hard deletion or a replacement.
+/// Lists all allocated ids, including ids whose versions were hard-deleted or replaced.
 pub(super) async fn list_taken_ids(cx: Context<'_>) -> Result<Plan> {
     let mut page = Page::new(cx.query)?;
     for id in cx.state.taken_ids() {

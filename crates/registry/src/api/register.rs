@@ -125,7 +125,8 @@ fn assign_id(cx: &Context<'_>, content: Content) -> Result<(Arc<Stored>, Vec<Ent
     Ok((stored, entries))
 }
 
-/// A guid that no other content has. One text can be a schema in two languages.
+/// Returns a guid that no other content uses. Guids can collide, because the same text can be valid
+/// in two schema languages.
 pub(super) fn free_guid(state: &State, content: &Content) -> Uuid {
     let mut guid = content.guid();
     while (state.schemas(SchemaId::Guid(guid)).iter()).any(|other| other.content != *content) {
@@ -140,7 +141,7 @@ pub(super) fn details(version: &Version) -> Vec<(&'static str, String)> {
 }
 
 /// The response has the schema only if its metadata or rule set is not the request's. Clients cache
-/// a returned schema instead of their own, and Python's cannot read Protobuf as text.
+/// a returned schema instead of their own, and the Python client cannot read Protobuf as text.
 pub(super) fn registered(
     request: &SchemaRequest,
     subject: &str,

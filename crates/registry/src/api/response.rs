@@ -19,7 +19,7 @@ pub(super) struct Plan {
     /// The response, which is valid once the entries are committed.
     pub(super) body: Bytes,
     pub(super) entries: Vec<Entry>,
-    /// The facts for the audit log. `None` if the request has turned out to be a read.
+    /// The details for the audit log. `None` if the request only read data.
     pub(super) details: Option<Vec<(&'static str, String)>>,
 }
 

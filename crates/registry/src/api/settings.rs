@@ -18,7 +18,7 @@ use crate::error::{
 use crate::record::Entry;
 use crate::state::Filter;
 
-/// The level's name in a config that is read, and in one that is written.
+/// The JSON field names of the compatibility level in config reads and in config writes.
 const LEVEL_READ: &str = "compatibilityLevel";
 const LEVEL_WRITTEN: &str = "compatibility";
 

@@ -189,7 +189,7 @@ impl Round<'_> {
             is_valid, "paused transaction commits for a backup"
         );
         let read = read.filter(|_| is_valid)?;
-        // A transaction in the cut can have written to a partition that the round does not know.
+        // A transaction in the cut may have written to a partition that this round has not read.
         remote.metadata.catch_up(CALL_TIMEOUT).await.ok()?;
         let image = remote.metadata.image();
         let topics = image

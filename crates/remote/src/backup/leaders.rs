@@ -58,7 +58,7 @@ impl PeerRequest for Flush {
     }
 }
 
-/// Like [`Flush`], but flushes only if the given partition needs it. From feature level 12 on.
+/// Like [`Flush`], but flushes only if the given partition needs it. Requires feature level 12.
 #[derive(Serialize, Deserialize)]
 struct FlushPartition {
     group: u64,

@@ -1,5 +1,5 @@
-//! Publishes catalogs, on the controller. Without backup, they list only the tiered topics and
-//! their schemas.
+//! Publishes catalogs, on the controller. If backup is disabled, catalogs list only the tiered
+//! topics and their schemas.
 //!
 //! A round runs twice per `remote.backup.interval.ms`. It first reads the metadata and the group
 //! offsets, if possible as a [`cut`]. The [`leaders`] then upload their newest records and report
@@ -56,11 +56,12 @@ const CORRUPT_READS_MAX: u32 = 8;
 const EARLY_ROUNDS_MAX: u32 = 4;
 /// The longest wait for uploads, and the longest pause after an incomplete round.
 const WAIT_MAX: Duration = Duration::from_secs(15);
-/// Interval, in rounds, at which the base is read back. The other rounds check only its size.
+/// Interval, in rounds, at which the base catalog is read back and verified. The other rounds check
+/// only its size.
 const BASE_READ_ROUNDS: u64 = 16;
 /// A backup that lacks a consistent point for this long is reported as a problem.
 const POINT_WAIT: Duration = Duration::from_secs(60);
-/// A pin outlasts the wait for uploads by this time, for the round's other requests.
+/// How long a pin outlasts the wait for uploads, to allow for the round's other requests.
 const PIN_MARGIN: Duration = Duration::from_secs(5);
 
 pub(crate) struct Published {
@@ -168,7 +169,8 @@ impl Publisher {
             Some(_) => None,
             None => newest_catalog(&store).await?,
         };
-        // Deleted topics expire by this time. The confirmation also brings the image up to date.
+        // This time decides which deleted topics expire. Confirming it also updates the metadata
+        // image.
         let now_ms = remote.partitions.now_ms();
         let decision =
             Decision::new(now_ms, remote.metadata.image()).with_premises([Premise::Time(now_ms)]);
@@ -453,7 +455,8 @@ impl Publisher {
 }
 
 impl Previous {
-    /// Takes the base catalog if it is intact. A failed round therefore forces a full catalog.
+    /// Takes the base catalog, and returns it if it is intact. The base is removed from `self`, so
+    /// the round after a failed round writes a full catalog.
     async fn intact_base(&mut self, store: &Store) -> Option<Base> {
         let base = self.base.take()?;
         let key = Key::Catalog(base.id).to_string();

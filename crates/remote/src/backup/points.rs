@@ -1,7 +1,7 @@
 //! Chooses a catalog's consistent point: the newest [cut](super::cut) that it can restore. Pure.
 //!
-//! A catalog always has the newest records and offsets too, so a point holds back no upload. A
-//! restore aborts the transactions that committed after the point, and uses the point's offsets.
+//! A catalog always has the newest records and offsets too, so a consistent point delays no upload.
+//! A restore aborts the transactions that committed after the point, and uses the point's offsets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,7 +50,8 @@ fn before_creation() -> Point {
     }
 }
 
-/// Moves the point past mirrored or restored transactions, so that a restore does not abort them.
+/// Advances the consistent point past mirrored or restored transactions, so that a restore does not
+/// abort them.
 fn include_imports(entry: &mut PartitionBackup, markers: Markers) {
     let end = markers
         .imported_end
@@ -139,8 +140,9 @@ impl Partitions<'_> {
         )
     }
 
-    /// Keeps the previous point, with the previous manifest of each partition that has overtaken
-    /// it. The point is lost if uploads were rewound.
+    /// Reuses the consistent point of the `previous` catalog. A partition whose manifest has
+    /// overtaken that point keeps its previous manifest. Returns `None` if the point can no longer
+    /// be restored, for example because uploads were rewound.
     fn inherit(&self, previous: &Catalog) -> Option<(i64, Vec<Point>)> {
         let Transactions::ConsistentAt(at_ms) = previous.transactions else {
             return None;

@@ -4,8 +4,9 @@
 //! other leaders have reported their manifests therefore has all schemas of those records. If that
 //! upload does not complete, the round discards the other reports, as if their leaders were
 //! offline. After 2 intervals the records are backed up anyway, so that one offline partition does
-//! not stop the backup. The catalog is then marked, and a restore refuses it without
-//! `--skip-missing`. A mirror copies records before their schemas, so it causes the same mark.
+//! not stop the backup. The catalog is then flagged as possibly lacking schemas, and a restore
+//! rejects it without `--skip-missing`. A mirror copies records before their schemas, so it sets
+//! the same flag.
 //!
 //! A consistent point, the history and a point-in-time restore only select among records that some
 //! catalog had, and ids are never reused, so they need no earlier state of `__schemas`.

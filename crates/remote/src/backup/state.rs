@@ -72,8 +72,9 @@ pub(crate) fn topic_configs(
     configs.into_iter().collect()
 }
 
-/// Adds the age of an old backup to a topic's `retention.ms`, if more than 10% of that time has
-/// passed. The restored records would otherwise expire at once, and with them the only copy.
+/// Adds the age of an old backup to a topic's `retention.ms`, if more than 10% of the retention
+/// time has passed. The restored records would otherwise expire at once, and with them the only
+/// copy.
 pub(crate) fn extended_retention_ms(topic: &TopicBackup, now_ms: i64) -> Option<i64> {
     let config = |name| topic.configs.get(name).or(topic.defaults.get(name));
     let retention_ms: i64 = config("retention.ms")?.parse().ok()?;

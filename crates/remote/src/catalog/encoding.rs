@@ -1,8 +1,8 @@
 //! The encoding of a catalog. Pure.
 //!
 //! A *delta* is a whole catalog that is compressed with the record of an earlier one, its *base*,
-//! as the dictionary. Its size therefore follows the changes since the base, and a reader needs at
-//! most 2 objects.
+//! as the dictionary. Its size therefore depends on the changes since the base, and a reader needs
+//! at most 2 objects.
 
 use std::io::{self, Read, Write};
 
@@ -22,7 +22,7 @@ use crate::format::{Key, VERSION};
 const FULL_MAGIC: &[u8] = b"DRAVE-C";
 const DELTA_MAGIC: &[u8] = b"DRAVE-P";
 const EXTENDED_VERSION: u8 = 2;
-/// The record of version 2, for a catalog that may lack schemas. Written from level 12 on.
+/// The same record as version 2, for a catalog that may lack schemas. Requires feature level 12.
 const LACKING_SCHEMAS_VERSION: u8 = 3;
 /// Maximum number of deltas per base.
 const DELTAS_MAX: u64 = scaled!(120, 3);

@@ -15,7 +15,8 @@ use crate::format::Key;
 
 const RECOVER: &str = "recover the object from a previous version or a replica of the bucket";
 
-/// Fails if a bucket has no marker: all objects of an unmounted file system seem to be missing.
+/// Fails if a bucket has no ownership marker. On an unmounted file system, all objects would seem
+/// to be missing.
 pub(super) async fn describe(
     remote: &Remote,
     unreadable: &[(Visit, Fault)],

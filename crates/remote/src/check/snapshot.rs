@@ -101,7 +101,7 @@ impl Snapshot {
         Ok(snapshot)
     }
 
-    /// A catalog is lost if it is unreadable twice, and is still the newest one in between.
+    /// A catalog counts as lost if two reads fail, and it is still the newest catalog between them.
     async fn newest_catalog(&mut self, remote: &Remote) -> Result<Option<Catalog>, RemoteError> {
         let mut failed = None;
         loop {

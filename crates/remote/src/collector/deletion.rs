@@ -13,7 +13,7 @@ use crate::format::Key;
 
 /// Maximum number of requests in flight.
 const REQUESTS_MAX: usize = 8;
-/// The marker is checked again after this many deletions.
+/// The bucket's ownership marker is rechecked after this many deletions.
 const DELETIONS_PER_CHECK: usize = 256;
 
 /// The candidates of the last search, each with the time since which it has been a candidate.

@@ -1,11 +1,12 @@
 //! Chooses the objects that a search examines, with bounded memory. Pure.
 //!
-//! The ledger divides the objects, ordered by stamp, into *segments* of a few dozen. For each
-//! segment it keeps only a digest of the listing and the next due time. A segment is also due when
-//! its listing or a reference into it has changed. A mistake here can delay a deletion, but never
-//! cause one.
+//! The ledger divides the objects, ordered by creation time (*stamp*), into *segments* of a few
+//! dozen. For each segment it keeps only a digest of the listing and the next due time. A segment
+//! is also due when its listing or a reference into it has changed. A mistake here can delay a
+//! deletion, but never cause one.
 //!
-//! If more objects are due than fit into memory, consecutive searches take one *window* each.
+//! If more objects are due than fit into memory, consecutive searches each examine one range of
+//! objects, a *window*.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

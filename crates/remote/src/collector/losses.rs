@@ -26,7 +26,8 @@ pub(super) struct Losses {
 }
 
 impl Losses {
-    /// Counts the references into a batch, and checks the nodes whose objects were not listed.
+    /// Counts the references to the objects in `batch`, and checks the nodes whose objects were not
+    /// listed.
     pub(super) async fn search(
         &mut self,
         remote: &Remote,

@@ -1,14 +1,16 @@
-//! Garbage-collects the bucket, on the controller: deletes unreferenced objects, and has the
-//! leaders repack sparse ones and replace lost ones. No other code deletes from the bucket.
+//! Garbage-collects the bucket, on the controller. The collector deletes unreferenced objects, and
+//! requests that the leaders repack sparse objects and replace lost objects. No other code deletes
+//! from the bucket.
 //!
-//! A search lists the bucket *first*, and then publishes a catalog with a confirmed manifest of
-//! every partition. An upload is prepared before its object exists, so a listed object that this
-//! catalog does not reference can never be committed. No clock is involved, and a stale listing
-//! only delays a deletion. The [`ledger`] limits a search to the objects that may have changed.
+//! Each collection pass, or *search*, lists the bucket *first*, and then publishes a catalog with a
+//! confirmed manifest of every partition. An upload is prepared before its object exists, so a
+//! listed object that this catalog does not reference can never be committed. No clock is involved,
+//! and a stale listing only delays a deletion. The [`ledger`] limits a search to the objects that
+//! may have changed.
 //!
-//! An unreferenced object is *doomed*. A search deletes it one interval later, which leaves time
-//! for the readers of older manifests and catalogs. A sparse object waits as long, because the rest
-//! of its blocks often expire meanwhile.
+//! An unreferenced object is *doomed*: scheduled for deletion. A search deletes it one interval
+//! later, which leaves time for the readers of older manifests and catalogs. A sparse object waits
+//! as long, because the rest of its blocks often expire meanwhile.
 //!
 //! A restore reads an older catalog, and its topics are in no catalog until it ends. A search that
 //! overlaps a restore therefore deletes only other catalogs. A later restore begins from the
@@ -48,9 +50,11 @@ use crate::upload::repack::Repack;
 use crate::waste::{Verdict, erasure_step_ms};
 use crate::{Remote, TICK};
 
-/// The pause before a term's first search, and after a fault. It doubles while the fault lasts.
+/// The delay before the first search of a controller term, and after a failure. The delay doubles
+/// while the failure persists.
 const EARLY_PAUSE: Duration = Duration::from_secs(10);
-/// The memory for each object of a window: its entry, its place among the candidates, and slack.
+/// Estimated memory for each object of a window: its entry, its slot in the candidate list, and a
+/// margin.
 const OBJECT_BYTES: usize = drave_base::scaled!(160, 2_048);
 /// Maximum number of objects in one repack request.
 const REPACKS_MAX: usize = 16_384;
@@ -203,8 +207,8 @@ impl Collector<'_> {
             .count(references_of(remote, &published), window, now_seconds)
             .await?;
         let (mut unused, mut sparse) = self.apply_verdicts(&store, &mut batch, now_seconds).await?;
-        // Runs after the verdicts, because it counts the same nodes again. No leader can repair
-        // these losses.
+        // Runs after the objects are classified, because it counts the same nodes again. No leader
+        // can repair these losses.
         let repairs = std::mem::take(&mut losses.offsets);
         let earlier = earlier_references(&published);
         losses.search(remote, &earlier, &mut batch).await?;

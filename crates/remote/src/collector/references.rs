@@ -89,8 +89,8 @@ impl References {
     }
 }
 
-/// Counts the references into a batch. Reads only the pages whose stamp range includes one of its
-/// objects.
+/// Counts the references to a batch of objects. Reads only the pages whose stamp range includes one
+/// of its objects.
 pub(super) struct ReferenceCounter<'a> {
     walk: Walk<'a>,
     owners: Vec<Option<&'a Owner>>,
@@ -98,8 +98,8 @@ pub(super) struct ReferenceCounter<'a> {
 }
 
 impl<'a> ReferenceCounter<'a> {
-    /// Counts more nodes. Returns those of existing topics that seem to be lost, or `None` when the
-    /// usage of each entry is complete.
+    /// Counts the next nodes. Returns the nodes of existing topics that seem to be lost, or `None`
+    /// when all references have been counted.
     pub(super) async fn step(&mut self) -> Result<Option<Vec<(&'a Owner, Visit)>>, RemoteError> {
         let batch = &mut *self.batch;
         let is_wanted = |it: &Visit| batch.overlaps(&Rank::of_stamps(it.node.stamps));

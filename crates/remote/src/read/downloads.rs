@@ -23,7 +23,7 @@ use crate::format::Block;
 pub(super) const WINDOW_MAX: usize = 64;
 /// Maximum number of requests in flight for one consumer.
 const REQUESTS_MAX: usize = super::DOWNLOADS_MAX / 2;
-/// A run is at most this fraction of the blocks that are read ahead already.
+/// A run's maximum size is the current read-ahead divided by this value.
 const RUN_FRACTION: usize = 4;
 
 type Entries = Vec<Arc<Entry<Block>>>;

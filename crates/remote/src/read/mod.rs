@@ -143,8 +143,9 @@ impl Reader {
                 break;
             }
             entry.unpin();
-            // The next block lists such a transaction again. After a restore, it can also have
-            // another producer with the same id.
+            // Stop if an aborted transaction continues past this block, because the next block
+            // lists it again. After a restore, the next block can also have another producer with
+            // the same id.
             let is_aborting = block
                 .aborted
                 .iter()

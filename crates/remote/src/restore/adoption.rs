@@ -1,8 +1,8 @@
 //! Takes over the bucket from which the cluster was restored.
 //!
-//! The marker is rewritten first, which stops the original cluster's writes and deletions. The
-//! metadata is updated next. After a crash between these steps, the controller completes the
-//! adoption when it claims the bucket.
+//! The ownership marker is rewritten first, which stops the original cluster's writes and
+//! deletions. The metadata is updated next. After a crash between these steps, the controller
+//! completes the adoption when it claims the bucket.
 
 use std::time::Duration;
 

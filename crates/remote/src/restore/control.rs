@@ -93,7 +93,7 @@ async fn step(remote: &Remote, restore: &Restore) -> Result<(), RemoteError> {
 }
 
 /// Lists the gaps of a point-in-time restore once no partition can continue. Such a restore is
-/// cancelled, because the operator's next step is usually another time.
+/// cancelled, because the operator's next step is usually to choose another target time.
 fn incomplete_until(
     restore: &Restore,
     image: &Image,

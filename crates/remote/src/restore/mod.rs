@@ -5,8 +5,8 @@
 //! can be repeated, so a restore survives the failure of any broker and of the client. Only an
 //! [`adoption`] writes to the source bucket.
 //!
-//! A leader records the gaps that its [`survey`] or its download finds in the metadata, and skips
-//! them only if the operator has accepted that.
+//! A leader's [`survey`] or download can find gaps. The leader records the gaps in the metadata,
+//! and skips them only if the operator has accepted them.
 
 pub(crate) mod adoption;
 mod audit;
@@ -48,7 +48,7 @@ use crate::error::RemoteError;
 
 /// The pause after a failed attempt.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// The clock of the original cluster or of a producer can be this far off.
+/// Maximum tolerated clock skew of the original cluster or of a producer.
 const CLOCK_SKEW_MS_MAX: i64 = 300_000;
 
 /// A broker's own state of the current step.
@@ -129,7 +129,8 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     }
 }
 
-/// Whether to restore to the consistent point. A single topic is not: it must match live topics.
+/// Whether to restore to the consistent point. A single-topic restore does not use that point,
+/// because the topic must match the live topics.
 fn is_to_point(request: &Request, options: Options) -> bool {
     request.topic.is_none() && !options.latest
 }

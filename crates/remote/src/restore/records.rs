@@ -41,7 +41,7 @@ use crate::{Remote, TICK};
 
 /// Blocks per download window. A partition also holds the previous window while importing it.
 const WINDOW_BLOCKS: usize = 4;
-/// Partitions that are copied at the same time, if the memory budget allows that many.
+/// Maximum number of partitions that are copied concurrently. The memory budget can lower it.
 const PARTITIONS_MAX: usize = 16;
 /// Maximum number of offsets in one window. This bounds the memory of its gap batches.
 const SPAN_MAX: i64 = 64 * MIRROR_GAP_MAX;

@@ -1,4 +1,5 @@
-//! Turns the pending records of one partition into blocks, pages and edits. Blocks on local reads.
+//! Converts the pending records of one partition into blocks, pages and manifest edits. Local reads
+//! are blocking I/O.
 //!
 //! A job works on a copy of the manifest, so that it can fill the next object while the previous
 //! one is uploaded. The state machine refuses a commit whose predecessor has failed.
@@ -210,7 +211,8 @@ impl Job {
     }
 
     /// Extends a stable chain that compaction has overtaken during a rebuild, so that the backup
-    /// does not wait for the rebuild. It must pass the compacted prefix within one commit.
+    /// does not wait for the rebuild. The chain must reach the end of the compacted prefix in one
+    /// commit, or the extension is rolled back.
     fn catch_up(&mut self, object: &mut Object) {
         let (round, end) = (self.replica.log.prefix().round, self.consistent_from());
         if self.manifest.rebuilt.nodes.is_empty()

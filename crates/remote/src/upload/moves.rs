@@ -54,7 +54,7 @@ pub(super) struct Search<'a> {
     pub sources: &'a Sources,
     /// The nodes that end at or before this offset are deleted, or were searched already.
     pub from: i64,
-    /// The size limit of the moves. The last block and its pages can exceed it.
+    /// Maximum bytes to move. The last block and its pages can exceed this limit.
     pub bytes_max: usize,
 }
 

@@ -28,8 +28,8 @@ use crate::format::{DATA_HEADER, Key, origin_of};
 use crate::problems::Activity;
 use crate::rate::RateLimit;
 
-/// After this time, a pass only gives each remaining job its first turn. A large backlog therefore
-/// does not delay the backup of other partitions.
+/// After this time, a pass runs only the jobs that have not run yet, once each. A large backlog
+/// therefore does not delay the backup of other partitions.
 const PASS_TIME: Duration = Duration::from_secs(3);
 const STALL_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum number of partitions that prepare or commit concurrently.
@@ -291,12 +291,13 @@ impl Pipeline {
     }
 }
 
-/// Runs the jobs in turn until the object is complete. Returns the outdated jobs. Blocks.
+/// Runs the jobs round-robin until the object is complete. Returns the groups whose jobs are
+/// outdated. Does blocking I/O.
 fn fill(bucket: &Bucket, object: &mut Object, jobs: &mut VecDeque<Job>) -> Vec<GroupId> {
     let mut outdated = Vec::new();
     while let Some(mut job) = jobs.pop_front() {
         let (topic, lifetime, erasure_ms) = (job.topic.topic.id, job.lifetime, job.erasure_ms);
-        // Turns are short if many jobs wait, so that every job gets a turn soon.
+        // The more jobs wait, the fewer bytes each job adds at a time, so that no job starves.
         let bytes = (2 * REMOTE_OBJECT_BYTES_MAX / (jobs.len() + 1)).max(REMOTE_BLOCK_BYTES_MAX);
         match job.fill(object, bytes) {
             Ok(Turn::Done) => {}

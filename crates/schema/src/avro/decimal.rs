@@ -19,7 +19,7 @@ pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
     Some(format!("{minus}{whole}{point}{fraction}"))
 }
 
-/// The byte that can precede a number without changing it.
+/// The sign-extension byte: 0xff for a negative number, otherwise 0.
 pub(super) fn sign_extension(bytes: &[u8]) -> u8 {
     match bytes {
         [0x80..=0xff, ..] => 0xff,

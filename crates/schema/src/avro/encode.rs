@@ -1,8 +1,9 @@
 //! Encodes JSON to Avro.
 //!
-//! Two notations are in use, and they give the same string different meanings as bytes. A record is
-//! read in Avro's JSON encoding if it is valid there and wraps the value of a union, or if it is
-//! valid only there. Otherwise it is plain JSON, which the decoder writes too.
+//! The input is either Avro's JSON encoding or plain JSON. The two notations convert the same
+//! string to different bytes. A record is read as Avro's JSON encoding if it is valid in that
+//! notation and either wraps a union value or is invalid as plain JSON. Otherwise the record is
+//! read as plain JSON, which is also the decoder's output.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -23,7 +24,8 @@ type Written<'a, T = ()> = Result<T, Failure<'a>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Notation {
-    /// A union's value may be wrapped. A string is UTF-8 as bytes, and a number as a decimal.
+    /// A union's value may be wrapped. A string is read as UTF-8 for `bytes`, and as a number for a
+    /// decimal.
     Plain,
     /// A union's value is wrapped, as in `{"int":1}`. Each character of a string is one byte.
     Avro,
@@ -187,7 +189,7 @@ impl<'a> Writer<'a> {
                 self.budget.spend_bytes(bytes.len() * bytes.len())?;
                 Ok(bytes)
             }
-            // The decoder writes a decimal that is too large for a number like other bytes.
+            // If a decimal is too large to print as a number, the decoder writes it as plain bytes.
             (Value::String(text), Some(decimal))
                 if !is_printable(text)
                     && decimal::to_text(text.as_bytes(), decimal.scale).is_none() =>
@@ -296,7 +298,8 @@ impl<'a> Writer<'a> {
         }))
     }
 
-    /// The branches to try, each with the value for it: first those that a wrapper names.
+    /// Returns the union branches to try, each with the value to encode. Branches that a wrapper
+    /// object names come first.
     fn candidates(&self, branches: &[TypeId], value: &'a Value) -> Vec<(usize, &'a Value)> {
         let wrapper = match value {
             Value::Object(it) if it.len() == 1 && self.notation != Notation::Default => it.first(),
@@ -326,8 +329,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Whether the failure's path starts with the only key of an object. That key may be meant as a
-/// wrapper, and is then no part of the path.
+/// Whether the failure's path starts with the only key of an object. The key may be a union
+/// wrapper, which is not part of the path.
 fn is_about_key(failure: &Failure, value: &Value) -> bool {
     matches!(
         (failure.outwards.last(), value),

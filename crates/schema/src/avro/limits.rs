@@ -2,15 +2,16 @@
 
 use crate::Error;
 
-/// The nesting of a record's data. Each record, array, map and union is one level.
+/// Maximum nesting depth of a record's data. Each record, array, map and union is one level.
 pub(super) const DEPTH_MAX: usize = 64;
-/// The size of an encoded record. Defaults can make it larger than its JSON.
+/// Maximum size of an encoded record. Defaults can make a record larger than its JSON.
 pub(super) const ENCODED_BYTES_MAX: usize = 16 << 20;
-/// The total size of the full names in a schema and its references. Each repeats its namespace.
+/// Maximum total size of the full names in a schema and its references. Each name repeats its
+/// namespace.
 pub(super) const NAMES_BYTES_MAX: usize = 32 << 20;
-/// The digits of an encoded decimal.
+/// Maximum number of digits in an encoded decimal.
 pub(super) const DECIMAL_DIGITS_MAX: usize = 1_000;
-/// The work of one comparison or encoding. A step is about one hash table lookup.
+/// Maximum steps for one comparison or encoding. A step is about one hash table lookup.
 const STEPS_MAX: usize = 5_000_000;
 const BYTES_PER_STEP: usize = 32;
 
@@ -37,7 +38,7 @@ impl Budget {
         Ok(())
     }
 
-    /// Counts hashing, comparing or copying so many bytes.
+    /// Charges the budget for hashing, comparing or copying `bytes` bytes.
     pub(super) fn spend_bytes(&mut self, bytes: usize) -> Result<(), Error> {
         self.spend(1 + bytes / BYTES_PER_STEP)
     }

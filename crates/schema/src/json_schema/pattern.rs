@@ -14,7 +14,8 @@ use super::budget::Budget;
 use super::text::quote;
 use crate::Error;
 
-/// The sizes that a compilation tries. The smallest sufficient one estimates the cost of a match.
+/// The program size limits to try when compiling a pattern. The smallest sufficient limit is the
+/// estimated cost of a match.
 const PROGRAM_SIZES: [usize; 4] = [4 << 10, 32 << 10, 256 << 10, 2 << 20];
 /// Limits the memory and the compilation time of all patterns of a schema.
 const PROGRAMS_SIZE_MAX: usize = 64 << 20;
@@ -87,8 +88,9 @@ impl Patterns {
     }
 }
 
-/// Estimates the work that precedes the size limit, in bytes of a program. A class such as `\p{L}`
-/// takes kilobytes, and ignoring case in a wide class takes milliseconds.
+/// Estimates the parsing work that is done before the size limit applies, in equivalent bytes of a
+/// compiled program. A class such as `\p{L}` takes kilobytes, and ignoring case in a wide class
+/// takes milliseconds.
 fn parsing_cost(pattern: &str) -> usize {
     let sets_flag = |group: &str| {
         group

@@ -257,7 +257,7 @@ impl<'a> Validator<'a> {
         }
     }
 
-    /// Whether an alternative failed on the value's type, or on a constant that tags it.
+    /// Whether an alternative failed on the value's type, or on a discriminator constant.
     fn is_for_another_kind(&self, violation: &Violation) -> bool {
         match &self.graph.nodes[violation.node] {
             Node::Types(_) => violation.path.is_empty(),
@@ -285,8 +285,8 @@ impl<'a> Validator<'a> {
         properties: &Properties,
         object: &'a IndexMap<String, Json>,
     ) -> Outcome<'a> {
-        // Scalars come first. A tag then rules out an alternative before its subtrees are checked,
-        // which would take exponential time in a recursive union.
+        // Scalars come first. A discriminator then rules out an alternative before its subtrees are
+        // checked, which would take exponential time in a recursive union.
         let is_nested = |value: &Json| matches!(value, Json::Object(_) | Json::Array(_));
         let mut members: Vec<_> = object.iter().enumerate().collect();
         members.sort_by_key(|(_, (_, value))| is_nested(value));

@@ -8,7 +8,7 @@ use crate::Error;
 pub(super) const FIELD_NUMBER_MAX: i32 = (1 << 29) - 1;
 /// The length of an identifier or of a type's full name.
 const NAME_BYTES_MAX: usize = 1_024;
-/// The number of nested messages in an option, in its name and its value together.
+/// Maximum nesting depth of messages in an option, counting both its name and its value.
 pub(super) const OPTION_DEPTH_MAX: usize = 32;
 /// The names of the editions, and their numbers in a descriptor.
 pub(super) const EDITIONS: [(&str, i32); 3] = [("2023", 1_000), ("2024", 1_001), ("2026", 1_002)];
@@ -170,7 +170,8 @@ pub(super) struct Method {
 #[derive(Clone, Default)]
 pub(super) struct Options {
     pub(super) settings: Vec<Setting>,
-    /// The options message of a descriptor, until the imports that name its fields are linked.
+    /// The encoded options message from a descriptor. It is kept until the imports that name its
+    /// fields are linked.
     pub(super) encoded: Vec<u8>,
 }
 

@@ -189,8 +189,9 @@ impl Comparison<'_> {
         }
     }
 
-    /// A reader that keeps a oneof would take an unknown member for no value at all. The oneof is
-    /// kept if its name is, or if one of its members is still in a oneof.
+    /// If the reader keeps a oneof but lacks one of its members, it would read that member as an
+    /// unset oneof. A oneof counts as kept if the reader has its name, or if one of its members is
+    /// still in a oneof.
     fn reduced_oneofs(
         &mut self,
         name: &str,

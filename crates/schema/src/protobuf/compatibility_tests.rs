@@ -1,4 +1,4 @@
-//! Which changes keep a writer's data readable.
+//! Tests of Protobuf compatibility checks.
 
 use super::Protobuf;
 use super::test_support::*;

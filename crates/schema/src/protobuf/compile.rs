@@ -132,7 +132,7 @@ fn decode_options(file: &mut File, types: &Types) -> Result<(), Error> {
     })
 }
 
-/// Replaces the name of each type that is defined with its full name, after a dot.
+/// Replaces the name of each defined type with its full name, with a leading dot.
 pub(super) fn qualify(file: &mut File, types: &Types) -> Result<(), Error> {
     let budget = Budget::new();
     file.visit(&mut |scope, node| {

@@ -1,4 +1,4 @@
-//! JSON to message indexes and a message.
+//! Tests of encoding JSON to message indexes and a Protobuf message.
 
 use proptest::prelude::*;
 

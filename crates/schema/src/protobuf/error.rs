@@ -21,7 +21,7 @@ pub(super) fn within(place: impl Display, error: Error) -> Error {
     }
 }
 
-/// Removes the middle of a long message, which starts with the place and ends with the reason.
+/// Removes the middle of a long message, which starts with the location and ends with the reason.
 fn shorten(message: &str) -> String {
     let kept = MESSAGE_CHARS_MAX / 2;
     let mut starts = message.char_indices().map(|(start, _)| start);
@@ -31,7 +31,7 @@ fn shorten(message: &str) -> String {
     }
 }
 
-/// The number of bytes that one operation may build or compare.
+/// The remaining number of bytes that one operation may build or compare.
 ///
 /// A short name in a schema can stand for a long full name, and one declaration can be used many
 /// times, so the size of the input does not bound this work.

@@ -26,7 +26,8 @@ pub(super) enum Source<'a> {
 
 /// A statement that was taken out of the text before the declarations were parsed.
 pub(super) enum Extracted {
-    /// `bytes` estimates the cost of a copy, which each range of an `extensions` statement gets.
+    /// `bytes` estimates the cost of copying the options. Each range of an `extensions` statement
+    /// gets a copy.
     Options {
         settings: Vec<Setting>,
         bytes: usize,

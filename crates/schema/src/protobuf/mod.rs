@@ -88,7 +88,8 @@ impl Protobuf {
         Ok(())
     }
 
-    /// The entry messages of a descriptor stay explicit: its client counts them in message indexes.
+    /// Map entry messages from a descriptor stay explicit, because the client that sent the
+    /// descriptor counts them in message indexes.
     pub(crate) fn canonical(&self) -> String {
         print(&self.file)
     }

@@ -54,8 +54,8 @@ struct Rewriter {
 
 impl Rewriter {
     fn rewrite(&mut self, cursor: &mut Cursor<'_>) -> Result<(), Error> {
-        // The library copies the name after `extend` into each field of the block. This has the
-        // length of that name for each open block, or 0.
+        // The library copies the name after `extend` into each field of the block. `blocks` holds
+        // the length of that name for each open block, or 0.
         let (mut blocks, budget) = (Vec::new(), Budget::new());
         let mut extendee_bytes = None;
         while !cursor.peek(0).is_empty() {

@@ -75,7 +75,7 @@ impl Writer<'_> {
         Ok(self.interpreter.encode(owner, scope, &options.settings)?.0)
     }
 
-    /// The full name of a message after a dot, or `None` if it is not defined.
+    /// The full name of a message with a leading dot, or `None` if the message is not defined.
     fn message_name(&self, scope: &str, name: &str) -> Result<Option<String>, Error> {
         let Interpreter { types, budget, .. } = &self.interpreter;
         let found = types.find_type((ROOT, scope), name, budget)?;

@@ -14,7 +14,8 @@ const DASHES: &str = "-----";
 /// Where a block may start.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
-    /// After white space only, so that a block that is commented out is not trusted.
+    /// At the start of a line, after optional white space, so that a commented-out block is not
+    /// trusted.
     OfLine,
     /// At any position, because a value in a properties file has no line breaks.
     Anywhere,

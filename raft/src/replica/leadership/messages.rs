@@ -1,4 +1,4 @@
-//! The events that a leadership record handles, and the actions that it returns.
+//! The events that the leadership state machine handles, and the actions that it returns.
 
 use std::time::Duration;
 
@@ -75,8 +75,8 @@ pub(crate) enum Action {
     CheckNotBefore(Instant),
     /// The group's campaign on this node, if any, has ended.
     EndElection,
-    /// Start a campaign, which is lost after `refusals_max` refusals. `None` if no other vote is
-    /// needed.
+    /// Start an election, which fails after `refusals_max` rejected votes. The value is `None` if
+    /// no other replica's vote is needed.
     Campaign { refusals_max: Option<usize> },
     /// Fail every wait for a commit, so that the clients look for another leader.
     EndCommitWaits,

@@ -1,10 +1,9 @@
-//! The leadership record: a pure state machine that tracks a replica's view of its group's
-//! leadership.
+//! A pure state machine that tracks a replica's view of its group's leadership.
 //!
 //! [`Record::step`] takes an event and returns the actions to execute. The state of openraft, the
 //! state of the other nodes and the time are arguments, so the same events always have the same
 //! outcome. The tests in `scripts/` list such events with their outcomes. `crate::replica::inner`
-//! owns the record and executes its actions.
+//! owns the state machine and executes its actions.
 
 mod campaign;
 mod messages;
@@ -58,7 +57,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// Record of a replica that is being opened; `stored` is the leadership in its stored vote.
+    /// Creates the state of an opening replica. `stored` is the leadership in its stored vote.
     pub(crate) fn new(
         replica: ReplicaId,
         placement: Vec<ReplicaId>,
@@ -156,9 +155,9 @@ impl Record {
                     now + CAMPAIGN_RETRY * 2 + rank_delay,
                 )]
             }
-            // The candidate can't win without a more up-to-date replica such as this one. Those
-            // replicas campaign in turn, because the candidate may no longer be a voter that could
-            // break a tie.
+            // The candidate can't win, so a more up-to-date replica such as this one must campaign.
+            // These replicas stagger their elections by rank, because the candidate may no longer
+            // be a voter that could break a tie.
             Event::CandidateLacksEntries => {
                 vec![Action::CheckAt(now + RANK_DELAY / 3 * self.rank(view))]
             }

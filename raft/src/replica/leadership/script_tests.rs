@@ -1,7 +1,7 @@
 //! Runs the test scripts in `scripts/`.
 //!
 //! A line that begins with `>` is an event for the replicas that it names. The indented lines after
-//! it are the actions that their leadership records return and, in brackets, the resulting state.
+//! it are the actions that their state machines return and, in brackets, the resulting state.
 //! `UPDATE_SCRIPTS=1` regenerates the indented lines.
 //!
 //! Replicas are named by their broker id. Times are in milliseconds since the start of the script.
@@ -36,7 +36,7 @@ fn leadership(leader: &str, term: &str) -> Leadership {
     }
 }
 
-/// The replicas of one group, each with its leadership record and its view.
+/// The replicas of one group, each with its leadership state machine and its view.
 struct Script {
     began: Instant,
     now: Instant,
@@ -101,7 +101,7 @@ impl Script {
     }
 }
 
-/// Changes the view of a replica. Returns the event for its record, if there is one.
+/// Changes the view of a replica. Returns the event for its leadership state machine, if any.
 fn apply(words: &[&str], itself: ReplicaId, view: &mut GroupView, now: Instant) -> Option<Event> {
     Some(match words {
         ["opens", .., "in", _] => Event::Opened {

@@ -1,4 +1,4 @@
-//! A replica's view of its group, which is the input to one step of the leadership record.
+//! A replica's view of its group, which is the input to one step of the leadership state machine.
 
 use std::time::Duration;
 

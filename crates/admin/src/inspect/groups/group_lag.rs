@@ -43,7 +43,8 @@ pub struct Line {
     pub committed: Option<i64>,
     /// The latest offset; `None` if the leader did not report it.
     pub end: Option<i64>,
-    /// Negative if the committed offset is beyond the end of the log; consumers then start over.
+    /// Negative if the committed offset is beyond the end of the log; consumers then reset their
+    /// offset.
     pub lag: Option<i64>,
     /// Age of the first record that is not committed.
     pub lag_seconds: Option<f64>,

@@ -91,7 +91,8 @@ async fn committed(
 ) -> Result<Vec<(String, Offsets)>, ClientError> {
     let mut request = OffsetFetchRequest::default();
     for name in names {
-        // A request that names the topic returns a row for each partition of each group.
+        // Request all topics. Naming the topic would return a row for each of its partitions in
+        // every group.
         let group = OffsetFetchRequestGroup::default()
             .with_group_id(GroupId(str_bytes(name)))
             .with_topics(None);

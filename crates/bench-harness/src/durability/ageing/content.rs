@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 /// Largest value; it fits into a batch of Kafka's default `max.message.bytes`.
 pub(super) const VALUE_BYTES_MAX: u32 = 900_000;
-/// Keys have between 1 and this many bits. Low keys are overwritten at once, high keys rarely.
+/// Maximum bits in a key; the minimum is 1. Low keys are overwritten frequently, high keys rarely.
 const KEY_BITS_MAX: u64 = 12;
 /// On average, 1 in N records is a tombstone.
 const TOMBSTONE_ONE_IN: u64 = 32;

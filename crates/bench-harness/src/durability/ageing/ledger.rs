@@ -217,8 +217,8 @@ impl Ledger {
         });
     }
 
-    /// Records that the unsettled records may be committed from now on, and so may replace older
-    /// records of their keys. Call it before a commit, or before sending outside of transactions.
+    /// Marks the pending records as possibly committed, so that they may replace older records with
+    /// the same keys. Call this before a commit, or before a non-transactional send.
     pub(super) fn request_commit(&mut self) {
         for sequence in self.settled_sequence..self.next_sequence {
             let key = content(self.stream, sequence, 0).key;
@@ -226,7 +226,7 @@ impl Ledger {
         }
     }
 
-    /// Gives all unsettled batches their final outcome.
+    /// Gives all pending batches their final outcome.
     pub(super) fn settle(&mut self, outcome: Outcome) {
         for batch in &mut self.batches[self.settled..] {
             batch.outcome = outcome;

@@ -73,7 +73,8 @@ pub(super) struct LocalRetention {
 pub(super) enum Behaviour {
     /// Only produces.
     Produces,
-    /// Occasionally writes a burst of up to this many bytes, and pauses until all have expired.
+    /// Occasionally writes a burst of up to this many bytes, and pauses until all records have
+    /// expired.
     Idles(u64),
     /// Occasionally writes a burst of up to this many bytes, and sends DeleteRecords.
     Purges(u64),

@@ -168,8 +168,8 @@ async fn has_failed_over(testbed: &Testbed<'_>, failed: u32) -> bool {
     matches!(leaders, Ok(Ok(leaders)) if leaders.iter().all(is_healthy))
 }
 
-/// Waits for [`FOLLOW_UP`] and then for an acknowledgement from every partition, and bounds the
-/// outages since the start of the stopwatch.
+/// Waits for [`FOLLOW_UP`] and then for an acknowledgement from every partition. Adds an
+/// availability bound of `limit` for the outages since the stopwatch started.
 async fn bound_outage(testbed: &mut Testbed<'_>, stopwatch: Stopwatch, limit: Duration) {
     let since_us = testbed.clock.now_us() + FOLLOW_UP.as_micros() as u64;
     let is_writable = async || {

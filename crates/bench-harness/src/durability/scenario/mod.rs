@@ -255,8 +255,8 @@ impl Scenario {
         Ok(())
     }
 
-    /// Whether the result depends on the exact moment of the fault, so that repetitions find
-    /// more.
+    /// Whether the result depends on the timing of the fault, so that repeated runs can find more
+    /// bugs.
     fn is_repeated(self) -> bool {
         matches!(
             self,

@@ -18,9 +18,9 @@ const STARTS_AGAIN: u32 = 5;
 const REFUSAL_MAX: Duration = Duration::from_secs(20);
 
 /// Takes a point-in-time snapshot of each running broker's volume, a few seconds apart. Two brokers
-/// start from their snapshots and continue before the third, whose snapshot is the newest. The
-/// third may refuse to follow them, and must then keep refusing until an operator decides. Finally,
-/// the whole cluster is restored from its disks.
+/// restart from their snapshots and run for a few seconds. Then the third broker, whose snapshot is
+/// the newest, restarts. It may exit to keep its data, and must then do so on every restart until
+/// an operator intervenes. Finally, the whole cluster is restored from its disks.
 pub(super) async fn restore_all(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let all = testbed.shuffled();
     let [first, second, newest] = all[..] else {

@@ -146,8 +146,8 @@ pub(crate) fn is_disabled(image: &Image, feature: &str) -> bool {
     disabled.is_some_and(|disabled| disabled.contains_key(feature))
 }
 
-/// The cluster's level of a Kafka feature when enabled; `None` if the feature is unknown or needs a
-/// higher `drave.version`.
+/// The feature level that a Kafka feature has in this cluster when enabled; `None` if the feature
+/// is unknown or needs a higher `drave.version`.
 pub(crate) fn level_of(image: &Image, feature: &str) -> Option<i16> {
     match feature {
         TRANSACTION_VERSION if image.feature_level >= TRANSACTIONS => Some(TRANSACTION_VERSION_MAX),

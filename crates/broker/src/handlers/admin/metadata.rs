@@ -182,7 +182,7 @@ pub(crate) async fn metadata(
     };
     let topics = if all {
         // Authorization would drop the other topics. Filtering first makes the cost proportional to
-        // the tenant's topics.
+        // the number of topics that the principal may describe.
         let is_seen =
             |name: &str| (context.permissions).allows(Operation::Describe, Resource::Topic(name));
         (view.image.all_topics())
@@ -258,8 +258,9 @@ async fn create(
     refused
 }
 
-/// The response for drave's own client until this broker has caught up after its start. It lists no
-/// brokers, so other clients would discard their metadata, and librdkafka would never recover.
+/// The response to drave's own client while this broker is catching up after startup. Other clients
+/// must not get this response: it lists no brokers, so they would discard their metadata, and
+/// librdkafka would never recover.
 fn not_caught_up(version: i16, requested: Vec<RequestedTopic>) -> MetadataResponse {
     let topics = requested.into_iter().map(|requested| {
         let topic = MetadataResponseTopic::default()

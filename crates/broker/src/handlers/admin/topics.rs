@@ -144,7 +144,7 @@ pub(crate) async fn create_topics(
 }
 
 fn new_topic(broker: &Broker, topic: CreatableTopic) -> Result<NewTopic, Refusal> {
-    // A client's topic from an earlier release may have a name that is reserved now.
+    // A topic that a client created under an earlier release may have a name that is now reserved.
     let image = broker.metadata.image();
     let existing = image.topics.get(topic.name.as_str());
     if existing.is_none_or(|it| protected_topics::is_protected(&broker.config, it)) {

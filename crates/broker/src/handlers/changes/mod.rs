@@ -95,8 +95,8 @@ impl Operator {
         Ok(None)
     }
 
-    /// Returns the request's changes with their author. In strict audit mode, they are written to
-    /// the audit log first.
+    /// Returns the request's changes, each with the client that requested it. In strict audit mode,
+    /// first writes the changes to the audit log.
     pub(super) async fn announce<Req: Mutating>(
         &self,
         context: &Context,

@@ -119,7 +119,8 @@ impl<'a> RequestedResource<'a> {
         (self.kind, self.name.as_str())
     }
 
-    /// A config that the request names counts even if it is unchanged, so that a retry waits again.
+    /// Whether the request changes a topic config that brokers must enforce. A config named in the
+    /// request counts even if its value is unchanged, so that a retry also waits for the brokers.
     fn needs_enforcement(&self, level: FeatureLevel) -> bool {
         let named = self.operations.iter().map(|it| it.name);
         let mut names = named.chain(self.replaced.iter().map(String::as_str));

@@ -234,7 +234,8 @@ impl Describer<'_> {
             // A renamed setting is also listed under its former key, which tools may look up.
             .flat_map(|setting| setting.keys().map(move |name| (name, setting)))
             .map(|(name, setting)| {
-                // 0 means 3, or the broker count if that is lower. Tools expect the actual number.
+                // A default replication factor of 0 means 3, or the broker count if that is lower.
+                // Tools expect the effective value.
                 let value = match (setting.key, setting.value(config)) {
                     ("default.replication.factor", rule) if rule == "0" => {
                         let brokers = self.image.brokers.len();

@@ -46,7 +46,7 @@ use crate::handlers::outcome::nullable_text;
 
 /// First version whose clients support all status codes.
 const ALL_CODES: i16 = 1;
-/// The longest time that a heartbeat waits for the creation of internal topics.
+/// Maximum time that a heartbeat waits for the creation of internal topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The status of a requested topology description that is not stored.
 const NOT_STORED: i8 = 1;

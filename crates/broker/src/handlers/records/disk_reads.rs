@@ -9,7 +9,8 @@ use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::prefetch::{Prefetched, is_worthwhile};
 use drave_partition::{Partition, Partitions};
 
-/// Responses to prefetch. With 2, the disk reads one response while the other is verified.
+/// Number of responses to prefetch. With 2, the disk reads one response while the broker verifies
+/// the other.
 const RESPONSES_AHEAD: usize = 2;
 
 /// A soft limit on the bytes that one response reads from disk.
@@ -87,11 +88,13 @@ impl DiskReads {
             Prefetched::Missing => self.read_now(partitions, replica, limited).await?,
         };
         if records.bytes == 0 && !wanted.at_least_one {
-            // The first batch does not fit. Further partitions would probably be read in vain too.
+            // The first batch does not fit. Reads of further partitions would probably be wasted
+            // too.
             (self.has_skipped, self.used) = (true, self.bytes_max);
             return Ok(Default::default());
         }
-        // Charge a read of at least half its limit in full, to match `prefetch`'s prediction.
+        // A read that returns at least half of `bytes_max` is charged at least `bytes_max`, to
+        // match the prediction in `prefetch`.
         self.used += if records.bytes >= bytes_max / 2 {
             records.bytes.max(bytes_max)
         } else {

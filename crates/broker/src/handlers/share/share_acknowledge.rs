@@ -241,7 +241,8 @@ pub(crate) async fn end_session(
 ) -> Result<Acknowledged, ResponseError> {
     let held = partitions.share_sessions.end(key)?;
     let acknowledged = acknowledge(partitions, key, settings, acknowledgements);
-    // Release before the await, after which the member may hold records of a new session.
+    // Release the session's records before the await. After the await, the member may hold records
+    // of a new session.
     partitions.abandon_shared(key, &held);
     Ok(acknowledged.await)
 }

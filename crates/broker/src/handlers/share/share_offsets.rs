@@ -68,7 +68,7 @@ async fn confirm_empty(broker: &Broker, group: &str) -> Result<(), ResponseError
 const DEAD_LETTERS_WAIT: &str = "Records are pending for the group's dead-letter queue, which is \
      not accepting them. To drop them, delete errors.deadletterqueue.topic.name from the group's \
      configs.";
-/// How long the deletion of a share group or its offsets waits for partitions without a leader.
+/// Maximum time that the deletion of a share group or its offsets waits for leaderless partitions.
 const LEADERS_WAIT: Duration = Duration::from_secs(3);
 
 /// The maximum attempts of a change while former members still use the group's partitions.

@@ -105,8 +105,8 @@ pub(super) fn check_replica(
     if Some(&start) < model.log_starts.get(&place) {
         return Ok(None);
     }
-    // A restarted replica has its compacted prefix before it reapplies the entries. Until then, the
-    // records that supersede the removed ones are above its high watermark.
+    // A restarted replica loads its compacted prefix before it reapplies its Raft log. Until the
+    // log is reapplied, the records that supersede the compacted ones are above the high watermark.
     if state.compacted_offset > state.high_watermark {
         return Ok(None);
     }

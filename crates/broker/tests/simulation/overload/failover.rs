@@ -7,9 +7,9 @@ use tracing::info;
 use super::lab::{EVERY_ORDER, Lab, NODES, SETUP_MS_MAX, SLOW_BYTES_PER_SECOND};
 use super::load::{BULK, LIGHT, Load, Profile};
 
-/// The longest pause in commits after a broker or a connection fails.
+/// Maximum pause in commits after a broker or a connection fails.
 const FAILOVER_MS: u64 = 3_000;
-/// The longest pause in commits after a disk hangs.
+/// Maximum pause in commits after a disk hangs.
 const HUNG_FAILOVER_MS: u64 = 10_000;
 /// A failover needs a few syncs in sequence: votes, the new leader's first entry, and the record.
 const SYNCS_PER_FAILOVER: u64 = 12;
@@ -250,7 +250,7 @@ pub(super) fn long_link(lab: &mut Lab) -> Result<()> {
     Ok(())
 }
 
-/// Every sync on every disk takes 6 to 8 s, longer than the limit for a single hung disk.
+/// Every sync on every disk takes 6 to 8 s, which exceeds the timeout for a single hung disk.
 pub(super) fn equally_slow_disks(lab: &mut Lab) -> Result<()> {
     let orders = start_orders(lab)?;
     lab.set_sync_ms(&NODES, 6_000, 8_000);

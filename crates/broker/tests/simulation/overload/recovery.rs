@@ -50,7 +50,8 @@ pub(super) fn catch_up(lab: &mut Lab) -> Result<()> {
     let mut peak = 0;
     let ms_max = 2 * total * 1_000 / SLOW_BYTES_PER_SECOND;
     let ms = lab.wait_for("the follower to catch up", ms_max, |lab| {
-        // Bytes that are read but not synced are in either broker's memory, or were discarded.
+        // Bytes that the leader has read and the follower has not synced are in the memory of one
+        // of the two brokers, or were discarded.
         let read = lab.traffic(LEADER).read_bytes - read_before;
         peak = peak.max(read.saturating_sub(lab.traffic(LAGGING).synced_bytes));
         lab.log_bytes(LAGGING, topic) >= total
@@ -58,7 +59,8 @@ pub(super) fn catch_up(lab: &mut Lab) -> Result<()> {
     lab.record("catch_up_ms", ms);
     lab.record("read_ahead_bytes", peak as u64);
     lab.check_queues()?;
-    // Most of the limit is for the comparison of histories, which reads one entry per partition.
+    // Most of this allowance covers the comparison of term histories, which reads one entry per
+    // partition.
     ensure!(
         peak <= 2 * QUEUED_BYTES_MAX,
         "the leader read {peak} bytes more than the follower had synced"
@@ -79,8 +81,9 @@ pub(super) fn reassignment(
     bottleneck: Bottleneck,
 ) -> Result<()> {
     const BYTES_PER_SECOND: u64 = 1_000_000;
-    // Over a long link, every commit waits for that broker. Over a short link, a sync that uses the
-    // disk efficiently takes longer than an unloaded commit, so a third replica must be available.
+    // With high latency, use 2 replicas, so that every commit waits for the target broker. With low
+    // latency, an efficient large sync takes longer than a commit without load, so a third replica
+    // must be available.
     let replicas: &[usize] = if round_trip_ms < 10 {
         &NODES
     } else {

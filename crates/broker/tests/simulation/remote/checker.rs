@@ -16,7 +16,7 @@ use crate::cluster::TopicPartition;
 use crate::history::records_of;
 use crate::trace::now_ms;
 
-/// The limit on catalogs in the bucket: more than are written during 3 scans of the collector.
+/// Maximum number of catalogs in the bucket. Exceeds the number written during 3 collector scans.
 const CATALOGS_MAX: usize = 8;
 
 fn read(store: &State, node: &Node) -> Result<Bytes> {

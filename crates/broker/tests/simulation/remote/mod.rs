@@ -32,9 +32,9 @@ use crate::trace::{self, now_ms};
 /// Seeds above this value run the remote storage scenario.
 pub(crate) const SEED_BASE: u64 = 2_000_000;
 const FAULTS_MS: u64 = 12_000;
-/// The longest delay of a held response. Less than the default `remote.log.storage.timeout.ms`.
+/// Maximum delay of a held response. Less than the default `remote.log.storage.timeout.ms`.
 const HOLD_MS_MAX: u64 = 18_000;
-/// Without faults of brokers, a write takes at most this long, including its client's retries.
+/// Maximum duration of a write without broker faults, including the client's retries.
 const PRODUCE_MS_MAX: u64 = 2_000;
 /// The steps of an upload, a backup and a deletion.
 const STEPS: [Step; 10] = [

@@ -104,8 +104,8 @@ async fn undo_deletion(scenario: &Scenario) -> Result<()> {
     Ok(())
 }
 
-/// Returns the catalog that the original `latest.json` refers to. After a late write, it may refer
-/// to a deleted catalog.
+/// Returns the catalog that `latest.json` in the original bucket refers to. After a delayed write,
+/// `latest.json` may refer to a deleted catalog.
 fn latest_catalog(scenario: &Scenario) -> Option<Catalog> {
     let mut store = scenario.store();
     let bucket = store.bucket(ORIGINAL);

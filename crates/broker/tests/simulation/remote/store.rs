@@ -91,7 +91,8 @@ pub(super) enum Health {
     Failing(&'static str, Fault),
 }
 
-/// The response to one upload's size check can be withheld. All other uploads then fail.
+/// A fault that delays the response to one upload's size check. All other uploads fail while the
+/// response is held.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Hold {
     #[default]

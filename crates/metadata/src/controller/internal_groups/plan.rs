@@ -17,8 +17,8 @@ use crate::state::image::{Image, Place, Placement};
 pub(super) const STEADY_AFTER: Duration = Duration::from_secs(10);
 /// Planning pauses while a broker is down or restarting, for at most this long.
 const MISSED_AFTER: Duration = Duration::from_secs(300);
-/// A majority of two needs both replicas, so a single-replica group gets a second replica only on a
-/// broker that has been up for this long.
+/// Minimum uptime of a broker that receives the second replica of a group. A group of two needs
+/// both replicas for a majority.
 const PAIR_AFTER: Duration = Duration::from_secs(600);
 
 /// The controller's view of a registered broker.
@@ -37,7 +37,7 @@ pub(super) struct Host {
 pub(super) enum Presence {
     /// The broker has been up for this long without a restart.
     Steady(Duration),
-    /// The broker is down or has just started, and has been unsteady for this long.
+    /// The broker is down or has just started. Holds the time since the broker was last `Steady`.
     Unsteady(Duration),
 }
 

@@ -21,7 +21,7 @@ use crate::requests::Partitions;
 use crate::state::log::prefix::Prefix;
 use crate::state::log::{PartitionLog, ReadError};
 
-/// How long a copy waits for an absent replica when all other replicas have a corrupt prefix.
+/// How long a copy waits for an unreachable replica when all other replicas have a corrupt prefix.
 const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
 
 /// Copies another replica's prefix as the next prefix, or resumes an interrupted copy. The copied
@@ -29,9 +29,10 @@ const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
 /// first. Returns whether the next prefix is complete. The caller holds
 /// [`crate::replica::compaction::progress::Progress::busy`].
 ///
-/// A corrupt prefix is accepted only if no other replica has an intact one. Its missing records are
-/// then lost, and the remaining ones still need their replicas. An absent replica may have the only
-/// intact prefix, so it is skipped only in a reassignment, after [`ABSENT_SOURCE_WAIT`].
+/// A corrupt prefix is accepted only if no other replica has an intact prefix. The missing records
+/// are then lost, but the remaining records must still be replicated. An unreachable replica may
+/// have the only intact prefix, so it is skipped only in a reassignment, after
+/// [`ABSENT_SOURCE_WAIT`].
 pub(super) async fn copy_from_others(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,

@@ -51,7 +51,8 @@ pub(super) fn is_only_trimmed<R: RaftLog>(
     let Some(kept) = passed.checked_sub(1).map(|place| copy.points[place]) else {
         return Ok(false);
     };
-    // A trim keeps the batches from `kept` on, or at least from the last one at or before `start`.
+    // A trim keeps the batches from the index point `kept` on, or at least from the last batch that
+    // begins at or before `start`.
     let (mut first, mut end, mut counted_from, mut bytes) = (None, None, None, 0);
     let scanned = log.scan_prefix(copy, kept.base_offset, CLEANER_READ_BYTES, |stored| {
         if first.is_none() {

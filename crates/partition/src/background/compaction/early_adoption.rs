@@ -1,8 +1,9 @@
 //! Lets a follower with a full disk adopt its next prefix before the confirmation reaches it.
 //!
-//! The confirmation of a round is a log entry, and a full follower can't store the entries before
-//! it. The follower would keep both the input and the result of the round, and a deletion would not
-//! trim that result. A leader serves only a confirmed prefix, so the follower queries its leader.
+//! The confirmation of a round is a log entry, and a follower with a full disk can't store the
+//! preceding entries. The follower would keep both the input and the result of the round, and a
+//! deletion would not trim that result. A leader serves only a confirmed prefix, so the follower
+//! queries its leader.
 
 use std::sync::Arc;
 

@@ -59,7 +59,8 @@ fn free_space_on(disk: &Disk) -> u64 {
     free - (free / 2).min(disk.total / MARGIN_FRACTION)
 }
 
-/// Returns the most space that is free on enough live followers to form a majority with the leader.
+/// Returns the largest number of bytes that are free on each of enough live followers to form a
+/// majority with the leader.
 fn followers_free_space(partitions: &Partitions, replica: &Partition) -> u64 {
     let (voters, disks) = (
         replica.group.voters(),

@@ -102,8 +102,8 @@ impl<R: RaftLog> Job<'_, R> {
     /// round's [`trim_offset`]. Blocks.
     ///
     /// Fails with [`ReadError::NoSpace`] before the first write if the prefix does not fit on the
-    /// disk. `estimate` is the result of a dry run. It is set here if the size of the input is too
-    /// coarse a bound, so that a later attempt can fail without reading the log.
+    /// disk. `estimate` caches the result of a dry run. This function sets it if the input size is
+    /// too coarse an upper bound, so that a later attempt can fail without reading the log.
     pub(super) fn run(
         &self,
         start_offset: i64,

@@ -349,7 +349,8 @@ async fn run_next(
         // The round's input is stored shortly after the round becomes visible.
         Ok(None) if replica.view.read().rounds.unconfirmed() == Some(round) => Ok(()),
         Ok(None) => (copy_from_others(partitions, replica, None, round).await).map(drop),
-        // Try a copy: peers may have purged the entries to repair from, or have a smaller prefix.
+        // Copy the result from a peer instead. Peers may have purged the entries that a repair
+        // needs, and a peer's prefix may need less space.
         Err(
             error @ (ReadError::Storage(StorageError::Corrupt { .. })
             | ReadError::Missing { .. }

@@ -1,11 +1,12 @@
 //! Disk space for new prefixes.
 //!
-//! A new prefix is written beside the data that it replaces, so cleaning needs space before it
+//! A new prefix is written beside the data that it replaces, so compaction needs space before it
 //! frees any. A round or a copy reserves all of that space before its first write, as an
-//! [`Allowance`], and is postponed if the disk does not grant it.
+//! [`Allowance`], and is postponed if the reservation fails.
 //!
 //! A round that the leader has ordered cannot be replaced with a smaller one. A
-//! [`PendingReservation`] therefore keeps producers from using its space until a round starts.
+//! [`PendingReservation`] therefore keeps producers from using the round's space until a round
+//! starts.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

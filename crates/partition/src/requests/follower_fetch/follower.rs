@@ -15,7 +15,8 @@ use crate::replica::follower_fetch::{LAG_MAX, LEASE_DURATION};
 use crate::requests::Partitions;
 use crate::requests::registry::PartitionSlot;
 
-/// The time to redirect consumers: decline a renewal, recheck waiting fetches and get a new fetch.
+/// Time allowed for redirecting consumers: the follower declines a lease renewal, rechecks the
+/// waiting fetches and receives a new fetch.
 const REDIRECT_TIME: Duration = Duration::from_millis(1_250);
 
 /// Accepts leases from other brokers, if follower fetch is enabled.

@@ -8,8 +8,8 @@ use drave_protocol::gap;
 
 use crate::state::import::state::Fingerprint;
 
-/// Copies ascending batches from offset `next` on into entries with consecutive offsets. Slices
-/// would keep the source's whole Fetch response in the tail cache.
+/// Copies ascending batches, starting at offset `next`, into entries with consecutive offsets.
+/// Zero-copy slices would keep the source's whole Fetch response alive in the tail cache.
 pub fn entries(mut batches: &[Batch<'_>], mut next: i64, mut last_crc: u32) -> Vec<Bytes> {
     let mut entries = Vec::new();
     while let [first, others @ ..] = batches {

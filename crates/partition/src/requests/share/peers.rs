@@ -51,12 +51,12 @@ enum Request {
         group: String,
         partitions: Vec<TopicPartition>,
     },
-    /// Replaces `Clear` from level 11 on, and returns tickets.
+    /// Replaces `Clear` from feature level 11 on, and returns tickets.
     Prepare {
         group: String,
         partitions: Vec<TopicPartition>,
     },
-    /// Replaces `Change` from level 11 on.
+    /// Replaces `Change` from feature level 11 on.
     Redeem {
         group: String,
         changes: Vec<(TopicPartition, (ShareChange, Option<Ticket>))>,

@@ -24,8 +24,9 @@ pub(crate) struct Order {
     pub now_ms: i64,
     /// Delete horizon for tombstones and markers that do not have one yet.
     pub delete_horizon: i64,
-    /// In a partial round, records up to here supersede older ones, although the round ends
-    /// earlier. Every transaction with earlier records has ended. Persisted last, from level 8 on.
+    /// Set in a partial round: records up to this position supersede older records, although the
+    /// round ends earlier. Every transaction with records before this position has ended. Persisted
+    /// as the last field. Requires feature level 8.
     #[serde(skip)]
     pub keys_end: Option<Position>,
 }

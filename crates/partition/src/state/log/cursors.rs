@@ -11,7 +11,7 @@ use drave_storage::Unpoisoned;
 
 use super::position::{Offset, Position};
 
-/// The limit on cursors per partition. Additional concurrent consumers use the index.
+/// Maximum number of cursors per partition. Additional concurrent consumers use the index.
 const CURSORS_MAX: usize = 8;
 
 /// The newest cursors of one log.

@@ -3,12 +3,12 @@
 //!
 //! The time of a batch is its greatest timestamp, or the leader's append time if the batch has no
 //! timestamps. The search uses the index only to skip batches that are certainly expired, and then
-//! scans batch by batch. The index alone is not sufficient: its points are far apart in time on a
-//! low-volume topic, it ignores batches without timestamps, and its timestamps include those of
-//! deleted records.
+//! scans batch by batch. The index alone is not sufficient: index points are far apart in time on a
+//! low-volume topic, the index ignores batches without timestamps, and its timestamps include those
+//! of deleted records.
 //!
-//! Moving records between the tiers deletes nothing. For that, a timestamp counts only up to the
-//! append time, so that one timestamp in the future does not keep all later records local.
+//! Moving records between the tiers deletes nothing. A search for that purpose caps each timestamp
+//! at the append time, so that one timestamp in the future does not keep all later records local.
 
 use std::ops::ControlFlow;
 use std::sync::Mutex;

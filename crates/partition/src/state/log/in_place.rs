@@ -1,4 +1,4 @@
-//! Serves a large read from the buffer that the disk has filled.
+//! Serves a large read directly from the disk read buffer, without copying.
 //!
 //! The offset and the leader epoch of each batch are set in the store's [`drave_storage::Block`].
 //! Adjacent batches then form one chunk of the response, however small they are.

@@ -3,14 +3,14 @@
 //! Raft's internal entries and dead batches have no offsets, so offsets and Raft indexes differ. A
 //! *position* is an entry together with its first offset. A reader derives later offsets by
 //! counting the live batches from a position. The positions of the newest entries are all in
-//! memory. For older entries the index is sparse, like Kafka's, with a *point* every
-//! [`INTERVAL_BYTES`]. All points are stored in the group's key-value pairs, and the newest are
-//! also in memory.
+//! memory. For older entries the index is sparse, like Kafka's: it stores one position, an *index
+//! point*, every [`INTERVAL_BYTES`]. All index points are stored in the group's key-value pairs,
+//! and the newest are also in memory.
 //!
 //! [Dead batches](super::dead) are rare, and are stored under the index of their entry.
 //!
 //! A reader may search the key-value pairs before the newest ones are written. This is safe because
-//! an earlier point gives the same result, and the newest dead batches are in memory.
+//! an earlier index point gives the same result, and the newest dead batches are in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,9 +21,9 @@ use super::dead::DeadBatches;
 use super::keys::{self, Keys, Point};
 use super::position::{Offset, Position, RaftIndex};
 
-/// Payload bytes between two points.
+/// Payload bytes between two index points.
 const INTERVAL_BYTES: u64 = scaled!(64 * 1024, 4 * 1024);
-/// Entries between two points.
+/// Entries between two index points.
 const INTERVAL_ENTRIES: u32 = scaled!(256, 16);
 
 /// Dead batches of a range of entries.
@@ -83,7 +83,7 @@ impl OffsetIndex {
         self.newest.push_back(position);
     }
 
-    /// Adds a point where readers can begin.
+    /// Adds an index point, at which a read can begin.
     pub(super) fn add_point(&mut self, position: Position, timestamp_before: i64, keys: &mut Keys) {
         let point = Point {
             position,
@@ -187,7 +187,8 @@ impl OffsetIndex {
     }
 }
 
-/// The index state in a checkpoint: the distance to the last point, and the end of dead batches.
+/// The index state in a checkpoint: the distance to the last index point, and the end of the dead
+/// batches.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct IndexCheckpoint {
     has_point: bool,

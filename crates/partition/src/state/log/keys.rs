@@ -11,9 +11,9 @@ use super::position::{Offset, Position, RaftIndex};
 use crate::state::transactions::Aborted;
 
 const VALUE_VERSION: u8 = 1;
-/// Prefix of the points by offset.
+/// Key prefix of the index points by offset.
 pub(super) const BY_OFFSET: &[u8] = b"o";
-/// Prefix of the points by timestamp.
+/// Key prefix of the index points by timestamp.
 pub(super) const BY_TIMESTAMP: &[u8] = b"t";
 /// Prefix of the dead batches.
 const DEAD: &[u8] = b"d";
@@ -47,7 +47,7 @@ pub(super) struct Point {
 }
 
 impl Point {
-    /// Returns the point's key-value pairs, one by offset and one by timestamp.
+    /// Returns the index point's key-value pairs, one by offset and one by timestamp.
     pub(super) fn keys(&self) -> [(Bytes, Option<Bytes>); 2] {
         let Position { index, base_offset } = self.position;
         let by_offset = codec::encode_fixed(VALUE_VERSION, &(index, self.timestamp_before));
@@ -61,7 +61,7 @@ impl Point {
         ]
     }
 
-    /// Decodes a point from its pair under [`offset_key`].
+    /// Decodes an index point from its pair under [`offset_key`].
     pub(super) fn of_pair(key: &[u8], value: &[u8]) -> Result<Point, FormatError> {
         let [base_offset] = numbers(key, BY_OFFSET)?;
         let (index, timestamp_before) = codec::decode_fixed(VALUE_VERSION, value)?;

@@ -1,12 +1,12 @@
 //! Finds the entry of the Raft log from which an offset is read.
 //!
-//! The index is sparse, so the last point before the log start offset may refer to a purged entry.
-//! The position of the first retained entry therefore acts as a point of its own. It is set before
-//! every purge.
+//! The index is sparse, so the last index point before the log start offset may refer to a purged
+//! entry. The position of the first retained entry therefore serves as an additional index point.
+//! That position is set before every purge.
 //!
-//! After a restart, a stored point at or before the log start offset is not trusted. Earlier
-//! versions deleted that point, or the dead batches that follow it. The first position is counted
-//! backwards from the next point instead, which touches only entries that are still retained.
+//! After a restart, a stored index point at or before the log start offset is not trusted. Earlier
+//! versions deleted that index point, or the dead batches that follow it. The first position is
+//! instead counted backwards from the next index point, which reads only retained entries.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -119,7 +119,7 @@ impl<R: RaftLog> PartitionLog<R> {
         });
     }
 
-    /// Returns the last stored point at or before `offset`. Blocks.
+    /// Returns the last stored index point at or before `offset`. Blocks.
     pub(super) fn stored_point(&self, offset: Offset) -> Result<Option<Point>, ReadError> {
         let key = keys::offset_key(offset);
         let pair = self.raft.key_at_or_before(keys::BY_OFFSET, &key)?;
@@ -127,8 +127,9 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(point.transpose()?)
     }
 
-    /// Finds the entry that contains `offset` by counting backwards from the first point after
-    /// `start`. Returns `None` if that entry is purged. Earlier entries may be corrupt. Blocks.
+    /// Finds the entry that contains `offset` by counting backwards from the first index point
+    /// after `start`. Returns `None` if that entry is purged. Earlier entries may be corrupt.
+    /// Blocks.
     fn count_back(&self, offset: Offset, start: Offset) -> Result<Option<Position>, ReadError> {
         let mut known = self.view.read().log.end();
         if offset >= known.base_offset {

@@ -44,9 +44,9 @@ pub struct Prefix {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrefixPoint {
     pub base_offset: Offset,
-    /// Bytes of the batches before this point.
+    /// Bytes of the batches before this index point.
     pub bytes_before: u64,
-    /// Maximum timestamp of the records before this point, or -1 if there are none.
+    /// Maximum timestamp of the records before this index point, or -1 if there are none.
     pub timestamp_before: i64,
 }
 
@@ -76,14 +76,14 @@ impl Prefix {
         self.offset_of_point(self.points.partition_point(is_enough))
     }
 
-    /// Returns the offset of the point at index `count - 1`, or 0 if `count` is 0.
+    /// Returns the offset of index point number `count - 1`, or 0 if `count` is 0.
     fn offset_of_point(&self, count: usize) -> Offset {
         let point = count.checked_sub(1).map(|place| self.points[place]);
         point.map_or(Offset(0), |point| point.base_offset)
     }
 
     /// Position of the first batch that a trim to `start_offset` keeps; `u64::MAX` if it keeps
-    /// none. A trim ends at a point, so that the size of the remainder is known.
+    /// none. A trim ends at an index point, so that the size of the remainder is known.
     pub(super) fn first_retained(&self, start_offset: i64) -> u64 {
         let start = Offset(start_offset);
         if !self.covers(start) {
@@ -103,7 +103,7 @@ impl Prefix {
     }
 
     /// Bytes of the batches from `offset` on, overestimated by at most the distance between two
-    /// points.
+    /// index points.
     pub(super) fn bytes_from(&self, offset: Offset) -> u64 {
         let after = (self.points).partition_point(|point| point.base_offset <= offset);
         let point = after.checked_sub(1).map(|place| self.points[place]);

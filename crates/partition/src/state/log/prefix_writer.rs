@@ -15,7 +15,7 @@ use super::prefix::{Prefix, PrefixPoint};
 /// Describes a prefix batch by batch, without storing it.
 pub(crate) struct PrefixBuilder {
     prefix: Prefix,
-    /// Bytes between two points.
+    /// Bytes between two index points.
     point_bytes: u64,
 }
 
@@ -67,8 +67,9 @@ impl PrefixBuilder {
 /// Called with the size of each write before it is submitted. An error aborts the prefix.
 pub(crate) type BeforeWrite<'a> = &'a mut dyn FnMut(u64) -> Result<(), ReadError>;
 
-/// Writes one prefix, already trimmed to the log start offset. So deleting records reduces the
-/// space that a postponed round needs, although its input and digest are fixed. Blocks.
+/// Writes one prefix, and omits the batches that a trim to the log start offset would delete.
+/// Deleting records therefore reduces the space that a postponed round needs, although the round's
+/// input and digest are fixed. Blocks.
 pub(crate) struct PrefixWriter<'a> {
     store: &'a SharedLog,
     builder: PrefixBuilder,
@@ -120,7 +121,8 @@ impl<'a> PrefixWriter<'a> {
             position: base_offset.0 as u64,
             bytes: bytes.into(),
         });
-        // Buffer the batches up to the log start offset, since a later point may still trim them.
+        // Buffer the batches up to the log start offset, because they are discarded if another
+        // index point follows at or before that offset.
         if self.bytes >= PREFIX_WRITE_BYTES && base_offset > self.start {
             self.write(before)?;
         }

@@ -92,8 +92,8 @@ impl<R: RaftLog> PartitionLog<R> {
             read => read,
         };
         if read.is_ok() && isolation == Isolation::ReadCommitted && collector.records.bytes > 0 {
-            // Skip the prefix: its aborted records are removed, and a consumer that never saw the
-            // marker would drop other records.
+            // List no aborted transactions for the prefix, whose aborted records are already
+            // removed. A consumer that never saw the abort marker would drop other records.
             let from = offset.max(prefix.end.base_offset);
             if from < collector.end {
                 collector.records.aborted = self.aborted_listed(from.0, collector.end.0, reach)?;

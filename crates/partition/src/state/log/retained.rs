@@ -176,11 +176,12 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(Some(FirstEntry(first)))
     }
 
-    /// Deletes the index of the records before `first`, which becomes the first point. Blocks.
+    /// Deletes the index of the records before `first`, which becomes the first index point.
+    /// Blocks.
     pub(crate) fn delete_index_before(&self, first: FirstEntry) -> Result<(), ReadError> {
         let Position { index, base_offset } = first.0;
-        // The point needs no timestamp key, because searches by timestamp start at the log start.
-        // Its timestamp is only used to delete the key of the point that it replaces.
+        // The new index point needs no timestamp key, because searches by timestamp start at the
+        // log start. Its timestamp is only used to delete the key of the index point it replaces.
         let before = self.stored_point(base_offset)?;
         let point = Point {
             position: first.0,

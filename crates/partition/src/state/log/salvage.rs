@@ -1,12 +1,13 @@
 //! Reconstructs the checkpoint before the first retained entry if a deleted entry is lost.
 //!
 //! A purge and a new replica both need that checkpoint, which is normally rebuilt by applying the
-//! deleted entries. Without one of them, it is inferred from a later state, the *reference*: the
-//! next stored checkpoint, or else the live state.
+//! deleted entries. If one of those entries is lost, the checkpoint is inferred from a later state,
+//! the *reference*: the next stored checkpoint, or else the live state.
 //!
-//! The inferred state is not trusted. It is used only if replaying the retained entries accepts
-//! exactly the same batches and ends in the reference. A replica that starts from it therefore has
-//! the same offsets as all others, and the same state by the time that it can lead.
+//! The inferred state is used only if replaying the retained entries accepts exactly the same
+//! batches and results in the reference state. A replica that starts from the inferred state
+//! therefore has the same offsets as the other replicas, and the same state by the time that it can
+//! become leader.
 
 use std::io;
 use std::ops::Range;
@@ -108,8 +109,8 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(Salvage::DependsUntil(end.base_offset.0))
     }
 
-    /// Turns the reference into an approximation of the state before `first`. A part of the state
-    /// that no command in between has changed is exact. Any other part comes from `replayed`.
+    /// Rewinds the reference state to an approximation of the state before `first`. The parts that
+    /// no later command has changed are exact. The other parts are taken from `replayed`.
     fn rewind(
         &self,
         state: &mut Shared,

@@ -217,7 +217,7 @@ impl LogState {
     pub(crate) fn restore(index: u64, checkpoint: LogCheckpoint, keys: &mut Keys) -> LogState {
         let applied_end = RaftIndex(index).next();
         let mut offsets = OffsetIndex::restore(RaftIndex(index), checkpoint.index);
-        // Add a point at the checkpoint's end, because earlier Raft entries may be missing.
+        // Add an index point at the checkpoint's end, because earlier Raft entries may be missing.
         let position = Position {
             index: applied_end,
             base_offset: checkpoint.next_offset,

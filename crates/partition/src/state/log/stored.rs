@@ -44,7 +44,7 @@ pub fn offset_before(log: &SharedLog, index: u64) -> Result<i64, ReadError> {
     Ok(base_offset.0)
 }
 
-/// The last point of the index that is at or before an entry.
+/// Returns the position of the last index point at or before the Raft index `index`.
 fn position_before(log: &SharedLog, index: RaftIndex) -> Result<Position, ReadError> {
     let point_before = |offset| -> Result<Option<Position>, ReadError> {
         let pair = log.get_at_or_before(keys::BY_OFFSET, &keys::offset_key(Offset(offset)))?;

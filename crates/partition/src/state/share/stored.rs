@@ -81,7 +81,7 @@ pub enum ShareChange {
     },
     /// Deletes the group's state.
     Delete,
-    /// [`ShareChange::Begin`] in partition 0. Written from level 11 on.
+    /// [`ShareChange::Begin`] in partition 0. Requires feature level 11.
     BeginTopic {
         /// The first offset to deliver.
         start_offset: i64,

@@ -77,7 +77,7 @@ pub struct Chain {
     pub synced: Synced,
 }
 
-/// A state of the local log, from which a tombstone's earliest removal can be computed.
+/// A compaction round and a time, from which the earliest removal of a tombstone can be computed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Synced {
     /// The round of compaction.
@@ -103,9 +103,9 @@ impl Chain {
         self.nodes.iter().map(share).sum()
     }
 
-    /// Whether the compaction `round`, which ends at offset `end`, or an earlier one may remove a
-    /// tombstone or marker that the chain has not reached. A removal takes two rounds and
-    /// `retention_ms`, half of which is left as a margin.
+    /// Whether compaction up to `round`, which ends at offset `end`, may remove a tombstone or
+    /// marker that is not uploaded to this chain yet. A removal takes two rounds and
+    /// `retention_ms`. This check uses half of `retention_ms`, as a safety margin.
     pub fn may_miss_tombstones(&self, round: Synced, end: i64, retention_ms: i64) -> bool {
         self.nodes.last().is_some_and(|it| it.offsets.end < end)
             && round.round >= self.synced.round + 2

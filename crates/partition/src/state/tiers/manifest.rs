@@ -18,7 +18,7 @@ pub struct Manifest {
     pub stable: Chain,
     /// The backup of records above the last stable offset. They are uploaded again once stable.
     pub unstable: Chain,
-    /// A new copy of a compacted log. It replaces the stable chain once it has caught up with it.
+    /// A new upload of a compacted log. This chain replaces the stable chain once it has caught up.
     pub rebuilt: Chain,
     /// The least `delete.retention.ms` of the compaction rounds that a chain still lags behind.
     pub tombstone_ms_min: Option<i64>,
@@ -103,8 +103,9 @@ impl Manifest {
         }
     }
 
-    /// When the log was last copied from its start. The unstable chain never reaches into the
-    /// compacted part of the log, so its [`Chain::synced`] holds this instead.
+    /// The compaction round and the time at which the last upload from the log start began. Stored
+    /// in the unstable chain's [`Chain::synced`], which is otherwise unused because that chain
+    /// never covers the compacted part of the log.
     pub fn copy_begun(&self) -> Synced {
         self.unstable.synced
     }

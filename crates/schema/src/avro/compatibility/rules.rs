@@ -256,8 +256,8 @@ impl<'a> Rules<'a> {
     }
 }
 
-/// Names match without their namespaces, and aliases with them. In Java, a type in a namespace
-/// cannot have an alias outside all namespaces.
+/// Names are compared unqualified, and aliases fully qualified. In Java, a type in a namespace
+/// cannot have an alias in the null namespace.
 fn answers_to(reader: &Named, written: &Name) -> bool {
     let is_reachable = !written.namespace().is_empty() || reader.name.namespace().is_empty();
     reader.name.simple() == written.simple() || (is_reachable && reader.aliases.contains(written))

@@ -1,4 +1,4 @@
-//! Verdicts, their explanations, and the limit on their work.
+//! Tests of compatibility results, their explanations, and the work limit.
 
 use super::{chain, parse, record, schema, union};
 use crate::limits::INCOMPATIBILITIES_MAX;

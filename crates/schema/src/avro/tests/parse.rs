@@ -1,4 +1,4 @@
-//! Acceptance, and the canonical, normalized and resolved texts.
+//! Tests of schema parsing, and of the canonical, normalized and resolved texts.
 
 use proptest::prelude::*;
 

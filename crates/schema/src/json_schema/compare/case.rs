@@ -1,4 +1,4 @@
-//! What is known about a value: the constraints of all schemas that apply to it.
+//! The known facts about a value: the constraints of all schemas that apply to it.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -137,8 +137,8 @@ impl<'a> Cases<'a> {
         Ok(case)
     }
 
-    /// The values of `case` that take a branch of a conditional, or of the given union.
-    /// The other unions of `case` are forgotten, because their combinations are exponential.
+    /// The values of `case` that take a branch of a conditional, or of the given union. The other
+    /// unions of `case` are dropped, because the number of their combinations is exponential.
     pub(super) fn branch(
         &mut self,
         case: &Case,

@@ -19,7 +19,8 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Requires that one of the reader's alternatives accepts the case, or one for each type.
+    /// Requires that one of the reader's alternatives accepts the case, or that some alternative
+    /// accepts each of the case's types.
     pub(super) fn union(&mut self, id: Id, branches: &[Id], case: &Case<'a>) -> Findings {
         let cursor = (case.side.other(), id);
         if self.any(cursor, branches, |this, &branch| this.holds(branch, case))? {

@@ -69,7 +69,7 @@ pub(super) fn compare(reader: &Graph, writer: &Graph) -> Result<Vec<Incompatibil
     if comparison.holds(reader.root, &case)? {
         return Ok(Vec::new());
     }
-    // The verdict stands, even if the rest of the budget does not pay for all of its reasons.
+    // The result is final, even if the budget runs out before all reasons are collected.
     let mut found = Vec::new();
     let is_complete = comparison
         .explain((reader.root, case.id), &mut found)
@@ -192,7 +192,8 @@ impl<'a> Comparison<'a> {
         let (mut next, mut seen) = (VecDeque::from([(root, None)]), HashSet::from([root]));
         while let Some((goal, parent)) = next.pop_front() {
             let mut findings = self.check(goal)?;
-            // The first pass stops at the first finding, so this one can meet new goals.
+            // The first pass stops at the first finding, so the second pass can encounter new
+            // goals.
             while !self.queue.is_empty() {
                 self.settle()?;
                 findings = self.check(goal)?;

@@ -81,8 +81,8 @@ impl PartitionRead {
         }
     }
 
-    /// Whether the partition need not be read again until it changes. A coordinator is never idle,
-    /// because it reports no changes.
+    /// Whether the partition need not be read again until it changes. A coordinator's partition is
+    /// never idle, because it does not notify fetches of changes.
     pub(super) fn is_idle(&self, requested: &FetchPartition) -> bool {
         requested.fetch_offset >= self.end_offset
             && self.records.bytes == 0

@@ -25,7 +25,8 @@ pub(super) struct Pass {
     pub bytes: usize,
     /// Available bytes that were deferred to the next fetch. They count towards `min_bytes`.
     pub deferred_bytes: usize,
-    /// Whether there is an error, a redirect or a diverging log, which is returned without waiting.
+    /// Whether a partition has an error, a redirect or a diverging log. The broker then responds
+    /// without waiting.
     pub urgent: bool,
     /// Whether remote storage failed. The error is delayed, because some clients have no backoff.
     pub has_remote_error: bool,

@@ -179,7 +179,8 @@ async fn log_append_time_replaces_the_producer_timestamp() {
     let before = now_ms();
     let appended = cluster.produce("orders", batch(plain(5, 3))).await;
     let time = appended.log_append_time_ms;
-    // The broker's clock adds up whole milliseconds, so it may lag.
+    // The broker's clock is derived from a monotonic clock and truncated to milliseconds, so it may
+    // lag.
     assert!((before - 2..=now_ms()).contains(&time));
     let read = cluster.fetch_one("orders", 0).await.records.concat();
     let header = BatchHeader::parse(&read).expect("a batch");
