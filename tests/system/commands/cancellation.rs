@@ -4,11 +4,15 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
 
 use super::{Reader, drave, stdout_of, unique};
 use crate::cluster;
 use crate::cluster::kafka::eventually;
+use crate::cluster::latency::assert_latency;
 use crate::cluster::ports::free_ports;
+
+const RESPONSE_MAX: Duration = Duration::from_secs(2);
 
 fn wait_for_message(reader: &Reader, prefix: &str) {
     eventually(prefix, || reader.text("err").contains(prefix).then_some(()));
@@ -24,8 +28,10 @@ fn a_signal_stops_consume_while_it_waits_for_an_unknown_topic() {
         let consume = ["consume", "no-such-topic", "--timeout", "3600"];
         let mut reader = Reader::start(&[&consume[..], group].concat());
         wait_for_message(&reader, "waiting: ");
+        let sent = Instant::now();
         cluster::signal("TERM", reader.child.id());
         assert_eq!(exit_status(&mut reader).signal(), Some(15));
+        assert_latency("the exit", sent.elapsed(), RESPONSE_MAX);
     }
 }
 
@@ -73,7 +79,9 @@ fn a_signal_stops_a_command_that_runs_as_pid_1() {
 #[test]
 fn a_refused_connection_shows_its_hint_while_the_command_keeps_waiting() {
     let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let started = Instant::now();
     let mut reader = Reader::start(&["topic", "list", "-b", &address, "--timeout", "3600"]);
     wait_for_message(&reader, "hint: ");
+    assert_latency("the hint", started.elapsed(), RESPONSE_MAX);
     assert!(reader.child.try_wait().unwrap().is_none());
 }
