@@ -13,7 +13,7 @@ import manual
 from wire import schema, within
 
 # These modules authorize, audit or test requests, but do not execute them.
-NOT_HANDLERS = re.compile(r"/(guards|changes|tests)\b")
+NOT_HANDLERS = re.compile(r"/(authorization|changes|tests)\b")
 # Fields that drave's own decoders expose under another name.
 ACCESSORS = {
     "Produce.TopicData": ".topics",
@@ -30,8 +30,8 @@ ACCESSORS = {
     "OffsetFetch.Groups.Topics.TopicId": "topic_ref",
     "TxnOffsetCommit.Topics.TopicId": "topic_ref",
     "TxnOffsetCommit.GenerationIdOrMemberEpoch": ".generation_id",
-    "ApiVersions.ClusterId": "meant_broker",
-    "ApiVersions.NodeId": "meant_broker",
+    "ApiVersions.ClusterId": "expected_broker",
+    "ApiVersions.NodeId": "expected_broker",
     "DescribeClientQuotas.Components.Match": "._match",
     "ShareFetch.ShareAcquireMode": "has_record_limit",
     "ShareFetch.IsRenewAck": "fetch_renews",
