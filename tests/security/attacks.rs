@@ -98,7 +98,7 @@ fn send(address: &str, from: usize, bytes: &[u8]) {
     exchange().ok();
 }
 
-/// No attack.
+/// The control run: only waits.
 pub(crate) fn no_attack(_: &Target, stop: &Stop) -> usize {
     stop.wait(Duration::MAX);
     0

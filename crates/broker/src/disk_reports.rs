@@ -46,10 +46,10 @@ async fn report(broker: Arc<Broker>, request: DescribeDisk) -> Option<DiskReport
     }
     // Measure the disk after the replicas, so that bytes copied in between are never missed.
     let disk = &broker.partitions.disk;
-    let room = disk.space();
+    let space = disk.space();
     let disk = Disk::new(
-        room.total.saturating_sub(privileged_bytes(&broker)),
-        room.free,
+        space.total.saturating_sub(privileged_bytes(&broker)),
+        space.free,
         disk_load_max(&broker),
         disk.refusal().is_some(),
     );

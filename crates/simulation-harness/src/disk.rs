@@ -38,7 +38,7 @@ pub enum InjectedBug {
 }
 
 impl InjectedBug {
-    /// Every breakage, and its name in `SIM_BREAK`.
+    /// Every injected bug, and its name in `SIM_BREAK`.
     const NAMES: [(&str, InjectedBug); 4] = [
         ("none", InjectedBug::None),
         (

@@ -86,7 +86,7 @@ impl Indexer {
 /// Converts an error of a write to the database, which may have happened in the background.
 fn failure(path: &Path, operation: &'static str, error: rocksdb::Error) -> StorageError {
     match io_error(path, operation, error.clone()) {
-        damaged @ StorageError::DatabaseCorrupt { .. } => damaged,
+        corrupt @ StorageError::DatabaseCorrupt { .. } => corrupt,
         _ => StorageError::Io {
             operation,
             source: io::Error::other(cause(path, error.into_string())),

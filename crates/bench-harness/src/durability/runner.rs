@@ -275,7 +275,7 @@ impl Runner {
                 continue;
             }
             let from = format!("all but broker {id}");
-            let mut damages_max = testbed.flipped.len();
+            let mut corruptions_max = testbed.flipped.len();
             loop {
                 if let Err(error) = testbed.brokers.stop(id).await {
                     testbed.notes.push(format!("{error:#}"));
@@ -290,10 +290,10 @@ impl Runner {
                     break;
                 }
                 ensure!(
-                    damages_max > 0,
+                    corruptions_max > 0,
                     "brokers detected more corruptions than were injected"
                 );
-                damages_max -= 1;
+                corruptions_max -= 1;
             }
         }
         Ok(())

@@ -238,11 +238,11 @@ pub(crate) async fn describe_log_dirs(
             broker.config.data.display().to_string(),
         ))
         .with_topics(topics);
-    let room = broker.partitions.disk.space();
+    let space = broker.partitions.disk.space();
     let bytes = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
     let directory = directory
-        .with_total_bytes(bytes(room.total))
-        .with_usable_bytes(bytes(room.free));
+        .with_total_bytes(bytes(space.total))
+        .with_usable_bytes(bytes(space.free));
     DescribeLogDirsResponse::default().with_results(vec![directory])
 }
 
