@@ -12,6 +12,7 @@ use kafka_protocol::messages::ApiKey;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
+use socket2::SockRef;
 
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::produce_request;
@@ -28,6 +29,9 @@ const LARGEST: i32 = 100 << 20;
 const TAGGED_FIELDS: u32 = 20_000_000;
 /// How long an attacker waits for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// With the default buffer, the kernel copies megabytes per attempt that never reach the broker. A
+/// remote attacker would do that work on its own machine.
+const SEND_BUFFER_BYTES: usize = 64 << 10;
 
 /// The listeners and names that attacks use.
 #[derive(Clone)]
@@ -91,6 +95,7 @@ fn send(address: &str, from: usize, bytes: &[u8]) {
         let mut stream = connect_from(source(from), address)?;
         stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
+        SockRef::from(&stream).set_send_buffer_size(SEND_BUFFER_BYTES)?;
         stream.write_all(bytes)?;
         stream.read(&mut [0; 1_024])
     };

@@ -200,15 +200,15 @@ fn hostile_clients_barely_affect_other_clients() {
         let ratio = attacked.as_secs_f64() / quiet.as_secs_f64();
         let back = *outcome.recovery_times.iter().max().unwrap();
         print_line(&format!(
-            "guards: {name}, {} times: p99 of others {attacked:.1?}, {quiet:.1?} before ({ratio:.1}×); memory +{} MiB; a login {:.0?}; \
-             as before after {back:.0?}; cores {}% busy",
+            "{name}, {} times: p99 of others {attacked:.1?}, {quiet:.1?} before ({ratio:.1}×); memory +{} MiB; a login {:.0?}; \
+             recovered after {back:.0?}; cores {}% busy",
             outcome.attempts,
             outcome.growth >> 20,
             outcome.logins.iter().max().unwrap(),
             cores.busy_since(),
         ));
         if let Some(status) = site.cluster.node_mut(1).exit_status() {
-            panic!("the broker ended at {name}: {status}");
+            panic!("the broker exited during {name}: {status}");
         }
         if ratio > ratio_max && attacked > quiet.mul_f64(ratio_max) + SLACK {
             faults.push(format!("{name}: others wait {ratio:.1} times as long"));
