@@ -2,6 +2,10 @@
 //! target and the controller are killed. No send fails, no record is lost, and a cancelled
 //! reassignment restores the original replicas.
 //!
+//! Each test makes one round trip with a new topic. A reassignment also copies all records that were
+//! produced during the earlier reassignments. On two cores, each one therefore takes up to 2.6
+//! times as long as the previous one.
+//!
 //! `DRAVE_MOVES_BYTES_PER_SECOND` sets the load.
 
 pub(crate) mod traffic;
@@ -27,7 +31,7 @@ const SIDES: [[i32; 3]; 2] = [[4, 5, 6], [1, 2, 3]];
 const BYTES_PER_SECOND: u64 = 10_000_000;
 /// How long a killed broker is down.
 const DOWN: Duration = Duration::from_secs(3);
-/// Time limit for a reassignment, far above the measured time.
+/// Time limit for a reassignment.
 const MOVED_MAX: Duration = Duration::from_secs(300);
 
 /// The broker to kill during a reassignment.
@@ -40,7 +44,35 @@ enum Victim {
 }
 
 #[test]
-fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
+fn busy_partitions_are_reassigned_and_moved_back_while_a_source_is_killed() {
+    run_round_trip(|cluster, traffic| {
+        reassign(cluster, traffic, SIDES[0], None);
+        reassign(cluster, traffic, SIDES[1], Some(Victim::Source));
+    });
+}
+
+#[test]
+fn busy_partitions_are_reassigned_while_a_target_and_the_controller_are_killed() {
+    run_round_trip(|cluster, traffic| {
+        reassign(cluster, traffic, SIDES[0], Some(Victim::Target));
+        reassign(cluster, traffic, SIDES[1], Some(Victim::Controller));
+    });
+}
+
+#[test]
+fn a_cancelled_reassignment_of_busy_partitions_can_be_repeated() {
+    run_round_trip(|cluster, traffic| {
+        let cancelled = cancel_in_the_middle(&cluster.kafka());
+        let latencies = traffic.latencies();
+        print_line(&format!("{cancelled} reassignments cancelled; {latencies}"));
+        reassign(cluster, traffic, SIDES[0], None);
+        reassign(cluster, traffic, SIDES[1], None);
+    });
+}
+
+/// Runs `round_trip` while producers write to a topic that starts and ends on `SIDES[1]`. Then
+/// checks the records, and that the other brokers have deleted their replicas.
+fn run_round_trip(round_trip: impl FnOnce(&mut Cluster, &Traffic)) {
     let _alone = crate::lock_machine();
     let mut cluster = Cluster::start_with(6, &[]);
     let kafka = cluster.kafka();
@@ -52,35 +84,13 @@ fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
     let rate = given.map_or(BYTES_PER_SECOND, |given| given.parse().expect("a number"));
     let traffic = Traffic::start(&cluster.bootstrap(), TOPIC, rate);
     std::thread::sleep(Duration::from_secs(10));
-    print_line(&format!("at rest: {}", traffic.latencies()));
-    let victims = [Victim::Source, Victim::Target, Victim::Controller];
-    let victims = [None].into_iter().chain(victims.map(Some));
-    for (victim, to) in victims.zip(SIDES.into_iter().cycle()) {
-        let began = Instant::now();
-        start_reassignment(&kafka, to);
-        if let Some(victim) = victim {
-            wait_until_some_moved(&kafka);
-            kill(&mut cluster, victim, to);
-        }
-        wait_reassigned_within(&kafka, TOPIC, MOVED_MAX);
-        let (took, latencies) = (began.elapsed(), traffic.latencies());
-        print_line(&format!(
-            "{victim:?} killed, to {to:?}: {took:.1?}; {latencies}"
-        ));
-        check_placed(&kafka, |_| to);
-    }
-    let cancelled = cancel_in_the_middle(&kafka);
-    print_line(&format!(
-        "{cancelled} moves cancelled; {}",
-        traffic.latencies()
-    ));
-    start_reassignment(&kafka, SIDES[0]);
-    wait_reassigned_within(&kafka, TOPIC, MOVED_MAX);
+    print_line(&format!("baseline: {}", traffic.latencies()));
+    round_trip(&mut cluster, &traffic);
 
     let written = traffic.stop();
     let bytes = written.check(&cluster.bootstrap(), TOPIC);
-    check_placed(&kafka, |_| SIDES[0]);
-    for broker in SIDES[1] {
+    check_placed(&kafka, |_| SIDES[1]);
+    for broker in SIDES[0] {
         eventually("its data to be deleted", || {
             let held = stored_partitions(&cluster.address(broker), TOPIC);
             held.is_empty().then_some(())
@@ -93,6 +103,22 @@ fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
         written.retries
     ));
     wait_in_sync(&cluster.addresses(), &[TOPIC]);
+}
+
+/// Reassigns all partitions to the brokers `to`, and kills `victim` when a quarter have moved.
+fn reassign(cluster: &mut Cluster, traffic: &Traffic, to: [i32; 3], victim: Option<Victim>) {
+    let (kafka, began) = (cluster.kafka(), Instant::now());
+    start_reassignment(&kafka, to);
+    if let Some(victim) = victim {
+        wait_until_some_moved(&kafka);
+        kill(cluster, victim, to);
+    }
+    wait_reassigned_within(&kafka, TOPIC, MOVED_MAX);
+    let (took, latencies) = (began.elapsed(), traffic.latencies());
+    print_line(&format!(
+        "{victim:?} killed, to {to:?}: {took:.1?}; {latencies}"
+    ));
+    check_placed(&kafka, |_| to);
 }
 
 /// Returns a partition's replicas on the brokers `side`, with preferred leaders spread evenly.
@@ -185,7 +211,7 @@ fn check_placed(kafka: &Kafka, on: impl Fn(i32) -> [i32; 3]) {
 fn wait_until_freed(cluster: &Cluster) {
     let deadline = Instant::now() + MOVED_MAX;
     let bytes = |side: [i32; 3]| side.map(|broker| disk_bytes(&cluster.node(broker).data()));
-    let [held, given_up] = SIDES;
+    let [given_up, held] = SIDES;
     let most = bytes(held).into_iter().min().expect("three brokers") / 4;
     while bytes(given_up).into_iter().any(|left| left > most) {
         let left = bytes(given_up);
