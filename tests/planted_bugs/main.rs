@@ -55,6 +55,9 @@ fn run(bug: Option<&str>, scenario: &str, load: &[&str]) -> Option<(Option<i32>,
     }
     let violations = played["verdict"]["violations"].as_array();
     println!("{scenario}, {bug:?}: {violations:#?}");
+    for field in ["not_started", "broken_off", "notes"] {
+        println!("{field}: {}", played[field]);
+    }
     let kinds = violations.expect("a verdict").iter().map(|found| {
         let kind = found["kind"].as_str();
         kind.expect("a kind").to_owned()
