@@ -90,8 +90,10 @@ fn reusing_a_replica_id_elects_a_leader_with_an_incomplete_log() {
         "dirty-read",
         "delivered-after-acceptance",
     ];
+    // Each leader must receive more bytes than the scenarios' replication throttle permits.
+    // Otherwise the new replicas can be complete before a broker is restarted.
+    let load = ["--rounds=1", "--rate=500", "--value-bytes=2048"];
     for scenario in ["move", "move-and-kill"] {
-        let load = ["--rounds=1", "--rate=500"];
         assert_found("reuse-replica-id", scenario, &load, &found);
     }
 }
