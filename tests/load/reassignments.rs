@@ -2,8 +2,8 @@
 //! target and the controller are killed. No send fails, no record is lost, and a cancelled
 //! reassignment restores the original replicas.
 //!
-//! Each test makes one round trip with a new topic. A reassignment also copies all records that were
-//! produced during the earlier reassignments. On two cores, each one therefore takes up to 2.6
+//! Each test makes two reassignments of a new topic. A reassignment also copies all records that
+//! were produced during the earlier reassignments. On two cores, each one therefore takes up to 2.6
 //! times as long as the previous one.
 //!
 //! `DRAVE_MOVES_BYTES_PER_SECOND` sets the load.
@@ -45,7 +45,7 @@ enum Victim {
 
 #[test]
 fn busy_partitions_are_reassigned_and_moved_back_while_a_source_is_killed() {
-    run_round_trip(|cluster, traffic| {
+    run_under_load(SIDES[1], |cluster, traffic| {
         reassign(cluster, traffic, SIDES[0], None);
         reassign(cluster, traffic, SIDES[1], Some(Victim::Source));
     });
@@ -53,7 +53,7 @@ fn busy_partitions_are_reassigned_and_moved_back_while_a_source_is_killed() {
 
 #[test]
 fn busy_partitions_are_reassigned_while_a_target_and_the_controller_are_killed() {
-    run_round_trip(|cluster, traffic| {
+    run_under_load(SIDES[1], |cluster, traffic| {
         reassign(cluster, traffic, SIDES[0], Some(Victim::Target));
         reassign(cluster, traffic, SIDES[1], Some(Victim::Controller));
     });
@@ -61,18 +61,17 @@ fn busy_partitions_are_reassigned_while_a_target_and_the_controller_are_killed()
 
 #[test]
 fn a_cancelled_reassignment_of_busy_partitions_can_be_repeated() {
-    run_round_trip(|cluster, traffic| {
+    run_under_load(SIDES[0], |cluster, traffic| {
         let cancelled = cancel_in_the_middle(&cluster.kafka());
         let latencies = traffic.latencies();
         print_line(&format!("{cancelled} reassignments cancelled; {latencies}"));
         reassign(cluster, traffic, SIDES[0], None);
-        reassign(cluster, traffic, SIDES[1], None);
     });
 }
 
-/// Runs `round_trip` while producers write to a topic that starts and ends on `SIDES[1]`. Then
-/// checks the records, and that the other brokers have deleted their replicas.
-fn run_round_trip(round_trip: impl FnOnce(&mut Cluster, &Traffic)) {
+/// Runs `reassignments` while producers write to a topic that starts on `SIDES[1]`. Then checks the
+/// records, and that only the brokers `end` have replicas.
+fn run_under_load(end: [i32; 3], reassignments: impl FnOnce(&mut Cluster, &Traffic)) {
     let _alone = crate::lock_machine();
     let mut cluster = Cluster::start_with(6, &[]);
     let kafka = cluster.kafka();
@@ -85,18 +84,19 @@ fn run_round_trip(round_trip: impl FnOnce(&mut Cluster, &Traffic)) {
     let traffic = Traffic::start(&cluster.bootstrap(), TOPIC, rate);
     std::thread::sleep(Duration::from_secs(10));
     print_line(&format!("baseline: {}", traffic.latencies()));
-    round_trip(&mut cluster, &traffic);
+    reassignments(&mut cluster, &traffic);
 
     let written = traffic.stop();
     let bytes = written.check(&cluster.bootstrap(), TOPIC);
-    check_placed(&kafka, |_| SIDES[1]);
-    for broker in SIDES[0] {
+    check_placed(&kafka, |_| end);
+    let given_up = SIDES[usize::from(end == SIDES[0])];
+    for broker in given_up {
         eventually("its data to be deleted", || {
             let held = stored_partitions(&cluster.address(broker), TOPIC);
             held.is_empty().then_some(())
         });
     }
-    wait_until_freed(&cluster);
+    wait_until_freed(&cluster, end, given_up);
     print_line(&format!(
         "{} MB read back; batches sent again: {:?}",
         bytes / 1_000_000,
@@ -208,10 +208,9 @@ fn check_placed(kafka: &Kafka, on: impl Fn(i32) -> [i32; 3]) {
 }
 
 /// Waits until the source brokers have freed most of their disk space. Freeing blocks is throttled.
-fn wait_until_freed(cluster: &Cluster) {
+fn wait_until_freed(cluster: &Cluster, held: [i32; 3], given_up: [i32; 3]) {
     let deadline = Instant::now() + MOVED_MAX;
     let bytes = |side: [i32; 3]| side.map(|broker| disk_bytes(&cluster.node(broker).data()));
-    let [given_up, held] = SIDES;
     let most = bytes(held).into_iter().min().expect("three brokers") / 4;
     while bytes(given_up).into_iter().any(|left| left > most) {
         let left = bytes(given_up);
