@@ -2,10 +2,6 @@
 //! target and the controller are killed. No send fails, no record is lost, and a cancelled
 //! reassignment restores the original replicas.
 //!
-//! Each test makes two reassignments of a new topic. A reassignment also copies all records that
-//! were produced during the earlier reassignments. On two cores, each one therefore takes up to 2.6
-//! times as long as the previous one.
-//!
 //! `DRAVE_MOVES_BYTES_PER_SECOND` sets the load.
 
 pub(crate) mod traffic;
@@ -31,7 +27,7 @@ const SIDES: [[i32; 3]; 2] = [[4, 5, 6], [1, 2, 3]];
 const BYTES_PER_SECOND: u64 = 10_000_000;
 /// How long a killed broker is down.
 const DOWN: Duration = Duration::from_secs(3);
-/// Time limit for a reassignment.
+/// Time limit for a reassignment, far above the measured time.
 const MOVED_MAX: Duration = Duration::from_secs(300);
 
 /// The broker to kill during a reassignment.
@@ -44,34 +40,7 @@ enum Victim {
 }
 
 #[test]
-fn busy_partitions_are_reassigned_and_moved_back_while_a_source_is_killed() {
-    run_under_load(SIDES[1], |cluster, traffic| {
-        reassign(cluster, traffic, SIDES[0], None);
-        reassign(cluster, traffic, SIDES[1], Some(Victim::Source));
-    });
-}
-
-#[test]
-fn busy_partitions_are_reassigned_while_a_target_and_the_controller_are_killed() {
-    run_under_load(SIDES[1], |cluster, traffic| {
-        reassign(cluster, traffic, SIDES[0], Some(Victim::Target));
-        reassign(cluster, traffic, SIDES[1], Some(Victim::Controller));
-    });
-}
-
-#[test]
-fn a_cancelled_reassignment_of_busy_partitions_can_be_repeated() {
-    run_under_load(SIDES[0], |cluster, traffic| {
-        let cancelled = cancel_in_the_middle(&cluster.kafka());
-        let latencies = traffic.latencies();
-        print_line(&format!("{cancelled} reassignments cancelled; {latencies}"));
-        reassign(cluster, traffic, SIDES[0], None);
-    });
-}
-
-/// Runs `reassignments` while producers write to a topic that starts on `SIDES[1]`. Then checks the
-/// records, and that only the brokers `end` have replicas.
-fn run_under_load(end: [i32; 3], reassignments: impl FnOnce(&mut Cluster, &Traffic)) {
+fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
     let _alone = crate::lock_machine();
     let mut cluster = Cluster::start_with(6, &[]);
     let kafka = cluster.kafka();
@@ -83,42 +52,47 @@ fn run_under_load(end: [i32; 3], reassignments: impl FnOnce(&mut Cluster, &Traff
     let rate = given.map_or(BYTES_PER_SECOND, |given| given.parse().expect("a number"));
     let traffic = Traffic::start(&cluster.bootstrap(), TOPIC, rate);
     std::thread::sleep(Duration::from_secs(10));
-    print_line(&format!("baseline: {}", traffic.latencies()));
-    reassignments(&mut cluster, &traffic);
+    print_line(&format!("at rest: {}", traffic.latencies()));
+    let victims = [Victim::Source, Victim::Target, Victim::Controller];
+    let victims = [None].into_iter().chain(victims.map(Some));
+    for (victim, to) in victims.zip(SIDES.into_iter().cycle()) {
+        let began = Instant::now();
+        start_reassignment(&kafka, to);
+        if let Some(victim) = victim {
+            wait_until_some_moved(&kafka);
+            kill(&mut cluster, victim, to);
+        }
+        wait_reassigned_within(&kafka, TOPIC, MOVED_MAX);
+        let (took, latencies) = (began.elapsed(), traffic.latencies());
+        print_line(&format!(
+            "{victim:?} killed, to {to:?}: {took:.1?}; {latencies}"
+        ));
+        check_placed(&kafka, |_| to);
+    }
+    let cancelled = cancel_in_the_middle(&kafka);
+    print_line(&format!(
+        "{cancelled} moves cancelled; {}",
+        traffic.latencies()
+    ));
+    start_reassignment(&kafka, SIDES[0]);
+    wait_reassigned_within(&kafka, TOPIC, MOVED_MAX);
 
     let written = traffic.stop();
     let bytes = written.check(&cluster.bootstrap(), TOPIC);
-    check_placed(&kafka, |_| end);
-    let given_up = SIDES[usize::from(end == SIDES[0])];
-    for broker in given_up {
+    check_placed(&kafka, |_| SIDES[0]);
+    for broker in SIDES[1] {
         eventually("its data to be deleted", || {
             let held = stored_partitions(&cluster.address(broker), TOPIC);
             held.is_empty().then_some(())
         });
     }
-    wait_until_freed(&cluster, end, given_up);
+    wait_until_freed(&cluster);
     print_line(&format!(
         "{} MB read back; batches sent again: {:?}",
         bytes / 1_000_000,
         written.retries
     ));
     wait_in_sync(&cluster.addresses(), &[TOPIC]);
-}
-
-/// Reassigns all partitions to the brokers `to`, and kills `victim` when a quarter have moved.
-fn reassign(cluster: &mut Cluster, traffic: &Traffic, to: [i32; 3], victim: Option<Victim>) {
-    let (kafka, began) = (cluster.kafka(), Instant::now());
-    start_reassignment(&kafka, to);
-    if let Some(victim) = victim {
-        wait_until_some_moved(&kafka);
-        kill(cluster, victim, to);
-    }
-    wait_reassigned_within(&kafka, TOPIC, MOVED_MAX);
-    let (took, latencies) = (began.elapsed(), traffic.latencies());
-    print_line(&format!(
-        "{victim:?} killed, to {to:?}: {took:.1?}; {latencies}"
-    ));
-    check_placed(&kafka, |_| to);
 }
 
 /// Returns a partition's replicas on the brokers `side`, with preferred leaders spread evenly.
@@ -208,9 +182,10 @@ fn check_placed(kafka: &Kafka, on: impl Fn(i32) -> [i32; 3]) {
 }
 
 /// Waits until the source brokers have freed most of their disk space. Freeing blocks is throttled.
-fn wait_until_freed(cluster: &Cluster, held: [i32; 3], given_up: [i32; 3]) {
+fn wait_until_freed(cluster: &Cluster) {
     let deadline = Instant::now() + MOVED_MAX;
     let bytes = |side: [i32; 3]| side.map(|broker| disk_bytes(&cluster.node(broker).data()));
+    let [held, given_up] = SIDES;
     let most = bytes(held).into_iter().min().expect("three brokers") / 4;
     while bytes(given_up).into_iter().any(|left| left > most) {
         let left = bytes(given_up);
