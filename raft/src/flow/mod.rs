@@ -20,7 +20,7 @@ pub(crate) mod throttle;
 pub(crate) mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
@@ -44,7 +44,8 @@ const QUEUEING: Duration = Duration::from_millis(100);
 /// Target queueing time while followers wait for credit. A saturated disk then serves replication
 /// first, so that no replica falls behind. A disk with spare capacity is not affected.
 const QUEUEING_WITH_BACKLOG: Duration = Duration::from_millis(70);
-/// Producers count as active for this long after a proposal.
+/// Producers count as active for this long after a proposal. The produce rate is averaged over the
+/// same time.
 const PRODUCERS_ACTIVE: Duration = Duration::from_secs(1);
 /// Upper bound for the latency that deadlines assume.
 const LATENCY_MAX: Duration = Duration::from_secs(15);
@@ -53,6 +54,19 @@ const LATENCY_MAX: Duration = Duration::from_secs(15);
 struct State {
     detector: StallDetector,
     proposed_at: Option<Instant>,
+    /// The moving average of the proposed bytes per second.
+    produce_rate: f64,
+}
+
+impl State {
+    /// Records that `bytes` were proposed during `step`.
+    fn record_proposals(&mut self, bytes: usize, step: Duration) {
+        if bytes > 0 {
+            self.proposed_at = Some(Instant::now());
+        }
+        let period = PRODUCERS_ACTIVE.max(step).as_secs_f64();
+        self.produce_rate += (bytes as f64 - self.produce_rate * step.as_secs_f64()) / period;
+    }
 }
 
 pub(crate) struct Flow {
@@ -61,8 +75,8 @@ pub(crate) struct Flow {
     budget_bytes: AtomicUsize,
     /// Each window's share of the memory budget.
     window_bytes: AtomicUsize,
-    /// Whether records were proposed since the last tick.
-    has_proposed: AtomicBool,
+    /// The bytes that were proposed since the last tick.
+    proposed_bytes: AtomicUsize,
     proposals: Arc<Window>,
     peers: RwLock<BTreeMap<u32, Arc<PeerFlow>>>,
     state: Mutex<State>,
@@ -83,7 +97,7 @@ impl Flow {
             started: Instant::now(),
             budget_bytes: FLOW_BUDGET_BYTES_DEFAULT.into(),
             window_bytes: APPEND_BYTES_MAX.into(),
-            has_proposed: false.into(),
+            proposed_bytes: 0.into(),
             proposals: Window::new(Shape {
                 bytes_min: APPEND_BYTES_MAX / 8,
                 bytes_initial: 2 * APPEND_BYTES_MAX,
@@ -114,10 +128,12 @@ impl Flow {
 
     /// Waits until the local disk has capacity for a proposal with records.
     pub(crate) async fn admit_proposal(&self, bytes: usize) -> Credit {
-        if !self.has_proposed.load(Ordering::Relaxed) {
-            self.has_proposed.store(true, Ordering::Relaxed);
-        }
         self.proposals.acquire(Some(bytes)).await
+    }
+
+    /// Counts a proposal with records toward the produce rate.
+    pub(crate) fn count_proposal(&self, bytes: usize) {
+        self.proposed_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Runs a blocking log read, subject to the node's limit on concurrent reads.
@@ -144,6 +160,7 @@ impl Flow {
     /// The payload of a heartbeat to `broker`.
     pub(crate) fn report_to(&self, broker: u32) -> Bytes {
         let now = self.started.elapsed();
+        let produce_rate = self.state.lock().unpoisoned().produce_rate as u64;
         let report = Report {
             sent: now,
             echo: self.peer(broker).echo(now),
@@ -151,6 +168,7 @@ impl Flow {
             disk: self.disk.times(),
             is_stalled: self.is_stalled(self.broker),
             has_producers: self.has_own_producers(),
+            produce_rate,
         };
         report.encode()
     }
@@ -184,9 +202,8 @@ impl Flow {
             }
         }
         let mut state = self.state.lock().unpoisoned();
-        if self.has_proposed.swap(false, Ordering::Relaxed) {
-            state.proposed_at = Some(Instant::now());
-        }
+        state.record_proposals(self.proposed_bytes.swap(0, Ordering::Relaxed), step);
+        let produce_rate = state.produce_rate as u64;
         if !planted_bugs::IGNORE_STALLED_DISKS.is_planted() {
             state.detector.step(step, &own, &disks);
             stalled.extend((state.detector.is_stalled() || own.is_hung()).then_some(self.broker));
@@ -205,7 +222,7 @@ impl Flow {
         self.window_bytes.store(window_bytes, Ordering::Relaxed);
         self.proposals.configure(mode, 2 * window_bytes);
         for peer in peers.values() {
-            peer.configure(window_bytes);
+            peer.configure(window_bytes, produce_rate);
         }
         if *self.stalled.borrow() != stalled {
             self.stalled.send_replace(stalled);

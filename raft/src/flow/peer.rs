@@ -14,6 +14,8 @@ use crate::limits::APPEND_BYTES_MAX;
 const ROUND_TRIP_SAMPLES: usize = 5;
 /// The unloaded latency that is assumed for a peer that sends no reports.
 const UNREPORTED_LATENCY: Duration = Duration::from_millis(200);
+/// The target queueing time of live traffic.
+const LIVE_QUEUEING: Duration = Duration::from_millis(100);
 
 /// The traffic class of an append, in descending order of priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,12 +64,22 @@ impl Class {
     fn mode(self, unloaded: Duration) -> Mode {
         let queueing = match self {
             Class::Control => return Mode::Open,
-            Class::Live => Duration::from_millis(100).max(unloaded / 2),
+            Class::Live => LIVE_QUEUEING.max(unloaded / 2),
             Class::Recovery => Duration::from_millis(50).max(unloaded / 3),
             Class::Reassignment => Duration::from_millis(10).max(unloaded / 4),
         };
         Mode::Target(unloaded + queueing)
     }
+}
+
+/// Returns the smallest append size of a reassignment. The appends in flight then hold the bytes
+/// that producers write during [`LIVE_QUEUEING`], up to the minimum window of the higher classes.
+///
+/// Producers alone can exceed the target latency of a reassignment, which keeps its window at the
+/// minimum. Partitions that wait for their turn grow meanwhile, so that minimum follows the load.
+fn reassignment_append_bytes(produce_rate: u64) -> usize {
+    let bytes = (produce_rate as f64 * LIVE_QUEUEING.as_secs_f64()) as usize;
+    bytes.min(Class::Recovery.shape().bytes_min) / Class::Reassignment.shape().credits_min
 }
 
 /// A peer's newest report.
@@ -174,8 +186,13 @@ impl PeerFlow {
     }
 
     /// Updates the windows. A peer that is down or has a hung disk gets no credit.
-    pub(super) fn configure(&self, bytes_max: usize) {
+    /// `produce_rate` is the bytes per second that this node proposes.
+    pub(super) fn configure(&self, bytes_max: usize, produce_rate: u64) {
         let report = self.report();
+        // The producers of a reassigned partition move from this node to the peer.
+        let produce_rate = produce_rate.saturating_add(report.map_or(0, |it| it.produce_rate));
+        let append_bytes = reassignment_append_bytes(produce_rate);
+        (self.window(Class::Reassignment)).set_append_bytes_min(append_bytes);
         let is_closed = !self.is_alive() || report.is_some_and(|it| it.disk.is_hung());
         let granted = report.map_or(bytes_max, |it| it.window_bytes.min(bytes_max));
         // A write waits for the sync that is running, and then for its own.

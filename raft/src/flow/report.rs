@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! sent u64 | echo u64 | window bytes u64 | waiting u64 | sync u64 | latency u64 | unloaded u64
-//! flags u8 (1: the disk is stalled; 2: producers are writing)
+//! flags u8 (1: the disk is stalled; 2: producers are writing) | produce rate u64
 //! ```
 //!
-//! Integers are big-endian, and times are in µs. Further bytes are ignored. Brokers without flow
-//! control send no payload, and ignore this one.
+//! Integers are big-endian, and times are in µs. Further bytes are ignored. Brokers before 0.4.0
+//! send no produce rate. Brokers without flow control send no payload, and ignore this one.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use bytes::{Buf, BufMut, Bytes};
 
 use super::disk::DiskTimes;
 
-const REPORT_BYTES: usize = 57;
+/// The size of a report without its produce rate.
+const REPORT_BYTES_MIN: usize = 57;
 const FLAG_STALLED: u8 = 1;
 const FLAG_PRODUCERS: u8 = 2;
 
@@ -31,12 +32,14 @@ pub(crate) struct Report {
     pub(crate) is_stalled: bool,
     /// Whether the sender has recently proposed records.
     pub(crate) has_producers: bool,
+    /// The bytes per second that the sender has recently proposed.
+    pub(crate) produce_rate: u64,
 }
 
 impl Report {
     pub(crate) fn encode(&self) -> Bytes {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let mut out = Vec::with_capacity(REPORT_BYTES);
+        let mut out = Vec::with_capacity(REPORT_BYTES_MIN + size_of::<u64>());
         out.put_u64(micros(self.sent));
         out.put_u64(micros(self.echo));
         out.put_u64(self.window_bytes as u64);
@@ -46,12 +49,14 @@ impl Report {
         }
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         out.put_u8(flag(self.is_stalled, FLAG_STALLED) | flag(self.has_producers, FLAG_PRODUCERS));
+        out.put_u64(self.produce_rate);
         out.into()
     }
 
     /// Returns `None` if the payload is too short.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Report> {
-        let (flags, mut bytes) = bytes.get(..REPORT_BYTES)?.split_last()?;
+        let (required, mut optional) = bytes.split_at_checked(REPORT_BYTES_MIN)?;
+        let (flags, mut bytes) = required.split_last()?;
         Some(Report {
             sent: Duration::from_micros(bytes.get_u64()),
             echo: Duration::from_micros(bytes.get_u64()),
@@ -64,6 +69,7 @@ impl Report {
             },
             is_stalled: flags & FLAG_STALLED != 0,
             has_producers: flags & FLAG_PRODUCERS != 0,
+            produce_rate: optional.try_get_u64().unwrap_or(0),
         })
     }
 }

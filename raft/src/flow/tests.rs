@@ -167,16 +167,23 @@ fn the_report_encoding_is_fixed_and_ignores_trailing_bytes() {
         },
         is_stalled: true,
         has_producers: true,
+        produce_rate: 8,
     };
-    let bytes: Vec<u8> = (1..=7).flat_map(u64::to_be_bytes).chain([3, 99]).collect();
-    assert_eq!(report.encode(), bytes[..57]);
+    let required = (1..=7).flat_map(u64::to_be_bytes).chain([3]);
+    let bytes: Vec<u8> = required.chain(8_u64.to_be_bytes()).chain([99]).collect();
+    assert_eq!(report.encode(), bytes[..65]);
     assert_eq!(Report::decode(&bytes), Some(report));
+    let without_rate = Report {
+        produce_rate: 0,
+        ..report
+    };
+    assert_eq!(Report::decode(&bytes[..57]), Some(without_rate));
     assert_eq!(Report::decode(&bytes[..56]), None);
 }
 
 #[test]
 fn extreme_values_in_a_report_are_bounded() {
-    let flow = node_with(&[0xff; 57]);
+    let flow = node_with(&[0xff; 65]);
     assert_eq!(flow.latency_of(2), LATENCY_MAX);
     assert!(Report::decode(&flow.report_to(2)).is_some());
 }
@@ -272,13 +279,59 @@ fn a_peer_without_reports_counts_as_faster_only_than_a_hung_disk() {
     }
 }
 
-#[tokio::test]
-async fn a_flow_control_report_shows_whether_the_peer_has_active_producers() {
+#[test]
+fn a_flow_control_report_shows_whether_the_peer_has_active_producers() {
     let peer = Flow::new(2);
     assert!(!node_with(&peer.report_to(1)).has_producers());
-    drop(peer.admit_proposal(100).await);
+    peer.count_proposal(100);
     peer.tick(TICK);
     assert!(node_with(&peer.report_to(1)).has_producers());
+}
+
+/// Proposes `rate` bytes per second for 10 s.
+fn produce(flow: &Flow, rate: usize) {
+    for _ in 0..100 {
+        flow.count_proposal(rate / 10);
+        flow.tick(TICK);
+    }
+}
+
+/// Shrinks the reassignment window to its minimum. Returns the sizes in KiB of the appends that it
+/// then admits.
+fn starved_reassignment(flow: &Flow) -> Vec<usize> {
+    let window = flow.peer(2).window(Class::Reassignment).clone();
+    for _ in 0..100 {
+        window.try_acquire(None).unwrap().complete(ms(5_000));
+    }
+    let credits = Vec::from_iter(std::iter::from_fn(|| window.try_acquire(None)).take(100));
+    let kib = |credit: &Credit| (credit.append_bytes() + 512) / 1_024;
+    credits.iter().map(kib).collect()
+}
+
+#[test]
+fn the_minimum_reassignment_window_follows_the_produce_rate_of_both_brokers() {
+    for (own_rate, peer_rate, expected) in [
+        (MIB / 4, MIB / 4, vec![32; 4]),
+        (MIB * 15 / 8, 0, vec![96; 2]),
+        (0, MIB * 15 / 8, vec![96; 2]),
+        (MIB * 10 / 8, MIB * 5 / 8, vec![96; 2]),
+        (100 * MIB, 100 * MIB, vec![128; 2]),
+    ] {
+        let peer = Flow::new(2);
+        produce(&peer, peer_rate);
+        let flow = node_with(&peer.report_to(1));
+        produce(&flow, own_rate);
+        let window = starved_reassignment(&flow);
+        assert_eq!(window, expected, "{own_rate} + {peer_rate}");
+    }
+}
+
+#[test]
+fn the_minimum_reassignment_window_shrinks_when_producers_stop() {
+    let flow = node_with(&[]);
+    produce(&flow, 5 * MIB);
+    produce(&flow, 0);
+    assert_eq!(starved_reassignment(&flow), [32; 4]);
 }
 
 #[test]

@@ -62,6 +62,8 @@ struct State {
     bytes_max: usize,
     bytes: usize,
     credits: usize,
+    /// The smallest suggested size of an append.
+    append_bytes_min: usize,
     /// Size of the last append if one entry exceeded the suggested size, else 0.
     oversize_bytes: usize,
     /// The smoothed write latency, capped at the target.
@@ -90,7 +92,7 @@ impl State {
     }
 
     fn append_bytes(&self) -> usize {
-        (self.limit() / self.shape.appends).clamp(APPEND_BYTES_MIN, APPEND_BYTES_MAX)
+        (self.limit() / self.shape.appends).clamp(self.append_bytes_min, APPEND_BYTES_MAX)
     }
 
     fn expected_bytes(&self) -> usize {
@@ -132,6 +134,7 @@ impl Window {
             bytes_max: shape.bytes_initial,
             bytes: 0,
             credits: 0,
+            append_bytes_min: APPEND_BYTES_MIN,
             oversize_bytes: 0,
             latency: Duration::ZERO,
             paced_until: Instant::now(),
@@ -149,6 +152,12 @@ impl Window {
         let mut state = self.lock();
         (state.mode, state.bytes_max) = (mode, bytes_max);
         self.admit_waiters(state);
+    }
+
+    /// Sets the smallest suggested size of an append. [`Shape::credits_min`] such appends are
+    /// admitted whatever the limit, so this size also sets the window's minimum share.
+    pub(crate) fn set_append_bytes_min(&self, bytes: usize) {
+        self.lock().append_bytes_min = bytes.clamp(APPEND_BYTES_MIN, APPEND_BYTES_MAX);
     }
 
     /// The suggested size of an append.

@@ -127,6 +127,9 @@ impl<M: StateMachine> Group<M> {
         if inner.is_closed() {
             return Err(ProposeError::Closed);
         }
+        if credit.is_some() {
+            inner.network.flow.count_proposal(payload.len());
+        }
         // Registered before the quorum is checked, so that no loss in between is missed.
         let lost_quorum = Box::pin(inner.leadership.lost_quorum());
         if self.ready_term().is_none() {
