@@ -13,13 +13,16 @@ use crate::cluster::kafka::eventually;
 use crate::cluster::replication::status;
 use crate::cluster::{self, Cluster};
 use crate::print_line;
-use crate::reassignments::traffic::Traffic;
+use crate::reassignments::traffic::{Latencies, Traffic};
 
 /// The topic with the existing data to move.
 const KEPT: (&str, i32) = ("kept", 160);
 /// The topic that producers write to.
 const WRITTEN: (&str, i32) = ("written", 40);
-const QUIET: Duration = Duration::from_secs(15);
+/// The baseline is the best of this many periods. A stall of the machine's disk would otherwise
+/// raise it so far that any latency passes.
+const QUIET_PERIODS: usize = 3;
+const QUIET: Duration = Duration::from_secs(10);
 /// How long a killed broker is down.
 const DOWN: Duration = Duration::from_secs(3);
 const MOVED_MAX: Duration = Duration::from_secs(900);
@@ -98,10 +101,11 @@ fn grow_and_shrink(kills: bool) {
 
     let rate = env_or("DRAVE_GROWTH_BYTES_PER_SECOND", 2_000_000);
     let traffic = Traffic::start(&bootstrap, WRITTEN.0, rate);
-    std::thread::sleep(QUIET);
-    drop(traffic.latencies());
-    std::thread::sleep(QUIET);
-    let quiet = traffic.latencies();
+    let periods = (0..QUIET_PERIODS).map(|_| {
+        std::thread::sleep(QUIET);
+        traffic.latencies()
+    });
+    let quiet = periods.min_by_key(Latencies::p99).expect("a period");
     print_line(&format!("growth: three brokers: {quiet}"));
     let mut faults = Vec::new();
     let mut check = |when: &str, began: Instant| {
