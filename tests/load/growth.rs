@@ -19,8 +19,8 @@ use crate::reassignments::traffic::{Latencies, Traffic};
 const KEPT: (&str, i32) = ("kept", 160);
 /// The topic that producers write to.
 const WRITTEN: (&str, i32) = ("written", 40);
-/// The baseline is the best of this many periods. A stall of the machine's disk would otherwise
-/// raise it so far that any latency passes.
+/// The baseline is the lowest p99 of this many periods. One latency spike would otherwise raise the
+/// baseline so far that any latency passes.
 const QUIET_PERIODS: usize = 3;
 const QUIET: Duration = Duration::from_secs(10);
 /// How long a killed broker is down.

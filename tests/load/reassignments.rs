@@ -52,7 +52,7 @@ fn busy_partitions_are_reassigned_and_moved_back_while_brokers_are_killed() {
     let rate = given.map_or(BYTES_PER_SECOND, |given| given.parse().expect("a number"));
     let traffic = Traffic::start(&cluster.bootstrap(), TOPIC, rate);
     std::thread::sleep(Duration::from_secs(10));
-    print_line(&format!("at rest: {}", traffic.latencies()));
+    print_line(&format!("baseline: {}", traffic.latencies()));
     let victims = [Victim::Source, Victim::Target, Victim::Controller];
     let victims = [None].into_iter().chain(victims.map(Some));
     for (victim, to) in victims.zip(SIDES.into_iter().cycle()) {
