@@ -7,6 +7,7 @@
 extern crate drave_simulation as tokio;
 
 pub mod config_providers;
+pub mod failed_batches;
 pub mod http_client;
 pub mod jaas;
 pub mod java_properties;

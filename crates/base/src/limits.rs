@@ -253,8 +253,8 @@ pub const GROUP_PATTERNS_MAX: usize = 100;
 pub const STREAMS_TASKS_MAX: usize = 100_000;
 /// Default of `group.coordinator.state.max.bytes` and `transaction.coordinator.state.max.bytes`.
 pub const COORDINATOR_BYTES_MAX: usize = 128 * MIB;
-/// Maximum number of producers' rejected first batches that a broker tracks until they are retried.
-pub const REFUSED_BATCHES_MAX: usize = 65_536;
+/// Maximum number of failed batches that a connection tracks until they are sent again.
+pub const FAILED_BATCHES_MAX: usize = 896;
 /// Maximum number of schema validation results that a broker caches.
 pub const SCHEMA_VERDICTS_MAX: usize = 65_536;
 /// Maximum total size of the partition and group names in one transaction.

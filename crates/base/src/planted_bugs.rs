@@ -10,6 +10,9 @@ pub const READ_UNCOMMITTED: PlantedBug = PlantedBug::named("read-uncommitted");
 /// A new leader has lost the state of idempotent producers.
 pub const FORGET_PRODUCERS: PlantedBug = PlantedBug::named("forget-producers");
 
+/// A batch that times out in the append queue does not keep its producer's next batch out of the log.
+pub const OVERTAKE_FAILED_BATCHES: PlantedBug = PlantedBug::named("overtake-failed-batches");
+
 /// The end of a transaction counts as written in a partition before its marker is committed there.
 pub const ACKNOWLEDGE_MARKER_EARLY: PlantedBug = PlantedBug::named("acknowledge-marker-early");
 
@@ -116,6 +119,7 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
     let bugs = [
         READ_UNCOMMITTED,
         FORGET_PRODUCERS,
+        OVERTAKE_FAILED_BATCHES,
         ACKNOWLEDGE_MARKER_EARLY,
         LATE_MARKERS,
         REPEAT_REQUESTS,

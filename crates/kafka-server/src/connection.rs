@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use drave_auth::quotas;
 use drave_auth::sasl::{Login, Rule};
+use drave_base::failed_batches::FailedBatches;
 use drave_base::limits::{
     CONNECTION_REQUESTS_IN_FLIGHT_MAX, CONNECTION_REQUESTS_QUEUED_MAX,
     CONNECTION_RESPONSE_BYTES_MAX, RESPONSE_MEMORY_POLL_MS, WRITE_STALLED_CROWDED_MS_MAX,
@@ -62,6 +63,8 @@ pub struct Connection {
     pub mute: Mute,
     /// Sizes the Fetch responses that are read from disk.
     pub fetch_pace: Arc<FetchPace>,
+    /// The failed batches that later batches on this connection must not overtake.
+    pub failed_batches: Arc<FailedBatches>,
     /// The listener that accepted the connection.
     pub listener: Arc<ClientListener>,
     /// The principal that the client claims before it is authenticated.
@@ -80,6 +83,7 @@ impl Connection {
             quotas: quotas::Cached::default(),
             mute: Mute::new(),
             fetch_pace: Arc::default(),
+            failed_batches: Arc::default(),
             listener: Arc::default(),
             claimed: OnceLock::new(),
             pending_requests: AtomicUsize::new(0),

@@ -49,7 +49,7 @@ use self::requests::share::sessions::ShareSessions;
 pub use self::replica::{Partition, append, backup_pin, disk, lag, traffic, verifications};
 pub use self::requests::{
     Partitions, batch_error, delayed_fetch, fetch_budget, fetch_context, fetch_sessions,
-    follower_fetch, incoming, irreversible, prefetch, refused_batches, registry,
+    follower_fetch, incoming, irreversible, prefetch, registry,
 };
 pub use self::state::{isolation, log, producers, view};
 
@@ -101,7 +101,6 @@ impl Partitions {
                 memory.fetch_sessions,
                 memory.fetch_session_partitions,
             ),
-            refused_batches: Default::default(),
             dead_letters: DeadLetterCounts::default(),
             fetch_budget: FetchBudget::new(memory.fetched),
             prefetcher: prefetch::Prefetcher::new(memory.read_ahead, store.never_blocks()),

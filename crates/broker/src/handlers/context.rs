@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use drave_auth::authorizer::Permissions;
 use drave_auth::quotas::Client;
+use drave_base::failed_batches::FailedBatches;
 use drave_config::protocol::ClientListener;
 use drave_kafka_server::Connection;
 use drave_kafka_server::fetch_pace::FetchPace;
@@ -22,6 +23,7 @@ pub(crate) struct Context {
     /// Identifies the client's connection.
     pub connection: u64,
     pub fetch_pace: Arc<FetchPace>,
+    pub failed_batches: Arc<FailedBatches>,
     pub permissions: Permissions,
     /// The client's quotas, or `None` if no quota applies.
     pub quotas: Option<Arc<Client>>,
@@ -42,6 +44,7 @@ impl Context {
             client: connection.peer,
             connection: connection.id,
             fetch_pace: connection.fetch_pace.clone(),
+            failed_batches: connection.failed_batches.clone(),
             permissions,
             quotas: connection.quotas.client(),
             listener: connection.listener.clone(),

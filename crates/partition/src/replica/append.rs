@@ -9,26 +9,30 @@
 //! followers, because on a high-latency link, delaying a batch would only add latency. When commits
 //! are slow because the CPU is busy, the maximum stays low, and batches share entries.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use drave_base::failed_batches::Turn;
 use drave_base::limits::{
     APPEND_COPIED_BYTES_MAX, APPEND_ENTRY_BYTES_FULL, APPEND_ENTRY_BYTES_MAX,
     APPEND_ROUND_TRIP_MS_PER_ENTRY, APPENDS_IN_FLIGHT_MAX, APPENDS_IN_FLIGHT_PROMPT,
     APPENDS_IN_FLIGHT_PROMPT_BUSY, PARTITION_QUEUED_BYTES_MAX, PARTITIONS_BUSY_MIN,
 };
+use drave_base::planted_bugs;
 use drave_raft::{Credit, Group, PendingProposal, ProposeError, Proposed};
 use drave_storage::Unpoisoned;
 use tokio::sync::{Notify, oneshot};
 
 use super::appenders::Appenders;
 use super::min_insync::MinInsync;
+use super::producer_order::{self, Order};
 use crate::state::command::Command;
 use crate::state::machine::{BatchOutcome, PartitionMachine, Reply};
 use crate::state::producers::BatchRefusal;
+use crate::state::view::PartitionView;
 
 /// The number of batch slots that an idle queue keeps allocated.
 const IDLE_SLOTS_MAX: usize = 4;
@@ -56,6 +60,9 @@ pub enum AppendError {
     /// The queue of the partition, or all queues together, are full.
     #[error("too many bytes are queued for the partition")]
     Overloaded,
+    /// An earlier batch of the producer may be missing.
+    #[error("an earlier batch of the producer may have failed")]
+    Resend,
     /// Refused by the state machine.
     #[error("refused: {0:?}")]
     Refused(BatchRefusal),
@@ -77,10 +84,16 @@ pub enum Responder {
 struct QueuedBatch {
     batch: Bytes,
     expected_offset: Option<i64>,
+    /// Set for an idempotent producer. Released only when the batch is appended.
+    turn: Option<Turn>,
     responder: Responder,
 }
 
 impl QueuedBatch {
+    fn producer_id(&self) -> Option<i64> {
+        self.turn.as_ref().map(Turn::producer_id)
+    }
+
     fn is_abandoned(&self) -> bool {
         match &self.responder {
             Responder::Never => false,
@@ -101,6 +114,8 @@ impl QueuedBatch {
 struct Queue {
     batches: VecDeque<QueuedBatch>,
     bytes: usize,
+    /// The number of batches at the front that wait for an entry in flight.
+    held: usize,
     in_flight: usize,
     /// The result of [`in_flight_prompt`] when `in_flight` was set.
     in_flight_prompt: usize,
@@ -109,7 +124,7 @@ struct Queue {
 
 impl Queue {
     fn may_send(&self) -> bool {
-        !self.batches.is_empty()
+        self.batches.len() > self.held
             && (self.in_flight < self.in_flight_prompt
                 || (self.in_flight < APPENDS_IN_FLIGHT_MAX
                     && self.bytes >= APPEND_ENTRY_BYTES_FULL))
@@ -130,6 +145,7 @@ fn in_flight_prompt(busy_partitions: usize, round_trip: Duration) -> usize {
 /// The append queue of one partition.
 pub(crate) struct Appender {
     group: Group<PartitionMachine>,
+    view: Arc<PartitionView>,
     queue: Mutex<Queue>,
     arrived: Notify,
     shared: Arc<Appenders>,
@@ -152,12 +168,14 @@ impl Appender {
     /// `shared` is the same for all appenders of the broker.
     pub(crate) fn new(
         group: Group<PartitionMachine>,
+        view: Arc<PartitionView>,
         min_insync: Arc<MinInsync<AppendResult>>,
         shared: Arc<Appenders>,
     ) -> Arc<Appender> {
         Arc::new(Appender {
             min_insync,
             group,
+            view,
             shared,
             queue: Mutex::new(Queue::default()),
             arrived: Notify::new(),
@@ -188,6 +206,7 @@ impl Appender {
         self: &Arc<Self>,
         batch: Bytes,
         expected_offset: Option<i64>,
+        turn: Option<Turn>,
         responder: Responder,
     ) -> Result<(), AppendError> {
         let mut queue = self.lock();
@@ -204,6 +223,7 @@ impl Appender {
         queue.batches.push_back(QueuedBatch {
             batch,
             expected_offset,
+            turn,
             responder,
         });
         if !queue.running {
@@ -223,6 +243,7 @@ impl Appender {
         let bytes = std::mem::take(&mut queue.bytes);
         self.shared.dequeued(bytes);
         let batches = std::mem::take(&mut queue.batches);
+        queue.held = 0;
         drop(queue);
         for batch in batches {
             batch.fail(error);
@@ -234,7 +255,10 @@ impl Appender {
         loop {
             match self.next(in_flight.len()) {
                 Next::Send(bytes) => match self.admit(bytes, &mut in_flight).await {
-                    Ok(credit) => in_flight.extend(self.send(credit).await),
+                    Ok(credit) => {
+                        let sent = self.send(credit, &in_flight).await;
+                        in_flight.extend(sent);
+                    }
                     Err(error) => self.fail(Vec::new(), &error),
                 },
                 Next::Wait => tokio::select! {
@@ -271,13 +295,14 @@ impl Appender {
         let outcome = (&mut oldest.proposal).await;
         self.complete(std::mem::take(&mut oldest.batches), outcome);
         in_flight.pop_front();
+        self.lock().held = 0;
     }
 
     /// Proposes the first queued batches, if any are left.
-    async fn send(&self, credit: Credit) -> Option<InFlight> {
+    async fn send(&self, credit: Credit, in_flight: &VecDeque<InFlight>) -> Option<InFlight> {
         // On a slow disk, a large entry would delay the other partitions.
         let bytes_max = credit.append_bytes().min(APPEND_ENTRY_BYTES_MAX);
-        let batches = Some(self.take_batches(bytes_max)).filter(|it| !it.is_empty())?;
+        let batches = Some(self.take_batches(bytes_max, in_flight)).filter(|it| !it.is_empty())?;
         let submitted = if self.min_insync.prepare() {
             let command = Self::command_of(&batches);
             self.group.submit_admitted(command, credit).await
@@ -329,26 +354,59 @@ impl Appender {
         Next::Send(queue.bytes.min(APPEND_ENTRY_BYTES_MAX))
     }
 
-    /// Takes the batches of the next entry from the queue.
-    fn take_batches(&self, bytes_max: usize) -> Vec<QueuedBatch> {
+    /// Takes the batches of the next entry from the queue. This is the only way into the log, so it
+    /// enforces [each producer's order](producer_order).
+    fn take_batches(&self, bytes_max: usize, in_flight: &VecDeque<InFlight>) -> Vec<QueuedBatch> {
+        let applied = self.view.read();
         let mut queue = self.lock();
-        let mut batches = Vec::new();
-        let mut bytes = 0;
-        while let Some(first) = queue.batches.front() {
-            if !batches.is_empty() && bytes + first.batch.len() > bytes_max {
-                break;
-            }
-            let Some(first) = queue.batches.pop_front() else {
-                break;
+        let (mut taken, mut bytes) = (Vec::<QueuedBatch>::new(), 0);
+        let (mut held, mut held_producers) = (Vec::new(), HashSet::new());
+        // The producers with a batch in flight or in `taken`. Rarely needed.
+        let mut pending: Option<HashSet<i64>> = None;
+        while let Some(mut next) = (queue.batches)
+            .pop_front_if(|next| taken.is_empty() || bytes + next.batch.len() <= bytes_max)
+        {
+            let order = match &next.turn {
+                _ if next.is_abandoned() => None,
+                None => Some(Order::Propose),
+                Some(turn) if held_producers.contains(&turn.producer_id()) => Some(Order::Hold),
+                Some(turn) => {
+                    let sent = in_flight.iter().flat_map(|it| &it.batches).chain(&taken);
+                    let producers = || sent.filter_map(QueuedBatch::producer_id).collect();
+                    let has_pending =
+                        || (pending.get_or_insert_with(producers)).contains(&turn.producer_id());
+                    let (batch, producers) = (&next.batch, &applied.producers);
+                    Some(producer_order::decide(turn, batch, producers, has_pending))
+                }
             };
-            queue.bytes -= first.batch.len();
-            self.shared.dequeued(first.batch.len());
-            if !first.is_abandoned() {
-                bytes += first.batch.len();
-                batches.push(first);
+            if order != Some(Order::Hold) {
+                queue.bytes -= next.batch.len();
+                self.shared.dequeued(next.batch.len());
+            }
+            match order {
+                Some(Order::Propose) => {
+                    next.turn.iter().for_each(Turn::begin);
+                    (pending.iter_mut()).for_each(|it| it.extend(next.producer_id()));
+                    bytes += next.batch.len();
+                    taken.push(next);
+                }
+                Some(Order::Hold) => {
+                    held_producers.extend(next.producer_id());
+                    held.push(next);
+                }
+                Some(Order::Gap) => {
+                    next.fail(AppendError::Refused(BatchRefusal::OutOfOrderSequence))
+                }
+                Some(Order::Resend) => next.fail(AppendError::Resend),
+                None if planted_bugs::OVERTAKE_FAILED_BATCHES.is_planted() => {
+                    next.turn.take().into_iter().for_each(Turn::release);
+                }
+                None => {}
             }
         }
-        batches
+        queue.held = held.len();
+        (held.into_iter().rev()).for_each(|batch| queue.batches.push_front(batch));
+        taken
     }
 
     fn complete(&self, batches: Vec<QueuedBatch>, outcome: Result<Proposed<Reply>, ProposeError>) {
@@ -370,6 +428,18 @@ impl Appender {
                 Some(BatchOutcome::Refused(refusal)) => Err(AppendError::Refused(*refusal)),
                 None => Err(AppendError::Refused(BatchRefusal::Malformed)),
             };
+            // The state machine itself keeps later batches behind its other refusals.
+            let blocks = matches!(
+                result,
+                Err(AppendError::Refused(
+                    BatchRefusal::TooManyTransactions
+                        | BatchRefusal::InvalidTransactionState
+                        | BatchRefusal::Importing
+                ))
+            );
+            if let Some(turn) = batch.turn.filter(|_| !blocks) {
+                turn.release();
+            }
             let log_start_offset = appended.log_start_offset;
             let result = result.map(|(base_offset, duplicate_timestamp)| AppendedBatch {
                 base_offset,

@@ -13,6 +13,7 @@ pub(crate) mod follower_fetch;
 pub mod lag;
 pub(crate) mod min_insync;
 pub(crate) mod obsolete;
+mod producer_order;
 pub(crate) mod readers;
 pub(crate) mod retention;
 pub(crate) mod share;
@@ -24,6 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use drave_base::failed_batches::Turn;
 use drave_base::planted_bugs;
 use drave_protocol::marker::Marker;
 use drave_raft::{Clock, Group, GroupId, Replica, blocking};
@@ -88,7 +90,7 @@ impl Partition {
             Arc::clone(&view),
             Arc::clone(&appenders),
         );
-        let appender = Appender::new(group.clone(), min_insync, appenders);
+        let appender = Appender::new(group.clone(), Arc::clone(&view), min_insync, appenders);
         let shares = Shares::new(group.clone(), Arc::clone(&view));
         Arc::new(Partition {
             traffic: Traffic::of(&topic),
@@ -151,10 +153,11 @@ impl Partition {
         &self,
         batch: Bytes,
         expected_offset: Option<i64>,
+        turn: Option<Turn>,
         responder: Responder,
     ) -> Result<(), AppendError> {
         self.traffic.received(&batch);
-        self.appender.push(batch, expected_offset, responder)
+        self.appender.push(batch, expected_offset, turn, responder)
     }
 
     /// How many replicas acks=all waits for; 0 where a majority is enough.
@@ -193,13 +196,13 @@ impl Partition {
             tokio::spawn(async move {
                 // The delay is long enough for any leader change to lose some markers.
                 tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-                appender.push(batch, None, Responder::Never)
+                appender.push(batch, None, None, Responder::Never)
             });
             return Ok(());
         }
         let (reply, outcome) = oneshot::channel();
         self.appender
-            .push(batch, None, Responder::Committed(reply))?;
+            .push(batch, None, None, Responder::Committed(reply))?;
         let appended = outcome.await.unwrap_or(Err(AppendError::NotLeader));
         appended.map(|_| ())
     }

@@ -1,5 +1,6 @@
 //! The reasons for rejecting a batch, with Kafka's error codes.
 
+use drave_base::failed_batches::Turn;
 use drave_protocol::record_batch::{BatchError, RecordError};
 use kafka_protocol::ResponseError;
 
@@ -19,11 +20,30 @@ pub struct Refused {
     pub(crate) undecided: bool,
     /// The log does not end at the offset that the batch expects.
     pub is_conflict: bool,
-    /// The error is not retriable, but the producer's later batches must not overtake this batch.
-    pub blocks_later_batches: bool,
+    /// The error is not retriable, but franz-go reports the producer's later batches as refused too.
+    pub(crate) blocks_later_batches: bool,
 }
 
 impl Refused {
+    /// Ends the turn of the refused batch. The producer's later batches may follow only if the
+    /// producer will not send this batch again, as in Kafka.
+    pub fn end_turn(&self, turn: Option<Turn>) {
+        use ResponseError::{
+            ConcurrentTransactions, CorruptMessage, InvalidTxnState, TransactionAbortable,
+        };
+        let is_retried = ResponseError::try_from_code(self.code).is_some_and(|error| match error {
+            CorruptMessage => false,
+            // A transaction could not be verified.
+            ConcurrentTransactions | InvalidTxnState | TransactionAbortable => true,
+            error => error.is_retriable(),
+        });
+        if let Some(turn) = turn
+            && !(is_retried || self.blocks_later_batches)
+        {
+            turn.release();
+        }
+    }
+
     /// An error with a message for the client.
     pub fn because(error: ResponseError, message: impl Into<String>) -> Refused {
         Refused {
@@ -80,6 +100,7 @@ impl From<AppendError> for Refused {
             }
             AppendError::TimedOut
             | AppendError::Overloaded
+            | AppendError::Resend
             | AppendError::Refused(BatchRefusal::TooManyTransactions) => {
                 ResponseError::RequestTimedOut
             }

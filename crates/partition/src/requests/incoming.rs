@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drave_base::failed_batches::Turn;
 use drave_base::limits::{QUICK_CHECK_COMPRESSED_BYTES_MAX, QUICK_CHECK_DECOMPRESSED_BYTES_MAX};
 use drave_metadata::state::feature_level::CONDITIONAL_APPEND;
 use drave_metadata::state::mirrors::Phase;
@@ -348,7 +349,13 @@ impl Checked {
     }
 
     /// Recompresses the batch with the topic's codec if necessary, and queues it.
-    pub fn queue(self, partitions: &Partitions, acks: Acks) -> Result<Queued, Refused> {
+    /// The queue takes `turn`, unless the batch is refused before.
+    pub fn queue(
+        self,
+        partitions: &Partitions,
+        acks: Acks,
+        turn: &mut Option<Turn>,
+    ) -> Result<Queued, Refused> {
         // A mirror can copy the topic config before the upgrade is finalized.
         if self.expected_offset.is_some() && partitions.image().feature_level < CONDITIONAL_APPEND {
             let reason =
@@ -368,7 +375,7 @@ impl Checked {
             Acks::All => (Responder::InSync(reply), Some(outcome)),
         };
         self.replica
-            .append(batch, self.expected_offset, responder)?;
+            .append(batch, self.expected_offset, turn.take(), responder)?;
         Ok(Queued {
             log_append_time: self.log_append_time,
             awaits_replicas: acks == Acks::All && self.replica.min_insync() > 0,
@@ -449,7 +456,7 @@ impl Partitions {
         let queue = move || {
             let mut checked = incoming.check(inspects, u64::MAX)?;
             checked.expected_offset = expected_offset;
-            checked.queue(&partitions, Acks::All)
+            checked.queue(&partitions, Acks::All, &mut None)
         };
         let queued = self.run_cpu_bound(queue).await;
         let queued = queued.ok_or(ResponseError::NotLeaderOrFollower)??;

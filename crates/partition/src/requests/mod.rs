@@ -14,7 +14,6 @@ pub mod incoming;
 pub mod irreversible;
 mod offload;
 pub mod prefetch;
-pub mod refused_batches;
 pub mod registry;
 pub(crate) mod share;
 pub mod tiers;
@@ -64,8 +63,6 @@ pub struct Partitions {
     pub fetch_sessions: FetchSessions,
     /// Share sessions of this broker's share consumers.
     pub share_sessions: ShareSessions,
-    /// Refused batches that their producers will retry.
-    pub refused_batches: refused_batches::RefusedBatches,
     /// Dead-letter counters, for metrics.
     pub dead_letters: DeadLetterCounts,
     /// Disk with the replicas.

@@ -14,10 +14,12 @@
 mod response;
 
 use std::future::ready;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
 use drave_auth::authorizer::{Permissions, Resource};
+use drave_base::failed_batches::{Stream, Turn};
 use drave_base::limits::QUICK_RECOMPRESSION_BYTES_MAX;
 use drave_config::protocol::ClientListener;
 use drave_kafka_server::CloseConnection;
@@ -25,9 +27,9 @@ use drave_metadata::state::acls::Operation;
 use drave_partition::Partitions;
 use drave_partition::batch_error::Refused;
 use drave_partition::incoming::{Acks, Checked, Incoming, QuickCheck};
-use drave_partition::refused_batches::Sequenced;
 use drave_partition::registry::PartitionSlot;
 use drave_protocol::produce::{ProducePartition, ProduceRequest};
+use drave_protocol::record_batch::BatchHeader;
 use drave_protocol::wire::TopicRef;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout_at};
@@ -44,7 +46,8 @@ use crate::transactions::TransactionalProducer;
 struct PartitionBatch<T> {
     index: i32,
     slot: Option<Arc<PartitionSlot>>,
-    sequenced: Option<Sequenced>,
+    /// Set for an idempotent producer, until the batch is queued or refused.
+    turn: Option<Turn>,
     batch: Result<T, Refused>,
 }
 
@@ -58,11 +61,27 @@ fn advance<T, U>(
     topics: Vec<TopicBatches<T>>,
     mut step: impl FnMut(T) -> Result<U, Refused>,
 ) -> Vec<TopicBatches<U>> {
-    let mut one_partition = |requested: PartitionBatch<T>| PartitionBatch {
-        index: requested.index,
-        slot: requested.slot,
-        sequenced: requested.sequenced,
-        batch: requested.batch.and_then(&mut step),
+    advance_with_turn(topics, |batch, _| step(batch))
+}
+
+/// Like [`advance`], and ends the turns of the refused batches. That must happen before the
+/// connection starts its next request.
+fn advance_with_turn<T, U>(
+    topics: Vec<TopicBatches<T>>,
+    mut step: impl FnMut(T, &mut Option<Turn>) -> Result<U, Refused>,
+) -> Vec<TopicBatches<U>> {
+    let mut one_partition = |requested: PartitionBatch<T>| {
+        let mut turn = requested.turn;
+        let batch = requested.batch.and_then(|batch| step(batch, &mut turn));
+        if let Err(refused) = &batch {
+            refused.end_turn(turn.take());
+        }
+        PartitionBatch {
+            index: requested.index,
+            slot: requested.slot,
+            turn,
+            batch,
+        }
     };
     let one_topic = |topic: TopicBatches<T>| TopicBatches {
         topic: topic.topic,
@@ -291,14 +310,22 @@ fn find_partitions(
     let one_topic = |topic: drave_protocol::produce::ProduceTopic| {
         let handle = lookup::topic(&registry, &topic.topic);
         let handle = lookup::granted(&context.permissions, Operation::Write, &topic.topic, handle);
+        let topic_hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&topic.topic);
         let one_partition = |requested: ProducePartition| {
             let slot = handle
                 .ok()
                 .and_then(|handle| handle.partition(requested.index));
-            let sequenced = requested
-                .records
-                .as_ref()
-                .and_then(|it| Sequenced::of(requested.index, it));
+            let header = requested.records.as_deref().and_then(BatchHeader::parse);
+            let turn = header.filter(|it| it.producer_id >= 0).map(|header| {
+                let stream = Stream {
+                    topic: topic_hash,
+                    partition: requested.index,
+                    producer_id: header.producer_id,
+                    producer_epoch: header.producer_epoch,
+                };
+                let group = slot.map(|slot| slot.group.0);
+                (context.failed_batches).turn(stream, header.base_sequence, group)
+            });
             let batch = match (&fault, handle, slot) {
                 (Some(fault), _, _) => Err((*fault).into()),
                 (None, Err(error), _) => Err(error.into()),
@@ -314,7 +341,7 @@ fn find_partitions(
             PartitionBatch {
                 index: requested.index,
                 slot: slot.cloned(),
-                sequenced,
+                turn,
                 batch,
             }
         };
@@ -331,29 +358,13 @@ fn find_partitions(
 fn append(
     partitions: Arc<Partitions>,
     listener: Arc<ClientListener>,
-    mut topics: Vec<TopicBatches<Checked>>,
+    topics: Vec<TopicBatches<Checked>>,
     acks: Acks,
     timeout: Duration,
 ) -> Producing {
-    let refusals = &partitions.refused_batches;
-    for TopicBatches { topic, partitions } in &mut topics {
-        for requested in partitions {
-            if let (Ok(checked), Some(batch)) = (&requested.batch, requested.sequenced)
-                && let Err(overtakes) = refusals.check(topic, &checked.replica, batch)
-            {
-                requested.batch = Err(overtakes);
-            }
-        }
-    }
-    let queued = advance(topics, |checked| checked.queue(&partitions, acks));
-    // Record refusals before the connection starts its next request.
-    for TopicBatches { topic, partitions } in &queued {
-        for requested in partitions {
-            if let (Err(refused), Some(batch)) = (&requested.batch, requested.sequenced) {
-                refusals.add(topic, requested.slot.as_deref(), batch, refused);
-            }
-        }
-    }
+    let queued = advance_with_turn(topics, |checked, turn| {
+        checked.queue(&partitions, acks, turn)
+    });
     let deadline = Instant::now() + timeout;
     Box::pin(async move {
         if acks == Acks::None {

@@ -224,7 +224,9 @@ async fn write_marker(
     let written = replica.end_transaction(marker, None).await;
     written.map_err(|error| match error {
         AppendError::NotLeader => ResponseError::NotLeaderOrFollower,
-        AppendError::TimedOut | AppendError::Overloaded => ResponseError::RequestTimedOut,
+        AppendError::TimedOut | AppendError::Overloaded | AppendError::Resend => {
+            ResponseError::RequestTimedOut
+        }
         AppendError::Refused(BatchRefusal::InvalidProducerEpoch) => {
             ResponseError::InvalidProducerEpoch
         }

@@ -42,21 +42,14 @@ pub(super) async fn await_response(
     for topic in topics.into_iter().rev() {
         let mut responses = Vec::with_capacity(topic.partitions.len());
         for PartitionBatch {
-            index,
-            slot,
-            sequenced,
-            batch,
+            index, slot, batch, ..
         } in topic.partitions.into_iter().rev()
         {
             let appended = match batch {
                 Ok(queued) => {
                     let topic = &topic.topic;
                     let lacks = || lacks_replicas(partitions, topic, index);
-                    let appended = queued.appended(deadline, lacks).await;
-                    if let (Err(refused), Some(batch)) = (&appended, sequenced) {
-                        (partitions.refused_batches).add(topic, slot.as_deref(), batch, refused);
-                    }
-                    appended
+                    queued.appended(deadline, lacks).await
                 }
                 Err(refused) => Err(refused),
             };

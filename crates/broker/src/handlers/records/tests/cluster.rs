@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use drave_auth::authorizer::Permissions;
+use drave_base::failed_batches::FailedBatches;
 use drave_config::Config;
 use drave_metadata::controller::planning::{Assignment, NewTopic};
 use drave_metadata::state::feature_level::KNOWN;
@@ -49,6 +50,7 @@ pub(super) fn client(version: i16) -> Context {
         client: ([127, 0, 0, 1], 9).into(),
         connection: 0,
         fetch_pace: Arc::default(),
+        failed_batches: Arc::default(),
         permissions: Permissions::unrestricted(),
         quotas: None,
         listener: Arc::default(),
@@ -64,6 +66,8 @@ pub(super) struct Cluster {
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) registry: Arc<StubRegistry>,
     pub(super) validator: Arc<SchemaValidator>,
+    /// The state of the connection on which all batches arrive.
+    failed_batches: Arc<FailedBatches>,
 }
 
 /// A stub coordinator that verifies every transaction, unless an error is set.
@@ -104,6 +108,7 @@ pub(super) fn context(version: i16) -> Context {
         client: ([127, 0, 0, 1], 9).into(),
         connection: 0,
         fetch_pace: Arc::default(),
+        failed_batches: Arc::default(),
         permissions: Permissions::unrestricted(),
         quotas: None,
         listener: Arc::default(),
@@ -187,6 +192,15 @@ impl Cluster {
             coordinator: Arc::default(),
             validator: SchemaValidator::new(registry.clone()),
             registry,
+            failed_batches: Arc::default(),
+        }
+    }
+
+    /// The context of a Produce request.
+    pub(super) fn producer(&self, version: i16) -> Context {
+        Context {
+            failed_batches: Arc::clone(&self.failed_batches),
+            ..client(version)
         }
     }
 
@@ -275,7 +289,7 @@ impl Cluster {
             &self.partitions,
             &self.coordinator,
             &self.validator,
-            &client(PRODUCE),
+            &self.producer(PRODUCE),
             request,
         );
         async move {

@@ -5,6 +5,7 @@ mod compaction;
 mod compression;
 mod disk_reads;
 mod leadership;
+mod producer_order;
 mod schemas;
 mod sessions;
 mod stub_registry;

@@ -69,7 +69,7 @@ async fn queue(
         &cluster.partitions,
         &cluster.coordinator,
         &cluster.validator,
-        &client(version),
+        &cluster.producer(version),
         request,
     ) {
         Appending::Queued(producing) => producing,
