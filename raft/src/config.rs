@@ -9,7 +9,7 @@ use openraft_rt::OptionalSend;
 use tokio::sync::oneshot;
 
 use crate::limits::{APPEND_ENTRIES_MAX, RAFT_APPLIES_QUEUED_MAX, RAFT_CALLS_QUEUED_MAX};
-use crate::log::entry::{LeaderId, LogEntry};
+use crate::log::entry::{GroupMembership, LeaderId, LogEntry};
 use crate::machine::state_machine::AnyReply;
 use crate::runtime::Runtime;
 use crate::types::{RawCommand, ReplicaId};
@@ -33,7 +33,9 @@ impl openraft::RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<RawCommand, ReplicaId, EmptyNode>;
+    type Membership = GroupMembership;
+    type MembershipEdit = openraft::ChangeMembers<ReplicaId, EmptyNode>;
+    type Payload = EntryPayload<RawCommand, GroupMembership>;
     type Entry = LogEntry;
     type AsyncRuntime = Runtime;
     type Responder<T>
@@ -47,16 +49,14 @@ impl openraft::RaftTypeConfig for Types {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// openraft's settings for an instance. With `resumes_term`, a replica whose stored vote names it
-/// as the leader leads that term again. Otherwise it must be elected.
-pub(crate) fn raft_config(resumes_term: bool) -> Arc<openraft::Config> {
-    static CONFIGS: LazyLock<[Arc<openraft::Config>; 2]> =
-        LazyLock::new(|| [false, true].map(new_config));
-    CONFIGS[usize::from(resumes_term)].clone()
+/// openraft's settings, which all instances share.
+pub(crate) fn raft_config() -> Arc<openraft::Config> {
+    static CONFIG: LazyLock<Arc<openraft::Config>> = LazyLock::new(new_config);
+    CONFIG.clone()
 }
 
 /// openraft's own timers are off, since liveness is per node (`crate::node::election_schedule`).
-fn new_config(resumes_term: bool) -> Arc<openraft::Config> {
+fn new_config() -> Arc<openraft::Config> {
     let lease_ms = OPENRAFT_LEASE.as_millis() as u64;
     Arc::new(openraft::Config {
         cluster_name: "drave".into(),
@@ -67,7 +67,7 @@ fn new_config(resumes_term: bool) -> Arc<openraft::Config> {
         enable_heartbeat: false,
         enable_elect: false,
         enable_pre_vote: Some(true),
-        enable_leader_restore: Some(resumes_term),
+        enable_leader_restore: Some(false),
         max_payload_entries: APPEND_ENTRIES_MAX,
         max_append_entries: Some(APPEND_ENTRIES_MAX),
         snapshot_policy: SnapshotPolicy::Never,
@@ -79,8 +79,6 @@ fn new_config(resumes_term: bool) -> Arc<openraft::Config> {
         api_channel_size: Some(RAFT_CALLS_QUEUED_MAX),
         notification_channel_size: Some(RAFT_CALLS_QUEUED_MAX),
         state_machine_channel_size: Some(RAFT_APPLIES_QUEUED_MAX),
-        // These statistics are unused, and would take 144 KiB for each group.
-        log_stage_capacity: Some(1),
         ..openraft::Config::default()
     })
 }

@@ -41,11 +41,6 @@ class Workarounds(unittest.TestCase):
             self.skipTest("no release build")
         return max(logs, key=lambda log: log.stat().st_mtime).read_text()
 
-    def test_openraft_uses_the_empty_histograms(self) -> None:
-        # Cargo only warns about a patch that no longer matches.
-        self.assertIn("base2histogram", LOCKED["openraft"]["dependencies"])
-        self.assertNotIn("source", LOCKED["base2histogram"])
-
     def test_only_the_unity_build_compiles_rocksdb(self) -> None:
         self.assertIn("rocksdb_hot", self.build_log("drave-rocksdb"))
         self.assertIn("rustc-link-search=native=storage/rocksdb\n", self.build_log("librocksdb-sys"))

@@ -111,7 +111,7 @@ impl fmt::Display for LogEntry {
 
 impl RaftEntry for LogEntry {
     type CommittedLeaderId = CommittedLeaderId;
-    type Payload = EntryPayload<RawCommand, ReplicaId, EmptyNode>;
+    type Payload = EntryPayload<RawCommand, GroupMembership>;
 
     fn new(id: EntryId, payload: Self::Payload) -> Self {
         let (tag, stamp, payload, credit) = match payload {
@@ -136,12 +136,6 @@ impl RaftEntry for LogEntry {
 
     fn log_id_parts(&self) -> (&Self::CommittedLeaderId, u64) {
         (&self.leader, self.stored.index)
-    }
-
-    fn set_log_id(&mut self, id: EntryId) {
-        self.leader = *id.committed_leader_id();
-        self.stored.term = self.leader.term;
-        self.stored.index = id.index();
     }
 
     fn get_membership(&self) -> Option<GroupMembership> {

@@ -22,7 +22,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotMetaOf;
 use openraft::{OptionalSend, RaftSnapshotBuilder};
-use tokio::sync::{Notify, OwnedMutexGuard, RwLock, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedMutexGuard, mpsc, oneshot};
 use tracing::{debug, error};
 
 use crate::blocking;
@@ -45,8 +45,6 @@ pub(crate) struct Progress {
     /// Notified when an internal Raft entry is applied, such as a new leader's first entry.
     raft_entry: Notify,
     pub(crate) checkpoints: Checkpoints,
-    /// Appends in openraft hold the read lock. A snapshot installation holds the write lock.
-    pub(crate) install_gate: RwLock<()>,
     /// Whether openraft is loading the state of a parked replica.
     is_waking: AtomicBool,
 }

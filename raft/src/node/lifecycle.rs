@@ -29,7 +29,6 @@ use crate::replica::leadership::{Event, Record};
 use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replica::votes::Votes;
-use crate::replication::confirmations::Confirmations;
 use crate::replication::divergence::ReplicaHistory;
 use crate::replication::messages::{RaftVote, encode_vote};
 use crate::replication::network::Network;
@@ -186,7 +185,6 @@ async fn open(
         elections: inner.elections.clone(),
         commit_notice_wait: spec.commit_notice_wait,
         serving_followers: ServingFollowers::default(),
-        confirmations: Confirmations::default(),
         streams: Streams::default(),
         replay: Replay::default(),
         voters: Arc::default(),

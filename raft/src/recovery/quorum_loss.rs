@@ -51,7 +51,7 @@ pub fn orphaned(
     let voter_here = |held: &GroupMembership| {
         // If every voter is lost, a learner has the best remaining copy.
         let all_lost = held.voter_ids().all(|voter| lost.contains(&voter.broker));
-        let learners = held.learner_ids().filter(|_| all_lost);
+        let learners = held.non_write_voter_ids().filter(|_| all_lost);
         let mut members = held.voter_ids().chain(learners);
         members.find(|member| member.is_on(node))
     };

@@ -78,7 +78,7 @@ impl Replica {
                 voters: membership.voter_ids().collect(),
                 next_voters,
                 members_committed: members_at.map(|id| id.index()) <= applied,
-                learners: membership.learner_ids().collect(),
+                learners: membership.non_write_voter_ids().collect(),
                 matched: matched
                     .map(|(replica, id)| (*replica, id.as_ref().map(|id| id.index())))
                     .collect(),

@@ -265,6 +265,8 @@ impl ReplicaInner {
         let mut changes = self.raft.instance.server_changes();
         loop {
             self.step(Event::Changed);
+            let followers = self.raft.followers();
+            (self.network.streams).interrupt_unless(|follower| followers.contains(&follower));
             let assert_progress = tokio::select! {
                 changed = changes.next() => changed,
                 () = self.progress.raft_entry_applied() => true,
@@ -344,18 +346,7 @@ impl ReplicaInner {
         if self.parked_notices().confirm(term, wait).await {
             return Some(true);
         }
-        // Wake before the round begins, because the heartbeats of a waking leader are not sent.
-        let Some(_instance) = self.raft.instance.wake().await else {
-            return Some(false);
-        };
-        let confirmations = &self.network.confirmations;
-        let round = confirmations.begin(term);
-        if !self.raft.check_quorum(wait).await? {
-            return Some(false);
-        }
-        let sets = self.raft.voter_sets();
-        let confirmed = timeout(wait, confirmations.wait(round, self.replica, &sets));
-        confirmed.await.ok().map(|()| true)
+        self.raft.check_quorum(wait).await
     }
 
     /// Confirms leadership with a quorum, and reports the check to the leadership state machine.

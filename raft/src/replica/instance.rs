@@ -1,6 +1,6 @@
 //! [`InstanceCell`]: a replica's openraft instance, which an idle replica closes.
 //!
-//! An instance takes up to 1.5 MiB. A *parked* replica has none. It keeps its log, its state
+//! A *parked* replica has no instance. It keeps its log, its state
 //! machine and the instance's last metrics, which serve all queries. A command *wakes* the replica
 //! by starting a new instance on the same log and state machine. `crate::node::parker` decides when
 //! to park.
@@ -22,8 +22,9 @@ use std::time::Duration;
 
 use drave_storage::abort;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::Fatal;
+use openraft::errors::{Fatal, RaftError};
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
+use openraft::raft::VoteRequest;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Raft, ServerState};
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
@@ -31,15 +32,15 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, warn};
 
 use crate::config::{Types, raft_config};
-use crate::log::entry::EntryId;
+use crate::log::entry::{EntryId, entry_id};
 use crate::machine::apply::{Driver, Progress};
 use crate::node::leaders::Leaders;
 use crate::node::parking::Parking;
 use crate::planted_bugs;
-use crate::replication::messages::Append;
+use crate::replication::messages::{Append, RaftVote};
 use crate::replication::network::Network;
 use crate::runtime::Tasks;
-use crate::types::ReplicaId;
+use crate::types::{Leadership, ReplicaId};
 
 /// Polling interval while the appends of a closed instance are being synced.
 const SYNC_POLL: Duration = Duration::from_millis(1);
@@ -75,6 +76,19 @@ impl Instance {
     /// Records that the group has writers, as opposed to an election or a catch-up.
     pub(crate) fn note_command(&self) {
         self.has_commands.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes the instance the leader of a term that this replica has won. openraft starts as a
+    /// follower, because it cannot tell a wake from a crash. It leads whenever its vote is its own
+    /// committed one, and then appends a blank entry.
+    async fn resume_term(&self, own: Leadership) -> Result<(), Fatal<Types>> {
+        let vote = RaftVote::new_committed(own.term, own.leader);
+        let last = Some(entry_id(own.term, u64::MAX - 1));
+        let voted = self.core.vote(VoteRequest::new(vote, last)).await;
+        if let Some(fatal) = voted.err().and_then(RaftError::into_fatal) {
+            return Err(fatal);
+        }
+        self.round_trip().await
     }
 
     /// Waits until openraft has published its first metrics and dequeued all earlier calls.
@@ -148,20 +162,18 @@ impl Parts {
                 && log.has_vote(vote)
                 && announced.is_none_or(|it| it.term <= vote.leader_id.term)
         });
-        let resumes = leader.is_some() || planted_bugs::RESUME_TERM_AFTER_CRASH.is_planted();
         let followers = leader.map(Parked::complete_followers).unwrap_or_default();
         self.progress.set_waking(parked.is_some());
-        let config = raft_config(resumes);
         let built = Raft::build(
             network.replica,
-            config,
+            raft_config(),
             network.clone(),
             log.clone(),
             driver,
         );
         let core = built.await;
         self.progress.set_waking(false);
-        let core = core?;
+        let core = core.map_err(|error| error.into_fatal().expect("the settings are valid"))?;
         network.replay.set(followers.clone());
         if network.has_records {
             self.tasks.scope(async { core.run() }).await;
@@ -179,7 +191,13 @@ impl Parts {
             applied_at_start: self.progress.applied(),
         };
         instance.round_trip().await?;
-        if leader.is_some() {
+        let stored = log
+            .stored_leadership()
+            .filter(|it| it.leader == network.replica);
+        if let Some(own) = stored
+            && (leader.is_some() || planted_bugs::RESUME_TERM_AFTER_CRASH.is_planted())
+        {
+            instance.resume_term(own).await?;
             let resumed = timeout(RESUME_TIMEOUT, resume(&instance, &followers)).await;
             network.replay.set(Vec::new());
             if resumed.is_err() {
@@ -201,7 +219,7 @@ async fn resume(instance: &Instance, followers: &[(ReplicaId, EntryId)]) {
             matched.get(follower).is_none_or(|it| *it >= Some(*last))
                 && heartbeats.get(follower).is_none_or(Option::is_some)
         };
-        matched.get(&metrics.id).is_none_or(Option::is_some) && followers.iter().all(is_replayed)
+        followers.iter().all(is_replayed)
     };
     let mut metrics = instance.metrics.clone();
     if instance.trigger().heartbeat().await.is_ok() {
@@ -434,7 +452,7 @@ async fn shut_down(instance: &Instance, network: &Network) {
     if let Err(error) = instance.shutdown().await {
         warn!(group = %network.group, %error, "group did not stop cleanly");
     }
-    network.streams.clear();
+    network.streams.interrupt_unless(|_| false);
 }
 
 /// Watches one kind of metrics of a replica.

@@ -64,6 +64,15 @@ impl OpenraftGroup {
         })
     }
 
+    /// The members to which this replica sends entries; none unless it leads.
+    pub(crate) fn followers(&self) -> Vec<ReplicaId> {
+        self.instance.server_metrics(|metrics| {
+            let members = metrics.membership_config.membership().nodes();
+            let members = members.filter(|_| metrics.state == ServerState::Leader);
+            members.map(|(replica, _)| *replica).collect()
+        })
+    }
+
     /// Whether a change of voters is in progress.
     pub(crate) fn is_changing_voters(&self) -> bool {
         self.instance.server_metrics(|metrics| {
@@ -111,6 +120,18 @@ impl OpenraftGroup {
             core.trigger().elect(true).await
         })
         .await;
+    }
+
+    /// Responds to a vote request, and ignores openraft's lease: the candidate has passed a
+    /// pre-vote, or is the target of a transfer. Returns `None` if openraft has stopped.
+    pub(crate) async fn vote_for(
+        &self,
+        mut request: VoteRequest<Types>,
+    ) -> Option<VoteResponse<Types>> {
+        let core = self.instance.wake().await?;
+        // A transfer from the current leader overrides its lease.
+        request.leadership_transfer_from = Some(self.vote());
+        core.vote(request).await.ok()
     }
 
     /// Responds to a pre-vote as openraft would, but ignores openraft's lease. Returns `None` if
@@ -195,16 +216,9 @@ impl OpenraftGroup {
         let Some(term) = self.leading_term().filter(|_| target != self.replica) else {
             return;
         };
-        let request = VoteRequest::<Types> {
-            vote: RaftVote::new(term + 1, target),
-            last_log_id: last,
-            leadership_transfer: true,
-        };
-        let Some(core) = self.instance.wake().await else {
-            return;
-        };
-        let response = core.vote(request).await;
-        if response.is_ok_and(|response| response.vote_granted) {
+        let request = VoteRequest::new(RaftVote::new(term + 1, target), last);
+        let response = self.vote_for(request).await;
+        if response.is_some_and(|response| response.vote_granted) {
             self.take_over().await;
         }
     }

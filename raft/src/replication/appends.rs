@@ -17,7 +17,7 @@ use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, Unreachable};
 use openraft::network::{NetStreamAppend, RPCOption};
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendError, AppendResult};
 use tokio::time::{sleep, timeout};
 
 use crate::codec;
@@ -25,6 +25,7 @@ use crate::config::Types;
 use crate::flow::gate::Gate;
 use crate::flow::window::Credit;
 use crate::limits::APPENDS_IN_FLIGHT_MAX;
+use crate::log::entry::EntryId;
 use crate::replication::messages::{self, Append, AppendReply};
 use crate::replication::network::{Client, Purpose, backoff_after, malformed, unreachable};
 use crate::replication::notices;
@@ -35,17 +36,21 @@ use crate::transport::{Message, TransportError};
 /// once, so this only has to exceed the latency of the slowest usable disk.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(20);
 
-type Reply = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type Reply = Result<AppendResult<Types>, RPCError<Types>>;
 
 fn decode_reply(reply: Result<Message, TransportError>) -> Reply {
     let reply = reply.map_err(unreachable)?;
     Ok(
         match codec::decode_message(&reply.header).map_err(malformed)? {
             AppendReply::Stored(id) => Ok(id.map(messages::id_from)),
-            AppendReply::Conflict(id) => Err(StreamAppendError::Conflict(messages::id_from(id))),
-            AppendReply::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+            AppendReply::Conflict(id) => conflict(messages::id_from(id)),
+            AppendReply::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
         },
     )
+}
+
+fn conflict(log_id: EntryId) -> AppendResult<Types> {
+    Err(AppendError::Conflict { log_id, hint: None })
 }
 
 fn stopped(reason: &'static str) -> RPCError<Types> {
@@ -82,11 +87,10 @@ impl Client {
     /// Queues an append. The returned future resolves with the response.
     async fn send(
         &self,
-        mut append: Append,
+        append: Append,
         credit: Option<Credit>,
     ) -> impl Future<Output = Reply> + Send + Unpin + '_ {
         let (network, target) = (&self.network, self.route.target);
-        messages::drop_foreign_commit(&mut append);
         let is_notice = append.entries.is_empty() && append.leader_commit.is_some();
         let message = messages::encode_append(network.group.0, target, append);
         let queued =
@@ -103,13 +107,7 @@ impl Client {
         if self.network.replay.of(self.route.target).is_some() {
             return Ok(Ok(heartbeat.prev_log_id));
         }
-        let confirmations = &self.network.confirmations;
-        let round = confirmations.current(heartbeat.vote.leader_id.term);
-        let response = self.send(heartbeat, None).await.await?;
-        if !matches!(response, Err(StreamAppendError::HigherVote(_))) {
-            confirmations.accepted(self.route.target, round);
-        }
-        Ok(response)
+        self.send(heartbeat, None).await.await
     }
 
     fn notice_wait(&self) -> Duration {
@@ -163,14 +161,14 @@ impl Client {
                 leader_commit: None,
             };
             match self.send(append, None).await.await? {
-                higher @ Err(StreamAppendError::HigherVote(_)) => return Ok(higher),
+                higher @ Err(AppendError::HigherVote(_)) => return Ok(higher),
                 response => search.record(index, response.is_ok()),
             }
         }
         let (matching, conflicting) = search.result();
         self.follower.lock().unpoisoned().end = Some(matching.map_or(0, |index| index + 1));
         Ok(match conflicting {
-            Some(index) => Err(StreamAppendError::Conflict(id(index)?)),
+            Some(index) => conflict(id(index)?),
             None => Ok(matching.map(id).transpose()?),
         })
     }
@@ -215,7 +213,7 @@ impl Client {
         let registration = self.network.streams.register(self.route.target);
         let interrupted = stream::once(ready(registration.handle()))
             .filter(|handle| ready(handle.is_aborted()))
-            .map(|_| Err(stopped("a purge has overtaken the follower")));
+            .map(|_| Err(stopped("the stream was interrupted")));
         let replies = self.wait_for_follower().map(|()| self.pipeline(requests));
         Box::pin(Abortable::new(replies.flatten_stream(), registration).chain(interrupted))
     }

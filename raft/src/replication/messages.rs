@@ -223,9 +223,8 @@ fn join_entries(
 /// openraft's append request.
 pub(crate) type Append = openraft::raft::AppendEntriesRequest<Types>;
 
-/// Removes the commit index if it is from a later term than the append. In openraft, a closing
-/// stream can read the commit index from the same replica's next term as leader. The follower would
-/// then apply entries of the old term that the leader has since replaced.
+/// Removes the commit index if it is from a later term than the append. The follower would
+/// otherwise apply entries of the old term that the leader has since replaced.
 pub(crate) fn drop_foreign_commit(append: &mut Append) {
     let term = append.vote.leader_id.term;
     (append.leader_commit).take_if(|commit| commit.committed_leader_id().term > term);

@@ -4,7 +4,6 @@ mod admission;
 mod appends;
 #[cfg(test)]
 mod appends_tests;
-pub(crate) mod confirmations;
 pub(crate) mod divergence;
 pub(crate) mod history_requests;
 pub(crate) mod messages;
@@ -18,6 +17,5 @@ pub(crate) mod peer_requests;
 mod peer_requests_tests;
 pub(crate) mod replay;
 mod search;
-mod snapshot_install;
 pub(crate) mod snapshot_pieces;
 pub(crate) mod streams;

@@ -37,7 +37,6 @@ use crate::log::storage::LogStorage;
 use crate::node::election_schedule::Elections;
 use crate::node::resyncs::Resyncs;
 use crate::replica::votes::Votes;
-use crate::replication::confirmations::Confirmations;
 use crate::replication::messages::{self, RaftVote, kind};
 use crate::replication::notices::ServingFollowers;
 use crate::replication::replay::Replay;
@@ -65,7 +64,6 @@ pub(crate) struct Network {
     pub(crate) serving_followers: ServingFollowers,
     pub(crate) streams: Streams,
     pub(crate) replay: Replay,
-    pub(crate) confirmations: Confirmations,
     pub(crate) voters: Arc<Voters>,
     pub(crate) votes: Votes,
     pub(crate) lifecycle: Lifecycle,
@@ -176,7 +174,7 @@ impl Client {
             to: self.route.target.directory,
             vote: (&request.vote).into(),
             last: request.last_log_id.as_ref().map(messages::id_record),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
         };
         let reply = self
             .request(
@@ -314,12 +312,6 @@ impl NetSnapshot<Types> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let replay = self.network.replay.of(self.route.target);
-        if replay.is_some() && replay >= snapshot.meta.last_log_id {
-            // A woken leader with a fully purged log probes the follower with a snapshot. Replay
-            // the follower's earlier acknowledgement.
-            return Ok(SnapshotResponse { vote });
-        }
         if !self.network.transport.is_replica_alive(self.route.target) {
             // openraft reads a new snapshot for each attempt. Encoding a large state delays the
             // group's writes, so the next attempt waits until the replica is back.

@@ -14,7 +14,7 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use openraft::StoredMembership;
 use openraft::errors::Fatal;
-use openraft::raft::{StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendError, AppendResult, TransferLeaderRequest, VoteRequest};
 use openraft::storage::{Snapshot, SnapshotMeta};
 use openraft_rt::{MpscReceiver, MpscSender};
 use tokio::time::{Instant, Sleep, sleep, timeout};
@@ -34,7 +34,6 @@ use crate::replication::admission;
 use crate::replication::history_requests::is_shared;
 use crate::replication::messages::{self, Append, AppendReply, kind};
 use crate::replication::network::VOTE_TIMEOUT;
-use crate::replication::snapshot_install;
 use crate::replication::snapshot_pieces::Transfers;
 use crate::runtime::mpsc;
 use crate::transport::{Inbound, Message, PeerEvent, ReplySender};
@@ -75,7 +74,7 @@ impl Receiver {
             Ok(_) => return debug!(%from, "append for another replica refused"),
             Err(reason) => return warn!(%from, group = %group.id, %reason, "append refused"),
         };
-        // Older versions may send a commit index from a later term.
+        // Brokers before 0.5.0 may send a commit index from a later term.
         messages::drop_foreign_commit(&mut append);
         if !append.entries.is_empty() && !admission::admits(node, group, from, &append) {
             return;
@@ -163,7 +162,7 @@ struct Pipeline {
     /// Weak, so that an idle pipeline does not keep the replica from being parked.
     instance: Weak<Instance>,
     appends: mpsc::Sender<Append>,
-    results: BoxStream<'static, Result<StreamAppendResult<Types>, Fatal<Types>>>,
+    results: BoxStream<'static, Result<AppendResult<Types>, Fatal<Types>>>,
     waiting: VecDeque<ReplySender>,
 }
 
@@ -192,7 +191,6 @@ impl Pipeline {
         first: FeedItem,
         items: &mut mpsc::Receiver<FeedItem>,
     ) -> Option<Pipeline> {
-        let _appending = group.progress.install_gate.read().await;
         let mut next = Some(first);
         loop {
             if let Some((append, reply)) = next.take() {
@@ -223,11 +221,13 @@ impl Pipeline {
     }
 }
 
-fn append_reply(result: StreamAppendResult<Types>) -> Message {
+fn append_reply(result: AppendResult<Types>) -> Message {
     let reply = match result {
         Ok(id) => AppendReply::Stored(id.as_ref().map(messages::id_record)),
-        Err(StreamAppendError::Conflict(id)) => AppendReply::Conflict(messages::id_record(&id)),
-        Err(StreamAppendError::HigherVote(vote)) => AppendReply::HigherVote((&vote).into()),
+        Err(AppendError::Conflict { log_id, .. }) => {
+            AppendReply::Conflict(messages::id_record(&log_id))
+        }
+        Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote((&vote).into()),
     };
     header_only(kind::APPEND, &reply)
 }
@@ -268,15 +268,10 @@ async fn on_vote(group: Arc<ReplicaInner>, message: Message, reply: ReplySender)
         };
         return reply.send(header_only(message.kind, &vote));
     }
-    let request = VoteRequest::<Types> {
-        vote: header.vote.into(),
-        last_log_id: last,
-        // Overrides openraft's lease. The candidate has passed a pre-vote, or is a transfer target.
-        leadership_transfer: true,
-    };
+    let request = VoteRequest::<Types>::new(header.vote.into(), last);
     let response = async {
         match message.kind {
-            kind::VOTE => group.raft.instance.wake().await?.vote(request).await.ok(),
+            kind::VOTE => group.raft.vote_for(request).await,
             _ => group.raft.pre_vote(request).await,
         }
     };
@@ -368,7 +363,9 @@ async fn on_snapshot(
         meta,
         snapshot: state,
     };
-    if let Some(response) = snapshot_install::install(&group, header.vote.into(), snapshot).await {
+    if let Some(instance) = group.raft.instance.wake().await
+        && let Ok(response) = (instance.install_full_snapshot(header.vote.into(), snapshot)).await
+    {
         if let Some(side_data) = side_data {
             side_data.adopt(group.id).await;
         }

@@ -5,7 +5,7 @@
 //! term, without sending a request. A follower syncs an entry before acknowledging it, so the
 //! acknowledgement remains valid while the leader is parked.
 //!
-//! A replayed heartbeat confirms no read barrier (`crate::replication::confirmations`).
+//! A replayed heartbeat confirms no read barrier, because no barrier begins before the replay ends.
 
 use std::sync::Mutex;
 

@@ -21,10 +21,6 @@ use tokio::sync::oneshot;
 
 pub(crate) use tasks::Tasks;
 
-/// openraft abandons a heartbeat after a fixed time, which a slow disk exceeds. The network client
-/// sets the deadlines of requests instead.
-const TIMEOUT_MIN: Duration = Duration::from_secs(60);
-
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
     #[error("the task panicked")]
@@ -103,7 +99,7 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration.max(TIMEOUT_MIN), future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
