@@ -58,5 +58,5 @@ pub use replication::divergence::{Divergence, HistoryComparison};
 pub use retries::{Retries, StuckTask};
 pub use transport::secured::{Duplex, PeerIdentity, Secured, Security, hang_up};
 pub use transport::sockets::{TcpListener as PeerListener, TcpStream as PeerStream};
-pub use transport::{PeerStatus, Rejected};
+pub use transport::{LinkFault, PeerStatus, Rejected};
 pub use types::{Leadership, Levels, ProposeError, ReplicaId};

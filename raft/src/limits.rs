@@ -32,6 +32,13 @@ pub(crate) const OUTBOX_BYTES_MAX: usize = 64 * MIB;
 /// Control frames may exceed [`OUTBOX_BYTES_MAX`] by this much, so that bulk frames can't starve
 /// them.
 pub(crate) const OUTBOX_CONTROL_BYTES_EXTRA: usize = 8 * MIB;
+/// The size of a padded heartbeat. It exceeds a jumbo frame, and fits into TCP's
+/// initial congestion window. A simulation scales it down with the other sizes.
+pub(crate) const LINK_PROBE_BYTES: usize = if cfg!(feature = "simulation") {
+    2 * KIB
+} else {
+    12 * KIB
+};
 /// On a slower link, appends time out before they have arrived.
 pub(crate) const LINK_BYTES_PER_SECOND_MIN: usize = 100_000;
 /// A batch of frames is written once it has this many bytes, which bounds the wait of control

@@ -18,6 +18,15 @@ pub const UNBOUNDED_QUEUES: PlantedBug = PlantedBug::named("unbounded-queues");
 /// A broker with a hung disk keeps its leaderships.
 pub const IGNORE_STALLED_DISKS: PlantedBug = PlantedBug::named("ignore-stalled-disks");
 
+/// A peer is alive while any of its heartbeats arrive, even if only one connection works.
+pub const TRUST_HEARTBEATS: PlantedBug = PlantedBug::named("trust-heartbeats");
+
+/// A follower denies pre-votes for a live leader, even if that leader reaches no majority.
+pub const KEEP_CUT_OFF_LEADERS: PlantedBug = PlantedBug::named("keep-cut-off-leaders");
+
+/// A broker whose disk has a low transfer rate keeps its leaderships.
+pub const IGNORE_SLOW_DISKS: PlantedBug = PlantedBug::named("ignore-slow-disks");
+
 /// A purge waits for a live follower, however slow that follower is.
 pub const POSTPONE_PURGES: PlantedBug = PlantedBug::named("postpone-purges");
 

@@ -148,7 +148,7 @@ impl Broker {
         to: Target,
         request: R,
     ) -> Result<R::Response, ResponseError> {
-        let leadership = self.raft.leadership(to.group);
+        let leadership = self.raft.need_leader(to.group);
         let leader = leadership.ok_or(ResponseError::LeaderNotAvailable)?.leader;
         let called = peer_calls::call(&self.raft, leader.broker, &request, CALL_TIMEOUT);
         called.await.map_err(|_| ResponseError::RequestTimedOut)

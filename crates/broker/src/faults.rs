@@ -2,7 +2,7 @@
 //! `drave cluster health`. Nothing here touches the disk.
 
 use drave_metadata::state::image::Image;
-use drave_raft::{GroupId, StuckTask};
+use drave_raft::{GroupId, LinkFault, StuckTask};
 use drave_storage::Unpoisoned;
 
 use crate::broker::Broker;
@@ -16,19 +16,46 @@ pub(crate) fn disk_stall(broker: &Broker) -> Option<String> {
     ))
 }
 
-/// Describes an unreadable table, lost remote objects and stuck tasks, in one sentence each.
+/// Describes a slow disk, broken links, an unreadable table, lost remote objects and stuck tasks, in
+/// one sentence each.
 pub(crate) fn persistent(broker: &Broker) -> Vec<String> {
     let (id, image) = (broker.config.node_id, broker.metadata.image());
     let table = broker.unreadable_table.lock().unpoisoned().clone();
     let stuck = broker.raft.retries().stuck().into_iter();
     let lost = "objects are missing from remote storage: see `drave remote status`";
-    let faults = table
+    let slow_disk = broker.raft.slow_disk_rate().map(|rate| {
+        let (data, mb) = (broker.config.data.display(), rate as f64 / 1e6);
+        format!("the disk of {data} writes {mb:.1} MB/s, far less than those of the other brokers")
+    });
+    let links = broker.raft.link_faults().into_iter();
+    let faults = slow_disk
         .into_iter()
+        .chain(links.map(|(peer, fault)| describe_link(id, peer, fault)))
+        .chain(table)
         .chain(broker.remote.has_lost_objects().then(|| lost.to_owned()))
         .chain(stuck.map(|task| describe(&task, &image)));
     faults
         .map(|fault| format!("broker {id}: {fault}"))
         .collect()
+}
+
+fn describe_link(here: u32, peer: u32, fault: LinkFault) -> String {
+    let cannot_dial = |from: u32, to: u32| {
+        format!(
+            "broker {from} cannot connect to broker {to}, but the opposite direction works: check \
+             the firewall, and the peer address of broker {to}"
+        )
+    };
+    match fault {
+        LinkFault::CannotDial => cannot_dial(here, peer),
+        LinkFault::NotDialed => cannot_dial(peer, here),
+        LinkFault::LargePacketsLost => {
+            format!("the link to broker {peer} loses large packets: check the MTU of the network")
+        }
+        LinkFault::Disconnected => {
+            format!("the link to broker {peer} is down, but other brokers reach that broker")
+        }
+    }
 }
 
 fn describe(stuck: &StuckTask, image: &Image) -> String {

@@ -12,7 +12,7 @@ use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -65,6 +65,8 @@ pub struct Connection {
     pub fetch_pace: Arc<FetchPace>,
     /// The failed batches that later batches on this connection must not overtake.
     pub failed_batches: Arc<FailedBatches>,
+    /// Whether the client has received incomplete metadata from a broker without a controller.
+    pub has_stale_metadata: Arc<AtomicBool>,
     /// The listener that accepted the connection.
     pub listener: Arc<ClientListener>,
     /// The principal that the client claims before it is authenticated.
@@ -84,6 +86,7 @@ impl Connection {
             mute: Mute::new(),
             fetch_pace: Arc::default(),
             failed_batches: Arc::default(),
+            has_stale_metadata: Arc::default(),
             listener: Arc::default(),
             claimed: OnceLock::new(),
             pending_requests: AtomicUsize::new(0),

@@ -1,4 +1,4 @@
-//! [`DiskMeter`]: measures the local disk's latency from completed appends and vote writes.
+//! [`DiskMeter`]: measures the local disk's latency and rate from completed appends and votes.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,6 +13,9 @@ const PEAK_HOLD: Duration = Duration::from_secs(1);
 /// The latency of the last write is ignored after this time.
 const LATENCY_EXPIRY: Duration = Duration::from_secs(5);
 
+/// The transfer rate is averaged over about this time.
+const RATE_PERIOD: Duration = Duration::from_secs(1);
+
 /// The recent behaviour of a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DiskTimes {
@@ -24,6 +27,31 @@ pub(crate) struct DiskTimes {
     pub(crate) latency: Duration,
     /// The latency of a write when the queue is short.
     pub(crate) unloaded: Duration,
+    /// The recent bytes per second of busy time; 0 if unknown. This is the disk's capacity if the
+    /// disk is saturated, and less than its capacity otherwise.
+    pub(crate) bytes_per_second: u64,
+}
+
+/// Moving sums of the written bytes and of the time that they took.
+struct Rate {
+    bytes: f64,
+    busy_seconds: f64,
+    at: Instant,
+}
+
+impl Rate {
+    fn add(&mut self, bytes: u64, busy: Duration, at: Instant) {
+        let kept = RATE_PERIOD.div_duration_f64(RATE_PERIOD + (at - self.at));
+        *self = Rate {
+            bytes: self.bytes * kept + bytes as f64,
+            busy_seconds: self.busy_seconds * kept + busy.as_secs_f64(),
+            at,
+        };
+    }
+
+    fn bytes_per_second(&self) -> u64 {
+        (self.bytes / self.busy_seconds.max(1e-6)) as u64
+    }
 }
 
 /// The highest recent sample.
@@ -50,6 +78,7 @@ struct State {
     latency: Peak,
     unloaded: Duration,
     sync_floor: Duration,
+    rate: Rate,
 }
 
 /// Measures the writes of all groups.
@@ -67,6 +96,11 @@ impl DiskMeter {
             latency: Peak { value, at },
             unloaded: Duration::ZERO,
             sync_floor: Duration::ZERO,
+            rate: Rate {
+                bytes: 0.0,
+                busy_seconds: 0.0,
+                at,
+            },
         })))
     }
 
@@ -104,6 +138,7 @@ impl DiskMeter {
             sync: waiting.max(state.sync.value),
             latency: latency.map_or(waiting, |peak| peak.value.max(waiting)),
             unloaded: state.unloaded.max(state.sync_floor),
+            bytes_per_second: state.rate.bytes_per_second(),
         }
     }
 }
@@ -127,6 +162,7 @@ impl Drop for MeteredWrite {
         state.progressed = now;
         state.sync.add(sync, now);
         state.latency.add(latency, now);
+        state.rate.add(self.bytes, sync, now);
         // A sample under load must not raise the estimate, or queueing would grow the windows.
         if state.submitted_bytes - self.completed_bytes <= UNLOADED_BYTES_MAX {
             state.unloaded = (state.unloaded * 7 + latency) / 8;

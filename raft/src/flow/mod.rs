@@ -161,6 +161,14 @@ impl Flow {
     pub(crate) fn report_to(&self, broker: u32) -> Bytes {
         let now = self.started.elapsed();
         let produce_rate = self.state.lock().unpoisoned().produce_rate as u64;
+        let is_peer = |it: &u32| *it != self.broker;
+        let stalled_peers = self
+            .stalled
+            .borrow()
+            .iter()
+            .copied()
+            .filter(is_peer)
+            .collect();
         let report = Report {
             sent: now,
             echo: self.peer(broker).echo(now),
@@ -169,6 +177,7 @@ impl Flow {
             is_stalled: self.is_stalled(self.broker),
             has_producers: self.has_own_producers(),
             produce_rate,
+            stalled_peers,
         };
         report.encode()
     }
@@ -194,7 +203,7 @@ impl Flow {
         let (mut disks, mut stalled, mut has_backlog) = (Vec::new(), BTreeSet::new(), false);
         for (broker, peer) in peers.iter().filter(|(_, peer)| peer.is_alive()) {
             let report = peer.report();
-            disks.push(report.map(|it| it.disk));
+            disks.push(report.as_ref().map(|it| it.disk));
             if report.is_some_and(|it| it.is_stalled) {
                 stalled.insert(*broker);
             } else {
@@ -205,7 +214,7 @@ impl Flow {
         state.record_proposals(self.proposed_bytes.swap(0, Ordering::Relaxed), step);
         let produce_rate = state.produce_rate as u64;
         if !planted_bugs::IGNORE_STALLED_DISKS.is_planted() {
-            state.detector.step(step, &own, &disks);
+            (state.detector).step(step, &own, &disks, self.proposals.has_waiters());
             stalled.extend((state.detector.is_stalled() || own.is_hung()).then_some(self.broker));
         }
         let mode = if state.detector.is_outlier() {
@@ -240,6 +249,24 @@ impl Flow {
         self.stalled.borrow().contains(&broker)
     }
 
+    /// Whether the disk of `broker` is stalled according to this broker, or to the broker `witness`.
+    pub(crate) fn is_stalled_for(&self, broker: u32, witness: u32) -> bool {
+        let is_reported = |it: Report| it.stalled_peers.contains(&broker);
+        self.is_stalled(broker)
+            || witness != self.broker && self.peer(witness).report().is_some_and(is_reported)
+    }
+
+    /// Whether this broker's disk is stalled because it is hung, or because of its sync latency.
+    pub(crate) fn has_slow_syncs(&self) -> bool {
+        let is_slow = self.state.lock().unpoisoned().detector.has_slow_syncs();
+        self.is_stalled(self.broker) && (is_slow || self.disk.times().is_hung())
+    }
+
+    /// Whether this broker's disk is stalled because of its transfer rate.
+    pub(crate) fn has_low_rate(&self) -> bool {
+        self.state.lock().unpoisoned().detector.has_low_rate()
+    }
+
     /// Whether a broker is alive, and its disk is not stalled.
     pub(crate) fn is_healthy(&self, broker: u32) -> bool {
         (broker == self.broker || self.peer(broker).is_alive()) && !self.is_stalled(broker)
@@ -255,8 +282,12 @@ impl Flow {
 
     /// Whether `broker` is healthy, and has a much faster disk than `slow`.
     pub(crate) fn is_much_faster(&self, broker: u32, slow: u32) -> bool {
+        // The rate of a disk without load says little.
+        let has_load = self.is_stalled(slow);
         let is_faster = |slow: DiskTimes| match self.disk_of(broker) {
-            Some(disk) => disk.is_much_faster_than(&slow),
+            Some(disk) => {
+                disk.is_much_faster_than(&slow) || has_load && disk.has_much_higher_rate_than(&slow)
+            }
             None => slow.is_hung(),
         };
         self.is_healthy(broker) && self.disk_of(slow).is_some_and(is_faster)

@@ -83,7 +83,6 @@ fn reassignment_append_bytes(produce_rate: u64) -> usize {
 }
 
 /// A peer's newest report.
-#[derive(Clone, Copy)]
 struct Received {
     incarnation: u64,
     report: Report,
@@ -146,7 +145,10 @@ impl PeerFlow {
 
     /// Returns the newest report of the peer's live process.
     pub(crate) fn report(&self) -> Option<Report> {
-        Some(self.lock().received?.report)
+        let state = self.lock();
+        // A peer that is down may still send reports on a one-way link.
+        let received = state.received.as_ref().filter(|_| state.is_alive);
+        received.map(|it| it.report.clone())
     }
 
     /// The round-trip time of the unloaded link.
@@ -156,8 +158,7 @@ impl PeerFlow {
 
     /// [`Report::echo`] for this peer.
     pub(super) fn echo(&self, now: Duration) -> Duration {
-        let received = self.lock().received;
-        received.map_or(Duration::ZERO, |it| {
+        self.lock().received.as_ref().map_or(Duration::ZERO, |it| {
             it.report.sent + now.saturating_sub(it.at)
         })
     }
@@ -166,18 +167,20 @@ impl PeerFlow {
     pub(super) fn receive(&self, incarnation: u64, report: Report, now: Duration) {
         let is_unloaded = self.windows.iter().all(|window| window.is_at_minimum());
         let mut state = self.lock();
-        let is_newer = |it: Received| it.incarnation == incarnation && it.report.sent > report.sent;
-        if state.received.is_some_and(is_newer) {
+        let is_newer =
+            |it: &Received| it.incarnation == incarnation && it.report.sent > report.sent;
+        if state.received.as_ref().is_some_and(is_newer) {
             return;
         }
+        let echo = report.echo;
         state.received = Some(Received {
             incarnation,
             report,
             at: now,
         });
         // A sample under load must not raise the estimate, or queueing would grow the windows.
-        if let Some(sample) = now.checked_sub(report.echo)
-            && !report.echo.is_zero()
+        if let Some(sample) = now.checked_sub(echo)
+            && !echo.is_zero()
             && (is_unloaded || sample < state.round_trip() || state.round_trips.is_empty())
         {
             state.round_trips.push_front(sample);
@@ -189,6 +192,7 @@ impl PeerFlow {
     /// `produce_rate` is the bytes per second that this node proposes.
     pub(super) fn configure(&self, bytes_max: usize, produce_rate: u64) {
         let report = self.report();
+        let report = report.as_ref();
         // The producers of a reassigned partition move from this node to the peer.
         let produce_rate = produce_rate.saturating_add(report.map_or(0, |it| it.produce_rate));
         let append_bytes = reassignment_append_bytes(produce_rate);

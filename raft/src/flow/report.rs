@@ -3,24 +3,27 @@
 //! ```text
 //! sent u64 | echo u64 | window bytes u64 | waiting u64 | sync u64 | latency u64 | unloaded u64
 //! flags u8 (1: the disk is stalled; 2: producers are writing) | produce rate u64
+//! disk rate u64 | count u8 | that many ids u32 of other brokers with stalled disks
 //! ```
 //!
 //! Integers are big-endian, and times are in µs. Further bytes are ignored. Brokers before 0.4.0
-//! send no produce rate. Brokers without flow control send no payload, and ignore this one.
+//! send no produce rate, and those before 0.5.0 none after it. Brokers without flow control send no
+//! payload, and ignore this one.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 
 use super::disk::DiskTimes;
 
-/// The size of a report without its produce rate.
+/// The size of a report without its rates.
 const REPORT_BYTES_MIN: usize = 57;
 const FLAG_STALLED: u8 = 1;
 const FLAG_PRODUCERS: u8 = 2;
 
 /// The report that one broker sends to another broker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Report {
     /// The sender's clock: the time since it started.
     pub(crate) sent: Duration,
@@ -34,12 +37,14 @@ pub(crate) struct Report {
     pub(crate) has_producers: bool,
     /// The bytes per second that the sender has recently proposed.
     pub(crate) produce_rate: u64,
+    /// The sender's live peers whose disks are stalled. The receiver may not reach them.
+    pub(crate) stalled_peers: Arc<[u32]>,
 }
 
 impl Report {
     pub(crate) fn encode(&self) -> Bytes {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let mut out = Vec::with_capacity(REPORT_BYTES_MIN + size_of::<u64>());
+        let mut out = Vec::with_capacity(REPORT_BYTES_MIN + 3 * size_of::<u64>());
         out.put_u64(micros(self.sent));
         out.put_u64(micros(self.echo));
         out.put_u64(self.window_bytes as u64);
@@ -50,6 +55,10 @@ impl Report {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         out.put_u8(flag(self.is_stalled, FLAG_STALLED) | flag(self.has_producers, FLAG_PRODUCERS));
         out.put_u64(self.produce_rate);
+        out.put_u64(disk.bytes_per_second);
+        let count = u8::try_from(self.stalled_peers.len()).unwrap_or(u8::MAX);
+        out.put_u8(count);
+        (self.stalled_peers.iter().take(count.into())).for_each(|broker| out.put_u32(*broker));
         out.into()
     }
 
@@ -57,6 +66,12 @@ impl Report {
     pub(crate) fn decode(bytes: &[u8]) -> Option<Report> {
         let (required, mut optional) = bytes.split_at_checked(REPORT_BYTES_MIN)?;
         let (flags, mut bytes) = required.split_last()?;
+        let [produce_rate, bytes_per_second] =
+            [(); 2].map(|()| optional.try_get_u64().unwrap_or(0));
+        let count = optional.try_get_u8().unwrap_or(0);
+        let stalled_peers = (0..count)
+            .map_while(|_| optional.try_get_u32().ok())
+            .collect();
         Some(Report {
             sent: Duration::from_micros(bytes.get_u64()),
             echo: Duration::from_micros(bytes.get_u64()),
@@ -66,10 +81,12 @@ impl Report {
                 sync: Duration::from_micros(bytes.get_u64()),
                 latency: Duration::from_micros(bytes.get_u64()),
                 unloaded: Duration::from_micros(bytes.get_u64()),
+                bytes_per_second,
             },
             is_stalled: flags & FLAG_STALLED != 0,
             has_producers: flags & FLAG_PRODUCERS != 0,
-            produce_rate: optional.try_get_u64().unwrap_or(0),
+            produce_rate,
+            stalled_peers,
         })
     }
 }

@@ -1,5 +1,6 @@
 //! [`StallDetector`]: decides whether this broker's disk is *stalled*: hung, or for several seconds
-//! far slower than the disks of most other brokers.
+//! far slower than the disks of most other brokers. Flow control keeps the syncs of a throttled
+//! disk short, so the detector compares transfer rates as well as sync latencies.
 //!
 //! Only the broker itself decides, and its heartbeats carry the result. Disks that are equally slow
 //! are not stalled, because no other broker would serve better.
@@ -7,18 +8,22 @@
 use std::time::Duration;
 
 use super::disk::DiskTimes;
+use crate::planted_bugs;
 
 /// A shorter sync is never an outlier.
 const SLOW_SYNC: Duration = Duration::from_millis(500);
-/// A disk is much faster than another if its sync latency is below the other's divided by this
-/// value.
-const FASTER_DIVISOR: u32 = 4;
+/// A disk is much faster than another if its sync latency or its rate is better by this factor.
+const FASTER_FACTOR: u32 = 4;
 /// Outliers with a shorter gap between them count as one period.
 const GAP_MAX: Duration = Duration::from_millis(1_500);
 /// A disk is stalled after a period of outliers this long. A single sync of 5 s is not enough.
 const STALLED_AFTER: Duration = Duration::from_millis(5_000);
 /// A stalled disk has recovered after this time without an outlier.
 const RECOVERED_AFTER: Duration = Duration::from_secs(10);
+/// A low rate shows only under load, so it is remembered across the pauses between bursts.
+const RATE_RECOVERED_AFTER: Duration = Duration::from_secs(60);
+/// A disk with this write latency has a queue, so its rate is its capacity.
+const BACKLOG_LATENCY: Duration = Duration::from_millis(50);
 /// A disk is hung if one sync takes this long, whatever the other disks do.
 const HUNG_AFTER: Duration = Duration::from_secs(8);
 
@@ -29,13 +34,18 @@ impl DiskTimes {
 
     /// Whether `other` is slow, and this disk is much faster.
     pub(crate) fn is_much_faster_than(&self, other: &DiskTimes) -> bool {
-        other.sync >= SLOW_SYNC && self.sync < other.sync / FASTER_DIVISOR
+        other.sync >= SLOW_SYNC && self.sync < other.sync / FASTER_FACTOR
+    }
+
+    /// Whether this disk writes much more than `other` in the same busy time.
+    pub(crate) fn has_much_higher_rate_than(&self, other: &DiskTimes) -> bool {
+        (1..self.bytes_per_second / u64::from(FASTER_FACTOR)).contains(&other.bytes_per_second)
     }
 }
 
-/// Advances time in explicit steps, so that a process pause is not mistaken for a slow disk.
+/// Turns samples of one measure into a verdict that does not flap.
 #[derive(Debug, Default)]
-pub(crate) struct StallDetector {
+struct Outliers {
     /// Length of the current period of outliers.
     slow_for: Option<Duration>,
     /// Time since the last outlier.
@@ -43,31 +53,71 @@ pub(crate) struct StallDetector {
     is_stalled: bool,
 }
 
-impl StallDetector {
-    /// `peers` holds the disk latencies of each live peer, or `None` if a peer reports none.
-    pub(crate) fn step(&mut self, step: Duration, own: &DiskTimes, peers: &[Option<DiskTimes>]) {
-        let reported = peers.iter().flatten();
-        let faster = reported.filter(|peer| peer.is_much_faster_than(own));
+impl Outliers {
+    fn step(&mut self, step: Duration, is_outlier: bool, recovered_after: Duration) {
         self.slow_for = self.slow_for.map(|slow_for| slow_for + step);
-        if own.waiting >= SLOW_SYNC && faster.count() * 2 > peers.len() + 1 {
+        if is_outlier {
             self.healthy_for = Duration::ZERO;
             self.is_stalled |= *self.slow_for.get_or_insert_default() >= STALLED_AFTER;
         } else {
             self.healthy_for += step;
             self.slow_for.take_if(|_| self.healthy_for > GAP_MAX);
-            self.is_stalled &= self.healthy_for < RECOVERED_AFTER;
-        }
-        if own.is_hung() && self.is_stalled {
-            self.healthy_for = Duration::ZERO;
+            self.is_stalled &= self.healthy_for < recovered_after;
         }
     }
+}
 
-    /// Whether the disk is currently far slower than most other disks.
+/// Advances time in explicit steps, so that a process pause is not mistaken for a slow disk.
+#[derive(Debug, Default)]
+pub(crate) struct StallDetector {
+    syncs: Outliers,
+    rate: Outliers,
+}
+
+impl StallDetector {
+    /// `peers` holds the disk measurements of each live peer, or `None` if a peer reports none.
+    /// `producers_wait` is whether proposals wait for this disk.
+    pub(crate) fn step(
+        &mut self,
+        step: Duration,
+        own: &DiskTimes,
+        peers: &[Option<DiskTimes>],
+        producers_wait: bool,
+    ) {
+        let most_peers = |is_better: fn(&DiskTimes, &DiskTimes) -> bool| {
+            let better = peers.iter().flatten().filter(|peer| is_better(peer, own));
+            better.count() * 2 > peers.len() + 1
+        };
+        let is_slow = own.waiting >= SLOW_SYNC && most_peers(DiskTimes::is_much_faster_than);
+        self.syncs.step(step, is_slow, RECOVERED_AFTER);
+        if own.is_hung() && self.syncs.is_stalled {
+            self.syncs.healthy_for = Duration::ZERO;
+        }
+        // After the leaderships have moved, the load of a follower keeps the verdict. A disk with
+        // long syncs has a low rate too, but recovers as soon as its syncs do.
+        let is_saturated = (producers_wait || self.rate.is_stalled)
+            && own.latency >= BACKLOG_LATENCY
+            && !self.is_outlier();
+        let is_slow = is_saturated
+            && most_peers(DiskTimes::has_much_higher_rate_than)
+            && !planted_bugs::IGNORE_SLOW_DISKS.is_planted();
+        self.rate.step(step, is_slow, RATE_RECOVERED_AFTER);
+    }
+
+    /// Whether the disk currently syncs far more slowly than most other disks.
     pub(crate) fn is_outlier(&self) -> bool {
-        self.slow_for.is_some()
+        self.syncs.slow_for.is_some()
+    }
+
+    pub(crate) fn has_slow_syncs(&self) -> bool {
+        self.syncs.is_stalled
+    }
+
+    pub(crate) fn has_low_rate(&self) -> bool {
+        self.rate.is_stalled
     }
 
     pub(crate) fn is_stalled(&self) -> bool {
-        self.is_stalled
+        self.has_slow_syncs() || self.has_low_rate()
     }
 }

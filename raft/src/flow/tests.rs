@@ -96,7 +96,7 @@ fn disk(sync_ms: u64, at_ms: u64) -> DiskTimes {
 fn run(detector: &mut StallDetector, syncs_ms: [u64; 3], for_ms: u64) -> bool {
     for at_ms in (100..=for_ms).step_by(100) {
         let [own, peers @ ..] = syncs_ms.map(|sync_ms| disk(sync_ms, at_ms));
-        detector.step(TICK, &own, &peers.map(Some));
+        detector.step(TICK, &own, &peers.map(Some), false);
     }
     detector.is_stalled()
 }
@@ -119,6 +119,31 @@ fn equally_slow_disks_or_a_single_slow_sync_cause_no_stall() {
     }
     assert!(!run(detector, [60_000, 20, 20], 5_000));
     assert!(!run(detector, [20; 3], 3_000));
+}
+
+#[test]
+fn a_low_rate_stalls_a_disk_only_if_producers_wait_for_it_and_most_disks_are_much_faster() {
+    let run =
+        |detector: &mut StallDetector, rates: [u64; 3], latency_ms, producers_wait, for_ms| {
+            let [own, peers @ ..] = rates.map(|bytes_per_second| DiskTimes {
+                bytes_per_second,
+                latency: ms(latency_ms),
+                ..DiskTimes::default()
+            });
+            for _ in 0..for_ms / 100 {
+                detector.step(TICK, &own, &peers.map(Some), producers_wait);
+            }
+            detector.is_stalled()
+        };
+    let detector = &mut StallDetector::default();
+    assert!(!run(detector, [400, 6_000, 6_000], 100, false, 30_000));
+    for rates in [[400, 1_500, 1_500], [400, 6_000, 400], [400, 0, 0]] {
+        assert!(!run(detector, rates, 100, true, 30_000), "{rates:?}");
+    }
+    assert!(run(detector, [400, 6_000, 6_000], 100, true, 5_500));
+    assert!(run(detector, [400, 6_000, 6_000], 100, false, 90_000));
+    assert!(run(detector, [400, 6_000, 6_000], 5, false, 59_000));
+    assert!(!run(detector, [400, 6_000, 6_000], 5, false, 2_000));
 }
 
 /// Returns a node that has received `report` from peer 2.
@@ -164,19 +189,25 @@ fn the_report_encoding_is_fixed_and_ignores_trailing_bytes() {
             sync: us(5),
             latency: us(6),
             unloaded: us(7),
+            bytes_per_second: 9,
         },
         is_stalled: true,
         has_producers: true,
         produce_rate: 8,
+        stalled_peers: [10].into(),
     };
     let required = (1..=7).flat_map(u64::to_be_bytes).chain([3]);
-    let bytes: Vec<u8> = required.chain(8_u64.to_be_bytes()).chain([99]).collect();
-    assert_eq!(report.encode(), bytes[..65]);
-    assert_eq!(Report::decode(&bytes), Some(report));
-    let without_rate = Report {
-        produce_rate: 0,
-        ..report
-    };
+    let bytes: Vec<u8> = required
+        .chain((8..=9).flat_map(u64::to_be_bytes))
+        .chain([1, 0, 0, 0, 10, 99])
+        .collect();
+    assert_eq!(report.encode(), bytes[..78]);
+    assert_eq!(Report::decode(&bytes), Some(report.clone()));
+    let mut without_rate = report;
+    without_rate.stalled_peers = [].into();
+    without_rate.disk.bytes_per_second = 0;
+    assert_eq!(Report::decode(&bytes[..65]), Some(without_rate.clone()));
+    without_rate.produce_rate = 0;
     assert_eq!(Report::decode(&bytes[..57]), Some(without_rate));
     assert_eq!(Report::decode(&bytes[..56]), None);
 }

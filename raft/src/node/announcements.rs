@@ -93,15 +93,14 @@ impl NodeInner {
             incarnation: leaderships.incarnation,
         };
         self.leaders.learn(leader, &leaderships.groups);
-        // openraft reports no change while it is parked or cannot store the new term.
+        // openraft reports no change while it is parked, cannot store the new term, or does not
+        // reach the new leader.
         let is_stalled = self.flow.is_stalled(self.replica.broker);
         for (id, term) in &leaderships.groups {
             let Some(group) = self.group(GroupId(*id)) else {
                 continue;
             };
-            let is_deposed = group.raft.instance.is_parked()
-                && group.raft.leading_term().is_some_and(|own| own < *term);
-            if is_stalled || is_deposed {
+            if is_stalled || group.raft.leading_term().is_some_and(|own| own < *term) {
                 group.step(Event::Changed);
             }
         }

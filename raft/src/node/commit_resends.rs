@@ -39,10 +39,9 @@ pub(crate) async fn resend_commits(node: &Arc<NodeInner>) {
         else {
             continue;
         };
-        let is_parked = group.raft.instance.is_parked();
-        if is_parked && node.flow.is_stalled(broker) {
+        if node.flow.is_stalled(broker) {
             node.resyncs.unacknowledged().insert((id, broker));
-        } else if is_parked {
+        } else if group.raft.instance.is_parked() {
             parked.entry(broker).or_default().push((id, follower));
         } else if group.raft.view().voters.contains(&follower) {
             node.resyncs.unacknowledged().insert((id, broker));
@@ -93,7 +92,10 @@ async fn notify(node: &NodeInner, group: GroupId, follower: ReplicaId) -> bool {
     let Some(leader) = node.group(group) else {
         return true;
     };
-    let reply = leader.parked_notices().send(follower, NOTICE_TIMEOUT).await;
+    let reply = match leader.raft.instance.parked_notice() {
+        Some(notice) => leader.notify(follower, notice, NOTICE_TIMEOUT).await,
+        None => None,
+    };
     match reply {
         Some(AppendReply::Stored(_)) => return true,
         Some(AppendReply::Conflict(_) | AppendReply::HigherVote(_)) => {

@@ -131,6 +131,16 @@ impl Elections {
         );
     }
 
+    /// Makes a scheduled check urgent. If it was not urgent before, it moves to `turn`.
+    pub(crate) fn hasten(&self, group: GroupId, turn: Option<Instant>) {
+        let mut schedule = self.schedule();
+        if let Some(&(at, Urgency::Parked)) = schedule.due_at.get(&group) {
+            schedule.set(group, turn.unwrap_or(at), Urgency::Active);
+            drop(schedule);
+            self.wake.notify_one();
+        }
+    }
+
     /// Schedules a check for `at`. A scheduled check only becomes earlier or more urgent.
     pub(crate) fn check_at(&self, group: GroupId, at: Instant, urgency: Urgency) {
         let mut schedule = self.schedule();

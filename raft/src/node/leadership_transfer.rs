@@ -161,10 +161,14 @@ pub(crate) async fn stepped_down(group: &ReplicaInner) {
     }
 }
 
-/// Whether a broker should not lead a group because its disk is stalled or full. A full disk
-/// affects only groups with records; the other groups still accept writes.
+/// Whether a broker should not lead a group because its disk is stalled or full, or because it is
+/// cut off. A full disk affects only groups with records; the other groups still accept writes.
 pub(crate) fn is_avoided(node: &NodeInner, group: &ReplicaInner, broker: u32) -> bool {
-    node.flow.is_stalled(broker) || (group.purged_by_owner && node.disk_states.lacks_space(broker))
+    let voters = group.network.voters.load();
+    let mut on_broker = voters.iter().filter(|it| it.broker == broker);
+    node.flow.is_stalled(broker)
+        || (group.purged_by_owner && node.disk_states.lacks_space(broker))
+        || on_broker.any(|voter| group.is_cut_off(*voter, &voters))
 }
 
 /// The live voter with the longest log. A voter that lacks disk space is skipped if another voter

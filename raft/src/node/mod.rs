@@ -14,5 +14,6 @@ pub(crate) mod parker;
 pub(crate) mod parking;
 pub(crate) mod raft_node;
 pub(crate) mod resyncs;
-pub(crate) mod stalled_disks;
 pub(crate) mod state;
+pub(crate) mod unfit_leaders;
+pub(crate) mod wanted_leaders;

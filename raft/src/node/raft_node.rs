@@ -34,8 +34,11 @@ use crate::node::leadership_transfer::{
 use crate::node::lifecycle::{self, DataAfterClose, GroupSpec, OpenWith, stop};
 use crate::node::parker::run_parker;
 use crate::node::parking::ParkingPolicy;
-use crate::node::stalled_disks::run_stalled_disks;
 use crate::node::state::{NodeInner, Service, run_elections, run_purges};
+use crate::node::unfit_leaders::run_unfit_leaders;
+use crate::node::wanted_leaders::{
+    self, WANTED_LEADERS_SERVICE, WantedLeaders, run_wanted_leaders,
+};
 use crate::replica::group::Group;
 use crate::replica::handle::Replica;
 use crate::replication::divergence::{Divergence, HistoryComparison};
@@ -44,7 +47,9 @@ use crate::replication::messages::{self, kind};
 use crate::replication::peer_requests::Receiver;
 use crate::transport::secured::Security;
 use crate::transport::sockets::TcpListener;
-use crate::transport::{Message, PeerStatus, Rejected, Transport, TransportConfig, TransportError};
+use crate::transport::{
+    LinkFault, Message, PeerStatus, Rejected, Transport, TransportConfig, TransportError,
+};
 use crate::types::{Leadership, Levels, ReplicaId};
 
 /// Settings of a node.
@@ -158,14 +163,14 @@ impl RaftNode {
                 resyncs: Arc::default(),
                 up_since: Mutex::default(),
                 parking: Arc::default(),
+                wanted_leaders: WantedLeaders::default(),
             }
         });
-        let history_service = history_requests::service(Arc::downgrade(&inner));
-        inner
-            .services
-            .write()
-            .unpoisoned()
-            .insert(HISTORY_SERVICE, history_service);
+        let node = || Arc::downgrade(&inner);
+        inner.services.write().unpoisoned().extend([
+            (HISTORY_SERVICE, history_requests::service(node())),
+            (WANTED_LEADERS_SERVICE, wanted_leaders::service(node())),
+        ]);
         inner.transport.start(config.listener)?;
         let mut tasks = JoinSet::new();
         tasks.spawn(run_elections(inner.clone()));
@@ -175,7 +180,8 @@ impl RaftNode {
         tasks.spawn(run_balance(inner.clone()));
         tasks.spawn(run_nudges(inner.clone()));
         tasks.spawn(run_parker(inner.clone()));
-        tasks.spawn(run_stalled_disks(
+        tasks.spawn(run_wanted_leaders(inner.clone()));
+        tasks.spawn(run_unfit_leaders(
             inner.clone(),
             store_path.unwrap_or_default(),
         ));
@@ -309,6 +315,16 @@ impl RaftNode {
         self.inner.leadership(group)
     }
 
+    /// Like [`RaftNode::leadership`], for a caller that cannot continue without the leader. A group
+    /// without a leader then holds its election ahead of the idle groups.
+    pub fn need_leader(&self, group: GroupId) -> Option<Leadership> {
+        let known = self.leadership(group);
+        if known.is_none() {
+            self.inner.wanted_leaders.add(group);
+        }
+        known
+    }
+
     /// Waits until a leader of the group is known.
     pub async fn wait_for_leader(&self, group: GroupId) {
         self.wait_for_leadership(group, |_| true).await;
@@ -325,7 +341,7 @@ impl RaftNode {
         let mut peers = self.watch_peers();
         loop {
             if self
-                .leadership(group)
+                .need_leader(group)
                 .is_some_and(|known| is_wanted(&known))
             {
                 return;
@@ -346,6 +362,16 @@ impl RaftNode {
     /// Status of all known brokers, including this broker.
     pub fn peers(&self) -> Vec<PeerStatus> {
         self.inner.transport.peers()
+    }
+
+    /// Whether a broker is this broker, or has working connections to it.
+    pub fn is_alive(&self, broker: u32) -> bool {
+        self.inner.transport.is_alive(broker)
+    }
+
+    /// The brokers that count as down on this node because of the network.
+    pub fn link_faults(&self) -> Vec<(u32, LinkFault)> {
+        self.inner.transport.link_faults()
     }
 
     /// Bytes queued for each of the other brokers.
@@ -462,7 +488,7 @@ impl RaftNode {
         (self.inner.disk_states).set(self.inner.replica.broker, states);
     }
 
-    /// Whether a broker is kept from leading a group by a full or stalled disk.
+    /// Whether a broker is kept from leading a group by its disk or its links.
     pub fn avoids_leadership_on(&self, group: GroupId, broker: u32) -> bool {
         match self.inner.group(group) {
             Some(group) => is_avoided(&self.inner, &group, broker),
@@ -490,11 +516,18 @@ impl RaftNode {
         self.inner.parking.bytes()
     }
 
-    /// The duration of the current or last sync, while this node's disk is stalled: hung, or far
-    /// slower than the disks of most peers.
+    /// The duration of the current or last sync, while this node's disk is hung or syncs far more
+    /// slowly than the disks of most peers.
     pub fn disk_stall(&self) -> Option<Duration> {
-        let is_stalled = self.is_disk_stalled(self.inner.replica.broker);
-        is_stalled.then(|| self.inner.flow.disk.times().sync)
+        let flow = &self.inner.flow;
+        flow.has_slow_syncs().then(|| flow.disk.times().sync)
+    }
+
+    /// The bytes per second that this node's disk writes, while that is too little for its
+    /// producers and far less than the disks of most peers write.
+    pub fn slow_disk_rate(&self) -> Option<u64> {
+        let flow = &self.inner.flow;
+        (flow.has_low_rate()).then(|| flow.disk.times().bytes_per_second)
     }
 
     /// Whether a live broker reports that its disk is stalled.

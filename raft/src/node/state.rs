@@ -25,6 +25,7 @@ use crate::node::election_schedule::Elections;
 use crate::node::leaders::Leaders;
 use crate::node::parking::Parking;
 use crate::node::resyncs::Resyncs;
+use crate::node::wanted_leaders::WantedLeaders;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
 use crate::replication::divergence::NodeHistories;
@@ -61,6 +62,7 @@ pub(crate) struct NodeInner {
     /// The time at which each node's current process came up.
     pub(crate) up_since: Mutex<HashMap<ReplicaId, Instant>>,
     pub(crate) parking: Arc<Parking>,
+    pub(crate) wanted_leaders: WantedLeaders,
 }
 
 impl NodeInner {

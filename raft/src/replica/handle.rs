@@ -106,8 +106,24 @@ impl Replica {
         self.inner.raft.instance.is_parked()
     }
 
-    /// Records that a client waits for a leader or for followers to catch up. A parked replica is
-    /// then woken ahead of other parked replicas.
+    /// Returns whether a majority confirms that this replica still leads. It has then applied every
+    /// command that was acknowledged before the call. Unlike a read barrier, this does not wait for
+    /// commands in progress, and does not keep any replica from being parked.
+    pub async fn is_still_leader(&self, timeout: Duration) -> bool {
+        let Some(term) = self.ready_term() else {
+            return false;
+        };
+        let is_confirmed = self.inner.check_term(term, timeout).await;
+        if !is_confirmed {
+            // openraft steps down if it has been replaced.
+            let inner = self.inner.clone();
+            tokio::spawn(async move { inner.reconfirm_quorum().await });
+        }
+        is_confirmed
+    }
+
+    /// Records that a client waits for followers to catch up. A parked leader is then woken ahead
+    /// of other parked replicas.
     pub fn prioritize(&self) {
         self.inner.prioritize();
     }

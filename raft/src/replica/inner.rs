@@ -20,12 +20,12 @@ use crate::machine::apply::Progress;
 use crate::node::clock::Clock;
 use crate::node::election_schedule::{Elections, Urgency};
 use crate::node::leaders::Leaders;
+use crate::planted_bugs;
 use crate::replica::leadership::{Action, Event, GroupView, LEASE};
 use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replication::divergence::ReplicaHistory;
 use crate::replication::network::Network;
-use crate::replication::parked_notices::ParkedNotices;
 use crate::runtime::Tasks;
 use crate::transport::Transport;
 use crate::types::{Leadership, ProposeError, ReplicaId};
@@ -99,11 +99,9 @@ impl ReplicaInner {
     fn view(&self, placement: &[ReplicaId]) -> GroupView {
         let mut raft = self.raft.view();
         let announced = self.leaders.get(self.id);
-        // openraft learns of a higher term only if it runs and can store the term.
-        let is_deposed = raft.leads
-            && announced.is_some_and(|announced| announced.term > raft.term)
-            && (self.network.flow.is_stalled(self.replica.broker)
-                || self.raft.instance.is_parked());
+        // openraft learns of a higher term only if it runs, can store the term and reaches a
+        // replica that has it.
+        let is_deposed = raft.leads && announced.is_some_and(|it| it.term > raft.term);
         if is_deposed {
             (raft.leader, raft.leads) = (None, false);
         }
@@ -143,7 +141,7 @@ impl ReplicaInner {
         }
     }
 
-    /// Whether the replica's disk is stalled, and a majority of the voters has much faster disks.
+    /// Whether another voter would lead better, because of the replica's disk or its links.
     pub(crate) fn is_unfit(&self, replica: ReplicaId, voters: &[ReplicaId]) -> bool {
         let flow = &self.network.flow;
         let faster = voters.iter().filter(|voter| {
@@ -151,6 +149,24 @@ impl ReplicaInner {
                 && self.transport.is_replica_alive(**voter)
         });
         flow.is_stalled(replica.broker) && faster.count() > voters.len() / 2
+            || self.is_cut_off(replica, voters)
+    }
+
+    /// Whether the replica is alive but reaches no majority with sound disks, while another voter
+    /// does. The replica could not commit as the leader, although its heartbeats arrive.
+    pub(crate) fn is_cut_off(&self, replica: ReplicaId, voters: &[ReplicaId]) -> bool {
+        let (transport, flow) = (&self.transport, &self.network.flow);
+        let can_commit = |leader: ReplicaId| {
+            let stores = |it: &&ReplicaId| {
+                transport.reaches(leader, **it) && !flow.is_stalled_for(it.broker, leader.broker)
+            };
+            voters.iter().filter(stores).count() > voters.len() / 2
+        };
+        transport.is_partially_connected()
+            && !planted_bugs::KEEP_CUT_OFF_LEADERS.is_planted()
+            && transport.is_replica_alive(replica)
+            && !can_commit(replica)
+            && voters.iter().copied().any(can_commit)
     }
 
     /// How long one step of an election or a transfer may take, at the voters' measured latency.
@@ -217,25 +233,21 @@ impl ReplicaInner {
         let is_parked = self.raft.instance.is_parked();
         if self.raft.leading_term().is_none() {
             if self.elections.is_scheduled(self.id) {
-                if is_parked {
-                    self.step(Event::LeaderStalled);
-                }
-                // A woken replica keeps its election backoff, but its leader check may still be
-                // queued at low priority.
-                self.elections.check_soon(self.id);
+                // Overdue replicas take turns again, or they would split the vote. A woken replica
+                // keeps its election backoff.
+                let actions = is_parked.then(|| self.step(Event::LeaderStalled));
+                let turn = actions
+                    .into_iter()
+                    .flatten()
+                    .find_map(|action| match action {
+                        Action::CheckAt(at) => Some(at),
+                        _ => None,
+                    });
+                self.elections.hasten(self.id, turn);
             }
         } else if is_parked && (self.raft.slowest_follower(|it| self.can_store(it))).is_some() {
             let instance = self.raft.instance.clone();
             tokio::spawn(async move { instance.wake().await });
-        }
-    }
-
-    pub(crate) fn parked_notices(&self) -> ParkedNotices<'_> {
-        ParkedNotices {
-            group: self.id,
-            replica: self.replica,
-            raft: &self.raft,
-            transport: &self.transport,
         }
     }
 
@@ -343,7 +355,8 @@ impl ReplicaInner {
         let Some(term) = self.raft.leading_term() else {
             return Some(false);
         };
-        if self.parked_notices().confirm(term, wait).await {
+        // A parked leader has applied its whole log.
+        if self.raft.instance.is_parked() && self.check_term(term, wait).await {
             return Some(true);
         }
         self.raft.check_quorum(wait).await

@@ -295,12 +295,16 @@ impl InstanceCell {
     }
 
     /// The running instance, if there is one. The replica is not parked while the result is held.
+    pub(crate) fn peek(&self) -> Option<Arc<Instance>> {
+        match &*self.slot.borrow() {
+            Slot::Running(instance) => Some(instance.clone()),
+            Slot::Parked(_) => None,
+        }
+    }
+
+    /// Like [`InstanceCell::peek`], and restarts the idle timeout.
     pub(crate) fn running(&self) -> Option<Arc<Instance>> {
-        let Slot::Running(instance) = &*self.slot.borrow() else {
-            return None;
-        };
-        instance.is_used.store(true, Ordering::Relaxed);
-        Some(instance.clone())
+        (self.peek()).inspect(|instance| instance.is_used.store(true, Ordering::Relaxed))
     }
 
     /// Like [`InstanceCell::running`], but wakes a parked replica. Returns `None` if the replica

@@ -229,10 +229,13 @@ impl OpenraftGroup {
             .await;
     }
 
-    /// Sends the commit index to all replicas again.
+    /// Sends the commit index to all replicas again, unless this replica is parked. A follower that
+    /// never responds must not keep its leader from being parked, so this does not count as use.
     pub(crate) async fn resend_commit(&self) {
-        self.request(async |core| core.trigger().heartbeat().await)
-            .await;
+        if let Some(core) = self.instance.peek() {
+            // An error means that the replica is closing.
+            drop(core.trigger().heartbeat().await);
+        }
     }
 
     /// Makes the checkpoint at the purge boundary the group's snapshot, and purges up to it.

@@ -30,6 +30,7 @@ use crate::replication::messages::{self, Append, AppendReply};
 use crate::replication::network::{Client, Purpose, backoff_after, malformed, unreachable};
 use crate::replication::notices;
 use crate::replication::search::Search;
+use crate::replication::term_checks::term_check;
 use crate::transport::{Message, TransportError};
 
 /// An append is sent again if it has no response after this time. A lost connection fails it at
@@ -141,6 +142,28 @@ impl Client {
         }
     }
 
+    /// Waits until entries may be read for the follower. After a failure, its replica must first
+    /// respond, because a starting broker drops the appends of replicas that it has not opened.
+    async fn prepare(&self) -> Result<(), RPCError<Types>> {
+        let has_failed = self.follower.lock().unpoisoned().failures > 0;
+        self.wait_for_follower().await;
+        let leadership = self.network.log.stored_leadership();
+        if let Some(own) = leadership.filter(|it| has_failed && it.leader == self.network.replica) {
+            let response = self.send(term_check(own), None).await.await;
+            if response.is_err() {
+                self.count(&response);
+            }
+            // If the follower has a higher vote, the first append finds that out too.
+            drop(response?);
+        }
+        Ok(())
+    }
+
+    fn count(&self, reply: &Reply) {
+        let failures = &mut self.follower.lock().unpoisoned().failures;
+        *failures = reply.as_ref().map_or(failures.saturating_add(1), |_| 0);
+    }
+
     /// Responds to openraft's probe with the follower's log end. A lagging follower needs two
     /// calls: the first returns the conflict, and the second returns the last matching entry.
     async fn search(&self) -> Reply {
@@ -197,10 +220,7 @@ impl Client {
             let has_entries = !append.entries.is_empty();
             self.send(append, has_entries.then(|| sending.take_credit()).flatten())
         });
-        responses(sent).chain(searched).inspect(move |reply| {
-            let failures = &mut self.follower.lock().unpoisoned().failures;
-            *failures = reply.as_ref().map_or(failures.saturating_add(1), |_| 0);
-        })
+        (responses(sent).chain(searched)).inspect(move |reply| self.count(reply))
     }
 
     fn replicate<S>(&self, requests: S) -> BoxStream<'_, Reply>
@@ -214,7 +234,10 @@ impl Client {
         let interrupted = stream::once(ready(registration.handle()))
             .filter(|handle| ready(handle.is_aborted()))
             .map(|_| Err(stopped("the stream was interrupted")));
-        let replies = self.wait_for_follower().map(|()| self.pipeline(requests));
+        let replies = self.prepare().map(|prepared| match prepared {
+            Ok(()) => self.pipeline(requests).left_stream(),
+            Err(error) => stream::once(ready(Err(error))).right_stream(),
+        });
         Box::pin(Abortable::new(replies.flatten_stream(), registration).chain(interrupted))
     }
 }

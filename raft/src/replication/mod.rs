@@ -9,7 +9,6 @@ pub(crate) mod history_requests;
 pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod notices;
-pub(crate) mod parked_notices;
 #[cfg(test)]
 mod parking_tests;
 pub(crate) mod peer_requests;
@@ -19,3 +18,4 @@ pub(crate) mod replay;
 mod search;
 pub(crate) mod snapshot_pieces;
 pub(crate) mod streams;
+pub(crate) mod term_checks;

@@ -76,6 +76,9 @@ impl Receiver {
         };
         // Brokers before 0.5.0 may send a commit index from a later term.
         messages::drop_foreign_commit(&mut append);
+        if group.accepts_term_check(&append) {
+            return reply.send(append_reply(Ok(None)));
+        }
         if !append.entries.is_empty() && !admission::admits(node, group, from, &append) {
             return;
         }

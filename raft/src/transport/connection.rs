@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use tokio::io::{AsyncRead, AsyncWrite, split};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::frames::{Frame, FrameType, WireError};
@@ -123,11 +124,13 @@ async fn run_outgoing_split(
     hello: Hello,
 ) {
     let (identity, cluster_id) = (hello.identity, hello.cluster_id);
+    let connected = Instant::now();
     let link = Arc::new(Outgoing {
         identity,
         cluster_id,
         is_secured,
         received_ms: shared.now_ms().into(),
+        is_proven: false.into(),
         outbox: Outbox::default(),
         pending: Pending::new(),
     });
@@ -166,7 +169,12 @@ async fn run_outgoing_split(
                 FrameType::Refused => {
                     link.pending.resolve(frame.id, Err(TransportError::Refused));
                 }
-                FrameType::Heartbeat => take_heartbeat(shared, peer, identity, &frame)?,
+                FrameType::Heartbeat => {
+                    take_heartbeat(shared, peer, identity, &frame)?;
+                    if !link.is_proven.swap(true, Ordering::AcqRel) {
+                        shared.recheck.notify_one();
+                    }
+                }
                 other => return Err(WireError::WrongSide(other)),
             }
         }
@@ -178,6 +186,9 @@ async fn run_outgoing_split(
         () = link.outbox.closed() => Ok(()),
     };
     log_end(identity, end);
+    if !link.is_proven.load(Ordering::Acquire) && connected.elapsed() >= shared.config.dead_after {
+        peer.on_probe_lost(shared.now_ms());
+    }
     drop(attached);
     shared.recheck.notify_one();
 }
@@ -245,6 +256,8 @@ async fn run_incoming_split(
         received_ms: shared.now_ms().into(),
         outbox: outbox.clone(),
     });
+    // The peer waits for this heartbeat before it considers this node alive.
+    outbox.push_heartbeat(shared.heartbeat_to(peer.broker, shared.reached()));
     peer.on_handshake(hello.address, hello.levels);
     let epoch = peer.attach_incoming(&link, shared.now_ms());
     let attached = AttachedIncoming(peer, link.clone());

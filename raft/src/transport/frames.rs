@@ -12,6 +12,7 @@
 //! `incarnation u64 | sync age u64 (ms) | wall clock i64 (ms since 1970)`, followed by
 //! `broker u32 | directory u128 | incarnation u64` for each broker that the sender reaches. Its
 //! payload is optional (`crate::flow`). A broker that sends it has heartbeats on both connections.
+//! The payload of the first heartbeat on a connection, and of some later ones, is padded with zeros.
 //!
 //! Tags are never reused. A change of the layout increments [`super::handshake::PROTOCOL_VERSION`].
 
@@ -21,7 +22,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::Message;
 use super::handshake::Identity;
-use crate::limits::FRAME_BYTES_MAX;
+use crate::limits::{FRAME_BYTES_MAX, LINK_PROBE_BYTES};
 use crate::types::ReplicaId;
 
 /// Bytes of the length field.
@@ -75,6 +76,17 @@ pub(crate) struct Heartbeat {
     pub(crate) reaches: Arc<[Identity]>,
     /// See [`super::Inbound::report_to`].
     pub(crate) report: Bytes,
+}
+
+impl Heartbeat {
+    /// Extends the report with zeros, so that a link that loses large packets cannot deliver it.
+    pub(crate) fn pad(&mut self) {
+        if (1..LINK_PROBE_BYTES).contains(&self.report.len()) {
+            let mut report = self.report.to_vec();
+            report.resize(LINK_PROBE_BYTES, 0);
+            self.report = report.into();
+        }
+    }
 }
 
 /// Why the bytes from a peer are rejected.

@@ -1,7 +1,7 @@
 //! The sending handles of the two connections between a pair of nodes.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use super::frames::{Frame, FrameType};
@@ -19,6 +19,8 @@ pub(crate) struct Outgoing {
     pub(crate) is_secured: bool,
     /// When bytes last arrived on this connection.
     pub(crate) received_ms: AtomicU64,
+    /// Whether a heartbeat has arrived, which proves that large frames pass in both directions.
+    pub(crate) is_proven: AtomicBool,
     pub(crate) outbox: Outbox,
     pub(crate) pending: Pending,
 }

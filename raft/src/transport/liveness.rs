@@ -6,13 +6,18 @@
 //! node is *down* here, since nothing can be sent to it, but it is still *present*.
 //!
 //! Each connection also has to prove its own liveness, because a firewall or a route can stall one
-//! of the two. A silent connection is closed and dialed again.
+//! of the two. A silent connection is closed and dialed again. Its first heartbeat in each
+//! direction is large, so a connection that loses large packets never comes into use.
+//!
+//! A peer is alive only while both connections work. Each node sends its requests on the connection
+//! that it dialed, so heartbeats on the other one do not show that the two can replicate.
 //!
 //! Missed heartbeats count only while this node itself runs on time. After a local stall, peers get
 //! extra time before they are declared down.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
@@ -23,17 +28,22 @@ use super::handshake::Identity;
 use super::peer::{LivenessState, Peer};
 use super::{PeerEvent, Shared};
 use crate::node::clock::wall_clock_us;
+use crate::planted_bugs;
 
 /// This node counts as stalled if the liveness task wakes at least this late.
 const STALL_MIN: Duration = Duration::from_millis(300);
-/// A peer that sends traffic but cannot be reached is reported as up after this time.
-const UNREACHED_MS_MAX: u64 = 300;
+/// Connectivity is partial once the brokers' views have differed for this long. They also differ
+/// briefly whenever a broker starts or stops.
+const PARTIAL_AFTER: Duration = Duration::from_millis(500);
 /// Every Nth heartbeat is also sent on the connection that the peer dialed.
 const INCOMING_ROUNDS: u64 = 3;
 
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut reported: HashMap<u32, Identity> = HashMap::new();
     let mut known_disconnected: HashSet<(u32, Identity)> = HashSet::new();
+    // When each peer last had both connections.
+    let mut connected_ms: HashMap<u32, u64> = HashMap::new();
+    let mut complete_at = Instant::now();
     let mut grace_until = shared.now_ms();
     let (mut due, mut round) = (Instant::now(), 0u64);
     loop {
@@ -65,6 +75,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         // A peer may have been forgotten just as it reconnected.
         for (broker, before) in reported.extract_if(|broker, _| !peers.contains_key(broker)) {
             let peer = Some(before.replica);
+            connected_ms.remove(&broker);
             changes.push(PeerEvent::Down { broker, peer });
         }
         for peer in peers.values() {
@@ -73,7 +84,11 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 continue;
             };
             let before = reported.get(&peer.broker).copied();
-            let event = detect_change(&shared, peer, state, before, in_grace_period);
+            if state.is_connected {
+                connected_ms.insert(peer.broker, shared.now_ms());
+            }
+            let connected_ms = connected_ms.get(&peer.broker).copied().unwrap_or(0);
+            let event = detect_change(&shared, peer, state, before, connected_ms, in_grace_period);
             match event {
                 None => continue,
                 Some(PeerEvent::Down { .. }) => {
@@ -98,6 +113,14 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         for (peer, _) in disconnected.difference(&known_disconnected) {
             shared.inbound.on_resync_needed(*peer);
         }
+        let dead_after_ms = shared.config.dead_after.as_millis() as u64;
+        (peers.values()).for_each(|peer| peer.diagnose_link(shared.now_ms(), dead_after_ms));
+        let is_seen_alike = |peer: &Arc<Peer>| peer.is_alive() || peer.present().is_none();
+        if disconnected.is_empty() && peers.values().all(is_seen_alike) {
+            complete_at = Instant::now();
+        }
+        let is_partial = complete_at.elapsed() >= PARTIAL_AFTER;
+        shared.is_partial.store(is_partial, Ordering::Relaxed);
         known_disconnected = disconnected;
     }
 }
@@ -106,25 +129,30 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 fn detect_change(
     shared: &Shared,
     peer: &Peer,
-    state: LivenessState,
+    mut state: LivenessState,
     before: Option<Identity>,
+    connected_ms: u64,
     in_grace_period: bool,
 ) -> Option<PeerEvent> {
     let now_ms = shared.now_ms();
     let silent_ms = now_ms.saturating_sub(state.received_ms);
-    let has_traffic =
-        state.received_ms > 0 && silent_ms < shared.config.dead_after.as_millis() as u64;
-    let reachable =
-        state.can_send || now_ms.saturating_sub(state.first_handshake_ms) >= UNREACHED_MS_MAX;
+    let dead_after_ms = shared.config.dead_after.as_millis() as u64;
+    let has_traffic = state.received_ms > 0 && silent_ms < dead_after_ms;
+    // A connection that was closed has this long to be dialed again.
+    let mut works = has_traffic && now_ms.saturating_sub(connected_ms) < dead_after_ms;
     let Identity {
         replica,
         incarnation,
     } = state.identity;
+    if planted_bugs::TRUST_HEARTBEATS.is_planted() {
+        (state.is_connected, works) = (true, has_traffic);
+    }
     match before {
-        Some(before) if state.has_exited || !(has_traffic || in_grace_period) => {
+        Some(before) if state.has_exited || !(works || in_grace_period) => {
             warn!(
                 broker = peer.broker,
                 silent_ms,
+                is_connected = state.is_connected,
                 has_exited = state.has_exited,
                 "peer is down"
             );
@@ -133,14 +161,14 @@ fn detect_change(
                 peer: Some(before.replica),
             })
         }
-        Some(before) if before != state.identity && reachable => {
+        Some(before) if before != state.identity && state.is_connected => {
             info!(peer = %replica, incarnation, "peer has restarted");
             Some(PeerEvent::Restarted {
                 peer: replica,
                 incarnation,
             })
         }
-        None if has_traffic && reachable && !state.has_exited => {
+        None if has_traffic && state.is_connected && !state.has_exited => {
             info!(peer = %replica, incarnation, "peer is up");
             Some(PeerEvent::Up {
                 peer: replica,

@@ -19,6 +19,7 @@ pub(crate) mod frames;
 pub(crate) mod handshake;
 mod known_peers;
 mod link;
+mod link_faults;
 mod liveness;
 mod outbox;
 mod peer;
@@ -31,7 +32,7 @@ mod tests;
 
 use std::collections::HashMap;
 use std::future::{Future, poll_fn};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -58,6 +59,7 @@ use crate::runtime::scheduler::Scheduler;
 use crate::types::{Levels, ReplicaId};
 
 pub use self::connection::ReplySender;
+pub use self::link_faults::LinkFault;
 pub use self::peer::{PeerStatus, Rejected};
 
 /// Smallest kind of a bulk message. Smaller kinds are control messages, which overtake queued bulk
@@ -182,6 +184,8 @@ struct Shared {
     cluster_id: Mutex<Option<u128>>,
     /// The cluster's feature level; 0 until it is known.
     level: AtomicU16,
+    /// Whether some live brokers reach a broker that others do not reach.
+    is_partial: AtomicBool,
     started: Instant,
     clock: Arc<Clock>,
     scheduler: Arc<Scheduler>,
@@ -209,6 +213,7 @@ impl Transport {
             cluster_id: Mutex::new(config.cluster_id),
             config,
             level: AtomicU16::new(0),
+            is_partial: AtomicBool::new(false),
             started: Instant::now(),
             clock: Arc::new(Clock::new()),
             scheduler: Scheduler::new(),
@@ -415,6 +420,31 @@ impl Transport {
     /// Returns the pairs of live peers in which the first peer cannot reach the second.
     pub(crate) fn disconnected_pairs(&self) -> Vec<(u32, Identity)> {
         self.shared.disconnected_pairs()
+    }
+
+    /// Whether some live brokers reach a broker that others do not reach.
+    pub(crate) fn is_partially_connected(&self) -> bool {
+        self.shared.is_partial.load(Ordering::Relaxed)
+    }
+
+    /// Whether the broker of `from` is alive, and last reported that it reaches the broker of `to`.
+    pub(crate) fn reaches(&self, from: ReplicaId, to: ReplicaId) -> bool {
+        let is_reported = |peer: Arc<Peer>| peer.reaches().iter().any(|it| to.is_on(it.replica));
+        self.is_replica_alive(from)
+            && match self.shared.peer(from.broker) {
+                _ if from == to => true,
+                Some(peer) => is_reported(peer),
+                None => self.is_replica_alive(to),
+            }
+    }
+
+    /// The brokers that count as down because of the network, in the order of their ids.
+    pub fn link_faults(&self) -> Vec<(u32, LinkFault)> {
+        let (peers, now_ms) = (self.shared.peers.load(), self.shared.now_ms());
+        let fault = |peer: &Arc<Peer>| Some((peer.broker, peer.link_fault(now_ms)?));
+        let mut faults: Vec<_> = peers.values().filter_map(fault).collect();
+        faults.sort_unstable_by_key(|(broker, _)| *broker);
+        faults
     }
 
     /// This node's data directory; `None` in simulations.

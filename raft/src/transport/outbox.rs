@@ -22,9 +22,14 @@ use crate::limits::{
     WRITE_BATCH_FRAMES_MAX, WRITE_COPY_BYTES_MAX, WRITE_SLICES_MAX,
 };
 
+/// The first heartbeat is padded, and then one in this many. An idle link that begins to lose large
+/// packets is therefore noticed before a failover needs it.
+const HEARTBEATS_PER_PROBE: u64 = 30;
+
 #[derive(Default)]
 struct Queues {
     heartbeat: Option<Heartbeat>,
+    heartbeats_sent: u64,
     control: VecDeque<Frame>,
     bulk: VecDeque<Frame>,
     bytes: usize,
@@ -154,7 +159,11 @@ impl Outbox {
     fn take_batch(&self, batch: &mut Vec<Frame>) -> usize {
         let mut queues = lock(&self.queues);
         let mut bytes = 0;
-        if let Some(heartbeat) = queues.heartbeat.take() {
+        if let Some(mut heartbeat) = queues.heartbeat.take() {
+            if queues.heartbeats_sent.is_multiple_of(HEARTBEATS_PER_PROBE) {
+                heartbeat.pad();
+            }
+            queues.heartbeats_sent += 1;
             batch.push(Frame::heartbeat(&heartbeat));
         }
         while bytes < WRITE_BATCH_BYTES && batch.len() < WRITE_BATCH_FRAMES_MAX {

@@ -16,10 +16,14 @@ use super::addresses::Addresses;
 use super::frames::Heartbeat;
 use super::handshake::Identity;
 use super::link::{Incoming, Outgoing};
+use super::link_faults::{FaultPeriod, LinkFault};
 use super::lock;
 use crate::limits::OUTBOX_BYTES_MAX;
 use crate::node::clock::Clock;
 use crate::types::{Levels, ReplicaId};
+
+/// A lost first heartbeat explains a link's fault for this many liveness timeouts.
+const PROBE_LOSS_TIMEOUTS: u64 = 5;
 
 /// Why the other brokers reject this node, in cases that only an operator can fix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +43,7 @@ pub struct PeerStatus {
     pub broker: u32,
     /// The broker's identity, once it has connected.
     pub replica: Option<ReplicaId>,
-    /// Whether this node has received traffic from the broker within the liveness timeout.
+    /// Whether this node and the broker have connected to each other, and exchange traffic.
     pub alive: bool,
     /// Whether this node or a live peer reaches the broker. A broker that is partitioned only from
     /// this node is still present.
@@ -92,8 +96,9 @@ struct State {
     /// Whether the peer has left the cluster. If so, no new connection is attached.
     forgotten: bool,
     identity: Option<Identity>,
-    /// When the peer's current process first completed a handshake.
-    first_handshake_ms: u64,
+    /// When a connection last ended without having delivered its first heartbeat.
+    probe_lost_ms: Option<u64>,
+    fault: FaultPeriod,
     levels: Levels,
     incoming: Option<Arc<Incoming>>,
 }
@@ -105,9 +110,8 @@ pub(crate) struct LivenessState {
     /// The time at which the last byte arrived; 0 if no byte has arrived since the peer was last
     /// declared down.
     pub(crate) received_ms: u64,
-    /// When the peer's current process first completed a handshake.
-    pub(crate) first_handshake_ms: u64,
-    pub(crate) can_send: bool,
+    /// Whether both connections are open, and have carried large frames.
+    pub(crate) is_connected: bool,
     /// Whether the peer's connections are closed, and its port refuses new connections.
     pub(crate) has_exited: bool,
 }
@@ -291,7 +295,6 @@ impl Peer {
             self.epoch.fetch_add(1, Ordering::AcqRel);
             self.close_links(state);
             state.identity = Some(identity);
-            state.first_handshake_ms = now_ms;
         }
         self.refused.store(0, Ordering::Release);
         self.received_ms.store(now_ms, Ordering::Release);
@@ -325,15 +328,44 @@ impl Peer {
         lock(&self.state).incoming.clone()
     }
 
+    /// Brokers of 0.2.0 send no heartbeats on a connection that they have accepted.
+    fn is_proven(&self, outgoing: Option<&Outgoing>) -> bool {
+        let expects_beats = self.heartbeats_on_both.load(Ordering::Relaxed);
+        outgoing.is_some_and(|link| !expects_beats || link.is_proven.load(Ordering::Acquire))
+    }
+
+    /// Records that a connection has ended without having delivered its first heartbeat.
+    pub(crate) fn on_probe_lost(&self, now_ms: u64) {
+        lock(&self.state).probe_lost_ms = Some(now_ms);
+    }
+
+    /// Determines why the peer is not alive, if the link is at fault.
+    pub(crate) fn diagnose_link(&self, now_ms: u64, dead_after_ms: u64) {
+        let (mut state, outgoing) = (lock(&self.state), self.outgoing.load());
+        let is_recent = |at_ms: u64| now_ms < at_ms + PROBE_LOSS_TIMEOUTS * dead_after_ms;
+        let fault = match (outgoing.as_deref(), &state.incoming) {
+            _ if self.is_alive() => None,
+            _ if state.probe_lost_ms.is_some_and(is_recent) => Some(LinkFault::LargePacketsLost),
+            (None, Some(_)) => Some(LinkFault::CannotDial),
+            (Some(_), None) => Some(LinkFault::NotDialed),
+            _ => self.present().map(|_| LinkFault::Disconnected),
+        };
+        state.fault.observe(fault, now_ms);
+    }
+
+    pub(crate) fn link_fault(&self, now_ms: u64) -> Option<LinkFault> {
+        lock(&self.state).fault.lasting(now_ms)
+    }
+
     pub(crate) fn liveness_state(&self) -> Option<LivenessState> {
         let state = lock(&self.state);
-        let can_send = self.outgoing.load().is_some();
+        let outgoing = self.outgoing.load();
+        let can_send = outgoing.is_some();
         let refused = self.refused.load(Ordering::Acquire) >= 2;
         Some(LivenessState {
             identity: state.identity?,
             received_ms: self.received_ms.load(Ordering::Acquire),
-            first_handshake_ms: state.first_handshake_ms,
-            can_send,
+            is_connected: state.incoming.is_some() && self.is_proven(outgoing.as_deref()),
             has_exited: refused && !can_send && state.incoming.is_none(),
         })
     }

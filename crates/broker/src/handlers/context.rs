@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use drave_auth::authorizer::Permissions;
 use drave_auth::quotas::Client;
@@ -24,6 +25,7 @@ pub(crate) struct Context {
     pub connection: u64,
     pub fetch_pace: Arc<FetchPace>,
     pub failed_batches: Arc<FailedBatches>,
+    pub has_stale_metadata: Arc<AtomicBool>,
     pub permissions: Permissions,
     /// The client's quotas, or `None` if no quota applies.
     pub quotas: Option<Arc<Client>>,
@@ -45,6 +47,7 @@ impl Context {
             connection: connection.id,
             fetch_pace: connection.fetch_pace.clone(),
             failed_batches: connection.failed_batches.clone(),
+            has_stale_metadata: connection.has_stale_metadata.clone(),
             permissions,
             quotas: connection.quotas.client(),
             listener: connection.listener.clone(),

@@ -180,7 +180,7 @@ impl Snapshot {
             certificates: collected.certificates,
             scrub: collected.scrub,
             data_directory: broker.config.data.display().to_string(),
-            is_disk_stalled: broker.raft.disk_stall().is_some(),
+            is_disk_stalled: broker.raft.is_disk_stalled(broker.config.node_id),
             stuck_tasks: broker.raft.retries().stuck().len(),
             has_unreadable_table: broker.unreadable_table.lock().unpoisoned().is_some(),
             forged: collected.forged,

@@ -136,7 +136,7 @@ impl TopicLog {
     /// the truncated log before it has changed the schema history id in the metadata. The broker
     /// changes that id before it registers.
     fn check_leader_registered(&self, image: &Image, target: Target) -> Result<(), Unavailable> {
-        let leadership = self.raft.leadership(target.group);
+        let leadership = self.raft.need_leader(target.group);
         if leadership.is_some_and(|it| has_registration(image, &self.raft, it.leader.broker)) {
             return Ok(());
         }
@@ -165,7 +165,7 @@ impl TopicLog {
         request: Request,
         timeout: Duration,
     ) -> Result<Slice, Unavailable> {
-        let Some(leadership) = self.raft.leadership(target.group) else {
+        let Some(leadership) = self.raft.need_leader(target.group) else {
             return Err(Unavailable(format!("{SCHEMAS_TOPIC} has no leader")));
         };
         let broker = leadership.leader.broker;

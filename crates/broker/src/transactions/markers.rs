@@ -100,7 +100,7 @@ impl Transactions {
             let groups = routing::resolve(&confirmed, &self.metadata, participants);
             for ((topic, partition), group) in routing::partitions(participants).zip(groups) {
                 let Some(group) = group else { continue };
-                let of_leader = match self.raft.leadership(group) {
+                let of_leader = match self.raft.need_leader(group) {
                     Some(known) => by_leader.entry(known.leader.broker).or_default(),
                     None => &mut missing,
                 };

@@ -1,8 +1,8 @@
 //! Tracks whether this broker's metadata image is current.
 //!
-//! A broker that has just started, or that can't reach a controller, must not report a topic as
-//! unknown only because its image lacks the topic. [`crate::broker::outage`] records when this
-//! broker last knew of a controller.
+//! A broker that has just started, can't reach the controller or has a stalled disk must not report
+//! a topic as unknown only because its image lacks the topic. [`crate::broker::outage`] records
+//! when this broker last followed a controller.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use tokio::time::{Instant, timeout};
 use crate::Metadata;
 use crate::state::image::Image;
 
-/// The last time at which this broker knew the controller; `None` if it has known no controller
-/// since startup.
+/// The last time at which this broker followed a controller; `None` if it has followed none since
+/// startup.
 #[derive(Default)]
 pub(crate) struct LastContact(Mutex<Option<Instant>>);
 
@@ -63,16 +63,29 @@ impl Metadata {
     }
 
     /// Whether a topic that is missing from the image is known not to exist. This requires a
-    /// caught-up image, and a known controller from which new topics are replicated.
+    /// caught-up image, and a controller whose changes this broker receives.
     pub fn is_current(&self) -> bool {
-        self.controller().is_some() && self.has_caught_up()
+        self.follows_controller() && self.has_caught_up()
     }
 
-    /// Milliseconds since a controller was last known; `None` if none was known since startup.
+    /// Whether there is a controller, and this broker can receive and store its changes. A broker
+    /// may know the controller only through other brokers.
+    pub(crate) fn follows_controller(&self) -> bool {
+        self.controller().is_some_and(|controller| {
+            // If the controller's disk is stalled too, no broker has newer metadata.
+            let is_stalled =
+                self.raft.disk_stall().is_some() && !self.raft.is_disk_stalled(controller);
+            self.raft.is_alive(controller) && !is_stalled
+        })
+    }
+
+    /// Milliseconds since this broker last followed a controller; `None` if it has followed none
+    /// since startup.
     pub fn age_ms(&self) -> Option<u64> {
-        let age = match self.controller() {
-            Some(_) => Some(Duration::ZERO),
-            None => self.last_contact.age(),
+        let age = if self.follows_controller() {
+            Some(Duration::ZERO)
+        } else {
+            self.last_contact.age()
         };
         age.map(|age| age.as_millis() as u64)
     }

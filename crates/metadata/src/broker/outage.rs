@@ -140,8 +140,10 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
     let mut repeat_after = REPEAT_MIN;
     loop {
         tick.tick().await;
-        let Some(missing) = metadata.missing() else {
+        if metadata.follows_controller() {
             metadata.last_contact.note();
+        }
+        let Some(missing) = metadata.missing() else {
             let lasted = since.take().map_or(Duration::ZERO, |since| since.elapsed());
             if logged.take().is_some() {
                 let (controller, seconds) = (metadata.controller(), lasted.as_secs());

@@ -148,6 +148,11 @@ impl Partition {
         self.group.read_barrier(timeout).await
     }
 
+    /// Returns whether this replica still leads; see [`Replica::is_still_leader`].
+    pub async fn is_still_leader(&self, timeout: Duration) -> bool {
+        self.group.is_still_leader(timeout).await
+    }
+
     /// Queues a validated batch; see [`Appender::push`].
     pub fn append(
         &self,

@@ -104,6 +104,11 @@ impl Partitions {
         self.raft.leadership(group)
     }
 
+    /// Like [`Partitions::leadership`], and hastens the election of a group without a leader.
+    pub fn need_leader(&self, group: GroupId) -> Option<Leadership> {
+        self.raft.need_leader(group)
+    }
+
     /// Returns an empty view and the leader epoch for a coordinator group that this broker leads.
     pub fn coordinator(&self, group: GroupId) -> Option<(Arc<PartitionView>, i32)> {
         let term = self.raft.group(group)?.ready_term()?;

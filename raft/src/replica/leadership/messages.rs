@@ -29,7 +29,7 @@ pub(crate) enum Event {
     },
     /// A peer has connected for the first time, or has reconnected.
     PeerUp,
-    /// The disk of the leader's broker is stalled.
+    /// The leader may be unfit: its disk is stalled, or it does not reach some voters.
     LeaderStalled,
     /// A quorum check of this replica's leadership has finished, with any outcome.
     QuorumChecked,

@@ -32,9 +32,9 @@ pub(crate) struct GroupView {
     pub(crate) alive: Vec<ReplicaId>,
     /// When the last append of a leader arrived.
     pub(crate) appended: Option<Instant>,
-    /// Live voters that should not lead: their disks are stalled, and a majority has faster ones.
+    /// Live voters that should not lead, because of a stalled disk or too few links.
     pub(crate) unfit: Vec<ReplicaId>,
-    /// Whether a successor was announced while openraft, stalled or parked, cannot step down.
+    /// Whether a successor was announced before openraft has stepped down.
     pub(crate) is_deposed: bool,
     /// When this replica last voted in an election that has no known winner.
     pub(crate) voted: Option<Instant>,

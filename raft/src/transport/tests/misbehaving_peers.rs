@@ -54,6 +54,15 @@ async fn accept(listener: &TcpListener, incarnation: u64) -> TcpStream {
     plain(channel)
 }
 
+/// Accepts all of node 1's connections as broker 2, until the runtime stops.
+fn keep_accepting(listener: TcpListener, incarnation: u64) {
+    tokio::spawn(async move {
+        loop {
+            is_closed(&mut accept(&listener, incarnation).await).await;
+        }
+    });
+}
+
 async fn greet(address: SocketAddr, hello: &Hello) -> Result<TcpStream, HandshakeError> {
     let mut channel = Channel::Plain(TcpStream::connect(address).await?);
     initiate(&mut channel, hello).await?;
@@ -90,6 +99,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn incompatible_peers_are_refused_with_a_reason() {
     let (mut one, address, listener) = node_one(SOON).await;
+    keep_accepting(listener, 5);
     let good = hello(2, 5, 1);
     let odd = [
         (
@@ -158,12 +168,13 @@ async fn incompatible_peers_are_refused_with_a_reason() {
             other => panic!("{other:?}"),
         }
     }
-    drop((stream, listener));
+    drop(stream);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_connections_are_limited_and_do_not_lock_out_peers() {
-    let (mut one, address, _two) = node_one(Duration::from_secs(5)).await;
+    let (mut one, address, listener) = node_one(Duration::from_secs(5)).await;
+    keep_accepting(listener, 5);
     let began = Instant::now();
     let mut silent_peers = Vec::new();
     for broker in 0..40 {
@@ -195,7 +206,7 @@ async fn silent_connections_are_limited_and_do_not_lock_out_peers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dialed_peer_with_the_wrong_cluster_or_broker_id_is_rejected() {
-    let (mut one, _, listener) = node_one(DEAD_AFTER).await;
+    let (mut one, address, listener) = node_one(DEAD_AFTER).await;
     let (other_cluster, other_broker) = (Some(9), 3);
     for response in [
         Hello {
@@ -216,6 +227,7 @@ async fn a_dialed_peer_with_the_wrong_cluster_or_broker_id_is_rejected() {
     }
     assert!(one.events.try_recv().is_err(), "a peer was accepted");
     let stream = accept(&listener, 5).await;
+    let _dialed = dial(address, hello(2, 5, 1)).await.expect("accepted");
     assert!(matches!(one.next_event().await, PeerEvent::Up { .. }));
     drop(stream);
 }
@@ -318,8 +330,9 @@ async fn malformed_frames_close_only_their_own_connection() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_peer_is_down_after_the_timeout_and_its_requests_fail() {
     let (dead_after, since) = (Duration::from_secs(3), Instant::now());
-    let (mut one, _, listener) = node_one(dead_after).await;
+    let (mut one, address, listener) = node_one(dead_after).await;
     let stream = accept(&listener, 5).await;
+    let _dialed = dial(address, hello(2, 5, 1)).await.expect("accepted");
     assert_eq!(
         one.next_event().await,
         PeerEvent::Up {
@@ -344,8 +357,9 @@ async fn a_silent_peer_is_down_after_the_timeout_and_its_requests_fail() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_process_of_a_peer_is_reported_as_a_restart() {
-    let (mut one, _, listener) = node_one(Duration::from_secs(5)).await;
+    let (mut one, address, listener) = node_one(Duration::from_secs(5)).await;
     let first = accept(&listener, 5).await;
+    let _dialed = dial(address, hello(2, 5, 1)).await.expect("accepted");
     assert_eq!(
         one.next_event().await,
         PeerEvent::Up {
@@ -356,6 +370,7 @@ async fn a_new_process_of_a_peer_is_reported_as_a_restart() {
     drop(first);
     let mut second = accept(&listener, 6).await;
     beat(&mut second, 6).await;
+    let _dialed = dial(address, hello(2, 6, 1)).await.expect("accepted");
     let restarted = PeerEvent::Restarted {
         peer: replica(2),
         incarnation: 6,
@@ -373,8 +388,9 @@ async fn a_new_process_of_a_peer_is_reported_as_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_queue_refuses_bulk_frames_and_control_frames_overtake_them() {
-    let (mut one, _, listener) = node_one(SOON).await;
+    let (mut one, address, listener) = node_one(SOON).await;
     let stream = accept(&listener, 5).await;
+    let _dialed = dial(address, hello(2, 5, 1)).await.expect("accepted");
     one.next_event().await;
     connected(&one, 2).await;
     let chunk = Bytes::from(vec![1u8; 1 << 20]);

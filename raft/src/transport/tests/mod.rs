@@ -349,8 +349,8 @@ async fn an_exited_peer_is_down_at_once_and_up_again_after_a_restart() {
 async fn an_unconfigured_broker_can_connect_and_send_requests() {
     let (listener, address) = bind().await;
     let mut one = Node::start(config(1, &[(1, address)]), listener).await;
-    let (listener, _) = bind().await;
-    let mut four = Node::start(config(4, &[(1, address)]), listener).await;
+    let (listener, own) = bind().await;
+    let mut four = Node::start(config(4, &[(1, address), (4, own)]), listener).await;
     assert_eq!(
         one.next_event().await,
         PeerEvent::Up {

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_auth::authorizer::Resource;
@@ -16,6 +17,7 @@ use drave_metadata::state::feature_level::LISTENERS;
 use drave_metadata::state::image::{BrokerRegistration, Topic};
 use drave_metadata::state::names::kafka_uuid;
 use drave_protocol::starting_broker;
+use drave_raft::GroupId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -47,6 +49,10 @@ const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a Metadata request waits for a starting broker. Then the connection is closed, so that
 /// the client tries another broker.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A broker redirects clients once it has followed no controller for this long. An election takes
+/// less.
+const REDIRECT_AFTER_MS: u64 = 3_000;
 
 fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().map(|&id| BrokerId(id)).collect()
@@ -141,9 +147,9 @@ pub(crate) async fn metadata(
             _ => RequestedTopic::Id(topic.topic_id),
         })
         .collect();
+    let is_own_client = (request.unknown_tagged_fields).contains_key(&starting_broker::TAG);
     if !broker.metadata.has_caught_up() {
-        let tags = &request.unknown_tagged_fields;
-        if tags.contains_key(&starting_broker::TAG) {
+        if is_own_client {
             return Ok(not_caught_up(context.version, requested));
         }
         wait_caught_up(&broker).await?;
@@ -176,11 +182,14 @@ pub(crate) async fn metadata(
     let describe = |topic: &Topic| {
         let described = describe_topic(&view, &context, topic, operations);
         if !all {
-            prioritize_elections(&broker, topic, &described);
+            let partitions = topic.partitions.iter().zip(&described.partitions);
+            for (placement, _) in partitions.filter(|(_, it)| it.leader_id.0 < 0) {
+                broker.raft.need_leader(GroupId(placement.group));
+            }
         }
         described.with_is_internal(is_internal(&broker, topic))
     };
-    let topics = if all {
+    let topics: Vec<MetadataResponseTopic> = if all {
         // Authorization would drop the other topics. Filtering first makes the cost proportional to
         // the number of topics that the principal may describe.
         let is_seen =
@@ -212,6 +221,9 @@ pub(crate) async fn metadata(
             })
             .collect()
     };
+    if !is_own_client && !broker.metadata.is_current() {
+        redirect_if_stale(&broker, &context, &topics)?;
+    }
     let brokers = view.brokers();
     let brokers = brokers.filter_map(|it| describe_broker(it, &context.listener));
     let mut response = MetadataResponse::default()
@@ -225,6 +237,33 @@ pub(crate) async fn metadata(
         response.cluster_authorized_operations = CLUSTER_OPERATIONS;
     }
     Ok(response)
+}
+
+/// Closes the connection of a client that would be served better by another broker, because this
+/// broker's metadata may be stale. Clients request metadata from a broker for as long as it
+/// responds. A client that may use this broker's partitions keeps its connection.
+fn redirect_if_stale(
+    broker: &Broker,
+    context: &Context,
+    topics: &[MetadataResponseTopic],
+) -> Result<(), CloseConnection> {
+    let leaders = || (topics.iter().flat_map(|it| &it.partitions)).map(|it| it.leader_id.0);
+    let unavailable = ResponseError::LeaderNotAvailable.code();
+    let is_incomplete =
+        leaders().any(|id| id < 0) || topics.iter().any(|it| it.error_code == unavailable);
+    let is_lasting = (broker.metadata.age_ms()).is_some_and(|age| age >= REDIRECT_AFTER_MS);
+    let redirects = if broker.metadata.controller().is_some() {
+        !topics.is_empty() && (is_lasting || broker.raft.disk_stall().is_some())
+    } else {
+        // All brokers may be without a controller, so each connection gets one response.
+        is_lasting && is_incomplete && context.has_stale_metadata.swap(true, Ordering::Relaxed)
+    };
+    if redirects && !leaders().any(|id| id == broker.config.node_id as i32) {
+        return Err(CloseConnection::because(
+            "this broker is behind the cluster's metadata",
+        ));
+    }
+    Ok(())
 }
 
 /// Auto-creates topics. Returns the error codes of the topics that were not created.
@@ -301,17 +340,6 @@ fn describe_broker(
 /// Whether only brokers write to a topic. Pattern subscriptions exclude such topics.
 fn is_internal(broker: &Broker, topic: &Topic) -> bool {
     topic.is_internal() || is_protected(&broker.config, topic)
-}
-
-/// Prioritizes the elections of a requested topic, because the client is waiting for its leaders.
-fn prioritize_elections(broker: &Broker, topic: &Topic, described: &MetadataResponseTopic) {
-    for (placement, partition) in topic.partitions.iter().zip(&described.partitions) {
-        if partition.leader_id.0 < 0
-            && let Some(replica) = broker.raft.group(drave_raft::GroupId(placement.group))
-        {
-            replica.prioritize();
-        }
-    }
 }
 
 fn describe_topic(

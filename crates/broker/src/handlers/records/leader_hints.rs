@@ -36,7 +36,7 @@ impl<'a> LeaderHints<'a> {
         if !sent_away {
             return None;
         }
-        let known = self.partitions.leadership(slot.group)?;
+        let known = self.partitions.need_leader(slot.group)?;
         let broker = known.leader.broker;
         // A hint to this broker while it is not serving yet would cause a client retry loop.
         let itself = broker == self.partitions.broker();

@@ -1,5 +1,6 @@
 //! ListOffsets and OffsetForLeaderEpoch: a partition's offsets by timestamp and by leader epoch.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,8 +10,10 @@ use drave_partition::log::times::TimestampAndOffset;
 use drave_partition::registry::Registry;
 use drave_partition::tiers::manifest::ChainKind;
 use drave_partition::view::Shared;
+use drave_raft::GroupId;
 use drave_remote::read::{Reader, SEARCH_TIMEOUT};
 use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{
@@ -43,6 +46,11 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// The maximum number of concurrent searches in the partitions of a tiered topic.
 const SEARCHES_MAX: usize = 16;
 
+/// The maximum number of partitions whose leadership one request confirms at a time.
+const CONFIRMATIONS_MAX: usize = 4_096;
+/// A leader that no majority has confirmed in this time sends the client to look for another.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Response when no record has the timestamp.
 const NOT_FOUND: TimestampAndOffset = TimestampAndOffset {
     offset: -1,
@@ -66,6 +74,7 @@ pub(crate) async fn list_offsets(
         let partitions = topic.partitions.iter();
         partitions.map(|requested| (topic.name.clone(), requested.partition_index))
     }));
+    let confirmed = confirm_leaders(&registry, &request).await;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut outcomes = Vec::with_capacity(topic.partitions.len());
@@ -83,7 +92,7 @@ pub(crate) async fn list_offsets(
                     duplicates.contains(&(topic.name.clone(), requested.partition_index));
                 let search = find(
                     (&partitions, &remote, deadline),
-                    &registry,
+                    (&registry, &confirmed),
                     &topic.name,
                     context.version,
                     isolation,
@@ -130,9 +139,25 @@ pub(crate) async fn list_offsets(
     ListOffsetsResponse::default().with_topics(topics)
 }
 
+/// Returns the requested partitions that this broker still leads. A leader that was replaced
+/// unnoticed would report offsets below those that producers have already received.
+async fn confirm_leaders(registry: &Registry, request: &ListOffsetsRequest) -> BTreeSet<GroupId> {
+    let slots = request.topics.iter().flat_map(|topic| {
+        let indexes = topic.partitions.iter().map(|it| it.partition_index);
+        indexes.filter_map(|index| lookup::readable_partition(registry, &topic.name, index).ok())
+    });
+    let led = slots.filter_map(|slot| Some((slot.group, slot.leader().ok()?.0)));
+    let led = BTreeMap::from_iter(led);
+    let checks = led.into_iter().map(|(group, replica)| async move {
+        (replica.is_still_leader(CONFIRMATION_TIMEOUT).await).then_some(group)
+    });
+    let checks = stream::iter(Vec::from_iter(checks)).buffer_unordered(CONFIRMATIONS_MAX);
+    checks.filter_map(std::future::ready).collect().await
+}
+
 async fn find(
     (partitions, remote, deadline): (&Partitions, &Arc<Reader>, Instant),
-    registry: &Registry,
+    (registry, confirmed): (&Registry, &BTreeSet<GroupId>),
     topic: &str,
     version: i16,
     isolation: Isolation,
@@ -147,6 +172,9 @@ async fn find(
         replica,
         epoch,
     } = lookup::readable(partitions, slot, requested.current_leader_epoch)?;
+    if replica.is_some() && !confirmed.contains(&slot.group) {
+        return Err(ResponseError::NotLeaderOrFollower);
+    }
     let at = |offset, leader_epoch| TimestampAndOffset {
         offset,
         timestamp: -1,

@@ -51,8 +51,8 @@ pub(super) const SERIES: &[Series] = &[
         name: "metadata_age_seconds",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Time since this broker last knew a controller; 0 while it knows one, absent until \
-               the first is known.",
+        help: "Time since this broker last received a controller's changes; 0 while it does, absent \
+               until the first controller is known.",
         samples: |now| real(now.metadata_age_ms.map(|age| age as f64 / 1_000.0)),
     },
     Series {

@@ -261,7 +261,7 @@ impl Partitions {
     /// partition 0 is unavailable.
     pub async fn is_added_for(&self, group: &str, partition: TopicPartition) -> Option<bool> {
         let first = self.registry().by_id(&partition.0)?.partition(0)?.group;
-        let leader = self.leadership(first)?.leader.broker;
+        let leader = self.need_leader(first)?.leader.broker;
         let request = Request::IsAdded {
             group: group.to_owned(),
             partition,
@@ -371,7 +371,7 @@ impl Partitions {
         for (at, wanted) in wanted {
             let topic = registry.by_id(&at.0);
             let slot = topic.and_then(|topic| topic.partition(at.1));
-            let leader = slot.map(|slot| self.leadership(slot.group));
+            let leader = slot.map(|slot| self.need_leader(slot.group));
             match leader {
                 None => drop(outcomes.insert(at, Err(ResponseError::UnknownTopicOrPartition))),
                 Some(None) => drop(outcomes.insert(at, Err(ResponseError::NotLeaderOrFollower))),

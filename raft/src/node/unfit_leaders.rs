@@ -1,8 +1,9 @@
-//! Moves leadership away from brokers whose disks are stalled (`crate::flow`).
+//! Moves leadership away from brokers that are alive but cannot commit well: their disks are
+//! stalled (`crate::flow`), or they reach too few voters.
 //!
-//! The stalled broker transfers its leaderships, which needs no write to its disk. If its replica
-//! cannot even do that, the other voters elect a leader without it. Neither happens unless the
-//! group has a majority on much faster disks.
+//! Such a broker transfers its leaderships, which needs no write to its disk. If its replica cannot
+//! even do that, the other voters elect a leader without it. Neither happens unless another voter
+//! would do better; see [`crate::replica::inner::ReplicaInner::is_unfit`].
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -14,13 +15,13 @@ use tracing::{error, info, warn};
 use crate::node::leadership_transfer::{successor, transfer_leadership};
 use crate::node::state::NodeInner;
 use crate::replica::leadership::Event;
+use crate::types::ReplicaId;
 
-/// Time between two rounds while a disk is stalled. Only the stalled broker acts in the first
-/// round.
+/// Time between two rounds. Only the stalled broker acts in the first round of a stall.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// The task that reacts to stalled disks. `store` identifies the local disk in log messages.
-pub(crate) async fn run_stalled_disks(node: Arc<NodeInner>, store: PathBuf) {
+/// The task that replaces unfit leaders. `store` identifies the local disk in log messages.
+pub(crate) async fn run_unfit_leaders(node: Arc<NodeInner>, store: PathBuf) {
     let (here, store) = (node.replica.broker, store.display());
     let mut changes = node.flow.watch_stalled();
     let mut before = BTreeSet::new();
@@ -31,6 +32,7 @@ pub(crate) async fn run_stalled_disks(node: Arc<NodeInner>, store: PathBuf) {
                 (true, true) => error!(
                     %store,
                     sync_ms = node.flow.disk.times().sync.as_millis() as u64,
+                    bytes_per_second = node.flow.disk.times().bytes_per_second,
                     "the disk is stalled, other brokers take over where they can: check the device"
                 ),
                 (true, false) => info!(%store, "the disk is no longer stalled"),
@@ -38,9 +40,8 @@ pub(crate) async fn run_stalled_disks(node: Arc<NodeInner>, store: PathBuf) {
                 (false, false) => info!(broker, "a peer no longer reports a stalled disk"),
             }
         }
-        if stalled.is_empty() {
-            // This cannot fail, because the node owns the sender.
-            drop(changes.changed().await);
+        if stalled.is_empty() && !node.transport.is_partially_connected() {
+            drop(tokio::time::timeout(ROUND, changes.changed()).await);
         } else {
             relieve(&node, &before);
             tokio::time::sleep(ROUND).await;
@@ -49,13 +50,15 @@ pub(crate) async fn run_stalled_disks(node: Arc<NodeInner>, store: PathBuf) {
     }
 }
 
-/// Transfers leaderships off this node's stalled disk, and checks groups with `overdue` leaders.
+/// Transfers the leaderships for which this node is unfit, and checks the groups whose leaders are
+/// cut off or have an `overdue` stall.
 fn relieve(node: &Arc<NodeInner>, overdue: &BTreeSet<u32>) {
     for group in node.groups_running_first() {
         let raft = group.raft.view();
         let announced = node.leaders.get(group.id).map(|it| it.leader.replica);
         let mut leaders = raft.leader.iter().chain(&announced);
-        if raft.leads && node.flow.is_stalled(node.replica.broker) {
+        let is_cut_off = |it: &ReplicaId| group.is_cut_off(*it, &raft.voters);
+        if raft.leads && (node.flow.is_stalled(node.replica.broker) || is_cut_off(&group.replica)) {
             group.step(Event::Changed);
             // Skip a parked leader, which could not be parked again. The other voters elect a
             // successor.
@@ -65,7 +68,7 @@ fn relieve(node: &Arc<NodeInner>, overdue: &BTreeSet<u32>) {
             {
                 tokio::spawn(transfer_leadership(node.clone(), group, to));
             }
-        } else if leaders.any(|leader| overdue.contains(&leader.broker)) {
+        } else if leaders.any(|leader| overdue.contains(&leader.broker) || is_cut_off(leader)) {
             group.step(Event::LeaderStalled);
         }
     }
