@@ -269,6 +269,17 @@ impl SimulatedBroker {
             .serving_epoch()
     }
 
+    /// Whether this broker has a parked replica of a partition.
+    pub fn is_parked(&self, topic: &str, partition: i32) -> bool {
+        let replica = self.broker.partitions.partition(topic, partition);
+        replica.is_some_and(|replica| replica.is_parked())
+    }
+
+    /// The id of the controller, as known to this broker.
+    pub fn controller(&self) -> Option<u32> {
+        self.broker.metadata.controller()
+    }
+
     /// The Raft group of a partition that has a replica on this broker.
     pub fn group(&self, topic: &str, partition: i32) -> Option<GroupId> {
         Some(self.broker.partitions.partition(topic, partition)?.group())

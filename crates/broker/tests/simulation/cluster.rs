@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ pub(crate) struct Cluster {
     /// The problems that each broker last reported in `/health`.
     pub(crate) health: Mutex<BTreeMap<usize, Vec<String>>>,
     /// The idle time before parking. In half of the runs, replicas are parked between writes.
-    park_after_ms: u64,
+    pub(crate) park_after_ms: AtomicU64,
     brokers: Mutex<BTreeMap<usize, Arc<SimulatedBroker>>>,
     /// The id of each node's data directory, and the cluster that it has joined.
     directories: Mutex<Vec<(u128, Arc<OnceLock<u128>>)>>,
@@ -126,7 +126,7 @@ impl Cluster {
             local_clients: OnceLock::new(),
             links: OnceLock::new(),
             health: Mutex::default(),
-            park_after_ms: [20, 30_000][seed as usize % 2],
+            park_after_ms: [20, 30_000][seed as usize % 2].into(),
             brokers: Mutex::default(),
             directories: Mutex::new(directories.collect()),
             oracle: Mutex::default(),
@@ -206,7 +206,7 @@ impl Cluster {
             // A short backoff, because a run is short.
             log_cleaner_backoff_ms: 250,
             log_retention_check_interval_ms: 500,
-            replica_park_after_ms: self.park_after_ms,
+            replica_park_after_ms: self.park_after_ms.load(Ordering::Relaxed),
             // The default depends on the machine, and a seed must give the same run everywhere.
             memory_max_bytes: Some(1 << 30),
             ..Config::default()

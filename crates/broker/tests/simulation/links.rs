@@ -1,4 +1,4 @@
-//! Inter-broker links with a finite rate, packet loss and stalled connections.
+//! Inter-broker links with a finite rate, packet loss, stalled connections and one-way faults.
 //!
 //! turmoil models only latency, and cuts only all connections between two hosts. [`Links`] wraps
 //! each connection through the transport's [`Security`] hook. A task in the role of the kernel
@@ -14,6 +14,7 @@ use drave_raft::{PeerIdentity, Secured, Security};
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::time::sleep;
+use tracing::info;
 use turmoil::net::TcpStream;
 
 use super::nodes::Nodes;
@@ -26,6 +27,18 @@ const SOCKET_BUFFER_BYTES: usize = 64 << 10;
 const SEGMENT_BYTES: usize = 2 << 10;
 /// A lost segment blocks its connection for Linux's minimum retransmission timeout.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
+
+/// A link with [`LinkFault::NoLargePackets`] loses the segments above this size.
+const MTU_BYTES: usize = 1_400;
+
+/// A fault in one direction of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LinkFault {
+    /// A firewall discards all packets of the connections that the sender dials.
+    NoDials,
+    /// The sender's large segments are lost, on the connections of both ends.
+    NoLargePackets,
+}
 
 /// The links between all brokers.
 pub(crate) struct Links {
@@ -46,6 +59,7 @@ struct State {
 struct Link {
     bytes_per_second: Option<u64>,
     busy_until_us: u64,
+    fault: Option<LinkFault>,
 }
 
 struct Connection {
@@ -82,6 +96,28 @@ impl Links {
         for connection in &mut self.state().connections {
             connection.is_stalled |= connection.ends == (from, to);
         }
+    }
+
+    pub(crate) fn set_fault(&self, from: usize, to: usize, fault: LinkFault) {
+        info!(target: "simulation", from, to, ?fault, "link fault");
+        self.state().links.entry((from, to)).or_default().fault = Some(fault);
+        if fault == LinkFault::NoDials {
+            self.stall(from, to);
+        }
+    }
+
+    /// Discards all packets between two nodes.
+    pub(crate) fn cut(&self, a: usize, b: usize) {
+        self.set_fault(a, b, LinkFault::NoDials);
+        self.set_fault(b, a, LinkFault::NoDials);
+    }
+
+    pub(crate) fn clear_faults(&self) {
+        (self.state().links.values_mut()).for_each(|link| link.fault = None);
+    }
+
+    fn has_fault(&self, ends: (usize, usize), fault: LinkFault) -> bool {
+        (self.state().links.get(&ends)).is_some_and(|link| link.fault == Some(fault))
     }
 
     pub(crate) fn dialed_count(&self) -> usize {
@@ -123,6 +159,9 @@ impl Links {
             let wait = self.reserve(ends, length);
             if !wait.is_zero() {
                 sleep(wait).await;
+            }
+            while length > MTU_BYTES && self.has_fault(ends, LinkFault::NoLargePackets) {
+                sleep(RETRANSMISSION).await;
             }
             self.pass(id).await;
             wire.write_all(&segment[..length]).await?;
@@ -180,6 +219,9 @@ impl Security for Endpoint {
             let address = wire.peer_addr()?.ip();
             let addresses = self.links.nodes.addresses.get().unwrap();
             let peer = addresses.iter().position(|it| *it == address).unwrap();
+            if (self.links).has_fault((self.node, peer), LinkFault::NoDials) {
+                std::future::pending::<()>().await;
+            }
             let id = self.links.dialed_count();
             self.links.state().connections.push(Connection {
                 ends: (self.node, peer),

@@ -141,6 +141,35 @@ pub(super) fn hung_disk(lab: &mut Lab) -> Result<()> {
     lab.wait_for_preferred_leaders(orders.topic, EVERY_ORDER)
 }
 
+/// The disk is throttled before the load arrives, so flow control keeps its syncs short.
+pub(super) fn throttled_disk(lab: &mut Lab) -> Result<()> {
+    const SLOW: u64 = SLOW_BYTES_PER_SECOND / 4;
+    let node = lab.random_node();
+    let replicas = [0, 1, 2].map(|it| (node + it) % NODES.len());
+    let topic = lab.create("bulk", &[&replicas[..]; 3], &[])?;
+    lab.limit_disks(&NODES, 8 * SLOW);
+    lab.limit_disks(&[node], SLOW);
+    lab.reset_observations();
+    let profile = Profile {
+        record_bytes: 1_000,
+        ..BULK
+    };
+    let bulk = lab.produce(topic, profile);
+    lab.wait_for("other leaders", HUNG_FAILOVER_MS, |lab| {
+        topic.places().all(|place| lab.leader(place) != Some(node))
+    })?;
+    let before = bulk.acknowledged_bytes();
+    lab.check_commits(&bulk, 12_000, FAILOVER_MS)?;
+    let rate = (bulk.acknowledged_bytes() - before) as u64 / 12;
+    lab.record("bytes_per_second", rate);
+    ensure!(rate >= 4 * SLOW, "producers get {rate} bytes per second");
+    ensure!(
+        lab.health_mentions(node, "MB/s"),
+        "health does not name the disk"
+    );
+    lab.check_leader_changes(1)
+}
+
 /// Partitions with two replicas cannot commit without the stalled connection.
 pub(super) fn stalled_connection(lab: &mut Lab) -> Result<()> {
     let topic = lab.create("pairs", &[&[0, 1], &[1, 0]], &[])?;

@@ -1,4 +1,4 @@
-//! [`Lab`]: three brokers that a scenario configures, loads, disturbs and observes step by step.
+//! [`Lab`]: brokers that a scenario configures, loads, disturbs and observes step by step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +32,7 @@ use crate::reassignments;
 use crate::run::Run;
 use crate::trace::now_ms;
 
+/// The nodes of most scenarios.
 pub(super) const NODES: [usize; 3] = [0, 1, 2];
 /// All replica orders, so that each node leads partitions that fail over to each other node.
 pub(super) const EVERY_ORDER: &[&[usize]] = &[
@@ -85,9 +86,9 @@ fn text(value: impl ToString) -> StrBytes {
 }
 
 impl Lab {
-    pub(super) fn new(seed: u64) -> Lab {
+    pub(super) fn new(seed: u64, nodes: usize) -> Lab {
         let shape = Shape {
-            nodes: NODES.len(),
+            nodes,
             sync_ms: 3,
             think_ms: 0,
             latency_ms: 1,
@@ -122,7 +123,7 @@ impl Lab {
 
     fn step(&mut self) -> Result<()> {
         self.run.run_for(STEP_MS).map_err(Error::msg)?;
-        for node in NODES {
+        for node in 0..self.cluster.shape.nodes {
             let Some(broker) = self.cluster.broker(node) else {
                 continue;
             };
@@ -188,6 +189,25 @@ impl Lab {
     }
 
     // Clients.
+
+    /// Sends a request once. Returns `None` if the broker does not respond.
+    pub(super) fn call<R>(
+        &mut self,
+        node: usize,
+        version: i16,
+        request: R,
+    ) -> Result<Option<R::Response>>
+    where
+        R: Request<Response: Send> + Send + Sync + 'static,
+    {
+        let mut client = Client::new(&self.cluster);
+        client.request_timeout = Some(Duration::from_secs(10));
+        let (done, mut result) = oneshot::channel();
+        let task = async move { drop(done.send(client.call(node, version, &request).await)) };
+        self.clients.try_send(Box::pin(task)).unwrap();
+        self.wait_for("a response", SETUP_MS_MAX, |_| !result.is_empty())?;
+        Ok(result.try_recv()?)
+    }
 
     /// Repeats an admin request until it succeeds.
     fn admin<R>(&mut self, version: i16, request: R, code: fn(&R::Response) -> i16) -> Result<()>
@@ -370,6 +390,17 @@ impl Lab {
 
     pub(super) fn leader(&self, place: TopicPartition) -> Option<usize> {
         self.leaders[&place].last().map(|(_, node)| *node)
+    }
+
+    /// The node that most brokers know as the controller.
+    pub(super) fn controller(&self) -> Result<usize> {
+        let nodes = 0..self.cluster.shape.nodes;
+        let known = |node| Some(self.cluster.broker(node)?.controller()? as usize - 1);
+        let has_most = |it: &usize| {
+            let agreeing = nodes.clone().filter(|node| known(*node) == Some(*it));
+            agreeing.count() > nodes.len() / 2
+        };
+        (nodes.clone().find(has_most)).ok_or_else(|| Error::msg("there is no controller"))
     }
 
     pub(super) fn traffic(&self, node: usize) -> Traffic {

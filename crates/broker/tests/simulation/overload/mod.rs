@@ -4,18 +4,25 @@
 //! Appends and flow control windows are 64 times smaller than in production, and so are the rates
 //! and sizes here: a disk of 250 kB/s stands for one of 16 MB/s. Times are not scaled.
 
+mod connectivity;
 mod failover;
 mod lab;
 mod load;
 mod recovery;
+mod staleness;
 
+use self::connectivity::Direction::{Inbound, Outbound};
 use self::lab::Lab;
 use self::recovery::Bottleneck;
+use self::staleness::Cause;
+use crate::links::LinkFault::{NoDials, NoLargePackets};
 use crate::seeds::{assert_all_pass, assert_deterministic};
 use crate::trace;
 
 pub(crate) const SEED_BASE: u64 = 3_000_000;
 const SEEDS_PER_SCENARIO: u64 = 1_000;
+/// The scenarios from this number on have five brokers instead of three.
+const FIVE_BROKERS: u64 = 100;
 
 /// Defines a test for each scenario. The number selects the scenario's range of seeds.
 macro_rules! scenarios {
@@ -55,12 +62,25 @@ scenarios! {
     17 retention_continues_despite_a_slow_voter: recovery::slow_voter();
     18 retention_continues_despite_a_throttled_learner: recovery::throttled_learner();
     19 five_requests_share_one_round_trip_on_a_long_link: failover::long_link();
+    20 a_leader_that_cannot_dial_is_replaced: connectivity::one_way(NoDials, Outbound);
+    21 a_leader_that_cannot_be_dialed_is_replaced: connectivity::one_way(NoDials, Inbound);
+    22 a_leader_whose_large_packets_are_lost_is_replaced: connectivity::one_way(NoLargePackets, Outbound);
+    23 a_leader_that_receives_no_large_packets_is_replaced: connectivity::one_way(NoLargePackets, Inbound);
+    24 a_throttled_disk_loses_its_leaderships: failover::throttled_disk();
+    25 a_broker_with_a_hung_disk_serves_no_frozen_metadata: staleness::frozen_metadata(Cause::HungDisk);
+    26 a_broker_apart_from_the_controller_serves_no_frozen_metadata: staleness::frozen_metadata(Cause::NoLinkToController);
+    27 a_leader_without_a_majority_lists_no_offsets: staleness::unconfirmed_leader();
+    28 idle_replicas_are_parked_beside_a_hung_follower: staleness::parking_beside_a_hung_follower();
+    100 a_leader_that_reaches_no_majority_is_replaced: connectivity::leader_without_quorum();
+    101 a_connected_majority_commits_whatever_the_other_links_do: connectivity::arbitrary();
+    102 a_client_hastens_an_election_through_any_broker: staleness::wanted_election();
 }
 
 /// Runs a seed. Returns its summary and its violation.
 pub(crate) fn run(seed: u64) -> (String, Option<String>) {
-    let mut lab = Lab::new(seed);
-    let result = run_scenario((seed - SEED_BASE) / SEEDS_PER_SCENARIO, &mut lab);
+    let scenario = (seed - SEED_BASE) / SEEDS_PER_SCENARIO;
+    let mut lab = Lab::new(seed, if scenario < FIVE_BROKERS { 3 } else { 5 });
+    let result = run_scenario(scenario, &mut lab);
     let (hash, ended_ms, figures) = (trace::hash(), trace::now_ms(), lab.figures());
     let outcome = format!("seed {seed} trace {hash:016x} ended_ms {ended_ms} {figures:?}");
     (outcome, result.err().map(|error| format!("{error:#}")))
@@ -92,6 +112,18 @@ fn the_scenarios_find_each_planted_bug() {
             "a_hung_disk_loses",
             "committed nothing",
         ),
+        ("trust-heartbeats", "that_cannot_dial", "committed nothing"),
+        (
+            "trust-heartbeats",
+            "large_packets_are_lost",
+            "committed nothing",
+        ),
+        (
+            "keep-cut-off-leaders",
+            "reaches_no_majority",
+            "committed nothing",
+        ),
+        ("ignore-slow-disks", "a_throttled_disk", "other leaders"),
         (
             "postpone-purges",
             "despite_a_slow_voter",

@@ -1,0 +1,135 @@
+//! Scenarios in which a broker or one of its replicas has fallen behind unnoticed.
+
+use std::sync::atomic::Ordering;
+
+use anyhow::{Context, Result, ensure};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{ListOffsetsRequest, MetadataRequest};
+
+use super::lab::{Lab, NODES};
+use super::load::{LIGHT, Topic};
+use crate::client::topic_name;
+
+/// Longer than the interval at which a leader repeats an unacknowledged commit notice.
+const PARK_AFTER_MS: u64 = 3_000;
+const PARKED_MS_MAX: u64 = 16_000;
+
+/// Returns a broker's error code for a topic, or `None` if the broker closes the connection.
+fn topic_error(lab: &mut Lab, node: usize, topic: &'static str) -> Result<Option<i16>> {
+    let named = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
+    let request = MetadataRequest::default()
+        .with_allow_auto_topic_creation(false)
+        .with_topics(Some(vec![named]));
+    Ok(lab
+        .call(node, 9, request)?
+        .map(|it| it.topics[0].error_code))
+}
+
+/// Returns the error code of a request for the latest offset of partition 0.
+fn list_offsets_error(lab: &mut Lab, node: usize, topic: Topic) -> Result<i16> {
+    let latest = ListOffsetsPartition::default().with_timestamp(-1);
+    let topic = ListOffsetsTopic::default()
+        .with_name(topic_name(topic.name))
+        .with_partitions(vec![latest]);
+    let request = ListOffsetsRequest::default().with_topics(vec![topic]);
+    let response = lab.call(node, 5, request)?.context("no response")?;
+    Ok(response.topics[0].partitions[0].error_code)
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Cause {
+    HungDisk,
+    NoLinkToController,
+}
+
+/// A broker that receives no metadata changes sends clients to another broker.
+pub(super) fn frozen_metadata(lab: &mut Lab, cause: Cause) -> Result<()> {
+    let topic = lab.create("old", &[&NODES], &[])?;
+    let controller = lab.controller()?;
+    let [stale, other] = [1, 2].map(|it| (controller + it) % NODES.len());
+    lab.produce(topic, LIGHT);
+    match cause {
+        Cause::HungDisk => lab.set_hung(stale, true),
+        Cause::NoLinkToController => lab.links.cut(stale, controller),
+    }
+    lab.run_for(10_000)?;
+    lab.create("new", &[&[controller, other]], &[])?;
+    let error = topic_error(lab, stale, "new")?;
+    ensure!(error.is_none(), "the stale broker responds with {error:?}");
+    ensure!(topic_error(lab, other, "new")? == Some(0));
+    lab.set_hung(stale, false);
+    lab.links.clear_faults();
+    lab.run_for(12_000)?;
+    ensure!(topic_error(lab, stale, "new")? == Some(0));
+    Ok(())
+}
+
+/// A leader that has just lost its links cannot know whether it has been replaced.
+pub(super) fn unconfirmed_leader(lab: &mut Lab) -> Result<()> {
+    let topic = lab.create("orders", &[&NODES], &[])?;
+    ensure!(list_offsets_error(lab, 0, topic)? == 0);
+    lab.links.cut(0, 1);
+    ensure!(list_offsets_error(lab, 0, topic)? == 0);
+    lab.links.cut(0, 2);
+    let error = list_offsets_error(lab, 0, topic)?;
+    ensure!(
+        error == ResponseError::NotLeaderOrFollower.code(),
+        "a leader without a majority responds with {error}"
+    );
+    Ok(())
+}
+
+/// Neither a hung follower nor a lag monitor keeps the other replicas from being parked.
+pub(super) fn parking_beside_a_hung_follower(lab: &mut Lab) -> Result<()> {
+    (lab.cluster.park_after_ms).store(PARK_AFTER_MS, Ordering::Relaxed);
+    let idle = lab.create("idle", &[&NODES], &[])?;
+    let busy = lab.create("busy", &[&NODES], &[])?;
+    let wait_until_parked = |lab: &mut Lab| {
+        for _ in 0..PARKED_MS_MAX / 2_000 {
+            lab.run_for(2_000)?;
+            ensure!(list_offsets_error(lab, 0, idle)? == 0);
+            let mut brokers = [0, 1].into_iter().filter_map(|it| lab.cluster.broker(it));
+            if brokers.all(|broker| broker.is_parked(idle.name, 0)) {
+                return Ok(());
+            }
+        }
+        anyhow::bail!("an idle replica is not parked")
+    };
+    wait_until_parked(lab)?;
+    lab.set_hung(2, true);
+    lab.fill(busy, 1, 1)?;
+    lab.run_for(9_000)?;
+    lab.fill(idle, 1, 1)?;
+    wait_until_parked(lab)
+}
+
+/// After a failure, a partition holds its election ahead of hundreds of parked ones as soon as a
+/// client waits for it, also at a broker without a replica.
+pub(super) fn wanted_election(lab: &mut Lab) -> Result<()> {
+    const IDLE: usize = 160;
+    lab.cluster.park_after_ms.store(500, Ordering::Relaxed);
+    let idle = ["idle", "unused"].map(|name| lab.create(name, &[&NODES[..]; IDLE], &[]));
+    let idle: Vec<Topic> = idle.into_iter().collect::<Result<_>>()?;
+    let wanted = lab.create("wanted", &[&NODES], &[])?;
+    lab.wait_for("parked replicas", PARKED_MS_MAX, |lab| {
+        let mut brokers = NODES.iter().filter_map(|it| lab.cluster.broker(*it));
+        brokers.all(|broker| broker.is_parked(wanted.name, 0))
+    })?;
+    lab.set_sync_ms(&NODES, 400, 400);
+    lab.kill(0);
+    let has_moved = |lab: &Lab, place| lab.leader(place) != Some(0);
+    for _ in 0..100 {
+        if has_moved(lab, (wanted.name, 0)) {
+            let places = idle.iter().flat_map(|topic| topic.places());
+            let ahead = places.filter(|place| has_moved(lab, *place)).count();
+            lab.record("elections_ahead", ahead as u64);
+            ensure!(ahead < IDLE, "{ahead} idle partitions were elected first");
+            return Ok(());
+        }
+        topic_error(lab, 3, wanted.name)?;
+        lab.run_for(100)?;
+    }
+    anyhow::bail!("the partition has no leader")
+}
