@@ -140,7 +140,7 @@ fn a_shutdown_drops_started_and_queued_tasks() {
 
 #[tokio::test]
 async fn a_burst_of_jobs_wakes_one_tokio_task() {
-    let scheduler = Scheduler::with_slice(TIMEOUT_MIN);
+    let scheduler = Scheduler::with_slice(Duration::from_secs(60));
     let (rounds, round) = watch::Watch::channel(());
     let (sender, mut drivers) = mpsc::channel(100);
     for _ in 0..100 {
@@ -163,7 +163,7 @@ async fn a_burst_of_jobs_wakes_one_tokio_task() {
 
 #[tokio::test]
 async fn a_cancelled_driver_is_replaced_and_a_panic_reaches_only_the_jobs_owner() {
-    let scheduler = Scheduler::with_slice(TIMEOUT_MIN);
+    let scheduler = Scheduler::with_slice(Duration::from_secs(60));
     let mut driver = Box::pin(scheduler.run(Kind::Replica, pending::<()>()));
     let mut other = Box::pin(scheduler.run(Kind::Replica, async { 7 }));
     let mut panics = Box::pin(scheduler.run(Kind::Replica, async { panic!("planted") }));

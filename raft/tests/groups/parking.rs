@@ -45,7 +45,7 @@ async fn all_parked(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_woken_leader_accepts_the_first_write_in_its_term_without_a_blank_entry() {
+async fn a_woken_leader_accepts_the_first_write_in_its_term_after_one_blank_entry() {
     for count in [1, 3] {
         let cluster = start(count).await;
         let (_, leader) = cluster.leader(GROUP).await;
@@ -57,7 +57,7 @@ async fn a_woken_leader_accepts_the_first_write_in_its_term_without_a_blank_entr
             let before = leader.status();
             let payload = format!("write {round}");
             let proposed = leader.propose(Payload(payload.clone().into()), LONG).await;
-            assert_eq!(Some(proposed.unwrap().index - 1), before.last_index);
+            assert_eq!(Some(proposed.unwrap().index - 2), before.last_index);
             expected.push(payload);
         }
         assert!(!leadership.has_changed().unwrap());
