@@ -21,6 +21,7 @@ use crate::cluster::batch::{self, Batch};
 use crate::cluster::groups::{configure, coordinator, wait_for_feature};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::{self, Cluster, Node, drave, signal, skipped};
+use crate::lag::expect_lag;
 
 const GROUP_ID_NOT_FOUND: i16 = 69;
 const NON_EMPTY_GROUP: i16 = 68;
@@ -275,6 +276,18 @@ fn the_offsets_of_an_empty_share_group_can_be_altered_and_deleted() {
     assert_eq!(set, code::NONE);
     let mut member = another(&kafka, &topic, "member");
     assert_eq!(member.acquire(5_000), [(6, 9, 1)]);
+}
+
+#[test]
+fn accepted_records_do_not_count_as_lag() {
+    let cluster = Cluster::start();
+    let kafka = cluster.kafka();
+    wait_for_feature(&kafka, "share.version");
+    let (topic, mut member) = member(&kafka, "accepted");
+    write(&kafka, &topic, 0, &values("a", 10));
+    assert_eq!(member.acquire(5_000), [(0, 9, 1)]);
+    assert_eq!(member.acknowledge(&[(1, 9, &[ACCEPT])]), code::NONE);
+    expect_lag(&cluster, &topic, 1, |seconds| seconds > 0.0);
 }
 
 #[test]

@@ -51,26 +51,26 @@ pub async fn of_groups(broker: &Broker) -> Vec<Lag> {
     let listed = broker.partitions.run_cpu_bound(move || {
         let coordinators = groups.coordinators().into_iter();
         let committed = coordinators.flat_map(|coordinator| coordinator.committed());
-        let committed = committed.map(|it| (it.group, (it.topic, it.partition), it.offset));
+        let committed = committed.map(|it| (it.group, (it.topic, it.partition), it.offset, None));
         let shared = partitions.led_share_groups().into_iter();
-        let shared = shared.map(|(group, at, offset)| (group.into(), at, offset));
-        let place = |(group, (topic, partition), offset)| {
+        let shared = shared.map(|(group, at, offset, lag)| (group.into(), at, offset, Some(lag)));
+        let place = |(group, (topic, partition), offset, unsettled)| {
             let position = Position {
                 topic,
                 partition,
                 offset,
             };
-            (group, position)
+            ((group, unsettled), position)
         };
         committed.chain(shared).map(place).unzip()
     });
-    let (groups, positions): (Vec<Arc<str>>, Vec<Position>) = listed.await.unwrap_or_default();
+    let (groups, positions): (Vec<_>, Vec<Position>) = listed.await.unwrap_or_default();
     let unread = unread_at(broker, &positions).await;
     let all = groups.into_iter().zip(positions).zip(unread);
-    all.map(|((group, position), unread)| Lag {
+    all.map(|(((group, unsettled), position), unread)| Lag {
         group,
         position,
-        unread,
+        unread: unread.map(|it| unsettled.map_or(it, |records| it.at_most(records))),
     })
     .collect()
 }

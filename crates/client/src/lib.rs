@@ -26,7 +26,6 @@ mod group_coordinator;
 mod group_member;
 mod offsets;
 mod producer;
-mod record_time;
 mod response_guard;
 mod restrictions;
 mod sasl;
@@ -56,7 +55,6 @@ pub use offsets::{
     leader_epochs, list_offsets, list_offsets_of, stable_offsets,
 };
 pub use producer::{BatchReport, NewRecord, Producer, ProducerConfig};
-pub use record_time::record_time;
 pub use restrictions::Restrictions;
 pub use scram::{ScramHash, random_text};
 pub use security::{Account, Bearer, Dial, SaslMechanism, Security, TokenSource};

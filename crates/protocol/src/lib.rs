@@ -20,6 +20,7 @@ pub mod gap;
 pub mod header;
 pub mod inspect;
 pub mod keys;
+pub mod lag;
 pub mod legacy;
 pub mod limits;
 pub mod marker;

@@ -22,5 +22,8 @@ pub const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 pub const RECORD_ERRORS_MAX: usize = 100;
 /// Maximum number of distinct schema ids in a batch, on a topic that validates them.
 pub const BATCH_SCHEMAS_MAX: usize = 1_000;
+/// Maximum size of one read in the search for a group's oldest unread record, unless the first
+/// batch is larger.
+pub(crate) const LAG_READ_BYTES_MAX: usize = 256 << 10;
 
 const _: () = assert!(DECOMPRESSED_BYTES_BASE < DECOMPRESSED_BYTES_MAX);

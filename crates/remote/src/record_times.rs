@@ -4,10 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_partition::Partition;
-use drave_partition::isolation::Isolation;
-use drave_partition::log::read::ReadRange;
-use drave_protocol::batches::Batches;
-use drave_protocol::record_times;
+use drave_partition::lag::{self, LagSearch};
 use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -33,39 +30,42 @@ impl Remote {
     pub async fn load_times(self: &Arc<Self>, committed: &[Option<(Arc<Partition>, i64)>]) {
         let mut reads = Vec::new();
         for (replica, committed) in committed.iter().flatten() {
-            let Some(offset) = replica.remote_offset_without_time(*committed) else {
+            let remote_offsets = replica.view.remote_offsets();
+            if remote_offsets.is_empty() {
                 continue;
-            };
+            }
+            let search = replica.lag_search(*committed);
+            if (search.next_read()).is_none_or(|it| !remote_offsets.contains(&it.offset)) {
+                continue;
+            }
             let Ok(permit) = self.time_reads.0.clone().try_acquire_owned() else {
                 break;
             };
             let (remote, replica) = (self.clone(), replica.clone());
             reads.push(tokio::spawn(async move {
-                remote.load_time(replica, offset).await;
+                remote.load_time(replica, search).await;
                 drop(permit);
             }));
         }
         drop(timeout(WAIT_MAX, join_all(reads)).await);
     }
 
-    async fn load_time(&self, replica: Arc<Partition>, offset: i64) {
-        let wanted = ReadRange {
-            offset,
-            bytes_max: 1,
-            at_least_one: true,
-            isolation: Isolation::ReadUncommitted,
-        };
-        // Errors are ignored here, because the reader reports them.
-        let Some(Ok(records)) = self.reader.load(&replica, wanted).await else {
-            return;
-        };
-        let keep = move || {
-            let batch = records.chunks.first().and_then(|it| Batches::of(it).next());
-            let record = batch.and_then(|it| {
-                record_times::first_at(it.bytes, i64::MIN, offset - it.base_offset())
-            });
-            replica.keep_time(offset, record.map(|(_, time_ms)| time_ms));
-        };
-        drop(self.compute(keep).await);
+    /// Advances `search` until it is complete or reaches the local log.
+    async fn load_time(&self, replica: Arc<Partition>, mut search: LagSearch) {
+        for _ in 0..lag::READS_MAX {
+            let Some(wanted) = search.next_read() else {
+                return;
+            };
+            // Errors are ignored here, because the reader reports them.
+            let Some(Ok(records)) = self.reader.load(&replica, wanted).await else {
+                return;
+            };
+            let advance = move || search.advance(&records).then_some(search);
+            let Ok(Some(advanced)) = self.compute(advance).await else {
+                return;
+            };
+            search = advanced;
+            replica.keep_lag_search(&search);
+        }
     }
 }

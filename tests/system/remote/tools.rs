@@ -7,7 +7,8 @@ use super::fixture::{NO_BACKUP, Site};
 use super::operations::{get, metric};
 use super::topic::Topic;
 use crate::cluster::batch::now_ms;
-use crate::cluster::kafka::eventually;
+use crate::cluster::kafka::{code, eventually};
+use crate::cluster::transactions::{Producer, Protocol};
 use crate::mirror::operator::Mirror;
 
 const FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
@@ -81,6 +82,29 @@ fn the_time_lag_of_a_group_uses_the_timestamp_of_a_remote_record() {
     assert!(is_three_days(
         &group["offsets"][0]["lag_seconds"].as_f64().unwrap()
     ));
+    let series = "drave_group_lag_seconds{group=\"billing\",topic=\"orders\",partition=\"0\"}";
+    eventually(series, || metric(&site, series).filter(is_three_days));
+}
+
+#[test]
+fn the_time_lag_of_a_group_skips_a_remote_aborted_transaction() {
+    let site = Site::start(&[NO_BACKUP, "--remote-fetch-max-wait-ms=8000"]);
+    let topic = site.tiered("orders", &[]);
+    let mut producer = Producer::start(&site.kafka, Protocol::Two, "writer", 600_000);
+    for _ in 0..5 {
+        assert_eq!(producer.produce("orders", 0, "aborted"), code::NONE);
+    }
+    assert_eq!(producer.end(false), code::NONE);
+    eventually("the marker", || {
+        (site.kafka.end("orders", 0) == 6).then_some(())
+    });
+    topic.evict();
+    topic.write_with(1, 20, now_ms() - 3 * DAY_MS);
+    site.run("group reset-offsets billing --topic orders --to-earliest");
+    let is_three_days = |seconds: &f64| *seconds as i64 * 1000 / DAY_MS == 3;
+    let group: serde_json::Value = site.json("group describe billing").unwrap();
+    let seconds = group["offsets"][0]["lag_seconds"].as_f64();
+    assert!(seconds.as_ref().is_some_and(is_three_days), "{group}");
     let series = "drave_group_lag_seconds{group=\"billing\",topic=\"orders\",partition=\"0\"}";
     eventually(series, || metric(&site, series).filter(is_three_days));
 }

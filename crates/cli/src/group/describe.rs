@@ -95,6 +95,7 @@ mod tests {
                 lag: None,
                 leader: None,
                 lag_seconds: None,
+                unread: None,
                 owner: owner.cloned(),
                 fetched_seconds_ago,
                 is_watched,

@@ -69,7 +69,7 @@ pub struct Partition {
     pub backup_pin: backup_pin::BackupPin,
     pub(crate) read_grants: follower_fetch::Grants,
     pub(crate) read_lease: follower_fetch::HeldLease,
-    pub(crate) unread_times: lag::Times,
+    pub(crate) lag_searches: lag::Searches,
     pub(crate) closed: AtomicBool,
 }
 
@@ -110,7 +110,7 @@ impl Partition {
             backup_pin: backup_pin::BackupPin::default(),
             read_grants: follower_fetch::Grants::default(),
             read_lease: follower_fetch::HeldLease::default(),
-            unread_times: lag::Times::default(),
+            lag_searches: lag::Searches::default(),
             closed: AtomicBool::new(false),
         })
     }

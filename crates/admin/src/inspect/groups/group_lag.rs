@@ -1,9 +1,10 @@
 //! Computes a group's lag, in records and in time, and whether its members are fetching.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::SystemTime;
+use std::ops::Range;
 
-use drave_client::{Cluster, LATEST, available_offsets, record_time, topic_name};
+use drave_client::{Cluster, EARLIEST, LATEST, available_offsets, topic_name};
+use drave_protocol::lag::unread_offsets;
 use drave_protocol::readers::{self, Reader};
 use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeLogDirsRequest;
@@ -11,7 +12,7 @@ use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use serde::Serialize;
 
 use super::share::Progress;
-use super::{Member, fetch_offsets, members, share};
+use super::{Member, fetch_offsets, members, oldest_unread, share};
 use crate::inspect::controller::REQUEST_TIMEOUT;
 
 /// A separate client id, so that this module's fetches are not attributed to a group member.
@@ -46,8 +47,11 @@ pub struct Line {
     /// Negative if the committed offset is beyond the end of the log; consumers then reset their
     /// offset.
     pub lag: Option<i64>,
-    /// Age of the first record that is not committed.
+    /// Age of the oldest unread record; 0 if there is none.
     pub lag_seconds: Option<f64>,
+    /// The offsets that the group has not read; `None` if they are unknown.
+    #[serde(skip)]
+    pub unread: Option<Range<i64>>,
     /// The leader's id: negative if there is no leader, `None` if the partition is unknown.
     #[serde(skip)]
     pub leader: Option<i32>,
@@ -63,28 +67,29 @@ pub struct Line {
 
 struct Topic {
     leaders: Vec<i32>,
+    starts: BTreeMap<i32, i64>,
     ends: BTreeMap<i32, i64>,
     readers: BTreeMap<i32, Vec<Reader>>,
 }
 
-/// Queries the group's coordinator and the partition leaders. Fetches one batch from each partition
-/// with lag, for its timestamp.
+/// Queries the group's coordinator and the partition leaders. Fetches the oldest unread record of
+/// each partition, for its timestamp.
 pub async fn of_group(cluster: &Cluster, name: &str) -> anyhow::Result<GroupLag> {
     let mut read = without_ages(cluster, name).await?;
     let fetching = cluster.with_client_id(CLIENT_ID);
     // The new client needs the brokers' addresses.
     fetching.metadata_with_retry(Some(&[])).await?;
     let ages = read.offsets.iter_mut().map(async |line| {
-        if let (Some(1..), Some(leader), Some(offset)) = (line.lag, line.leader, line.committed) {
-            let time = record_time(&fetching, leader, &line.topic, line.partition, offset).await;
-            line.lag_seconds = time.ok().flatten().map(seconds_since);
+        if let (Some(1..), Some(leader), Some(unread)) = (line.lag, line.leader, &line.unread) {
+            let at = (line.topic.as_str(), line.partition);
+            line.lag_seconds = oldest_unread::age_seconds(&fetching, leader, at, unread).await;
         }
     });
     join_all(ages).await;
     Ok(read)
 }
 
-/// Like [`of_group`] without the fetches: [`Line::lag_seconds`] is only set if the lag is 0.
+/// Like [`of_group`] without the fetches: [`Line::lag_seconds`] is only set without lag.
 pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<GroupLag> {
     let group = members::describe(cluster, name).await?;
     let owners = group.owners();
@@ -129,9 +134,12 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
 /// partitions.
 async fn query_leaders(cluster: &Cluster, topic: &str) -> Topic {
     let leaders = cluster.leaders(topic, false).await.unwrap_or_default();
-    let ends = available_offsets(cluster, topic, LATEST)
-        .await
-        .unwrap_or_default();
+    let offsets = async |at| {
+        available_offsets(cluster, topic, at)
+            .await
+            .unwrap_or_default()
+    };
+    let (starts, ends) = tokio::join!(offsets(EARLIEST), offsets(LATEST));
     let described = DescribableLogDirTopic::default()
         .with_topic(topic_name(topic))
         .with_partitions((0..leaders.len() as i32).collect());
@@ -155,6 +163,7 @@ async fn query_leaders(cluster: &Cluster, topic: &str) -> Topic {
     Topic {
         readers: readers.collect(),
         leaders,
+        starts,
         ends,
     }
 }
@@ -170,8 +179,14 @@ impl Topic {
         owner: Option<&Member>,
     ) -> Line {
         let end = self.ends.get(&partition).copied();
-        let lag = end.zip(committed).map(|(end, committed)| end - committed);
-        let lag = reported_lag.or(lag);
+        let log = self
+            .starts
+            .get(&partition)
+            .zip(end)
+            .map(|(start, end)| *start..end);
+        let unread = committed.zip(log).map(|(at, log)| unread_offsets(at, log));
+        let records = unread.as_ref().map(|it| it.end - it.start);
+        let lag = reported_lag.into_iter().chain(records).min();
         let readers = self.readers.get(&partition);
         let fetched = readers.into_iter().flatten().find(|reader| {
             owner.is_some_and(|owner| {
@@ -184,21 +199,12 @@ impl Topic {
             committed,
             end,
             lag,
-            lag_seconds: (lag == Some(0)).then_some(0.0),
+            lag_seconds: lag.is_some_and(|it| it <= 0).then_some(0.0),
+            unread,
             leader: self.leaders.get(partition as usize).copied(),
             owner: owner.cloned(),
             fetched_seconds_ago: fetched.map(|reader| reader.fetched_ms_ago as f64 / 1_000.0),
             is_watched: readers.is_some(),
         }
     }
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "records have the time of other machines"
-)]
-fn seconds_since(time_ms: i64) -> f64 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let now_ms = now.unwrap_or_default().as_millis() as i64;
-    now_ms.saturating_sub(time_ms).max(0) as f64 / 1_000.0
 }

@@ -4,6 +4,7 @@ mod description;
 pub mod group_lag;
 pub mod members;
 pub mod of_topic;
+mod oldest_unread;
 pub mod share;
 pub mod streams;
 

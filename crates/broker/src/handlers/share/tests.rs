@@ -117,7 +117,7 @@ impl Group {
             .partitions
             .led_share_groups()
             .first()
-            .map(|(_, _, offset)| *offset)
+            .map(|(_, _, offset, _)| *offset)
     }
 
     async fn alter(&self, offset: i64) -> i16 {

@@ -25,8 +25,8 @@ pub(super) const SERIES: &[Series] = &[
         name: "group_lag_seconds",
         kind: MetricType::Gauge,
         labels: &["group", "topic", "partition"],
-        help: "Age of the group's oldest unread record by its timestamp; 0 without lag. Can be \
-               absent at first if many timestamps must be read from disk.",
+        help: "Age of the group's oldest unread record by its timestamp; 0 if there is none. Can \
+               be absent at first if many timestamps must be read from disk.",
         samples: |now| per_lag(now, |lag| lag.seconds.map(Value::Real)),
     },
     Series {

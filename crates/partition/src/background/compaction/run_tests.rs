@@ -276,10 +276,7 @@ fn records_are_found_by_timestamp_across_offset_gaps() {
     append(&mut replica, at(400), &[(Some(5), Some(3))]);
     assert_eq!(by_time(&replica, 301), Some((4, 400)));
     assert_eq!(latest(&replica), (4, 400));
-    assert_eq!(
-        replica.log.timestamp_at(2, true).expect("readable"),
-        Some(300)
-    );
+    assert_eq!(replica.log.timestamp_at(2).expect("readable"), Some(300));
 }
 
 #[test]
@@ -291,10 +288,7 @@ fn a_tombstone_keeps_its_original_timestamp() {
     let (bytes, _) = replica.read(Replica::range(0, 1 << 20));
     let batches: Vec<_> = Batches::of(&bytes).collect();
     assert_eq!(batches[0].delete_horizon(), Some(6_000));
-    assert_eq!(
-        replica.log.timestamp_at(0, true).expect("readable"),
-        Some(1_000)
-    );
+    assert_eq!(replica.log.timestamp_at(0).expect("readable"), Some(1_000));
     assert_eq!(records(&bytes), [(0, (Some(1), None))]);
 }
 

@@ -47,7 +47,7 @@ impl Partition {
         let open = self.view.read().open_transactions();
         let first = open.iter().map(|it| it.first_offset).min()?;
         self.log
-            .timestamp_at(first.max(self.view.local_start_offset()), true)
+            .timestamp_at(first.max(self.view.local_start_offset()))
             .ok()?
     }
 }

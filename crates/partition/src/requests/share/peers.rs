@@ -192,17 +192,27 @@ impl Partitions {
         known.collect()
     }
 
-    /// The group, partition and start offset of each share-partition that this broker leads.
-    pub fn led_share_groups(&self) -> Vec<(String, TopicPartition, i64)> {
+    /// The group, partition, start offset and lag of each share-partition that this broker leads.
+    pub fn led_share_groups(&self) -> Vec<(String, TopicPartition, i64, i64)> {
         let registry = self.registry();
         let mut led = Vec::new();
         for topic in registry.topics() {
             let replicas = topic.partitions.iter().filter_map(|slot| slot.replica());
             for replica in replicas.filter(|replica| replica.serving_epoch().is_some()) {
                 let at = (topic.topic.id, replica.index);
-                let shared = replica.view.read();
-                let groups = shared.shares.iter();
-                led.extend(groups.map(|(group, stored)| (group.clone(), at, stored.start_offset)));
+                let groups: Vec<String> = {
+                    let shared = replica.view.read();
+                    shared
+                        .shares
+                        .iter()
+                        .map(|(group, _)| group.clone())
+                        .collect()
+                };
+                led.extend(groups.into_iter().filter_map(|group| {
+                    let isolation = self.share_settings(&group).isolation;
+                    let (start_offset, lag) = replica.shares.position(&group, isolation)?;
+                    Some((group, at, start_offset, lag))
+                }));
             }
         }
         led

@@ -122,15 +122,10 @@ impl<R: RaftLog> PartitionLog<R> {
     }
 
     /// Returns the first timestamp of the batch at or after `offset`, in ms; `None` if there is no
-    /// such batch. Reads from disk only if `blocks`.
-    pub(crate) fn timestamp_at(&self, offset: i64, blocks: bool) -> Result<Option<i64>, ReadError> {
-        let reach = if blocks {
-            ReadSource::Disk
-        } else {
-            ReadSource::Memory
-        };
+    /// such batch. Blocks.
+    pub(crate) fn timestamp_at(&self, offset: i64) -> Result<Option<i64>, ReadError> {
         let mut time = None;
-        let all = Isolation::ReadUncommitted;
+        let (all, reach) = (Isolation::ReadUncommitted, ReadSource::Disk);
         let prefix = self.prefix();
         self.scan_from(&prefix, Offset(offset), all, reach, 0, |batch| {
             let batch = batch.batch;
