@@ -3,6 +3,9 @@
 
 use super::api_key::ApiKey;
 
+/// The Kafka release whose versions [`APIS`] follows. Tools enable their features by it.
+pub const KAFKA_VERSION: &str = "4.4";
+
 /// A row of [`APIS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Api {

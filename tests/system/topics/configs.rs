@@ -185,6 +185,17 @@ fn describe_resource(kafka: &Kafka, kind: i8, name: &str) -> DescribeConfigsResu
     response.results.remove(0)
 }
 
+/// Kafka UI parses the value as a number, and disables quotas and other features below 2.6.
+#[test]
+fn a_broker_describes_the_kafka_version_that_it_implements() {
+    if cluster::shared().is_external() {
+        return;
+    }
+    let described = broker_configs(&shared()).remove("inter.broker.protocol.version");
+    let version = described.and_then(|(_, value)| value?.parse::<f32>().ok());
+    assert!(version >= Some(4.0), "{version:?}");
+}
+
 #[test]
 fn a_renamed_setting_is_described_under_both_keys() {
     let configs = broker_configs(&shared());

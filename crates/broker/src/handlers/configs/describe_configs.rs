@@ -15,6 +15,7 @@ use drave_metadata::state::image::Image;
 use drave_metadata::state::topic_configs::{
     self, BROKER_CONFIGS, Kind, Source, Support, TOPIC_CONFIGS, TopicConfig,
 };
+use drave_protocol::api_versions::KAFKA_VERSION;
 use drave_protocol::extensions::{MIRROR, REMOTE, RESOURCE_MESSAGE, ROLE};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -323,6 +324,13 @@ impl Describer<'_> {
                 groups.members_max.to_string(),
                 true,
                 "Maximum number of members of a consumer group.",
+            ),
+            of(
+                "inter.broker.protocol.version",
+                Text,
+                KAFKA_VERSION.to_owned(),
+                true,
+                "The Kafka version whose client protocol the broker implements.",
             ),
             of(
                 "listeners",
