@@ -73,11 +73,14 @@ impl Epochs {
 
     /// Returns the largest epoch not above `epoch` and its end offset, as in Kafka's
     /// OffsetForLeaderEpoch; (-1, -1) if unknown.
+    ///
+    /// No leader has epoch 0, because Raft terms start at 1. Clients that leave the epoch unset
+    /// commit 0, which is valid in a new Kafka partition, so epoch 0 spans the whole log.
     pub(super) fn end_of(&self, epoch: i32, next_offset: Offset) -> (i32, i64) {
         if epoch < 0 || epoch > self.latest() {
             return (-1, -1);
         }
-        if epoch == self.latest() {
+        if epoch == 0 || epoch == self.latest() {
             return (epoch, next_offset.0);
         }
         let after = self.starts.partition_point(|start| start.epoch <= epoch);
@@ -120,7 +123,7 @@ mod tests {
         assert_eq!(epochs.end_of(7, Offset(30)), (7, 30));
         assert_eq!(epochs.end_of(8, Offset(30)), (-1, -1));
         assert_eq!(epochs.end_of(-1, Offset(30)), (-1, -1));
-        assert_eq!(epochs.end_of(0, Offset(30)), (0, 0));
+        assert_eq!(epochs.end_of(0, Offset(30)), (0, 30));
     }
 
     #[test]
