@@ -69,6 +69,11 @@ ALLOWED: dict[str, list[tuple[str, str, str]]] = {
             "stable offset at the start",
         )
     ],
+    "fetch-backlog": [("Fetch: wait of a Fetch that leaves records", "waits", "responds")],
+    "unstable-fetch-offset": [
+        ("Fetch: wait of a Fetch that starts beyond the last stable offset", "responds", "waits")
+    ],
+    "whole-batches": [("Fetch: partial batch in a Fetch that leaves records", "True", "False")],
     "unlimited-retention": [
         ("Configs: set (cleanup.policy=''|retention.bytes='-2')", "NONE", "INVALID_CONFIG"),
         ("Configs: subtract every cleanup.policy", "NONE", "INVALID_CONFIG"),

@@ -1,10 +1,16 @@
-//! Fetch: start offset, size, wait, and order of responses.
+//! Fetch: start offset, size, wait, leader epochs, and order of responses.
 
 use std::time::{Duration, Instant};
 
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use kafka_protocol::messages::{FetchRequest, OffsetForLeaderEpochRequest};
+
 use crate::cluster;
 use crate::cluster::batch::{self, Batch};
-use crate::cluster::kafka::{self, code};
+use crate::cluster::kafka::{self, code, topic_name};
 use crate::cluster::latency::assert_latency;
 use crate::cluster::wire::Wire;
 
@@ -104,6 +110,90 @@ fn a_fetch_at_the_log_end_waits_only_until_records_arrive() {
         Duration::from_millis(900),
     );
     assert_eq!(writer.join().expect("the writer"), code::NONE);
+}
+
+/// A request for partition 0 of a topic.
+fn request(topic: &str, partition: FetchPartition) -> FetchRequest {
+    let topic = FetchTopic::default()
+        .with_topic(topic_name(topic))
+        .with_partitions(vec![partition]);
+    FetchRequest::default().with_topics(vec![topic])
+}
+
+#[test]
+fn a_fetch_waits_for_min_bytes_only_at_the_log_end() {
+    let target = cluster::shared();
+    if target.is_external() {
+        return;
+    }
+    let kafka = target.kafka();
+    let topic = format!("backlog-{}", batch::now_ms());
+    kafka.create(&topic, 1, &[]);
+    for _ in 0..10 {
+        let produced = kafka.produce(&topic, 0, one(&"x".repeat(10_000)));
+        assert_eq!(produced.error_code, code::NONE);
+    }
+    let mut wire = kafka.leader(&topic, 0).expect("a leader");
+    let mut fetch = |offset, (partition_bytes, max_bytes, min_bytes), wait: Duration| {
+        let partition = FetchPartition::default()
+            .with_fetch_offset(offset)
+            .with_partition_max_bytes(partition_bytes);
+        let request = request(&topic, partition)
+            .with_max_bytes(max_bytes)
+            .with_min_bytes(min_bytes)
+            .with_max_wait_ms(wait.as_millis() as i32);
+        let started = Instant::now();
+        let mut response = wire.call(12, &request).expect("Fetch");
+        let records = response.responses.remove(0).partitions.remove(0).records;
+        let batches = batch::batches(&records.unwrap_or_default()).len();
+        (batches, started.elapsed() >= wait)
+    };
+    let (long, short) = (Duration::from_secs(20), Duration::from_millis(300));
+    // No number of whole batches fills these limits.
+    for limits in [
+        (35_000, 1 << 20, 35_000),
+        (35_000, 1 << 20, 500_000),
+        (1 << 20, 35_000, 35_000),
+    ] {
+        assert_eq!(fetch(0, limits, long), (3, false), "{limits:?}");
+        assert_eq!(fetch(7, limits, short), (3, true), "{limits:?}");
+    }
+}
+
+/// A consumer validates a committed offset against the end of its epoch, and rewinds to that end.
+#[test]
+fn an_offset_with_leader_epoch_0_is_not_taken_for_a_truncation() {
+    let kafka = cluster::shared().kafka();
+    let topic = format!("epoch-zero-{}", batch::now_ms());
+    kafka.create(&topic, 1, &[]);
+    for value in ["a", "b", "c"] {
+        assert_eq!(kafka.produce(&topic, 0, one(value)).error_code, code::NONE);
+    }
+    let mut wire = kafka.leader(&topic, 0).expect("a leader");
+    let wanted = OffsetForLeaderTopic::default()
+        .with_topic(topic_name(&topic))
+        .with_partitions(vec![
+            OffsetForLeaderPartition::default().with_leader_epoch(0),
+        ]);
+    let validation = OffsetForLeaderEpochRequest::default().with_topics(vec![wanted]);
+    let response = wire.call(4, &validation).expect("OffsetForLeaderEpoch");
+    let end = &response.topics[0].partitions[0];
+    assert_eq!(
+        (end.error_code, end.leader_epoch, end.end_offset),
+        (code::NONE, 0, 3)
+    );
+
+    let partition = FetchPartition::default()
+        .with_fetch_offset(2)
+        .with_last_fetched_epoch(0)
+        .with_partition_max_bytes(1 << 20);
+    let mut response = wire.call(12, &request(&topic, partition)).expect("Fetch");
+    let data = response.responses.remove(0).partitions.remove(0);
+    assert_eq!(data.diverging_epoch.end_offset, -1);
+    assert_eq!(
+        batch::records(&data.records.unwrap_or_default())[0].value,
+        b"c"
+    );
 }
 
 #[test]

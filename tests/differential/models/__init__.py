@@ -5,6 +5,7 @@ from model import Model
 from .classic import Classic
 from .configs import Configs
 from .consumer import Consumer
+from .fetch import Fetch
 from .idempotence import Idempotence
 from .list_offsets import ListOffsets
 from .share import Share
@@ -21,5 +22,6 @@ MODELS: dict[str, type[Model]] = {
     "streams": Streams,
     "topics": Topics,
     "configs": Configs,
+    "fetch": Fetch,
     "list-offsets": ListOffsets,
 }

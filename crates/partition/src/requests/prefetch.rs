@@ -255,7 +255,7 @@ impl Prefetcher {
                 _ => return Prefetched::Missing,
             }
         };
-        let Ok((mut records, permit)) = prefetch.result.await else {
+        let Ok((records, permit)) = prefetch.result.await else {
             return Prefetched::Missing;
         };
         if records.bytes > wanted.bytes_max && !wanted.at_least_one {
@@ -265,12 +265,11 @@ impl Prefetcher {
             }
             return Prefetched::TooLarge;
         }
-        if records.next_offset < Some(replica.view.end_offset(wanted.isolation)) {
-            if records.next_offset >= Some(prefetch.end_offset) {
-                // The read stopped at the end of the log, and the log has grown since then.
-                return Prefetched::Missing;
-            }
-            records.deferred_bytes = wanted.bytes_max.saturating_sub(records.bytes);
+        if records.next_offset < Some(replica.view.end_offset(wanted.isolation))
+            && records.next_offset >= Some(prefetch.end_offset)
+        {
+            // The read stopped at the end of the log, and the log has grown since then.
+            return Prefetched::Missing;
         }
         Prefetched::Records(records, permit)
     }

@@ -154,7 +154,6 @@ impl Reader {
                 break;
             }
         }
-        records.deferred_bytes = wanted.bytes_max.saturating_sub(records.bytes);
         Ok(records)
     }
 

@@ -1,5 +1,8 @@
 //! Fetch: reads the requested partitions into one response, and waits for `min_bytes`.
 //!
+//! A fetch waits only at the end of the log. Many limits can keep a response below `min_bytes`, and
+//! waiting lifts none of them, so a response that leaves readable records behind is sent at once.
+//!
 //! Only the partitions that may have changed are read, both in the next request of a session and
 //! after a wait; see [`drave_partition::fetch_context`].
 //!
@@ -166,9 +169,8 @@ impl<'a> Fetch<'a> {
                 remote: RemoteReads::new(self.remote),
             };
             let (mut pass, loading) = read_all(self.reader, reading, &due, limit).await;
-            let available = pass.bytes + pass.deferred_bytes;
-            let has_backlog = pass.bytes > 0 && pass.skipped.is_some();
-            if available >= self.bytes_min || pass.urgent || has_backlog || reading.is_empty() {
+            let has_backlog = pass.bytes > 0 && pass.leaves_records;
+            if pass.bytes >= self.bytes_min || pass.urgent || has_backlog || reading.is_empty() {
                 break pass;
             }
             let is_loading = pass.bytes == 0 && !loading.is_empty();
@@ -188,10 +190,11 @@ impl<'a> Fetch<'a> {
                 self.check_interval
             };
             let until = deadline.min(now + check_interval);
+            let bytes_missing = (self.bytes_min - pass.bytes) as i64;
             pass.watch(reading, &mut idle);
             // Records are read again after the wait, because keeping them would hold the budget.
             let failed = Some(pass).filter(|pass| pass.has_remote_error && pass.bytes == 0);
-            let wait = reading.wait(self.reader.isolation, (self.bytes_min - available) as i64);
+            let wait = reading.wait(self.reader.isolation, bytes_missing);
             let woken = tokio::select! {
                 biased;
                 woken = timeout_at(until, wait) => woken.is_ok(),

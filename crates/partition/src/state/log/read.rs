@@ -78,8 +78,7 @@ impl<R: RaftLog> PartitionLog<R> {
         reach: ReadSource,
     ) -> Result<Records, ReadError> {
         let range = collector.range;
-        let (offset, isolation, bytes_max) =
-            (Offset(range.offset), range.isolation, range.bytes_max);
+        let (offset, isolation) = (Offset(range.offset), range.isolation);
         collector.records.ends_at_corruption =
             matches!(read, Err(ReadError::Storage(StorageError::Corrupt { .. })));
         let read = match read {
@@ -104,7 +103,6 @@ impl<R: RaftLog> PartitionLog<R> {
             && cursor.base_offset.0 < self.view.end_offset(isolation)
         {
             self.cursors.add(cursor);
-            collector.records.deferred_bytes = bytes_max.saturating_sub(collector.records.bytes);
         }
         read.map(|()| collector.finish())
     }

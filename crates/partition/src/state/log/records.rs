@@ -39,8 +39,6 @@ pub struct Records {
     pub bytes: usize,
     /// The offset after the last batch, for records from the local log.
     pub next_offset: Option<i64>,
-    /// The rest of `bytes_max`, if the read has ended early although more records are available.
-    pub deferred_bytes: usize,
     /// Whether the read has ended at a corrupt entry, and so has started its repair.
     pub ends_at_corruption: bool,
     /// The aborted transactions that a `read_committed` consumer filters out; empty for other

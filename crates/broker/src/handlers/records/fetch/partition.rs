@@ -81,6 +81,11 @@ impl PartitionRead {
         }
     }
 
+    /// Whether readable records follow the returned ones. That is assumed after remote records.
+    pub(super) fn is_behind(&self, requested: &FetchPartition) -> bool {
+        self.records.next_offset.unwrap_or(requested.fetch_offset) < self.end_offset
+    }
+
     /// Whether the partition need not be read again until it changes. A coordinator's partition is
     /// never idle, because it does not notify fetches of changes.
     pub(super) fn is_idle(&self, requested: &FetchPartition) -> bool {

@@ -23,8 +23,8 @@ pub(super) type PartitionResult = (usize, Result<PartitionRead, NotServed>);
 pub(super) struct Pass {
     pub results: Vec<PartitionResult>,
     pub bytes: usize,
-    /// Available bytes that were deferred to the next fetch. They count towards `min_bytes`.
-    pub deferred_bytes: usize,
+    /// Whether a partition has more readable records than this pass has read.
+    pub leaves_records: bool,
     /// Whether a partition has an error, a redirect or a diverging log. The broker then responds
     /// without waiting.
     pub urgent: bool,
@@ -113,10 +113,10 @@ pub(super) async fn read_all(
             Ok(topic) => (reader.read(&registry, topic, &requested.partition, &mut limit)).await,
             Err(error) => Err(error.into()),
         };
-        let is_behind = |read: &PartitionRead| {
-            read.records.bytes == 0 && requested.partition.fetch_offset < read.end_offset
-        };
-        if !limit.at_least_one && result.as_ref().is_ok_and(is_behind) {
+        let read = result.as_ref().ok();
+        let is_behind = read.is_some_and(|it| it.is_behind(&requested.partition));
+        pass.leaves_records |= is_behind;
+        if !limit.at_least_one && is_behind && read.is_some_and(|it| it.records.bytes == 0) {
             left_out.get_or_insert(place);
         }
         if limit.disk.has_skipped {
@@ -128,7 +128,6 @@ pub(super) async fn read_all(
                 pass.awaits_lease |= read.awaits_lease;
                 if read.records.bytes > 0 {
                     pass.bytes += read.records.bytes;
-                    pass.deferred_bytes += read.records.deferred_bytes;
                     pass.last = place;
                     limit.bytes_max = limit.bytes_max.saturating_sub(read.records.bytes);
                     limit.at_least_one = false;

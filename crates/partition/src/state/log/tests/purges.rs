@@ -243,12 +243,6 @@ fn a_consumer_using_cursors_gets_each_offset_once_during_purges() {
                 next += 1;
             }
             let has_cursor = replica.log.cursors.at(Offset(next)).is_some();
-            let rest = if has_cursor {
-                BYTES_MAX - records.bytes
-            } else {
-                0
-            };
-            assert_eq!(records.deferred_bytes, rest);
             cursors += usize::from(has_cursor);
             replica.trim((next - distance).max(0));
             purge(&mut replica, &checkpoints);

@@ -402,7 +402,7 @@ impl Replica {
         assert_eq!(stored.bytes, bytes.len());
         let in_place = self.log.read_in_place(range).expect("readable");
         let found = in_place.chunks.concat();
-        if found.len() < bytes.len() && in_place.deferred_bytes > 0 {
+        if found.len() < bytes.len() && range.is_large() {
             // Only a read in place stays aligned after a dead batch or an entry without batches.
             assert!(bytes.starts_with(&found) && found.len() >= range.bytes_max / 2);
         } else {
