@@ -74,7 +74,10 @@ pub(crate) async fn list_offsets(
         let partitions = topic.partitions.iter();
         partitions.map(|requested| (topic.name.clone(), requested.partition_index))
     }));
-    let confirmed = confirm_leaders(&registry, &request).await;
+    let requested = request.topics.iter().flat_map(|topic| {
+        (topic.partitions.iter()).map(|it| (topic.name.as_str(), it.partition_index))
+    });
+    let confirmed = confirm_leaders(&registry, requested.collect()).await;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut outcomes = Vec::with_capacity(topic.partitions.len());
@@ -141,11 +144,9 @@ pub(crate) async fn list_offsets(
 
 /// Returns the requested partitions that this broker still leads. A leader that was replaced
 /// unnoticed would report offsets below those that producers have already received.
-async fn confirm_leaders(registry: &Registry, request: &ListOffsetsRequest) -> BTreeSet<GroupId> {
-    let slots = request.topics.iter().flat_map(|topic| {
-        let indexes = topic.partitions.iter().map(|it| it.partition_index);
-        indexes.filter_map(|index| lookup::readable_partition(registry, &topic.name, index).ok())
-    });
+async fn confirm_leaders(registry: &Registry, requested: Vec<(&str, i32)>) -> BTreeSet<GroupId> {
+    let slot = |(topic, index)| lookup::readable_partition(registry, topic, index).ok();
+    let slots = requested.into_iter().filter_map(slot);
     let led = slots.filter_map(|slot| Some((slot.group, slot.leader().ok()?.0)));
     let led = BTreeMap::from_iter(led);
     let checks = led.into_iter().map(|(group, replica)| async move {
@@ -153,6 +154,20 @@ async fn confirm_leaders(registry: &Registry, request: &ListOffsetsRequest) -> B
     });
     let checks = stream::iter(Vec::from_iter(checks)).buffer_unordered(CONFIRMATIONS_MAX);
     checks.filter_map(std::future::ready).collect().await
+}
+
+/// Finds a partition for reading, among those that [`confirm_leaders`] has returned.
+fn confirmed_leader(
+    partitions: &Partitions,
+    (registry, confirmed): (&Registry, &BTreeSet<GroupId>),
+    (topic, index): (&str, i32),
+    current_leader_epoch: i32,
+) -> Result<Readable, ResponseError> {
+    let slot = lookup::readable_partition(registry, topic, index)?;
+    let found = lookup::readable(partitions, slot, current_leader_epoch)?;
+    // A coordinator has no records, so its offsets cannot be stale.
+    let is_confirmed = found.replica.is_none() || confirmed.contains(&slot.group);
+    (is_confirmed.then_some(found)).ok_or(ResponseError::NotLeaderOrFollower)
 }
 
 async fn find(
@@ -166,15 +181,17 @@ async fn find(
     if !is_supported(version, requested.timestamp) {
         return Err(ResponseError::UnsupportedVersion);
     }
-    let slot = lookup::readable_partition(registry, topic, requested.partition_index)?;
+    let place = (topic, requested.partition_index);
     let Readable {
         view,
         replica,
         epoch,
-    } = lookup::readable(partitions, slot, requested.current_leader_epoch)?;
-    if replica.is_some() && !confirmed.contains(&slot.group) {
-        return Err(ResponseError::NotLeaderOrFollower);
-    }
+    } = confirmed_leader(
+        partitions,
+        (registry, confirmed),
+        place,
+        requested.current_leader_epoch,
+    )?;
     let at = |offset, leader_epoch| TimestampAndOffset {
         offset,
         timestamp: -1,
@@ -243,12 +260,17 @@ pub(crate) async fn offset_for_leader_epoch(
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let registry = partitions.registry();
+    let requested = request
+        .topics
+        .iter()
+        .flat_map(|topic| (topic.partitions.iter()).map(|it| (topic.topic.as_str(), it.partition)));
+    let confirmed = confirm_leaders(&registry, requested.collect()).await;
     let partitions = &partitions;
     let one_topic =
         |topic: kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderTopic| {
             let ends = topic.partitions.iter().map(|requested| {
                 let result = EpochEndOffset::default().with_partition(requested.partition);
-                match end_of(partitions, &registry, &topic.topic, requested) {
+                match end_of(partitions, (&registry, &confirmed), &topic.topic, requested) {
                     Ok((epoch, offset)) => result.with_leader_epoch(epoch).with_end_offset(offset),
                     Err(error) => result
                         .with_error_code(error.code())
@@ -267,12 +289,12 @@ pub(crate) async fn offset_for_leader_epoch(
 
 fn end_of(
     partitions: &Partitions,
-    registry: &Registry,
+    confirmed: (&Registry, &BTreeSet<GroupId>),
     topic: &str,
     requested: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ResponseError> {
-    let slot = lookup::readable_partition(registry, topic, requested.partition)?;
-    let found = lookup::readable(partitions, slot, requested.current_leader_epoch)?;
+    let place = (topic, requested.partition);
+    let found = confirmed_leader(partitions, confirmed, place, requested.current_leader_epoch)?;
     let log = &found.view.read().log;
     Ok(log.end_of_epoch(requested.leader_epoch))
 }

@@ -6,9 +6,12 @@ use anyhow::{Context, Result, ensure};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{ListOffsetsRequest, MetadataRequest};
+use kafka_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use kafka_protocol::messages::{ListOffsetsRequest, MetadataRequest, OffsetForLeaderEpochRequest};
 
-use super::lab::{Lab, NODES};
+use super::lab::{Lab, NODES, SETUP_MS_MAX};
 use super::load::{LIGHT, Topic};
 use crate::client::topic_name;
 
@@ -35,6 +38,16 @@ fn list_offsets_error(lab: &mut Lab, node: usize, topic: Topic) -> Result<i16> {
         .with_partitions(vec![latest]);
     let request = ListOffsetsRequest::default().with_topics(vec![topic]);
     let response = lab.call(node, 5, request)?.context("no response")?;
+    Ok(response.topics[0].partitions[0].error_code)
+}
+
+/// Returns the error code of a request for the end of the first epoch of partition 0.
+fn epoch_end_error(lab: &mut Lab, node: usize, topic: Topic) -> Result<i16> {
+    let topic = OffsetForLeaderTopic::default()
+        .with_topic(topic_name(topic.name))
+        .with_partitions(vec![OffsetForLeaderPartition::default()]);
+    let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
+    let response = lab.call(node, 3, request)?.context("no response")?;
     Ok(response.topics[0].partitions[0].error_code)
 }
 
@@ -72,12 +85,19 @@ pub(super) fn unconfirmed_leader(lab: &mut Lab) -> Result<()> {
     ensure!(list_offsets_error(lab, 0, topic)? == 0);
     lab.links.cut(0, 1);
     ensure!(list_offsets_error(lab, 0, topic)? == 0);
-    lab.links.cut(0, 2);
-    let error = list_offsets_error(lab, 0, topic)?;
-    ensure!(
-        error == ResponseError::NotLeaderOrFollower.code(),
-        "a leader without a majority responds with {error}"
-    );
+    for error_of in [list_offsets_error, epoch_end_error] {
+        lab.links.cut(0, 1);
+        lab.links.cut(0, 2);
+        let error = error_of(lab, 0, topic)?;
+        ensure!(
+            error == ResponseError::NotLeaderOrFollower.code(),
+            "a leader without a majority responds with {error}"
+        );
+        lab.links.clear_faults();
+        lab.wait_for("the leader", SETUP_MS_MAX, |lab| {
+            error_of(lab, 0, topic).is_ok_and(|it| it == 0)
+        })?;
+    }
     Ok(())
 }
 
