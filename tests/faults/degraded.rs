@@ -1,5 +1,6 @@
 //! The scenarios of `drave bench durability` with availability bounds. On any machine, the cluster
-//! must lose nothing and recover while the fault persists. `DRAVE_TEST_LONG` enforces the bounds.
+//! must lose nothing, stay within its memory, and recover while the fault persists.
+//! `DRAVE_TEST_LONG` enforces the bounds.
 
 use std::process::Command;
 use std::time::Duration;
@@ -30,6 +31,8 @@ fn assert_recovers(scenario: Scenario, bounds: &[&str]) {
     let verdict = &run.verdict;
     assert_eq!(run.broken_off, None, "{errors}");
     assert!(verdict.counts.read_back > 0, "{errors}");
+    let memory = run.notes.iter().find(|it| it.starts_with("peak memory"));
+    println!("{}", memory.expect("the memory is checked"));
     for finding in &verdict.violations {
         let is_about_speed = matches!(finding.kind, Unavailable | SlowRecovery | HighLatency);
         assert!(is_about_speed, "{finding:#?}");

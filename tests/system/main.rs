@@ -42,6 +42,7 @@ mod lag;
 mod listeners;
 mod local_cluster;
 mod lost_disk;
+mod memory;
 mod min_insync;
 mod mirror;
 mod oauthbearer;

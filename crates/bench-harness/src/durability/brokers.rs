@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::disk::{Disk, Options};
@@ -16,7 +17,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 
 use super::implementation::{self, BrokerConfig, Implementation};
-use super::wall_clock;
+use super::{memory, wall_clock};
 use drave_client::Cluster;
 
 /// Number of brokers in a cluster, unless a scenario needs more.
@@ -39,6 +40,8 @@ pub(super) struct Brokers {
     proxies: Vec<Proxy>,
     /// Whether each broker has its own wall clock, which can jump.
     clocks: bool,
+    /// The highest result of [`Brokers::peak_bytes`].
+    peak_bytes: AtomicU64,
 }
 
 /// Parts of the environment in which a scenario injects faults, besides the processes.
@@ -63,6 +66,8 @@ pub(super) struct FaultInjection {
     pub(super) cleaning: bool,
     /// Gives the brokers a shared directory as remote storage.
     pub(super) remote_storage: bool,
+    /// drave's `memory.max.bytes`; `None`: the default.
+    pub(super) memory_bytes: Option<u64>,
     /// Number of brokers in addition to [`BROKERS`].
     pub(super) more_brokers: u32,
 }
@@ -92,9 +97,11 @@ impl Brokers {
             disks: Vec::new(),
             proxies: Vec::new(),
             clocks: fault_injection.clocks,
+            peak_bytes: AtomicU64::new(0),
         };
         for config in &mut brokers.configs {
             config.cleans = fault_injection.cleaning;
+            config.memory_bytes = fault_injection.memory_bytes;
             config.has_distant_peers = !fault_injection.initial_link.delay.is_zero();
             if fault_injection.remote_storage {
                 let bucket = folder.join("bucket");
@@ -243,8 +250,18 @@ impl Brokers {
         Ok(())
     }
 
+    /// The highest resident memory of any broker process so far. Called before each signal, because
+    /// a process that has exited reports none.
+    pub(super) fn peak_bytes(&self) -> u64 {
+        let running = self.children.iter().flatten();
+        let peaks = running.filter_map(|child| memory::peak_bytes(child.id()));
+        let peak = peaks.max().unwrap_or(0);
+        peak.max(self.peak_bytes.fetch_max(peak, Ordering::Relaxed))
+    }
+
     /// Sends SIGKILL and waits until the process has exited.
     pub(super) fn kill(&mut self, id: u32) {
+        self.peak_bytes();
         if let Some(mut child) = self.children[id as usize - 1].take() {
             // Fails if the process has already exited.
             child.kill().ok();
@@ -276,6 +293,7 @@ impl Brokers {
     }
 
     pub(super) fn signal(&self, id: u32, signal: Signal) -> anyhow::Result<()> {
+        self.peak_bytes();
         let child = self.children[id as usize - 1].as_ref();
         let pid = child.and_then(|child| Pid::from_raw(child.id() as i32));
         let pid = pid.with_context(|| format!("broker {id} is not running"))?;
@@ -422,6 +440,7 @@ fn configs(
             data,
             cleans: false,
             has_distant_peers: false,
+            memory_bytes: None,
             bucket: None,
         });
     }

@@ -64,6 +64,8 @@ pub(super) struct BrokerConfig {
     pub(super) cleans: bool,
     /// Whether the links to the other brokers have a long round trip.
     pub(super) has_distant_peers: bool,
+    /// drave's `memory.max.bytes`; `None`: the default.
+    pub(super) memory_bytes: Option<u64>,
     /// Absolute path of drave's remote storage; disk faults don't affect it.
     pub(super) bucket: Option<PathBuf>,
 }
@@ -188,6 +190,9 @@ impl Implementation {
                 );
                 command.extend(packing.map(OsString::from));
                 command.extend(sharing.map(OsString::from));
+                if let Some(bytes) = config.memory_bytes {
+                    command.push(format!("--memory-max-bytes={bytes}").into());
+                }
                 if config.cleans {
                     command.push(format!("--log-cleaner-backoff-ms={CLEANER_BACKOFF_MS}").into());
                     let interval =

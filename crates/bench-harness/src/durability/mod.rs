@@ -20,6 +20,7 @@ mod committers;
 mod consumers;
 mod existing_cluster;
 mod implementation;
+pub mod memory;
 mod operation_client;
 mod producers;
 mod progress;

@@ -19,6 +19,7 @@ use super::clock::Clock;
 use super::committers;
 use super::consumers::{read_back, read_back_settled};
 use super::implementation::Implementation;
+use super::memory;
 use super::producers::Counters;
 use super::progress::Progress;
 use super::scenario::Scenario;
@@ -174,7 +175,7 @@ impl Runner {
         }
         history.shares.had_time = completed.is_ok();
         progress.fault("reading all records back");
-        let read = match completed {
+        let mut read = match completed {
             Ok(()) => {
                 self.read_replicas(&mut testbed, &mut history, &cluster)
                     .await
@@ -190,6 +191,12 @@ impl Runner {
                 Err(error)
             }
         };
+        let is_drave = matches!(self.implementation, Implementation::Drave { .. });
+        if scenario.is_overload() && is_drave {
+            let peak_bytes = testbed.brokers.peak_bytes();
+            let replicas = load.partitions.into();
+            read = read.and(memory::check(peak_bytes, replicas, &mut testbed.notes));
+        }
         testbed.note_flipped_bits();
         history.faults = std::mem::take(&mut testbed.faults);
         progress.fault("");

@@ -24,7 +24,7 @@ use tokio::time::sleep;
 
 use super::brokers::{BROKERS, FaultInjection, disk};
 use super::testbed::Testbed;
-use super::wall_clock;
+use super::{memory, wall_clock};
 
 /// A scenario. The documentation of each is its description in the report and in `--help`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -168,11 +168,24 @@ impl Scenario {
             remote_storage: false,
             disk_bytes: None,
             without_holes: None,
+            memory_bytes: self.is_overload().then_some(memory::BUDGET_BYTES),
             more_brokers: match self {
                 Scenario::Move | Scenario::MoveAndKill => reassignments::MORE_BROKERS,
                 _ => 0,
             },
         }
+    }
+
+    /// Whether the scenario checks the peak memory of drave's brokers.
+    pub(super) fn is_overload(self) -> bool {
+        matches!(
+            self,
+            Scenario::SaturatedKill
+                | Scenario::HungDisk
+                | Scenario::SlowDisk
+                | Scenario::StalledConnection
+                | Scenario::DistantRebuild
+        )
     }
 
     /// The initial replication factor.
