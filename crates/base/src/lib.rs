@@ -18,6 +18,7 @@ pub mod log_tail;
 mod log_targets;
 pub mod pattern;
 pub mod planted_bugs;
+pub mod request_charge;
 pub mod spelling;
 pub mod text;
 pub mod utc;

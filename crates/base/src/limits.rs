@@ -55,6 +55,13 @@ pub const SCRATCH_BUSY_BYTES: usize = 16 * KIB;
 pub const CONNECTION_REQUESTS_IN_FLIGHT_MAX: usize = 32;
 /// Maximum queued requests per connection: read, but not dispatched.
 pub const CONNECTION_REQUESTS_QUEUED_MAX: usize = 32;
+/// A connection stops reading while its queued requests exceed this size.
+pub const CONNECTION_QUEUED_BYTES_MAX: usize = 2 * MIB;
+/// A smaller Produce request keeps its charge until it is complete, which costs less than passing
+/// the charge to its batches.
+pub const SHARED_CHARGE_BYTES_MIN: usize = 4 * KIB;
+/// A Produce request also keeps its charge if its response needs more memory than this.
+pub const UNCHARGED_RESPONSE_BYTES_MAX: usize = 256 * KIB;
 /// Maximum unsent response bytes per connection. Above this limit, the connection starts no new
 /// requests.
 pub const CONNECTION_RESPONSE_BYTES_MAX: usize = 4 * MIB;
@@ -323,6 +330,8 @@ pub const APPENDS_IN_FLIGHT_MAX: usize = 8;
 /// A single batch up to this size is copied out of its request, which the tail cache would
 /// otherwise keep in memory.
 pub const APPEND_COPIED_BYTES_MAX: usize = 4 * KIB;
+/// A smaller batch counts as this many bytes in the budget of all queues, for its bookkeeping.
+pub const QUEUED_BATCH_BYTES_MIN: usize = 512;
 /// Maximum batch bytes queued for one partition.
 pub const PARTITION_QUEUED_BYTES_MAX: usize = 64 * MIB;
 /// Lower bound on the disk read limit of a Fetch request. It applies to fast consumers.

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use drave_base::limits::LOGIN_BYTES_MAX;
+use drave_base::request_charge::RequestCharge;
 
 use super::pool::{Charge, Pool};
 use super::principal_shares::Shares;
@@ -50,5 +51,11 @@ impl Budget {
 pub(crate) struct Charges {
     pub(crate) of_all: Charge,
     /// Released together with `of_all`.
-    pub(crate) _own: Option<Charge>,
+    pub(crate) own: Option<Charge>,
+}
+
+impl RequestCharge for Charges {
+    fn is_scarce(&self) -> bool {
+        self.of_all.is_scarce() || self.own.as_ref().is_some_and(Charge::is_scarce)
+    }
 }

@@ -13,7 +13,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -21,14 +21,17 @@ use drave_auth::quotas;
 use drave_auth::sasl::{Login, Rule};
 use drave_base::failed_batches::FailedBatches;
 use drave_base::limits::{
-    CONNECTION_REQUESTS_IN_FLIGHT_MAX, CONNECTION_REQUESTS_QUEUED_MAX,
-    CONNECTION_RESPONSE_BYTES_MAX, RESPONSE_MEMORY_POLL_MS, WRITE_STALLED_CROWDED_MS_MAX,
-    WRITE_STALLED_MS_MAX,
+    CONNECTION_QUEUED_BYTES_MAX, CONNECTION_REQUESTS_IN_FLIGHT_MAX, CONNECTION_REQUESTS_QUEUED_MAX,
+    CONNECTION_RESPONSE_BYTES_MAX, RESPONSE_MEMORY_POLL_MS, SHARED_CHARGE_BYTES_MIN,
+    WRITE_STALLED_CROWDED_MS_MAX, WRITE_STALLED_MS_MAX,
 };
 use drave_base::log_message_rate;
+use drave_base::request_charge::SharedCharge;
 use drave_config::protocol::ClientListener;
 use drave_protocol::header;
+use drave_storage::Unpoisoned;
 use kafka_protocol::messages::ApiKey;
+use kafka_protocol::protocol::StrBytes;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, warn};
@@ -73,6 +76,8 @@ pub struct Connection {
     claimed: OnceLock<String>,
     /// Requests that were read and have no response queued yet.
     pending_requests: AtomicUsize,
+    /// The charge of the Produce request that is being dispatched.
+    offered_charge: Mutex<Option<Charges>>,
 }
 
 impl Connection {
@@ -90,7 +95,15 @@ impl Connection {
             listener: Arc::default(),
             claimed: OnceLock::new(),
             pending_requests: AtomicUsize::new(0),
+            offered_charge: Mutex::new(None),
         }
+    }
+
+    /// Takes the charge of the Produce request that is being dispatched, unless it is small. The
+    /// caller must keep the charge for as long as it keeps records or any slice of the body.
+    pub fn take_charge(&self) -> Option<SharedCharge> {
+        let charge = self.offered_charge.lock().unpoisoned().take()?;
+        Some(Arc::new(charge))
     }
 
     /// Records the user name that the client claims before it is authenticated.
@@ -130,8 +143,8 @@ struct InFlight {
     api_key: i16,
     request_bytes: usize,
     read_at: Instant,
-    /// Returned to the budget when the request is complete.
-    _charge: Charges,
+    /// Returned to the budget when the request is complete, unless its handler has taken it.
+    _charge: Option<Charges>,
 }
 
 /// Serves one client until it disconnects, sends a malformed request, or `stop` turns true.
@@ -238,7 +251,13 @@ async fn read<R: AsyncRead + Unpin>(
     queue: mpsc::Sender<Received>,
     idle: Duration,
 ) -> ReadEnd {
+    // An upper bound for the size of the requests in `queue`.
+    let mut queued_bytes = 0;
     loop {
+        if queued_bytes > CONNECTION_QUEUED_BYTES_MAX {
+            // Requests behind a stalled request must not use up the budget of all connections.
+            drop(queue.reserve_many(queue.max_capacity()).await);
+        }
         if !connection.mute.wait(idle).await {
             return ReadEnd::Frame(FrameError::Idle);
         }
@@ -260,6 +279,10 @@ async fn read<R: AsyncRead + Unpin>(
             Err(error) => return ReadEnd::Header(error),
         };
         connection.pending_requests.fetch_add(1, Ordering::Relaxed);
+        if queue.capacity() == queue.max_capacity() {
+            queued_bytes = 0;
+        }
+        queued_bytes += frame.bytes.len();
         if queue
             .send(Received {
                 request,
@@ -395,14 +418,25 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
             return;
         };
         let Received {
-            request,
+            mut request,
             bytes: request_bytes,
             read_at,
             charge,
         } = received;
         let api_key = request.header.api_key;
         let is_produce = api_key == ApiKey::Produce as i16;
-        let dispatched = self.dispatch.dispatch(&self.connection, request);
+        let (dispatched, charge) = if is_produce && request_bytes >= SHARED_CHARGE_BYTES_MIN {
+            // The header outlives the charge, so it must not keep the frame in memory.
+            let client_id = &mut request.header.client_id;
+            *client_id = (client_id.as_deref()).map(|id| StrBytes::from_string(id.to_owned()));
+            let offered = &self.connection.offered_charge;
+            *offered.lock().unpoisoned() = Some(charge);
+            let dispatched = self.dispatch.dispatch(&self.connection, request);
+            (dispatched, offered.lock().unpoisoned().take())
+        } else {
+            let dispatched = self.dispatch.dispatch(&self.connection, request);
+            (dispatched, Some(charge))
+        };
         self.in_flight.push_back(InFlight {
             dispatched,
             is_produce,

@@ -221,7 +221,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             None => None,
         };
         let mut charge = Charges {
-            _own: own,
+            own,
             of_all: pool.charge(charged).await,
         };
         // The client's deadlines start when the budget admits the request.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_base::limits::BUDGET_WAIT_MS_MAX;
+use drave_base::request_charge::is_scarce;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A byte budget that several requests share.
@@ -28,6 +29,15 @@ pub(crate) struct Charge {
     bytes: OwnedSemaphorePermit,
     /// Set for the request that overdraws the pool: its further bytes are not charged.
     overdraft: Option<OwnedSemaphorePermit>,
+    pool_bytes: usize,
+}
+
+impl Charge {
+    /// Whether the pool is nearly exhausted, or this charge keeps others from overdrawing it.
+    pub(crate) fn is_scarce(&self) -> bool {
+        let free = self.bytes.semaphore().available_permits();
+        self.overdraft.is_some() || is_scarce(self.pool_bytes - free, self.pool_bytes)
+    }
 }
 
 impl Pool {
@@ -50,6 +60,7 @@ impl Pool {
         Charge {
             bytes: self.take(bytes).await,
             overdraft: None,
+            pool_bytes: self.bytes_max,
         }
     }
 
