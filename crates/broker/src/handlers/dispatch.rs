@@ -83,6 +83,7 @@ impl Dispatch for Handlers {
                         &broker.schema_validator,
                         &context,
                         body,
+                        connection.take_charge(),
                     )
                 })
             }

@@ -8,8 +8,13 @@
 //! The maximum number of entries in flight grows with the *unloaded* round-trip time to the
 //! followers, because on a high-latency link, delaying a batch would only add latency. When commits
 //! are slow because the CPU is busy, the maximum stays low, and batches share entries.
+//!
+//! Records use memory only while they are queued. A proposed entry belongs to the store, which
+//! reads it back from disk if its commit takes long. The queues share the broker's budgets, so a
+//! stalled partition *sheds* its newest batches, and refuses new ones, while memory is scarce.
 
 use std::collections::{HashSet, VecDeque};
+use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -20,11 +25,14 @@ use drave_base::limits::{
     APPEND_COPIED_BYTES_MAX, APPEND_ENTRY_BYTES_FULL, APPEND_ENTRY_BYTES_MAX,
     APPEND_ROUND_TRIP_MS_PER_ENTRY, APPENDS_IN_FLIGHT_MAX, APPENDS_IN_FLIGHT_PROMPT,
     APPENDS_IN_FLIGHT_PROMPT_BUSY, PARTITION_QUEUED_BYTES_MAX, PARTITIONS_BUSY_MIN,
+    QUEUED_BATCH_BYTES_MIN,
 };
 use drave_base::planted_bugs;
+use drave_base::request_charge::SharedCharge;
 use drave_raft::{Credit, Group, PendingProposal, ProposeError, Proposed};
 use drave_storage::Unpoisoned;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::appenders::Appenders;
 use super::min_insync::MinInsync;
@@ -36,6 +44,13 @@ use crate::state::view::PartitionView;
 
 /// The number of batch slots that an idle queue keeps allocated.
 const IDLE_SLOTS_MAX: usize = 4;
+/// A partition is stalled if it waits for the commit of a batch that was queued this long ago.
+const COMMIT_STALLED_AFTER: Duration = Duration::from_secs(1);
+/// A partition is also stalled if it has waited this long for the local disk. A merely saturated
+/// disk slows producers down through their sockets instead.
+const DISK_STALLED_AFTER: Duration = Duration::from_secs(10);
+/// How often a stalled partition checks whether memory is scarce.
+const SHED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A committed batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +72,7 @@ pub enum AppendError {
     /// No quorum acknowledged the batch in time. It may still be committed.
     #[error("no quorum acknowledged the batch in time")]
     TimedOut,
-    /// The queue of the partition, or all queues together, are full.
+    /// The queue is full, or the partition is stalled while memory is scarce.
     #[error("too many bytes are queued for the partition")]
     Overloaded,
     /// An earlier batch of the producer may be missing.
@@ -82,7 +97,11 @@ pub enum Responder {
 }
 
 struct QueuedBatch {
+    /// Empty once the batch is proposed.
     batch: Bytes,
+    /// The memory budget of the batch's request, until the batch is proposed.
+    charge: Option<SharedCharge>,
+    queued_at: Instant,
     expected_offset: Option<i64>,
     /// Set for an idempotent producer. Released only when the batch is appended.
     turn: Option<Turn>,
@@ -92,6 +111,11 @@ struct QueuedBatch {
 impl QueuedBatch {
     fn producer_id(&self) -> Option<i64> {
         self.turn.as_ref().map(Turn::producer_id)
+    }
+
+    /// The bytes that the batch counts in the budget of all queues.
+    fn weight(&self) -> usize {
+        self.batch.len().max(QUEUED_BATCH_BYTES_MIN)
     }
 
     fn is_abandoned(&self) -> bool {
@@ -119,6 +143,8 @@ struct Queue {
     in_flight: usize,
     /// The result of [`in_flight_prompt`] when `in_flight` was set.
     in_flight_prompt: usize,
+    /// Whether a new batch could not leave the queue soon.
+    is_stalled: bool,
     running: bool,
 }
 
@@ -155,13 +181,16 @@ pub(crate) struct Appender {
 enum Next {
     /// Propose an entry of about this many bytes.
     Send(usize),
-    Wait,
+    /// Wait for a commit or a batch, at most until this time.
+    Wait(Option<Instant>),
     Done,
 }
 
 struct InFlight {
     proposal: PendingProposal<Reply>,
     batches: Vec<QueuedBatch>,
+    /// When the oldest batch was queued.
+    queued_at: Instant,
 }
 
 impl Appender {
@@ -204,28 +233,28 @@ impl Appender {
     /// With `expected_offset`, the batch is appended only if the log ends there.
     pub(crate) fn push(
         self: &Arc<Self>,
-        batch: Bytes,
+        (batch, charge): (Bytes, Option<SharedCharge>),
         expected_offset: Option<i64>,
         turn: Option<Turn>,
         responder: Responder,
     ) -> Result<(), AppendError> {
-        let mut queue = self.lock();
-        let all = self.shared.queued_bytes.load(Ordering::Relaxed) + batch.len();
-        if queue.bytes + batch.len() > PARTITION_QUEUED_BYTES_MAX
-            || all > self.shared.queued_bytes_max
-        {
-            return Err(AppendError::Overloaded);
-        }
-        queue.bytes += batch.len();
-        self.shared
-            .queued_bytes
-            .fetch_add(batch.len(), Ordering::Relaxed);
-        queue.batches.push_back(QueuedBatch {
+        let batch = QueuedBatch {
             batch,
+            charge,
+            queued_at: Instant::now(),
             expected_offset,
             turn,
             responder,
-        });
+        };
+        let mut queue = self.lock();
+        if queue.bytes + batch.batch.len() > PARTITION_QUEUED_BYTES_MAX
+            || (queue.is_stalled && self.is_scarce(&batch))
+            || !self.shared.try_enqueue(batch.weight())
+        {
+            return Err(AppendError::Overloaded);
+        }
+        queue.bytes += batch.batch.len();
+        queue.batches.push_back(batch);
         if !queue.running {
             queue.running = true;
             drop(queue);
@@ -240,20 +269,34 @@ impl Appender {
 
     pub(crate) fn fail_queued(&self, error: AppendError) {
         let mut queue = self.lock();
-        let bytes = std::mem::take(&mut queue.bytes);
-        self.shared.dequeued(bytes);
         let batches = std::mem::take(&mut queue.batches);
-        queue.held = 0;
+        (self.shared).dequeued(batches.iter().map(QueuedBatch::weight).sum());
+        (queue.bytes, queue.held) = (0, 0);
         drop(queue);
         for batch in batches {
             batch.fail(error);
         }
     }
 
+    /// Whether a budget that `batch` counts against is nearly exhausted.
+    fn is_scarce(&self, batch: &QueuedBatch) -> bool {
+        self.shared.is_scarce() || (batch.charge.as_ref()).is_some_and(|it| it.is_scarce())
+    }
+
+    /// Fails the newest batches for as long as memory is scarce.
+    fn shed(&self, queue: &mut Queue) {
+        while let Some(newest) = queue.batches.pop_back_if(|it| self.is_scarce(it)) {
+            queue.bytes -= newest.batch.len();
+            self.shared.dequeued(newest.weight());
+            newest.fail(AppendError::Overloaded);
+        }
+        queue.held = queue.held.min(queue.batches.len());
+    }
+
     async fn run(self: Arc<Self>) {
         let mut in_flight: VecDeque<InFlight> = VecDeque::new();
         loop {
-            match self.next(in_flight.len()) {
+            match self.next(&in_flight) {
                 Next::Send(bytes) => match self.admit(bytes, &mut in_flight).await {
                     Ok(credit) => {
                         let sent = self.send(credit, &in_flight).await;
@@ -261,10 +304,12 @@ impl Appender {
                     }
                     Err(error) => self.fail(Vec::new(), &error),
                 },
-                Next::Wait => tokio::select! {
+                Next::Wait(until) => tokio::select! {
                     biased;
                     () = self.complete_oldest(&mut in_flight) => {}
                     () = self.arrived.notified() => {}
+                    () = async { sleep_until(until.expect("the branch is enabled")).await },
+                        if until.is_some() => {}
                 },
                 Next::Done => {
                     self.shared.busy_partitions.fetch_sub(1, Ordering::Relaxed);
@@ -281,12 +326,23 @@ impl Appender {
         in_flight: &mut VecDeque<InFlight>,
     ) -> Result<Credit, ProposeError> {
         let mut admitted = std::pin::pin!(self.group.admit(bytes));
+        let mut shedding = std::pin::pin!(self.shed_while_disk_stalls());
         loop {
             tokio::select! {
                 biased;
                 credit = &mut admitted => return credit,
                 () = self.complete_oldest(in_flight), if !in_flight.is_empty() => {}
+                never = &mut shedding => match never {},
             }
+        }
+    }
+
+    async fn shed_while_disk_stalls(&self) -> Infallible {
+        sleep(DISK_STALLED_AFTER).await;
+        self.lock().is_stalled = true;
+        loop {
+            self.shed(&mut self.lock());
+            sleep(SHED_INTERVAL).await;
         }
     }
 
@@ -302,7 +358,8 @@ impl Appender {
     async fn send(&self, credit: Credit, in_flight: &VecDeque<InFlight>) -> Option<InFlight> {
         // On a slow disk, a large entry would delay the other partitions.
         let bytes_max = credit.append_bytes().min(APPEND_ENTRY_BYTES_MAX);
-        let batches = Some(self.take_batches(bytes_max, in_flight)).filter(|it| !it.is_empty())?;
+        let mut batches = self.take_batches(bytes_max, in_flight);
+        let queued_at = batches.first()?.queued_at;
         let submitted = if self.min_insync.prepare() {
             let command = Self::command_of(&batches);
             self.group.submit_admitted(command, credit).await
@@ -310,7 +367,17 @@ impl Appender {
             Err(ProposeError::NotLeader { leadership: None })
         };
         match submitted {
-            Ok(proposal) => Some(InFlight { proposal, batches }),
+            Ok(proposal) => {
+                // The credit covers the records until they are on disk.
+                for proposed in &mut batches {
+                    (proposed.batch, proposed.charge) = (Bytes::new(), None);
+                }
+                Some(InFlight {
+                    proposal,
+                    batches,
+                    queued_at,
+                })
+            }
             Err(error) => {
                 self.fail(batches, &error);
                 None
@@ -329,7 +396,10 @@ impl Appender {
         self.group.submit(command).await
     }
 
-    fn next(&self, in_flight: usize) -> Next {
+    fn next(&self, in_flight: &VecDeque<InFlight>) -> Next {
+        let stalls_at = (in_flight.front()).map(|oldest| oldest.queued_at + COMMIT_STALLED_AFTER);
+        let is_late = stalls_at.is_some_and(|at| at <= Instant::now());
+        let in_flight = in_flight.len();
         let busy_partitions = self.shared.busy_partitions.load(Ordering::Relaxed);
         let mut prompt = in_flight_prompt(busy_partitions, Duration::ZERO);
         if in_flight >= prompt {
@@ -342,9 +412,22 @@ impl Appender {
             "too many entries are in flight"
         );
         (queue.in_flight, queue.in_flight_prompt) = (in_flight, prompt);
+        queue.is_stalled = is_late && in_flight == APPENDS_IN_FLIGHT_MAX;
+        if is_late && queue.batches.back().is_some_and(|it| self.is_scarce(it)) {
+            // Free the memory by writing the batches if possible.
+            queue.in_flight_prompt = APPENDS_IN_FLIGHT_MAX;
+            if !queue.may_send() {
+                self.shed(&mut queue);
+            }
+        }
         if !queue.may_send() {
+            if is_late {
+                return Next::Wait(Some(Instant::now() + SHED_INTERVAL));
+            }
             if in_flight > 0 {
-                return Next::Wait;
+                // No timer is needed while the queue is empty and a new batch wakes this task.
+                let may_hold_batches = in_flight >= prompt || queue.held > 0;
+                return Next::Wait(stalls_at.filter(|_| may_hold_batches));
             }
             assert!(queue.batches.is_empty(), "no queued batch is left behind");
             queue.running = false;
@@ -381,7 +464,7 @@ impl Appender {
             };
             if order != Some(Order::Hold) {
                 queue.bytes -= next.batch.len();
-                self.shared.dequeued(next.batch.len());
+                self.shared.dequeued(next.weight());
             }
             match order {
                 Some(Order::Propose) => {

@@ -3,17 +3,19 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use drave_base::request_charge::is_scarce;
+
 /// Shared by the append queues of all partitions.
 pub(crate) struct Appenders {
-    /// Maximum total bytes in the queues of all partitions. Nothing else limits producers that use
-    /// acks=0 or don't wait for responses.
-    pub(crate) queued_bytes_max: usize,
+    /// Maximum total bytes in the queues of all partitions. Nothing else limits batches that have
+    /// no request charge, or that have grown by recompression.
+    queued_bytes_max: usize,
     /// Whether every broker supports [`crate::state::command::Command::Withhold`].
     pub supports_holds: AtomicBool,
     /// Partitions with a running task.
     pub(crate) busy_partitions: AtomicUsize,
     /// Bytes in the queues of all partitions. The space ledger counts them as written.
-    pub(crate) queued_bytes: Arc<AtomicUsize>,
+    queued_bytes: Arc<AtomicUsize>,
 }
 
 impl Appenders {
@@ -24,6 +26,25 @@ impl Appenders {
             busy_partitions: AtomicUsize::new(0),
             queued_bytes,
         }
+    }
+
+    pub(crate) fn is_scarce(&self) -> bool {
+        is_scarce(
+            self.queued_bytes.load(Ordering::Relaxed),
+            self.queued_bytes_max,
+        )
+    }
+
+    /// Counts a batch, unless the queues are full. Stalled partitions may keep the part of the
+    /// budget that is not scarce, so a batch that is larger than the rest may exceed the limit.
+    pub(crate) fn try_enqueue(&self, bytes: usize) -> bool {
+        let before = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let fits =
+            before + bytes <= self.queued_bytes_max || !is_scarce(before, self.queued_bytes_max);
+        if !fits {
+            self.dequeued(bytes);
+        }
+        fits
     }
 
     pub(crate) fn dequeued(&self, bytes: usize) {

@@ -27,6 +27,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_base::failed_batches::Turn;
 use drave_base::planted_bugs;
+use drave_base::request_charge::SharedCharge;
 use drave_protocol::marker::Marker;
 use drave_raft::{Clock, Group, GroupId, Replica, blocking};
 use tokio::sync::oneshot;
@@ -156,13 +157,14 @@ impl Partition {
     /// Queues a validated batch; see [`Appender::push`].
     pub fn append(
         &self,
-        batch: Bytes,
+        (batch, charge): (Bytes, Option<SharedCharge>),
         expected_offset: Option<i64>,
         turn: Option<Turn>,
         responder: Responder,
     ) -> Result<(), AppendError> {
         self.traffic.received(&batch);
-        self.appender.push(batch, expected_offset, turn, responder)
+        self.appender
+            .push((batch, charge), expected_offset, turn, responder)
     }
 
     /// How many replicas acks=all waits for; 0 where a majority is enough.
@@ -201,13 +203,13 @@ impl Partition {
             tokio::spawn(async move {
                 // The delay is long enough for any leader change to lose some markers.
                 tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-                appender.push(batch, None, None, Responder::Never)
+                appender.push((batch, None), None, None, Responder::Never)
             });
             return Ok(());
         }
         let (reply, outcome) = oneshot::channel();
         self.appender
-            .push(batch, None, None, Responder::Committed(reply))?;
+            .push((batch, None), None, None, Responder::Committed(reply))?;
         let appended = outcome.await.unwrap_or(Err(AppendError::NotLeader));
         appended.map(|_| ())
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_base::failed_batches::Turn;
 use drave_base::limits::{QUICK_CHECK_COMPRESSED_BYTES_MAX, QUICK_CHECK_DECOMPRESSED_BYTES_MAX};
+use drave_base::request_charge::SharedCharge;
 use drave_metadata::state::feature_level::CONDITIONAL_APPEND;
 use drave_metadata::state::mirrors::Phase;
 use drave_metadata::state::topic_configs::TimestampType;
@@ -349,12 +350,14 @@ impl Checked {
     }
 
     /// Recompresses the batch with the topic's codec if necessary, and queues it.
-    /// The queue takes `turn`, unless the batch is refused before.
+    /// The queue takes `turn`, unless the batch is refused before. It keeps `charge` for as long as
+    /// it keeps the records.
     pub fn queue(
         self,
         partitions: &Partitions,
         acks: Acks,
         turn: &mut Option<Turn>,
+        charge: Option<SharedCharge>,
     ) -> Result<Queued, Refused> {
         // A mirror can copy the topic config before the upgrade is finalized.
         if self.expected_offset.is_some() && partitions.image().feature_level < CONDITIONAL_APPEND {
@@ -374,8 +377,12 @@ impl Checked {
             Acks::One => (Responder::Committed(reply), Some(outcome)),
             Acks::All => (Responder::InSync(reply), Some(outcome)),
         };
-        self.replica
-            .append(batch, self.expected_offset, turn.take(), responder)?;
+        self.replica.append(
+            (batch, charge),
+            self.expected_offset,
+            turn.take(),
+            responder,
+        )?;
         Ok(Queued {
             log_append_time: self.log_append_time,
             awaits_replicas: acks == Acks::All && self.replica.min_insync() > 0,
@@ -456,7 +463,7 @@ impl Partitions {
         let queue = move || {
             let mut checked = incoming.check(inspects, u64::MAX)?;
             checked.expected_offset = expected_offset;
-            checked.queue(&partitions, Acks::All, &mut None)
+            checked.queue(&partitions, Acks::All, &mut None, None)
         };
         let queued = self.run_cpu_bound(queue).await;
         let queued = queued.ok_or(ResponseError::NotLeaderOrFollower)??;

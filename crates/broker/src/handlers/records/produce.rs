@@ -20,13 +20,14 @@ use std::time::Duration;
 
 use drave_auth::authorizer::{Permissions, Resource};
 use drave_base::failed_batches::{Stream, Turn};
-use drave_base::limits::QUICK_RECOMPRESSION_BYTES_MAX;
+use drave_base::limits::{QUICK_RECOMPRESSION_BYTES_MAX, UNCHARGED_RESPONSE_BYTES_MAX};
+use drave_base::request_charge::SharedCharge;
 use drave_config::protocol::ClientListener;
 use drave_kafka_server::CloseConnection;
 use drave_metadata::state::acls::Operation;
 use drave_partition::Partitions;
 use drave_partition::batch_error::Refused;
-use drave_partition::incoming::{Acks, Checked, Incoming, QuickCheck};
+use drave_partition::incoming::{Acks, Checked, Incoming, Queued, QuickCheck};
 use drave_partition::registry::PartitionSlot;
 use drave_protocol::produce::{ProducePartition, ProduceRequest};
 use drave_protocol::record_batch::BatchHeader;
@@ -104,6 +105,7 @@ pub(crate) fn produce(
     validator: &Arc<SchemaValidator>,
     context: &Context,
     request: ProduceRequest,
+    charge: Option<SharedCharge>,
 ) -> Appending {
     let version = context.version;
     let known_acks = Acks::of(request.acks);
@@ -153,6 +155,7 @@ pub(crate) fn produce(
             advance(quick_checks, check),
             acks,
             timeout,
+            charge,
         ));
     }
     let (coordinator, validator) = (Arc::clone(coordinator), Arc::clone(validator));
@@ -177,7 +180,7 @@ pub(crate) fn produce(
         let recompressed_bytes: u64 = valid(&checked).map(Checked::recompressed_bytes).sum();
         let takes_long = recompressed_bytes > QUICK_RECOMPRESSION_BYTES_MAX;
         let queues = Arc::clone(&partitions);
-        let append = move || append(queues, listener, checked, acks, timeout);
+        let append = move || append(queues, listener, checked, acks, timeout, charge);
         if takes_long {
             (partitions.run_cpu_bound(append).await).unwrap_or_else(stopping)
         } else {
@@ -354,6 +357,26 @@ fn find_partitions(
     request.topics.into_iter().map(one_topic).collect()
 }
 
+/// Leaves a request's frame and charge to its queued batches. Returns the charge if the request
+/// needs much memory even without them.
+fn detach_from_frame(
+    topics: &mut [TopicBatches<Queued>],
+    charge: SharedCharge,
+) -> Option<SharedCharge> {
+    let mut bytes = size_of_val(topics);
+    for TopicBatches { topic, partitions } in topics {
+        if let TopicRef::Name(name) = topic {
+            bytes += name.len();
+        }
+        bytes += size_of_val(&partitions[..]);
+        if bytes > UNCHARGED_RESPONSE_BYTES_MAX {
+            return Some(charge);
+        }
+        *topic = topic.without_frame();
+    }
+    None
+}
+
 /// Compresses and queues all valid batches before it returns. The future yields the response.
 fn append(
     partitions: Arc<Partitions>,
@@ -361,12 +384,15 @@ fn append(
     topics: Vec<TopicBatches<Checked>>,
     acks: Acks,
     timeout: Duration,
+    charge: Option<SharedCharge>,
 ) -> Producing {
-    let queued = advance_with_turn(topics, |checked, turn| {
-        checked.queue(&partitions, acks, turn)
+    let mut queued = advance_with_turn(topics, |checked, turn| {
+        checked.queue(&partitions, acks, turn, charge.clone())
     });
+    let kept_charge = charge.and_then(|charge| detach_from_frame(&mut queued, charge));
     let deadline = Instant::now() + timeout;
     Box::pin(async move {
+        let _charge = kept_charge;
         if acks == Acks::None {
             return check_without_acks(&queued);
         }

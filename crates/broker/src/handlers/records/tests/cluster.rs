@@ -293,6 +293,7 @@ impl Cluster {
             &self.validator,
             &self.producer(PRODUCE),
             request,
+            None,
         );
         async move {
             let produced = match produced {

@@ -71,6 +71,7 @@ async fn queue(
         &cluster.validator,
         &cluster.producer(version),
         request,
+        None,
     ) {
         Appending::Queued(producing) => producing,
         Appending::Checking(checking) => checking.await,
