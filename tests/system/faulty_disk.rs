@@ -38,7 +38,7 @@ fn break_leader(cluster: &mut Cluster) -> (i32, PathBuf) {
 
 /// Restarts a broker with fault injection. Returns two paths: creating the first file injects a bad
 /// sector, and creating the second makes the disk hang.
-fn restart_with_faults(cluster: &mut Cluster, id: i32) -> [PathBuf; 2] {
+pub(crate) fn restart_with_faults(cluster: &mut Cluster, id: i32) -> [PathBuf; 2] {
     let [library, program, bad, hung] =
         ["faults.so", "faulty", "bad", "hung"].map(|it| cluster.dir().join(it));
     let source = concat!(

@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use drave_bench::durability::memory::{peak_bytes, peak_bytes_max};
 use drave_bench::network::{Link, Network};
-use kafka_protocol::messages::ProduceRequest;
+use kafka_protocol::messages::{ApiVersionsRequest, ProduceRequest};
 
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{self, Kafka, code, eventually};
 use crate::cluster::reassignments::{partition_sizes, start_reassignment, wait_reassigned};
 use crate::cluster::wire::Wire;
 use crate::cluster::{Cluster, lock_machine, skipped};
+use crate::faulty_disk::restart_with_faults;
 
 const BUDGET_BYTES: u64 = 64 << 20;
 const TOPIC: &str = "flooded";
@@ -34,16 +35,16 @@ fn create(kafka: &Kafka, topic: &str, partitions: i32, replicas: &[i32]) {
     });
 }
 
-fn large_request(topic: &str, acks: i16, timeout_ms: i32) -> ProduceRequest {
-    let batch = Batch::of(&[("k", &"v".repeat(BATCH_BYTES))]).encode();
-    kafka::produce_request(topic, 0, acks, batch).with_timeout_ms(timeout_ms)
+fn large_batch() -> Vec<u8> {
+    Batch::of(&[("k", &"v".repeat(BATCH_BYTES))]).encode()
 }
 
-fn assert_within_formula(cluster: &Cluster, replicas: i32) {
-    let limit_mib = peak_bytes_max(BUDGET_BYTES, replicas as u64) >> 20;
-    let peaks_mib = [1, 2, 3].map(|id| peak_bytes(cluster.node(id).pid()).expect("a broker") >> 20);
-    println!("peaks of {peaks_mib:?} MiB, limit {limit_mib} MiB");
-    assert!(peaks_mib.iter().all(|peak| *peak <= limit_mib));
+fn large_request(topic: &str, acks: i16, timeout_ms: i32) -> ProduceRequest {
+    kafka::produce_request(topic, 0, acks, large_batch()).with_timeout_ms(timeout_ms)
+}
+
+fn peaks_mib(cluster: &Cluster) -> [u64; 3] {
+    [1, 2, 3].map(|id| peak_bytes(cluster.node(id).pid()).expect("a broker") >> 20)
 }
 
 /// Runs `test` on a cluster in which broker 1 leads [`TOPIC`], and has slow links to its followers.
@@ -79,7 +80,10 @@ fn flood(acks: i16) {
             }
             std::thread::sleep(Duration::from_millis(10));
         }
-        assert_within_formula(cluster, PARTITIONS);
+        let limit_mib = peak_bytes_max(BUDGET_BYTES, PARTITIONS as u64) >> 20;
+        let peaks_mib = peaks_mib(cluster);
+        println!("peaks of {peaks_mib:?} MiB, limit {limit_mib} MiB");
+        assert!(peaks_mib.iter().all(|peak| *peak <= limit_mib));
     });
 }
 
@@ -118,24 +122,60 @@ fn partitions_that_cannot_commit_leave_memory_for_other_clients() {
 }
 
 #[test]
-fn writes_with_a_follower_down_and_its_catch_up_stay_within_the_memory_limit() {
-    const PARTITIONS: i32 = 500;
+fn batches_that_wait_for_a_hung_disk_leave_memory_for_other_requests() {
+    let flags = [
+        "--request-bytes-in-flight-max=8000000",
+        "--socket-request-max-bytes=2000000",
+    ];
+    let mut cluster = Cluster::start_with(1, &flags);
+    let [_, hung] = restart_with_faults(&mut cluster, 1);
+    cluster.kafka().create(TOPIC, 1, &[]);
+    std::fs::write(&hung, "").expect("a file");
+    let connect = || Wire::connect(&cluster.address(1)).expect("a connection");
+    let (mut wire, request) = (connect(), large_request(TOPIC, 0, 1));
+    std::thread::spawn(move || (0..100).try_for_each(|_| wire.send(9, &request).map(drop)));
+    eventually("the budget of requests to be used up", || {
+        (cluster.node(1).metric("drave_request_bytes_in_use") >= 8e6).then_some(())
+    });
+    // One request overdraws the budget after 2 s, which lets a small request pass.
+    std::thread::sleep(Duration::from_secs(4));
+    let response = connect().call(0, &ApiVersionsRequest::default());
+    std::fs::remove_file(hung).expect("a file");
+    response.expect("a response while the disk hangs");
+}
+
+/// Stricter than the formula, because this load fills no budget. An allocation for each replica
+/// that reuses the pages of freed records would keep those pages resident.
+#[test]
+fn writes_with_a_follower_down_and_its_catch_up_use_little_memory() {
+    const PARTITIONS: i32 = 50;
+    let topics = ["a", "b", "c", "d", "e", "f"];
     let _alone = lock_machine();
     let mut cluster = Cluster::start_with(3, &[&budget_flag()]);
-    create(&cluster.kafka(), TOPIC, PARTITIONS, &[1, 2, 3]);
+    for topic in topics {
+        cluster.kafka().create(topic, PARTITIONS, &[]);
+    }
+    let before_mib = peaks_mib(&cluster);
     cluster.node_mut(3).terminate();
-    let mut wire = Wire::connect(&cluster.address(1)).expect("a connection");
-    let mut request = large_request(TOPIC, -1, 30_000);
-    for partition in 0..PARTITIONS {
-        request.topic_data[0].partition_data[0].index = partition;
-        wire.call(9, &request).expect("a response");
+    let kafka = Kafka::new(&cluster.bootstrap_without(3));
+    let batch = large_batch();
+    for topic in topics {
+        for partition in 0..PARTITIONS {
+            let response = kafka.produce(topic, partition, batch.clone());
+            assert_eq!(response.error_code, code::NONE);
+        }
     }
     cluster.node_mut(3).start();
     cluster.wait_ready();
-    eventually("the follower to catch up", || {
-        let sizes = [1, 3].map(|id| partition_sizes(&cluster.address(id), TOPIC));
-        let [leader, follower] = sizes.map(|it| it.values().sum::<i64>());
-        (follower + BATCH_BYTES as i64 > leader).then_some(())
-    });
-    assert_within_formula(&cluster, PARTITIONS);
+    for topic in topics {
+        eventually("the follower to catch up", || {
+            let bytes: i64 = partition_sizes(&cluster.address(3), topic).values().sum();
+            (bytes >= i64::from(PARTITIONS) * BATCH_BYTES as i64).then_some(())
+        });
+    }
+    let after_mib = peaks_mib(&cluster);
+    println!("peaks of {before_mib:?} MiB before, and {after_mib:?} MiB after");
+    for (before, after) in before_mib.into_iter().zip(after_mib) {
+        assert!(after <= before + (BUDGET_BYTES >> 20) * 3 / 2);
+    }
 }

@@ -11,7 +11,7 @@
 //!
 //! Records use memory only while they are queued. A proposed entry belongs to the store, which
 //! reads it back from disk if its commit takes long. The queues share the broker's budgets, so a
-//! stalled partition *sheds* its newest batches, and refuses new ones, while memory is scarce.
+//! congested partition *sheds* its newest batches, and refuses new ones, while memory is scarce.
 
 use std::collections::{HashSet, VecDeque};
 use std::convert::Infallible;
@@ -44,12 +44,12 @@ use crate::state::view::PartitionView;
 
 /// The number of batch slots that an idle queue keeps allocated.
 const IDLE_SLOTS_MAX: usize = 4;
-/// A partition is stalled if it waits for the commit of a batch that was queued this long ago.
-const COMMIT_STALLED_AFTER: Duration = Duration::from_secs(1);
-/// A partition is also stalled if it has waited this long for the local disk. A merely saturated
+/// A partition is congested if it waits for the commit of a batch that was queued this long ago.
+const COMMIT_CONGESTED_AFTER: Duration = Duration::from_secs(1);
+/// A partition is also congested if it has waited this long for the local disk. A merely saturated
 /// disk slows producers down through their sockets instead.
-const DISK_STALLED_AFTER: Duration = Duration::from_secs(10);
-/// How often a stalled partition checks whether memory is scarce.
+const DISK_CONGESTED_AFTER: Duration = Duration::from_secs(10);
+/// How often a congested partition checks whether memory is scarce.
 const SHED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A committed batch.
@@ -72,7 +72,7 @@ pub enum AppendError {
     /// No quorum acknowledged the batch in time. It may still be committed.
     #[error("no quorum acknowledged the batch in time")]
     TimedOut,
-    /// The queue is full, or the partition is stalled while memory is scarce.
+    /// The queue is full, or the partition is congested while memory is scarce.
     #[error("too many bytes are queued for the partition")]
     Overloaded,
     /// An earlier batch of the producer may be missing.
@@ -144,7 +144,7 @@ struct Queue {
     /// The result of [`in_flight_prompt`] when `in_flight` was set.
     in_flight_prompt: usize,
     /// Whether a new batch could not leave the queue soon.
-    is_stalled: bool,
+    is_congested: bool,
     running: bool,
 }
 
@@ -248,7 +248,7 @@ impl Appender {
         };
         let mut queue = self.lock();
         if queue.bytes + batch.batch.len() > PARTITION_QUEUED_BYTES_MAX
-            || (queue.is_stalled && self.is_scarce(&batch))
+            || (queue.is_congested && self.is_scarce(&batch))
             || !self.shared.try_enqueue(batch.weight())
         {
             return Err(AppendError::Overloaded);
@@ -338,8 +338,8 @@ impl Appender {
     }
 
     async fn shed_while_disk_stalls(&self) -> Infallible {
-        sleep(DISK_STALLED_AFTER).await;
-        self.lock().is_stalled = true;
+        sleep(DISK_CONGESTED_AFTER).await;
+        self.lock().is_congested = true;
         loop {
             self.shed(&mut self.lock());
             sleep(SHED_INTERVAL).await;
@@ -397,8 +397,8 @@ impl Appender {
     }
 
     fn next(&self, in_flight: &VecDeque<InFlight>) -> Next {
-        let stalls_at = (in_flight.front()).map(|oldest| oldest.queued_at + COMMIT_STALLED_AFTER);
-        let is_late = stalls_at.is_some_and(|at| at <= Instant::now());
+        let late_at = (in_flight.front()).map(|oldest| oldest.queued_at + COMMIT_CONGESTED_AFTER);
+        let is_late = late_at.is_some_and(|at| at <= Instant::now());
         let in_flight = in_flight.len();
         let busy_partitions = self.shared.busy_partitions.load(Ordering::Relaxed);
         let mut prompt = in_flight_prompt(busy_partitions, Duration::ZERO);
@@ -412,7 +412,7 @@ impl Appender {
             "too many entries are in flight"
         );
         (queue.in_flight, queue.in_flight_prompt) = (in_flight, prompt);
-        queue.is_stalled = is_late && in_flight == APPENDS_IN_FLIGHT_MAX;
+        queue.is_congested = is_late && in_flight == APPENDS_IN_FLIGHT_MAX;
         if is_late && queue.batches.back().is_some_and(|it| self.is_scarce(it)) {
             // Free the memory by writing the batches if possible.
             queue.in_flight_prompt = APPENDS_IN_FLIGHT_MAX;
@@ -427,7 +427,7 @@ impl Appender {
             if in_flight > 0 {
                 // No timer is needed while the queue is empty and a new batch wakes this task.
                 let may_hold_batches = in_flight >= prompt || queue.held > 0;
-                return Next::Wait(stalls_at.filter(|_| may_hold_batches));
+                return Next::Wait(late_at.filter(|_| may_hold_batches));
             }
             assert!(queue.batches.is_empty(), "no queued batch is left behind");
             queue.running = false;

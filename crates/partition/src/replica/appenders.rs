@@ -35,7 +35,7 @@ impl Appenders {
         )
     }
 
-    /// Counts a batch, unless the queues are full. Stalled partitions may keep the part of the
+    /// Counts a batch, unless the queues are full. Congested partitions may keep the part of the
     /// budget that is not scarce, so a batch that is larger than the rest may exceed the limit.
     pub(crate) fn try_enqueue(&self, bytes: usize) -> bool {
         let before = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
