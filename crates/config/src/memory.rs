@@ -1,7 +1,8 @@
 //! The memory budget: divides `memory.max.bytes` among caches, queues and unsent responses.
 //!
-//! Parked replicas, connections and idempotent producers are outside the budget. Their memory grows
-//! with their number, not with the load.
+//! The budgets overlap, and rarely fill together. Apart from the replicas, they must total at most
+//! twice the setting, as the formula in `docs/DEPLOYING.md` states. Replicas, connections and
+//! idempotent producers are further terms: their memory grows with their number, not with the load.
 
 use std::fs;
 use std::path::Path;
@@ -27,7 +28,7 @@ pub(crate) const BYTES_MIN: u64 = 64 << 20;
 pub struct Memory {
     /// Recent records, for readers and for the other replicas.
     pub tail_cache: usize,
-    /// Requests that are being read or served.
+    /// Requests that are being read or served, and their batches until they are proposed.
     pub requests: usize,
     /// Batches that wait for their partition.
     pub queued: usize,

@@ -269,8 +269,8 @@ settings! {
     "delegation.token.max.lifetime.ms" delegation_token_max_lifetime_ms: u64 = 604_800_000, min 1;
     /// Time after which a delegation token expires unless it is renewed.
     "delegation.token.expiry.time.ms" delegation_token_expiry_time_ms: u64 = 86_400_000, min 1;
-    /// Memory for cached and queued records, requests, responses and running replicas. Parked
-    /// replicas and connections use additional memory, and replicas in use can exceed their share.
+    /// Sizes the memory budgets for requests, responses, replication and caches. Peak memory is at
+    /// most twice this, plus 256 MiB, 256 KiB per replica, and the state of clients.
     /// Default: 25% of the memory of the machine or container.
     "memory.max.bytes" memory_max_bytes: Option<u64> = None;
     /// Total size of the requests in progress, above which sockets are not read; default: 25% of
