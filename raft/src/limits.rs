@@ -141,12 +141,8 @@ pub(crate) const NUDGES_PER_ROUND_MAX: usize = 50;
 
 // Parking.
 
-/// Estimated memory of a new openraft instance.
-pub(crate) const INSTANCE_BYTES_MIN: usize = 160 * KIB;
-/// An instance cycles through preallocated queues, so each entry makes more of them resident.
-pub(crate) const INSTANCE_BYTES_PER_ENTRY: u64 = 700;
-/// Estimated memory of an instance that has used all of its queues.
-pub(crate) const INSTANCE_BYTES_MAX: usize = 1536 * KIB;
+/// The memory that is charged for a running openraft instance.
+pub(crate) const INSTANCE_BYTES: usize = 160 * KIB;
 /// Maximum parked replicas that one background job wakes at a time.
 pub(crate) const BACKGROUND_WAKES_MAX: usize = 256;
 

@@ -12,9 +12,7 @@ use drave_storage::GroupId;
 use openraft::ServerState;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{
-    BACKGROUND_WAKES_MAX, INSTANCE_BYTES_MAX, INSTANCE_BYTES_MIN, INSTANCE_BYTES_PER_ENTRY,
-};
+use crate::limits::{BACKGROUND_WAKES_MAX, INSTANCE_BYTES};
 use crate::node::parking::ParkingPolicy;
 use crate::node::state::NodeInner;
 use crate::replica::inner::ReplicaInner;
@@ -38,7 +36,6 @@ struct Running {
     /// The last round in which the replica was in use.
     used_at: Instant,
     has_commands: bool,
-    bytes: usize,
     /// The log end of the slowest lagging follower, and since when it has been unchanged.
     lag: Option<(u64, Instant)>,
 }
@@ -58,7 +55,7 @@ fn choose(
     now: Instant,
     is_quiet: impl Fn(GroupId) -> bool,
 ) -> Vec<GroupId> {
-    let mut bytes: usize = running.values().map(|it| it.bytes).sum();
+    let mut bytes = running.len() * INSTANCE_BYTES;
     let mut unused = Vec::from_iter(running.iter().filter(|(_, it)| it.used_at < now));
     unused.sort_by_key(|(_, it)| it.used_at);
     let mut chosen = Vec::new();
@@ -67,7 +64,7 @@ fn choose(
         let may_yield = !replica.has_commands || idle >= WRITTEN_IDLE_MIN;
         let is_due = idle >= policy.idle || may_yield && bytes > policy.budget_bytes;
         if is_due && is_quiet(*group) {
-            bytes -= replica.bytes;
+            bytes -= INSTANCE_BYTES;
             chosen.push(*group);
         }
     }
@@ -130,7 +127,6 @@ impl Parker {
         let started = Running {
             used_at: now,
             has_commands: false,
-            bytes: INSTANCE_BYTES_MIN,
             lag: None,
         };
         let groups = node.parking.take_started().into_iter();
@@ -142,17 +138,14 @@ impl Parker {
             };
             let end = group.raft.slowest_follower(|it| group.can_store(it));
             let unchanged = running.lag.filter(|(before, _)| Some(*before) == end);
-            let grown = usage.entries.saturating_mul(INSTANCE_BYTES_PER_ENTRY);
             *running = Running {
                 used_at: if usage.is_used { now } else { running.used_at },
                 has_commands: usage.has_commands,
                 lag: unchanged.or(end.map(|end| (end, now))),
-                bytes: INSTANCE_BYTES_MIN
-                    + grown.min((INSTANCE_BYTES_MAX - INSTANCE_BYTES_MIN) as u64) as usize,
             };
             true
         });
-        (node.parking).set_bytes(self.running.values().map(|it| it.bytes).sum());
+        (node.parking).set_bytes(self.running.len() * INSTANCE_BYTES);
     }
 
     fn wake_wanted(&mut self, node: &NodeInner, policy: ParkingPolicy, now: Instant) {
@@ -229,21 +222,21 @@ pub(crate) async fn run_parker(node: Arc<NodeInner>) {
 mod tests {
     use super::*;
 
-    /// Runs `choose` on replicas of 100 bytes each, given as `(idle seconds, has commands)`.
-    fn chosen(replicas: &[(u64, bool)], budget_bytes: usize, busy: u64) -> Vec<u64> {
+    /// Runs `choose` on replicas given as `(idle seconds, has commands)`. The budget is in percent of
+    /// one instance.
+    fn chosen(replicas: &[(u64, bool)], budget_percent: usize, busy: u64) -> Vec<u64> {
         let now = Instant::now() + Duration::from_secs(3_600);
         let running = (1..).zip(replicas).map(|(id, &(idle, has_commands))| {
             let running = Running {
                 used_at: now - Duration::from_secs(idle),
                 has_commands,
-                bytes: 100,
                 lag: None,
             };
             (GroupId(id), running)
         });
         let policy = ParkingPolicy {
             idle: Duration::from_secs(30),
-            budget_bytes,
+            budget_bytes: INSTANCE_BYTES * budget_percent / 100,
             ..ParkingPolicy::default()
         };
         let chosen = choose(&running.collect(), policy, now, |id| id.0 != busy);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use drave_storage::{GroupId, Unpoisoned};
 use tokio::time::Instant;
 
-use crate::limits::{BACKGROUND_WAKES_MAX, INSTANCE_BYTES_MIN};
+use crate::limits::{BACKGROUND_WAKES_MAX, INSTANCE_BYTES};
 
 /// Determines when the replicas of groups with records are parked. Other groups are never parked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl Parking {
     /// Records that a replica has started an instance.
     pub(crate) fn started(&self, group: GroupId) {
         let mut state = self.lock();
-        state.bytes += INSTANCE_BYTES_MIN;
+        state.bytes += INSTANCE_BYTES;
         state.started.push(group);
     }
 
@@ -89,7 +89,7 @@ impl Parking {
     /// Sets the memory of all instances except those still queued for [`Parking::take_started`].
     pub(crate) fn set_bytes(&self, bytes: usize) {
         let mut state = self.lock();
-        state.bytes = bytes + state.started.len() * INSTANCE_BYTES_MIN;
+        state.bytes = bytes + state.started.len() * INSTANCE_BYTES;
     }
 
     /// Requests a background wake-up of a replica for which no client is waiting.

@@ -61,7 +61,6 @@ pub(crate) struct Instance {
     is_used: AtomicBool,
     /// Whether a command was proposed to the instance or replicated to it.
     has_commands: AtomicBool,
-    applied_at_start: Option<u64>,
 }
 
 impl Deref for Instance {
@@ -133,8 +132,6 @@ pub(crate) struct Usage {
     pub(crate) is_used: bool,
     /// See [`Instance::note_command`].
     pub(crate) has_commands: bool,
-    /// Entries that the instance has applied.
-    pub(crate) entries: u64,
 }
 
 /// The parts of a replica that outlive its instances.
@@ -188,7 +185,6 @@ impl Parts {
             core,
             is_used: true.into(),
             has_commands: false.into(),
-            applied_at_start: self.progress.applied(),
         };
         instance.round_trip().await?;
         let stored = log
@@ -353,12 +349,10 @@ impl InstanceCell {
         let Slot::Running(instance) = &*self.slot.borrow() else {
             return None;
         };
-        let end = |last: Option<u64>| last.map_or(0, |index| index + 1);
         Some(Usage {
             is_used: instance.is_used.swap(false, Ordering::Relaxed)
                 || Arc::strong_count(instance) > 1,
             has_commands: instance.has_commands.load(Ordering::Relaxed),
-            entries: end(self.parts.progress.applied()) - end(instance.applied_at_start),
         })
     }
 
