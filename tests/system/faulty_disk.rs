@@ -1,12 +1,12 @@
 //! Brokers whose disks hang, or return EIO for a RocksDB table.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
 use crate::cluster::batch::Batch;
 use crate::cluster::corruption::{noise, read_with_retries};
+use crate::cluster::faulty_disk::FaultyDisk;
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::reassignments::partitions;
 use crate::cluster::replication::wait_fully_replicated;
@@ -31,37 +31,19 @@ fn break_leader(cluster: &mut Cluster) -> (i32, PathBuf) {
         assert_eq!(kafka.produce(TOPIC, 0, batch).error_code, code::NONE);
     }
     let leader = partitions(&kafka, TOPIC)[&0].replica_nodes[0].0;
-    let [fault, _] = restart_with_faults(cluster, leader);
+    let fault = restart_with_faults(cluster, leader).bad_sector;
     fs::write(&fault, "").unwrap();
     (leader, fault)
 }
 
-/// Restarts a broker with fault injection. Returns two paths: creating the first file injects a bad
-/// sector, and creating the second makes the disk hang.
-pub(crate) fn restart_with_faults(cluster: &mut Cluster, id: i32) -> [PathBuf; 2] {
-    let [library, program, bad, hung] =
-        ["faults.so", "faulty", "bad", "hung"].map(|it| cluster.dir().join(it));
-    let source = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/system/faulty_disk/faults.c"
-    );
-    let compiled = Command::new("cc")
-        .args(["-shared", "-fPIC", source, "-o"])
-        .arg(&library)
-        .status();
-    assert!(compiled.unwrap().success());
-    let variables = format!("LD_PRELOAD={library:?} BAD_SECTOR={bad:?} HUNG={hung:?}");
-    fs::write(
-        &program,
-        format!("#!/bin/sh\n{variables} exec {:?} \"$@\"\n", drave()),
-    )
-    .unwrap();
-    fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
+/// Restarts a broker on a disk that can fail.
+pub(crate) fn restart_with_faults(cluster: &mut Cluster, id: i32) -> FaultyDisk {
+    let disk = FaultyDisk::new(cluster.dir());
     assert!(cluster.node_mut(id).terminate().success());
-    cluster.node_mut(id).set_binary(&program);
+    cluster.node_mut(id).set_binary(&disk.binary);
     cluster.node_mut(id).start();
     cluster.wait_ready();
-    [bad, hung]
+    disk
 }
 
 fn wait_for_health(cluster: &Cluster, text: &str) {
@@ -78,7 +60,7 @@ fn wait_for_health(cluster: &Cluster, text: &str) {
 #[test]
 fn health_and_metrics_report_a_hung_disk() {
     let mut cluster = Cluster::start();
-    let [_, hung] = restart_with_faults(&mut cluster, 3);
+    let hung = restart_with_faults(&mut cluster, 3).hung;
     let (kafka, node) = (cluster.kafka(), cluster.node(3));
     kafka.create(TOPIC, 3, &[]);
     fs::write(&hung, "").unwrap();
@@ -151,7 +133,7 @@ fn a_single_broker_reports_an_unreadable_table_and_completes_its_scrub_passes() 
 #[test]
 fn the_shutdown_of_a_broker_with_a_hung_disk_has_a_deadline() {
     let mut cluster = Cluster::start();
-    let [_, hung] = restart_with_faults(&mut cluster, 3);
+    let hung = restart_with_faults(&mut cluster, 3).hung;
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 3, &[]);
     let led = eventually("broker 3 to lead", || {

@@ -128,7 +128,7 @@ fn batches_that_wait_for_a_hung_disk_leave_memory_for_other_requests() {
         "--socket-request-max-bytes=2000000",
     ];
     let mut cluster = Cluster::start_with(1, &flags);
-    let [_, hung] = restart_with_faults(&mut cluster, 1);
+    let hung = restart_with_faults(&mut cluster, 1).hung;
     cluster.kafka().create(TOPIC, 1, &[]);
     std::fs::write(&hung, "").expect("a file");
     let connect = || Wire::connect(&cluster.address(1)).expect("a connection");

@@ -11,6 +11,7 @@
 
 pub mod batch;
 pub mod corruption;
+pub mod faulty_disk;
 pub mod filler;
 pub mod groups;
 pub mod isolation;
