@@ -42,6 +42,8 @@ pub enum Earlier {
     NoneFailed,
     /// An earlier batch has failed recently, and has not been sent again on this connection.
     Failed,
+    /// Like [`Earlier::Failed`], but the error was not retriable.
+    Refused,
     /// An earlier batch failed long ago. Another leader may have appended it since.
     FailedLongAgo,
     /// The connection has had more failures than it can record.
@@ -53,6 +55,7 @@ struct Failure {
     sequence: i32,
     /// The Raft group of the partition, or `None` if the broker did not know the partition.
     group: Option<u64>,
+    is_refusal: bool,
     at: Instant,
 }
 
@@ -76,6 +79,7 @@ impl FailedBatches {
             stream,
             sequence,
             group,
+            is_refused: false,
             is_released: false,
         }
     }
@@ -88,6 +92,7 @@ pub struct Turn {
     stream: Stream,
     sequence: i32,
     group: Option<u64>,
+    is_refused: bool,
     is_released: bool,
 }
 
@@ -123,8 +128,9 @@ impl Turn {
             Some(it) if self.outlives(it) || !precedes(it.sequence, self.sequence) => {
                 Earlier::NoneFailed
             }
-            Some(it) if it.at.elapsed() <= RECENT => Earlier::Failed,
-            Some(_) => Earlier::FailedLongAgo,
+            Some(it) if it.at.elapsed() > RECENT => Earlier::FailedLongAgo,
+            Some(it) if it.is_refusal => Earlier::Refused,
+            Some(_) => Earlier::Failed,
             None if failures.overflowed_at.is_some() => Earlier::Unrecorded,
             None => Earlier::NoneFailed,
         }
@@ -136,6 +142,11 @@ impl Turn {
         if (by_stream.get(&self.stream)).is_some_and(|it| !precedes(self.sequence, it.sequence)) {
             by_stream.remove(&self.stream);
         }
+    }
+
+    /// Records a failure with an error that is not retriable.
+    pub fn refuse(mut self) {
+        self.is_refused = true;
     }
 
     /// Lets the later batches of the stream follow: this batch was appended, or its producer will
@@ -154,6 +165,7 @@ impl Drop for Turn {
         let failure = Failure {
             sequence: self.sequence,
             group: self.group,
+            is_refusal: self.is_refused,
             at: now,
         };
         let failures = &mut *self.failures();

@@ -31,7 +31,7 @@ pub(super) fn decide(
 ) -> Order {
     let earlier = turn.earlier();
     let is_known = || producers.epoch(turn.producer_id()).is_some();
-    let has_failure = matches!(earlier, Earlier::Failed | Earlier::FailedLongAgo);
+    let has_failure = !matches!(earlier, Earlier::NoneFailed | Earlier::Unrecorded);
     // A failure counts for a known producer too, because the next entry can expire the producer.
     if !has_failure && (turn.is_first() || is_known()) {
         return Order::Propose;
@@ -41,10 +41,14 @@ pub(super) fn decide(
     }
     let gap = Verdict::Refused(BatchRefusal::OutOfOrderSequence);
     let mut batches = Batches::of(batch);
+    let is_transactional = Batches::of(batch).any(|batch| batch.is_transactional());
     match earlier {
         _ if is_known() && batches.all(|batch| producers.check(&batch) != gap) => Order::Propose,
         Earlier::NoneFailed => Order::Propose,
-        Earlier::Failed => Order::Gap,
-        Earlier::FailedLongAgo | Earlier::Unrecorded => Order::Resend,
+        Earlier::Refused => Order::Gap,
+        Earlier::Failed if is_transactional => Order::Gap,
+        // After a sequence error, librdkafka would resend its unacknowledged batches in a new
+        // epoch. That duplicates a batch that has timed out and was appended nevertheless.
+        Earlier::Failed | Earlier::FailedLongAgo | Earlier::Unrecorded => Order::Resend,
     }
 }

@@ -37,10 +37,10 @@ impl Refused {
             ConcurrentTransactions | InvalidTxnState | TransactionAbortable => true,
             error => error.is_retriable(),
         });
-        if let Some(turn) = turn
-            && !(is_retried || self.blocks_later_batches)
-        {
-            turn.release();
+        match turn {
+            Some(turn) if self.blocks_later_batches => turn.refuse(),
+            Some(turn) if !is_retried => turn.release(),
+            _ => {}
         }
     }
 

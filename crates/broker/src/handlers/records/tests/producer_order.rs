@@ -7,7 +7,7 @@ use std::time::Duration;
 use drave_base::limits::APPENDS_IN_FLIGHT_PROMPT;
 use drave_protocol::produce::ProducePartitionResponse;
 use drave_storage::MemoryDisk;
-use kafka_protocol::ResponseError::OutOfOrderSequenceNumber;
+use kafka_protocol::ResponseError::RequestTimedOut;
 use tokio::time::{sleep, timeout};
 
 use super::cluster::*;
@@ -81,7 +81,7 @@ async fn a_batch_does_not_overtake_a_batch_that_timed_out_in_the_queue() {
         let later = [2, 4].map(|after| broker.send(producer, first + after));
         broker.resume();
         for response in later {
-            assert_eq!(response.await, OutOfOrderSequenceNumber.code());
+            assert_eq!(response.await, RequestTimedOut.code());
         }
         for response in [0, 2, 4].map(|after| broker.send(producer, first + after)) {
             assert_eq!(response.await, 0);

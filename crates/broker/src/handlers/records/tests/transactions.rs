@@ -366,8 +366,10 @@ async fn a_second_batch_does_not_overtake_a_refused_first_batch() {
         [NotEnoughReplicas.code()]
     );
     *cluster.coordinator.refusal.lock().unpoisoned() = None;
-    for (sequence, expected) in [(2, OutOfOrderSequenceNumber.code()), (0, 0), (2, 0)] {
-        for batch in [idempotent(sequence), within(9, sequence)] {
+    let overtaking = [RequestTimedOut.code(), OutOfOrderSequenceNumber.code()];
+    for (sequence, expected) in [(2, overtaking), (0, [0, 0]), (2, [0, 0])] {
+        let batches = [idempotent(sequence), within(9, sequence)];
+        for (batch, expected) in batches.into_iter().zip(expected) {
             assert_eq!(
                 send(&cluster, OLD, vec![batch]).await,
                 [expected],
