@@ -2,6 +2,7 @@
 //! refused.
 
 mod counter;
+mod resends;
 
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
@@ -145,37 +146,18 @@ fn no_batch_is_appended_after_a_refused_batch_in_the_same_producer_epoch() {
                 at(end, "behind").by(id, epoch, 1),
                 RawBatch::of(&[RawRecord::of("behind")]).by(id, epoch, 2),
                 refused.clone().by(id, epoch, 0),
+            ];
+            let expected = [REFUSED, out_of_order, out_of_order, REFUSED];
+            assert_eq!(pipeline(&kafka, topic, &batches), expected);
+            let batches = [
                 at(end, "a").by(id, epoch + 1, 0),
                 at(end + 1, "b").by(id, epoch + 1, 1),
             ];
-            let expected = [
-                REFUSED,
-                out_of_order,
-                out_of_order,
-                REFUSED,
-                Ok(end),
-                Ok(end + 1),
-            ];
-            assert_eq!(pipeline(&kafka, topic, &batches), expected);
+            assert_eq!(pipeline(&kafka, topic, &batches), [Ok(end), Ok(end + 1)]);
             end += 2;
         }
     }
     assert_eq!(values(&kafka, topic), ["a", "b"].repeat(4));
-}
-
-#[test]
-fn an_appended_batch_that_is_resent_in_a_new_epoch_is_not_reported_as_refused() {
-    let (kafka, topic) = (shared().kafka(), "conditional-resent");
-    kafka.create(topic, 1, &[ENABLED]);
-    let (id, epoch) = kafka.producer_id().unwrap();
-    let batch = at(0, "a").by(id, epoch, 0);
-    assert_eq!(send(&kafka, topic, &batch), Ok(0));
-    let resent = batch.by(id, epoch + 1, 0);
-    assert_eq!(
-        send(&kafka, topic, &resent),
-        Err(code::UNKNOWN_SERVER_ERROR)
-    );
-    assert_eq!(values(&kafka, topic), ["a"]);
 }
 
 #[test]

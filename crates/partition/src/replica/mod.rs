@@ -15,6 +15,7 @@ pub(crate) mod min_insync;
 pub(crate) mod obsolete;
 mod producer_order;
 pub(crate) mod readers;
+pub(crate) mod resends;
 pub(crate) mod retention;
 pub(crate) mod share;
 pub mod traffic;
@@ -56,6 +57,7 @@ pub struct Partition {
     pub(crate) group: Group<PartitionMachine>,
     pub(crate) appender: Arc<Appender>,
     pub(crate) confirmations: Confirmations,
+    pub(crate) resends: resends::Resends,
     /// The share group state that this replica keeps as the leader.
     pub shares: Shares,
     pub(crate) clock: Arc<Clock>,
@@ -102,6 +104,7 @@ impl Partition {
             group,
             appender,
             confirmations: Confirmations::default(),
+            resends: resends::Resends::default(),
             shares,
             clock,
             retention: retention::Progress::default(),

@@ -28,6 +28,7 @@ use super::batch_error::Refused;
 use super::registry::{PartitionSlot, TopicHandle};
 use crate::replica::Partition;
 use crate::replica::append::{AppendError, AppendResult, Responder};
+use crate::replica::resends::{Resendable, Ticket};
 use crate::replica::verifications::VerificationStatus;
 use crate::state::producers::BatchRefusal;
 use crate::state::transactions;
@@ -87,6 +88,8 @@ pub struct Checked {
     /// The expected base offset of a conditional batch.
     expected_offset: Option<i64>,
     schemas: Option<Box<BatchSchemas>>,
+    /// Set only if the topic has conditional append.
+    resendable: Option<Box<Resendable>>,
 }
 
 /// The schema ids of a batch, which the caller must validate before it queues the batch.
@@ -101,7 +104,7 @@ pub struct BatchSchemas {
 pub enum QuickCheck {
     /// The batch is valid.
     Checked(Checked),
-    /// Decompressing the batch takes too long, so it needs the full check.
+    /// The batch needs the full check, which may decompress many bytes or read the log.
     Undecided(Incoming),
 }
 
@@ -112,6 +115,8 @@ pub struct Queued {
     awaits_replicas: bool,
     /// Receives the result of the append; `None` with acks=0.
     outcome: Option<oneshot::Receiver<AppendResult>>,
+    /// Set for a [`Resendable`] batch.
+    ticket: Option<(Arc<Partition>, Ticket)>,
 }
 
 /// Where a batch was appended.
@@ -189,7 +194,7 @@ impl Incoming {
         self.topic.settings.compaction.is_some() || self.wanted != ScanOptions::default()
     }
 
-    /// Validates the batch, unless decompressing it would take too long.
+    /// Validates the batch, unless that would take too long.
     pub fn quick_check(self, inspects: bool) -> Result<QuickCheck, Refused> {
         let inspects = inspects || self.always_inspects();
         if inspects && self.records.len() > QUICK_CHECK_COMPRESSED_BYTES_MAX && self.is_compressed()
@@ -207,7 +212,7 @@ impl Incoming {
     }
 
     /// Validates the batch and sets its timestamps. Decompresses up to `decompressed_bytes_max`, or
-    /// [`decompress::bytes_max`] if that is less.
+    /// [`decompress::bytes_max`] if that is less. The full check, with `u64::MAX`, may block.
     pub fn check(&self, inspects: bool, decompressed_bytes_max: u64) -> Result<Checked, Refused> {
         let (records, settings) = (&self.records, &self.topic.settings);
         let header =
@@ -275,6 +280,11 @@ impl Incoming {
             // Retention and ListOffsets use the header's timestamp.
             None => record_batch::with_max_timestamp(records, timestamp_max),
         };
+        let resendable = if self.wanted.expected_offset {
+            self.check_resend(header, by_broker, decompressed_bytes_max == u64::MAX)?
+        } else {
+            None
+        };
         let checked = Checked {
             replica: Arc::clone(&self.replica),
             batch,
@@ -283,6 +293,7 @@ impl Incoming {
             unconfirmed: Some(header).filter(BatchHeader::is_transactional),
             expected_offset,
             schemas,
+            resendable,
         };
         let checked = checked.confirmed();
         match &checked.unconfirmed {
@@ -290,6 +301,30 @@ impl Incoming {
                 Err(AppendError::Refused(BatchRefusal::OutOfOrderSequence).into())
             }
             _ => Ok(checked),
+        }
+    }
+
+    /// Refuses a batch that its producer may have appended in an earlier epoch.
+    fn check_resend(
+        &self,
+        header: BatchHeader,
+        has_log_append_time: bool,
+        may_block: bool,
+    ) -> Result<Option<Box<Resendable>>, Refused> {
+        let Some(batch) = Resendable::of(&self.replica, header) else {
+            return Ok(None);
+        };
+        if !may_block && batch.reads_log(has_log_append_time) {
+            return Err(Refused {
+                undecided: true,
+                ..Refused::default()
+            });
+        }
+        match batch.find(&self.replica, &self.records, has_log_append_time) {
+            Some(expected_offset) => {
+                Err(AppendError::Refused(BatchRefusal::PossiblyAppended { expected_offset }).into())
+            }
+            None => Ok(Some(batch)),
         }
     }
 
@@ -360,7 +395,8 @@ impl Checked {
         charge: Option<SharedCharge>,
     ) -> Result<Queued, Refused> {
         // A mirror can copy the topic config before the upgrade is finalized.
-        if self.expected_offset.is_some() && partitions.image().feature_level < CONDITIONAL_APPEND {
+        let has_conditions = || partitions.image().feature_level >= CONDITIONAL_APPEND;
+        if self.expected_offset.is_some() && !has_conditions() {
             let reason =
                 "conditional append needs a finalized upgrade: see `drave cluster upgrade`";
             return Err(Refused::because(ResponseError::InvalidRecord, reason));
@@ -377,16 +413,19 @@ impl Checked {
             Acks::One => (Responder::Committed(reply), Some(outcome)),
             Acks::All => (Responder::InSync(reply), Some(outcome)),
         };
-        self.replica.append(
-            (batch, charge),
-            self.expected_offset,
-            turn.take(),
-            responder,
-        )?;
+        let push = |expected_offset| {
+            self.replica
+                .append((batch, charge), expected_offset, turn.take(), responder)
+        };
+        let ticket = match self.resendable.filter(|_| has_conditions()) {
+            Some(batch) => Some(batch.queue(&self.replica, self.expected_offset, push)?),
+            None => push(self.expected_offset).map(|()| None)?,
+        };
         Ok(Queued {
             log_append_time: self.log_append_time,
             awaits_replicas: acks == Acks::All && self.replica.min_insync() > 0,
             outcome,
+            ticket: ticket.map(|ticket| (self.replica, ticket)),
         })
     }
 }
@@ -412,7 +451,7 @@ impl Queued {
                 deadline
             };
             match timeout_at(until, &mut outcome).await {
-                Ok(responder) => break responder.unwrap_or(Err(AppendError::NotLeader))?,
+                Ok(responder) => break responder.unwrap_or(Err(AppendError::NotLeader)),
                 Err(_) if until == deadline => return Err(AppendError::TimedOut.into()),
                 Err(_) if lacks_replicas() => {
                     return Err(Refused::because(
@@ -424,6 +463,18 @@ impl Queued {
                 Err(_) => {}
             }
         };
+        if let Some((replica, ticket)) = self.ticket
+            && let Ok(_) | Err(AppendError::Refused(_)) = appended
+        {
+            replica.resends.decided(ticket);
+            if let Err(AppendError::Refused(BatchRefusal::UnexpectedOffset { .. })) = appended
+                && ticket.is_probe
+            {
+                let reason = "batches of the producer's earlier epoch were still pending: retry";
+                return Err(Refused::because(ResponseError::RequestTimedOut, reason));
+            }
+        }
+        let appended = appended?;
         Ok(Appended {
             base_offset: appended.base_offset,
             log_append_time: match (self.log_append_time, appended.duplicate_timestamp) {

@@ -14,7 +14,8 @@
 //!   such a refusal, so that a delayed copy of the batch is refused again.
 //! - After any refusal, Java and librdkafka resend their unacknowledged batches in a new producer
 //!   epoch, in which duplicates are not detected. A batch that resembles a batch of the earlier
-//!   epoch gets an error that means that its outcome is unknown.
+//!   epoch gets an error that means that its outcome is unknown. The leader keeps the batches
+//!   without a condition from replacing the state of that epoch: see `replica/resends.rs`.
 
 use drave_protocol::batches::Batch;
 use serde::{Deserialize, Serialize};

@@ -13,7 +13,7 @@ mod list;
 pub mod log;
 pub(crate) mod machine;
 pub mod producers;
-mod recent_batches;
+pub(crate) mod recent_batches;
 pub(crate) mod share;
 pub(crate) mod tiers;
 pub(crate) mod transactions;

@@ -48,7 +48,7 @@ pub enum BatchRefusal {
         /// The base offset that the batch would have received.
         log_end_offset: i64,
     },
-    /// A conditional batch resembles a batch that its producer appended in an earlier epoch.
+    /// The batch resembles a batch that its producer appended in an earlier epoch.
     PossiblyAppended {
         /// The base offset of the earlier batch.
         expected_offset: i64,
@@ -177,6 +177,14 @@ impl Producers {
         let mut offsets: Vec<i64> = last.filter(|last| (0..end_offset).contains(last)).collect();
         offsets.sort_unstable();
         offsets
+    }
+
+    /// Returns a producer's recent batches, unless the producer has reached `epoch`.
+    pub(crate) fn recent_before(&self, id: i64, epoch: i16) -> Option<RecentBatches> {
+        match self.by_id.get(&id) {
+            Some(producer) => (producer.epoch < epoch).then(|| producer.recent.clone()),
+            None => Some(RecentBatches::default()),
+        }
     }
 
     /// Whether the batch may repeat the batch at `base_offset`, in a newer producer epoch.

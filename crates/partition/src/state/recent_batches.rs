@@ -19,6 +19,15 @@ pub(crate) struct BatchMetadata {
     pub timestamp: i64,
 }
 
+impl BatchMetadata {
+    /// Offset of the batch's last record.
+    pub(crate) fn last_offset(&self) -> i64 {
+        // Sequence numbers wrap to 0.
+        let count = self.sequence_last.wrapping_sub(self.sequence_first) & i32::MAX;
+        self.base_offset + i64::from(count)
+    }
+}
+
 /// Metadata of the newest batches of a producer, ascending.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecentBatches {
@@ -28,7 +37,7 @@ pub(crate) struct RecentBatches {
 }
 
 impl RecentBatches {
-    fn as_slice(&self) -> &[BatchMetadata] {
+    pub(crate) fn as_slice(&self) -> &[BatchMetadata] {
         &self.batches[..self.count]
     }
 
@@ -53,10 +62,7 @@ impl RecentBatches {
 
     /// Offset of the last record, if there is a batch.
     pub(crate) fn last_offset(&self) -> Option<i64> {
-        let last = self.as_slice().last()?;
-        // Sequence numbers wrap to 0.
-        let count = last.sequence_last.wrapping_sub(last.sequence_first) & i32::MAX;
-        Some(last.base_offset + i64::from(count))
+        self.as_slice().last().map(BatchMetadata::last_offset)
     }
 
     /// The first sequence number of the next batch. Sequence numbers wrap to 0.
