@@ -5,6 +5,7 @@ mod ageing;
 mod chaos;
 mod degraded;
 mod durability;
+mod librdkafka;
 mod soak;
 
 use drave_test_support::{self as cluster, lock_machine};
