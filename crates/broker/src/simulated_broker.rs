@@ -1,16 +1,17 @@
 //! [`SimulatedBroker`]: a whole broker on a simulated network and disk, for tests/simulation. It
 //! has all components except the data directory and the listeners for clients and for HTTP; a test
-//! passes it the requests of clients.
+//! passes it the connections of clients.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use axum::http::Request;
 use bytes::Bytes;
 use drave_config::Config;
-use drave_kafka_server::{Connection, Dispatch, Dispatched};
+use drave_kafka_server::Options;
+use drave_kafka_server::simulated::SimulatedServer;
 use drave_metadata::state::feature_level::KNOWN;
 use drave_metadata::state::image::{Endpoint, PARTITION_GROUP_MIN};
 use drave_metadata::state::mirrors::Phase;
@@ -21,12 +22,12 @@ use drave_partition::disk::Disk;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::tiers::manifest::Manifest;
-use drave_protocol::header;
 use drave_raft::{GroupId, NodeConfig, PeerListener, RaftNode, ReplicaId, Security};
 use drave_registry::Internal;
 use drave_remote::Connector;
 use drave_storage::SharedStore;
 use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
 
 use crate::broker::Broker;
@@ -48,7 +49,7 @@ pub struct SimulatedDirectory {
 /// A running broker.
 pub struct SimulatedBroker {
     broker: Arc<Broker>,
-    handlers: Handlers,
+    server: SimulatedServer,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -138,28 +139,21 @@ impl SimulatedBroker {
             connector,
         );
         let (broker, tasks) = started.await?;
+        let handlers = Arc::new(Handlers(broker.clone()));
         Ok(SimulatedBroker {
-            handlers: Handlers(broker.clone()),
+            server: SimulatedServer::new(handlers, Options::of(&broker.config)),
             broker,
             tasks,
         })
     }
 
-    /// Handles a client request. Request and response have no length prefix. Returns `None` if the
-    /// client expects no response; an error closes the connection.
-    pub async fn handle_request(
+    /// Serves the connection of a client until it is closed.
+    pub async fn serve(
         &self,
+        halves: (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
         client: SocketAddr,
-        request: &Bytes,
-    ) -> anyhow::Result<Option<Bytes>> {
-        let request = header::decode(request)?;
-        let connection = Arc::new(Connection::new(client));
-        let running = match self.handlers.dispatch(&connection, request) {
-            Dispatched::Running(running) => running,
-            Dispatched::Preparing(preparing) => preparing.await,
-        };
-        let response = running.await.map_err(|close| anyhow!(close.reason))?;
-        Ok(response.map(|response| response.chunks.concat().into()))
+    ) {
+        self.server.serve(halves, client).await;
     }
 
     /// Sends a request to the schema registry: POST with a body, otherwise GET. Returns the status

@@ -31,6 +31,8 @@ mod pool;
 mod principal_shares;
 pub mod request_metrics;
 mod response_queue;
+#[cfg(feature = "simulation")]
+pub mod simulated;
 
 pub use connection::Connection;
 pub use listener::bind;

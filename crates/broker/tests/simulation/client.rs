@@ -122,38 +122,25 @@ impl Client {
         request: &R,
     ) -> Option<R::Response> {
         self.correlation_id += 1;
-        let header = RequestHeader::default()
-            .with_request_api_key(R::KEY)
-            .with_request_api_version(version)
-            .with_correlation_id(self.correlation_id);
-        let mut frame = BytesMut::new();
-        encode_request_header_into_buffer(&mut frame, &header).expect("a header");
-        request.encode(&mut frame, version).expect("a request");
+        let frame = encode(request, version, self.correlation_id);
         let patience = match self.cluster.random(0..IMPATIENT) {
             0 => Duration::from_millis(self.cluster.shape.latency_ms),
             _ => self.cluster.random_ms(500, 6_000),
         };
         let patience = self.request_timeout.unwrap_or(patience);
         let exchanged = timeout(patience, self.exchange(node, &frame)).await;
-        let Ok(Ok(mut response)) = exchanged else {
+        let Ok(Ok(response)) = exchanged else {
             self.connections.remove(&node);
             return None;
         };
-        let header_version = R::Response::header_version(version);
-        ResponseHeader::decode(&mut response, header_version).expect("a header");
-        Some(R::Response::decode(&mut response, version).expect("a response"))
+        Some(decode::<R>(response, version))
     }
 
     async fn exchange(&mut self, node: usize, frame: &[u8]) -> anyhow::Result<Bytes> {
-        // A simulated host that is down does not refuse connections, it only lets them time out.
-        let is_down = *self.cluster.outage() == Some(node);
-        anyhow::ensure!(!is_down, "connection refused");
-        let mut connection = match self.connections.remove(&node) {
+        let is_up = *self.cluster.outage() != Some(node);
+        let mut connection = match self.connections.remove(&node).filter(|_| is_up) {
             Some(connection) => connection,
-            None => {
-                let addresses = self.cluster.addresses.get().expect("every node has a name");
-                TcpStream::connect((addresses[node], CLIENT_PORT)).await?
-            }
+            None => connect(&self.cluster, node).await?,
         };
         write_frame(&mut connection, frame).await?;
         let response = read_frame(&mut connection).await?;
@@ -202,6 +189,31 @@ impl Client {
     }
 }
 
-fn is_worth_a_retry(error: ResponseError) -> bool {
+pub(crate) async fn connect(cluster: &Cluster, node: usize) -> anyhow::Result<TcpStream> {
+    // A simulated host that is down does not refuse connections, it only lets them time out.
+    let is_down = *cluster.outage() == Some(node);
+    anyhow::ensure!(!is_down, "connection refused");
+    let addresses = cluster.addresses.get().expect("every node has a name");
+    Ok(TcpStream::connect((addresses[node], CLIENT_PORT)).await?)
+}
+
+pub(crate) fn encode<R: Request>(request: &R, version: i16, correlation_id: i32) -> Bytes {
+    let header = RequestHeader::default()
+        .with_request_api_key(R::KEY)
+        .with_request_api_version(version)
+        .with_correlation_id(correlation_id);
+    let mut frame = BytesMut::new();
+    encode_request_header_into_buffer(&mut frame, &header).expect("a header");
+    request.encode(&mut frame, version).expect("a request");
+    frame.freeze()
+}
+
+pub(crate) fn decode<R: Request>(mut response: Bytes, version: i16) -> R::Response {
+    let header_version = R::Response::header_version(version);
+    ResponseHeader::decode(&mut response, header_version).expect("a header");
+    R::Response::decode(&mut response, version).expect("a response")
+}
+
+pub(crate) fn is_worth_a_retry(error: ResponseError) -> bool {
     error.is_retriable() || error == ResponseError::ConcurrentTransactions
 }

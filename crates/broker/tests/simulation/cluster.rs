@@ -15,7 +15,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tracing::info;
-use turmoil::net::{TcpListener, TcpStream};
+use turmoil::net::TcpListener;
 
 use super::disk::{Disk, InjectedBug};
 use super::in_sync::{self, CatchingUp};
@@ -251,7 +251,7 @@ pub(crate) async fn run_node(
     tokio::spawn(async move {
         while let Ok((connection, from)) = clients.accept().await {
             let broker = serving.clone();
-            tokio::spawn(async move { serve(&broker, connection, from).await });
+            tokio::spawn(async move { broker.serve(connection.into_split(), from).await });
         }
     });
     cluster.node(node).stop.notified().await;
@@ -276,20 +276,6 @@ async fn purge_obsolete(cluster: Arc<Cluster>, broker: Arc<SimulatedBroker>) {
             broker.purge_obsolete(topic, partition).await;
         }
         tokio::time::sleep(cluster.random_ms(20, 200)).await;
-    }
-}
-
-/// Serves one client until it disconnects or sends a malformed request.
-async fn serve(
-    broker: &SimulatedBroker,
-    mut connection: TcpStream,
-    from: std::net::SocketAddr,
-) -> anyhow::Result<()> {
-    loop {
-        let request = read_frame(&mut connection).await?;
-        if let Some(response) = broker.handle_request(from, &request).await? {
-            write_frame(&mut connection, &response).await?;
-        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The records that clients have written, and the responses that they received.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use drave_client::Batch;
@@ -58,9 +58,28 @@ pub(crate) struct ReadRecord {
 pub(crate) struct History {
     pub(crate) writes: BTreeMap<RecordId, Written>,
     pub(crate) transactions: BTreeMap<TransactionNumber, Transaction>,
+    /// The application that has sent a record, if its records must keep their order.
+    pub(crate) senders: BTreeMap<RecordId, u64>,
+    sender_count: u64,
+    /// The records that were reported as refused.
+    pub(crate) refused: BTreeSet<RecordId>,
 }
 
 impl History {
+    pub(crate) fn add_sender(&mut self) -> u64 {
+        self.sender_count += 1;
+        self.sender_count
+    }
+
+    /// The offset after the last acknowledged record of a partition.
+    pub(crate) fn acknowledged_end(&self, place: TopicPartition) -> i64 {
+        let writes = self.writes.values().filter(|it| it.place == place);
+        writes
+            .filter_map(|it| it.offset)
+            .max()
+            .map_or(0, |last| last + 1)
+    }
+
     pub(crate) fn add_write(&mut self, written: Written) -> RecordId {
         let id = self.writes.len() as RecordId;
         self.writes.insert(id, written);

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Seeds from 1,000,001 on run the [`mirror`] scenario, those from 2,000,001 on the [`remote`] one,
-//! those from 3,000,001 on [`overload`], those from 4,000,001 on [`delayed_rpcs`], and those from
-//! 5,000,001 on [`registry`].
+//! those from 3,000,001 on [`overload`], those from 4,000,001 on [`delayed_rpcs`], those from
+//! 5,000,001 on [`registry`], and those from 6,000,001 on [`client_rules`].
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
@@ -18,6 +18,7 @@ extern crate drave_simulation as tokio;
 
 mod call_faults;
 mod client;
+mod client_rules;
 mod cluster;
 mod consumer;
 mod copiers;
@@ -30,6 +31,7 @@ mod members;
 mod mirror;
 mod oracle;
 mod overload;
+mod pipeline;
 mod producer;
 mod reassignments;
 mod registry;
@@ -62,6 +64,9 @@ fn a_seed_produces_the_same_trace_on_every_run() {
 #[test]
 fn one_seed() {
     run_here(|seed, _| {
+        if seed > client_rules::SEED_BASE {
+            return client_rules::run(seed);
+        }
         if seed > registry::SEED_BASE {
             return registry::run(seed);
         }

@@ -1,7 +1,8 @@
 //! The oracle: records the clients' requests and responses, and checks what clients and replicas
 //! read:
 //!
-//! - An acknowledged record appears once, at its offset. An abandoned record appears at most once.
+//! - An acknowledged record appears once, at its offset. An abandoned record appears at most once,
+//!   and a refused record never. The records of a producer keep their order.
 //! - A transaction is atomic across its partitions and its group's offset. Its outcome matches the
 //!   response that its client received.
 //! - A `read_committed` consumer gets every committed record once and in order, and no other
@@ -121,6 +122,15 @@ impl Oracle {
         }
     }
 
+    /// Checks only the records and transactions of uncompacted logs, as a consumer has read them.
+    pub(crate) fn check_records(&mut self, logs: BTreeMap<TopicPartition, Vec<ReadRecord>>) {
+        self.left = logs;
+        let checked = (self.left.iter()).try_for_each(|(place, log)| self.check_log(*place, log));
+        if let Err(violation) = checked.and_then(|()| self.committed()) {
+            self.violated(violation);
+        }
+    }
+
     fn check(&self, logs: &BTreeMap<TopicPartition, Vec<ReadRecord>>) -> Result<(), String> {
         for (place, log) in logs {
             self.check_log(*place, log)?;
@@ -175,11 +185,19 @@ impl Oracle {
                 log.len()
             ));
         }
-        let mut found = BTreeSet::new();
+        let (mut found, mut last_by_sender) = (BTreeSet::new(), BTreeMap::new());
         for read in left {
             self.written(place, read)?;
             if !found.insert(read.id) {
                 return Err(format!("{read:?} is in {place:?} twice"));
+            }
+            if self.history.refused.contains(&read.id) {
+                return Err(format!("{read:?} was refused, but is in {place:?}"));
+            }
+            let sender = self.history.senders.get(&read.id);
+            let last = sender.and_then(|sender| last_by_sender.insert(sender, read.id));
+            if let Some(last) = last.filter(|last| *last > read.id) {
+                return Err(format!("record {last} has overtaken {read:?} in {place:?}"));
             }
         }
         let mut writes = self.history.writes.iter();

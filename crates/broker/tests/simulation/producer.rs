@@ -1,5 +1,5 @@
 //! Idempotent producers. Each batch is retried until it is acknowledged. Occasionally a producer
-//! abandons a batch, and a new producer replaces it.
+//! abandons its batches, and a new producer replaces it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,19 +16,18 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::time::{sleep, timeout};
 
 use super::client::{Client, To, topic_name};
-use super::cluster::{Cluster, PLACES, STATE, TopicPartition};
-use super::history::{ID_HEADER, RecordId, TransactionNumber, Written};
+use super::cluster::{Cluster, PLACES, TopicPartition};
+use super::history::{ID_HEADER, RecordId};
+use super::pipeline::{Pipeline, Planned};
 use super::trace::now_ms;
 
 const INIT_VERSION: i16 = 4;
-const PRODUCE_VERSION: i16 = 11;
-/// Keys of the compacted topic.
-const KEYS: u64 = 8;
-const VALUE_LENGTH: u64 = 600;
-const RECORDS: u64 = 5;
-/// One batch in N is abandoned.
-const GIVEN_UP: u64 = 60;
-/// Maximum time before a client abandons a batch.
+pub(crate) const PRODUCE_VERSION: i16 = 11;
+/// Maximum number of batches that a producer sends without waiting.
+const BURST: u64 = 3;
+/// One burst in N is abandoned.
+const GIVEN_UP: u64 = 15;
+/// Maximum time before a client abandons a burst.
 const GIVE_UP_MS: u64 = 100;
 
 #[derive(Clone, Copy, Debug)]
@@ -81,36 +80,10 @@ impl Producer {
         }
     }
 
-    /// Writes a batch of a few new records, and waits until it is acknowledged.
-    pub(crate) async fn write(
-        &mut self,
-        client: &mut Client,
-        place: TopicPartition,
-        within: Option<(TransactionNumber, TransactionContext)>,
-    ) -> Result<(), ResponseError> {
-        let cluster = client.cluster.clone();
-        let new = |_| {
-            let key = Bytes::from(format!("key{}", cluster.random(0..KEYS)));
-            let is_tombstone = place.0 == STATE && cluster.random(0..5) == 0;
-            let value = vec![b'v'; cluster.random(0..VALUE_LENGTH) as usize];
-            let id = cluster.oracle().history.add_write(Written {
-                place,
-                key: key.clone(),
-                is_tombstone,
-                transaction: within.map(|(number, _)| number),
-                is_acknowledged: false,
-                offset: None,
-            });
-            let value = (!is_tombstone).then_some(value);
-            Outgoing { id, key, value }
-        };
-        let count = 1 + cluster.random(0..RECORDS);
-        let records: Vec<_> = (0..count).map(new).collect();
-        let within = within.map(|(_, within)| within);
-        let offset = self.send(client, place, &records, within).await?;
-        let ids: Vec<_> = records.iter().map(|record| record.id).collect();
-        cluster.oracle().acknowledged(&ids, offset);
-        Ok(())
+    /// Returns the first of the next `count` sequence numbers of a partition.
+    pub(crate) fn take_sequence(&mut self, place: TopicPartition, count: usize) -> i32 {
+        let next = self.sequences.entry(place).or_default();
+        std::mem::replace(next, *next + count as i32)
     }
 
     /// Retries a batch until it is acknowledged. Returns its offset, unless the broker can no
@@ -135,30 +108,16 @@ impl Producer {
         within: Option<TransactionContext>,
         timestamp: i64,
     ) -> Result<Option<i64>, ResponseError> {
-        let mut builder = BatchBuilder::with_capacity(0);
-        if within.is_some() {
-            builder.set_transactional();
-        }
-        for Outgoing { id, key, value } in records {
-            let header = Bytes::copy_from_slice(&id.to_be_bytes());
-            let headers = [(ID_HEADER.to_owned(), Some(header))];
-            builder.push_with_headers(timestamp, Some(key), value.as_deref(), &headers);
-        }
-        let sequence = self.sequences.entry(place).or_default();
-        let batch = builder.finish(Compression::None, self.id, self.epoch, *sequence);
-        *sequence += records.len() as i32;
-        let data = PartitionProduceData::default()
-            .with_index(place.1)
-            .with_records(Some(batch.expect("a batch")));
-        let topic = TopicProduceData::default()
-            .with_name(topic_name(place.0))
-            .with_partition_data(vec![data]);
-        let transactional_id = within.map(|it| StrBytes::from_static_str(it.transactional_id));
-        let request = ProduceRequest::default()
-            .with_transactional_id(transactional_id.map(TransactionalId))
-            .with_acks(-1)
-            .with_timeout_ms(3_000)
-            .with_topic_data(vec![topic]);
+        let numbers = (
+            self.id,
+            self.epoch,
+            self.take_sequence(place, records.len()),
+        );
+        let request = request(
+            place,
+            batch(records, numbers, within, timestamp, None),
+            within,
+        );
         let version = within.map_or(PRODUCE_VERSION, |it| it.version);
         let reply = client.request(To::Leader(place), version, &request, |it| {
             it.responses[0].partition_responses[0].error_code
@@ -174,6 +133,50 @@ impl Producer {
     }
 }
 
+/// Encodes a batch with a producer id, an epoch and a sequence number.
+pub(crate) fn batch(
+    records: &[Outgoing],
+    (producer_id, epoch, sequence): (i64, i16, i32),
+    within: Option<TransactionContext>,
+    timestamp: i64,
+    mut expected_offset: Option<i64>,
+) -> Bytes {
+    let mut builder = BatchBuilder::with_capacity(0);
+    if within.is_some() {
+        builder.set_transactional();
+    }
+    for Outgoing { id, key, value } in records {
+        let id = Bytes::copy_from_slice(&id.to_be_bytes());
+        let mut headers = vec![(ID_HEADER.to_owned(), Some(id))];
+        if let Some(offset) = expected_offset.take() {
+            let offset = Bytes::from(offset.to_string());
+            headers.push(("drave.expected.offset".to_owned(), Some(offset)));
+        }
+        builder.push_with_headers(timestamp, Some(key), value.as_deref(), &headers);
+    }
+    let batch = builder.finish(Compression::None, producer_id, epoch, sequence);
+    batch.expect("a batch")
+}
+
+pub(crate) fn request(
+    place: TopicPartition,
+    batch: Bytes,
+    within: Option<TransactionContext>,
+) -> ProduceRequest {
+    let data = PartitionProduceData::default()
+        .with_index(place.1)
+        .with_records(Some(batch));
+    let topic = TopicProduceData::default()
+        .with_name(topic_name(place.0))
+        .with_partition_data(vec![data]);
+    let transactional_id = within.map(|it| StrBytes::from_static_str(it.transactional_id));
+    ProduceRequest::default()
+        .with_transactional_id(transactional_id.map(TransactionalId))
+        .with_acks(-1)
+        .with_timeout_ms(3_000)
+        .with_topic_data(vec![topic])
+}
+
 /// Writes to all partitions, while clients write. `driver` is the number of this client.
 pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize) {
     let mut client = Client::new(&cluster);
@@ -185,11 +188,14 @@ pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize) {
                 return cluster.oracle().violated(what);
             }
         };
+        let mut pipeline = Pipeline::new(&cluster);
         while cluster.is_writing() {
             sleep(cluster.random_ms(0, cluster.shape.think_ms)).await;
             let begun_ms = now_ms();
             let place = PLACES[cluster.random(0..PLACES.len() as u64) as usize];
-            let writing = producer.write(&mut client, place, None);
+            let planned = |_| Planned::plain(place, cluster.random(0..20));
+            let plan: Vec<_> = (0..=cluster.random(0..BURST)).map(planned).collect();
+            let writing = pipeline.write(&mut producer, &plan, None);
             let written = match cluster.random(0..GIVEN_UP) {
                 0 => match timeout(cluster.random_ms(1, GIVE_UP_MS), writing).await {
                     Ok(written) => written,

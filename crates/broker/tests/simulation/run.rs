@@ -185,30 +185,35 @@ async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
 }
 
 pub(crate) async fn create_topics(cluster: &Arc<Cluster>) {
+    for topic in TOPICS {
+        create_topic(cluster, topic).await;
+    }
+}
+
+pub(crate) async fn create_topic(
+    cluster: &Arc<Cluster>,
+    (topic, partitions, configs): (&'static str, i32, Configs),
+) {
     let text = StrBytes::from_static_str;
-    let topics = TOPICS.map(|(topic, partitions, configs)| {
-        let configs = configs.iter().map(|(key, value)| {
-            let config = CreatableTopicConfig::default().with_name(text(key));
-            config.with_value(Some(text(value)))
-        });
-        CreatableTopic::default()
-            .with_name(topic_name(topic))
-            .with_num_partitions(partitions)
-            .with_replication_factor(3)
-            .with_configs(configs.collect())
+    let configs = configs.iter().map(|(key, value)| {
+        let config = CreatableTopicConfig::default().with_name(text(key));
+        config.with_value(Some(text(value)))
     });
-    for topic in topics {
-        let request = CreateTopicsRequest::default()
-            .with_topics(vec![topic])
-            .with_timeout_ms(3_000);
-        let mut client = Client::new(cluster);
-        // A broker rejects the request until it knows enough other brokers.
-        loop {
-            let response = client.request(To::Any, 5, &request, |it| it.topics[0].error_code);
-            match response.await.error {
-                None | Some(ResponseError::TopicAlreadyExists) => break,
-                Some(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-            }
+    let topic = CreatableTopic::default()
+        .with_name(topic_name(topic))
+        .with_num_partitions(partitions)
+        .with_replication_factor(3)
+        .with_configs(configs.collect());
+    let request = CreateTopicsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(3_000);
+    let mut client = Client::new(cluster);
+    // A broker rejects the request until it knows enough other brokers.
+    loop {
+        let response = client.request(To::Any, 5, &request, |it| it.topics[0].error_code);
+        match response.await.error {
+            None | Some(ResponseError::TopicAlreadyExists) => break,
+            Some(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }
 }

@@ -11,11 +11,12 @@ use tracing::info;
 use super::client::Client;
 use super::cluster::{Cluster, PLACES};
 use super::history::{TransactionNumber, TransactionOutcome};
+use super::pipeline::{Pipeline, Planned};
 use super::trace::now_ms;
 use super::transactional_producer::{Offsets, Transactor, is_fencing_error};
 
 /// The range of transaction timeouts.
-const OPEN_MS: (u64, u64) = (1_500, 8_000);
+pub(crate) const OPEN_MS: (u64, u64) = (1_500, 8_000);
 /// A fenced client restarts within this time.
 const BACK_MS: u64 = 2_500;
 
@@ -36,10 +37,11 @@ pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize, id: &'static str) 
                 return;
             }
         };
+        let mut pipeline = Pipeline::new(&cluster);
         while cluster.is_writing() {
             sleep(cluster.random_ms(0, cluster.shape.think_ms)).await;
             let begun_ms = now_ms();
-            let ended = run_one(&mut transactor, id).await;
+            let ended = run_one(&mut transactor, &mut pipeline, id).await;
             info!(target: "simulation", driver, id, ?ended, "transaction");
             match ended {
                 Ok(()) => cluster.oracle().progressed(driver, begun_ms),
@@ -56,21 +58,27 @@ pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize, id: &'static str) 
 }
 
 /// Runs a transaction. The error is `None` if the client abandons it.
-async fn run_one(transactor: &mut Transactor<'_>, id: &str) -> Result<(), Option<ResponseError>> {
+async fn run_one(
+    transactor: &mut Transactor<'_>,
+    pipeline: &mut Pipeline,
+    id: &str,
+) -> Result<(), Option<ResponseError>> {
     let cluster = transactor.client.cluster.clone();
     let number = cluster.oracle().history.begin();
     // Every transaction writes to the first partition, which therefore gives the commit order.
     let mut places = vec![PLACES[0]];
     places.extend(PLACES[1..].iter().filter(|_| cluster.random(0..3) > 0));
     transactor.add_partitions(&places).await?;
-    for place in places
-        .iter()
-        .chain(&places[..cluster.random(0..2) as usize])
-    {
-        let within = Some((number, transactor.within()));
-        let written = (transactor.producer).write(transactor.client, *place, within);
-        written.await?;
-    }
+    let again: Vec<_> = (0..cluster.random(0..4))
+        .map(|_| places[cluster.random(0..places.len() as u64) as usize])
+        .collect();
+    let pause_ms_max = [1, 1, cluster.shape.think_ms][cluster.random(0..3) as usize];
+    let planned = |place| Planned::plain(place, cluster.random(0..pause_ms_max));
+    let plan: Vec<_> = places.into_iter().chain(again).map(planned).collect();
+    let within = Some((number, transactor.within()));
+    pipeline
+        .write(&mut transactor.producer, &plan, within)
+        .await?;
     if cluster.random(0..3) > 0 {
         // The transaction commits its own number as the group's offset.
         let group = group_of(id);
