@@ -175,6 +175,7 @@ impl Flow {
             window_bytes: self.window_bytes.load(Ordering::Relaxed),
             disk: self.disk.times(),
             is_stalled: self.is_stalled(self.broker),
+            has_only_low_rate: self.has_low_rate() && !self.has_slow_syncs(self.broker),
             has_producers: self.has_own_producers(),
             produce_rate,
             stalled_peers,
@@ -256,10 +257,15 @@ impl Flow {
             || witness != self.broker && self.peer(witness).report().is_some_and(is_reported)
     }
 
-    /// Whether this broker's disk is stalled because it is hung, or because of its sync latency.
-    pub(crate) fn has_slow_syncs(&self) -> bool {
-        let is_slow = self.state.lock().unpoisoned().detector.has_slow_syncs();
-        self.is_stalled(self.broker) && (is_slow || self.disk.times().is_hung())
+    /// Whether a live broker's disk is stalled because it is hung, or because of its sync latency.
+    pub(crate) fn has_slow_syncs(&self, broker: u32) -> bool {
+        if !self.is_stalled(broker) {
+            return false;
+        }
+        if broker != self.broker {
+            return !(self.peer(broker).report()).is_some_and(|it| it.has_only_low_rate);
+        }
+        self.state.lock().unpoisoned().detector.has_slow_syncs() || self.disk.times().is_hung()
     }
 
     /// Whether this broker's disk is stalled because of its transfer rate.
@@ -270,6 +276,11 @@ impl Flow {
     /// Whether a broker is alive, and its disk is not stalled.
     pub(crate) fn is_healthy(&self, broker: u32) -> bool {
         (broker == self.broker || self.peer(broker).is_alive()) && !self.is_stalled(broker)
+    }
+
+    /// How long a peer has been running, according to its last report.
+    pub(crate) fn uptime_of(&self, broker: u32) -> Option<Duration> {
+        Some(self.peer(broker).report()?.sent)
     }
 
     /// Returns the disk latencies of a live broker, if that broker reports them.

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! sent u64 | echo u64 | window bytes u64 | waiting u64 | sync u64 | latency u64 | unloaded u64
-//! flags u8 (1: the disk is stalled; 2: producers are writing) | produce rate u64
-//! disk rate u64 | count u8 | that many ids u32 of other brokers with stalled disks
+//! flags u8 (1: the disk is stalled; 2: producers are writing; 4: only the disk's rate is low)
+//! produce rate u64 | disk rate u64 | count u8 | that many ids u32 of other brokers with stalled disks
 //! ```
 //!
 //! Integers are big-endian, and times are in µs. Further bytes are ignored. Brokers before 0.4.0
@@ -21,6 +21,7 @@ use super::disk::DiskTimes;
 const REPORT_BYTES_MIN: usize = 57;
 const FLAG_STALLED: u8 = 1;
 const FLAG_PRODUCERS: u8 = 2;
+const FLAG_ONLY_LOW_RATE: u8 = 4;
 
 /// The report that one broker sends to another broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,6 +34,8 @@ pub(crate) struct Report {
     pub(crate) window_bytes: usize,
     pub(crate) disk: DiskTimes,
     pub(crate) is_stalled: bool,
+    /// Whether the stalled disk still completes small writes in time.
+    pub(crate) has_only_low_rate: bool,
     /// Whether the sender has recently proposed records.
     pub(crate) has_producers: bool,
     /// The bytes per second that the sender has recently proposed.
@@ -53,7 +56,11 @@ impl Report {
             out.put_u64(micros(time));
         }
         let flag = |is_set, flag| if is_set { flag } else { 0 };
-        out.put_u8(flag(self.is_stalled, FLAG_STALLED) | flag(self.has_producers, FLAG_PRODUCERS));
+        out.put_u8(
+            flag(self.is_stalled, FLAG_STALLED)
+                | flag(self.has_producers, FLAG_PRODUCERS)
+                | flag(self.has_only_low_rate, FLAG_ONLY_LOW_RATE),
+        );
         out.put_u64(self.produce_rate);
         out.put_u64(disk.bytes_per_second);
         let count = u8::try_from(self.stalled_peers.len()).unwrap_or(u8::MAX);
@@ -84,6 +91,7 @@ impl Report {
                 bytes_per_second,
             },
             is_stalled: flags & FLAG_STALLED != 0,
+            has_only_low_rate: flags & FLAG_ONLY_LOW_RATE != 0,
             has_producers: flags & FLAG_PRODUCERS != 0,
             produce_rate,
             stalled_peers,

@@ -520,7 +520,8 @@ impl RaftNode {
     /// slowly than the disks of most peers.
     pub fn disk_stall(&self) -> Option<Duration> {
         let flow = &self.inner.flow;
-        flow.has_slow_syncs().then(|| flow.disk.times().sync)
+        flow.has_slow_syncs(self.inner.replica.broker)
+            .then(|| flow.disk.times().sync)
     }
 
     /// The bytes per second that this node's disk writes, while that is too little for its

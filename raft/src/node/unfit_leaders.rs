@@ -43,7 +43,7 @@ pub(crate) async fn run_unfit_leaders(node: Arc<NodeInner>, store: PathBuf) {
         if stalled.is_empty() && !node.transport.is_partially_connected() {
             drop(tokio::time::timeout(ROUND, changes.changed()).await);
         } else {
-            relieve(&node, &before);
+            relieve(&node, &before).await;
             tokio::time::sleep(ROUND).await;
         }
         before = stalled;
@@ -52,8 +52,9 @@ pub(crate) async fn run_unfit_leaders(node: Arc<NodeInner>, store: PathBuf) {
 
 /// Transfers the leaderships for which this node is unfit, and checks the groups whose leaders are
 /// cut off or have an `overdue` stall.
-fn relieve(node: &Arc<NodeInner>, overdue: &BTreeSet<u32>) {
+async fn relieve(node: &Arc<NodeInner>, overdue: &BTreeSet<u32>) {
     for group in node.groups_running_first() {
+        tokio::task::coop::consume_budget().await;
         let raft = group.raft.view();
         let announced = node.leaders.get(group.id).map(|it| it.leader.replica);
         let mut leaders = raft.leader.iter().chain(&announced);

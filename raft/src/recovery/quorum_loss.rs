@@ -18,8 +18,9 @@ use crate::machine::state_machine::{AnyMachine, COMMAND_TAG_MIN, Erased, StateMa
 use crate::replication::messages::{self, RaftVote};
 use crate::types::ReplicaId;
 
-/// Entries searched, from the end of the log, for the last command.
-const LAST_ENTRIES: usize = 16;
+/// Entries searched, from the end of the log, for the last command. Each election and each wake
+/// of a parked leader appends an entry that is not a command.
+const LAST_ENTRIES: usize = 1 << 12;
 /// The margin by which the new term exceeds every locally known term. A lost replica that does
 /// return then finds a newer leader, regardless of its votes in the meantime.
 const TERMS_AHEAD: u64 = 1 << 16;

@@ -14,6 +14,7 @@ use crate::limits::APPLY_READ_BYTES_MAX;
 use crate::machine::rebuild;
 use crate::machine::state_machine::{Erased, StateMachine};
 use crate::replica::inner::ReplicaInner;
+use crate::replication::term_checks::TermCheck;
 use crate::types::{Leadership, ProposeError, ReplicaId};
 
 /// This replica's view of its group.
@@ -113,13 +114,13 @@ impl Replica {
         let Some(term) = self.ready_term() else {
             return false;
         };
-        let is_confirmed = self.inner.check_term(term, timeout).await;
-        if !is_confirmed {
+        let check = self.inner.check_term(term, timeout).await;
+        if check == TermCheck::Superseded {
             // openraft steps down if it has been replaced.
             let inner = self.inner.clone();
             tokio::spawn(async move { inner.reconfirm_quorum().await });
         }
-        is_confirmed
+        check == TermCheck::Confirmed
     }
 
     /// Records that a client waits for followers to catch up. A parked leader is then woken ahead

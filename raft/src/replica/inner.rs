@@ -11,7 +11,7 @@ use std::time::Duration;
 use drave_storage::{GroupId, SharedLog, abort};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
 use crate::log::entry::{EntryId, entry_id};
@@ -26,6 +26,7 @@ use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replication::divergence::ReplicaHistory;
 use crate::replication::network::Network;
+use crate::replication::term_checks::TermCheck;
 use crate::runtime::Tasks;
 use crate::transport::Transport;
 use crate::types::{Leadership, ProposeError, ReplicaId};
@@ -251,9 +252,10 @@ impl ReplicaInner {
         }
     }
 
-    /// Whether the replica's broker is alive, and its disk is not stalled.
+    /// Whether the replica's broker is alive, and its disk completes syncs in time.
     pub(crate) fn can_store(&self, replica: ReplicaId) -> bool {
-        self.transport.is_replica_alive(replica) && !self.network.flow.is_stalled(replica.broker)
+        let flow = &self.network.flow;
+        self.transport.is_replica_alive(replica) && !flow.has_slow_syncs(replica.broker)
     }
 
     /// Sets the order in which the replicas stand for election, the preferred leader first.
@@ -356,8 +358,17 @@ impl ReplicaInner {
             return Some(false);
         };
         // A parked leader has applied its whole log.
-        if self.raft.instance.is_parked() && self.check_term(term, wait).await {
-            return Some(true);
+        if self.raft.instance.is_parked() {
+            let deadline = Instant::now() + wait;
+            match self.check_term(term, wait).await {
+                TermCheck::Confirmed => return Some(true),
+                // A woken leader appends an entry, and cannot be parked until that is committed.
+                TermCheck::NoMajority => {
+                    sleep_until(deadline).await;
+                    return None;
+                }
+                TermCheck::Superseded => {}
+            }
         }
         self.raft.check_quorum(wait).await
     }

@@ -1,9 +1,8 @@
 //! [`InstanceCell`]: a replica's openraft instance, which an idle replica closes.
 //!
-//! A *parked* replica has no instance. It keeps its log, its state
-//! machine and the instance's last metrics, which serve all queries. A command *wakes* the replica
-//! by starting a new instance on the same log and state machine. `crate::node::parker` decides when
-//! to park.
+//! A *parked* replica has no instance. It keeps its log, its state machine and the instance's last
+//! metrics, which serve all queries. A command *wakes* the replica by starting a new instance on
+//! the same log and state machine. `crate::node::parker` decides when to park.
 //!
 //! For Raft, parking and waking are a restart that loses nothing. These rules ensure that:
 //!

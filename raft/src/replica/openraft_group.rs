@@ -140,13 +140,11 @@ impl OpenraftGroup {
         &self,
         request: VoteRequest<Types>,
     ) -> Option<VoteResponse<Types>> {
-        let response = self
-            .instance
-            .wake()
-            .await?
-            .pre_vote(request.clone())
-            .await
-            .ok()?;
+        let response = match self.instance.parked_notice() {
+            // A parked leader has applied its whole log.
+            Some(notice) => VoteResponse::new(notice.vote, notice.prev_log_id, false),
+            None => (self.instance.wake().await?.pre_vote(request.clone()).await).ok()?,
+        };
         Some(VoteResponse {
             vote_granted: request.vote >= response.vote
                 && request.last_log_id >= response.last_log_id,

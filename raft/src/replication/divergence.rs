@@ -28,8 +28,9 @@ use crate::machine::state_machine::COMMAND_TAG_MIN;
 use crate::recovery::restoration;
 use crate::types::ReplicaId;
 
-/// Entries searched for a command, backwards from the last committed entry.
-const LAST_ENTRIES: u64 = 16;
+/// Entries searched for a command, backwards from the last committed entry. Each election and
+/// each wake of a parked leader appends an entry that is not a command.
+const LAST_ENTRIES: u64 = 1 << 12;
 
 /// Committed entries that the leader of their group lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

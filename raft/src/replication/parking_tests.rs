@@ -90,9 +90,10 @@ async fn an_election_with_a_waiting_client_precedes_elections_of_parked_replicas
 async fn a_leader_is_parked_while_the_disk_of_its_lagging_follower_is_stalled() {
     let follower = Arc::new(Follower::default());
     *follower.held.lock().unpoisoned() = Some(VecDeque::new());
-    let report = |is_stalled| {
+    let report = |has_only_low_rate| {
         let report = Report {
-            is_stalled,
+            is_stalled: true,
+            has_only_low_rate,
             ..Report::default()
         };
         *follower.report.lock().unpoisoned() = report.encode();
@@ -112,12 +113,13 @@ async fn a_leader_is_parked_while_the_disk_of_its_lagging_follower_is_stalled() 
             .is_err()
     );
 
-    report(true);
+    report(false);
     park(&node).await;
     // Longer than the interval between two checks for lagging followers.
     let woken = timeout(Duration::from_millis(2_500), until(|| !group.is_parked()));
     assert!(woken.await.is_err(), "woken for a stalled follower");
-    report(false);
+    // A disk with a low rate still catches up.
+    report(true);
     until(|| !group.is_parked()).await;
     node.shutdown().await;
 }

@@ -10,11 +10,25 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep_until};
 
 use crate::codec;
 use crate::replica::inner::ReplicaInner;
 use crate::replication::messages::{self, Append, AppendReply, RaftVote};
 use crate::types::{Leadership, ReplicaId};
+
+/// A check first asks only as many followers as it needs. It asks the others after this time.
+const ASK_ALL_AFTER: Duration = Duration::from_millis(250);
+
+/// The result of [`ReplicaInner::check_term`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TermCheck {
+    Confirmed,
+    /// A replica has voted in a later term, or the voters have changed.
+    Superseded,
+    /// Too few replicas have responded.
+    NoMajority,
+}
 
 /// The append with which `own` checks its term.
 pub(super) fn term_check(own: Leadership) -> Append {
@@ -39,30 +53,45 @@ impl ReplicaInner {
         codec::decode_message(&response.await.ok()?.header).ok()
     }
 
-    /// Returns whether a majority accepts this replica as the leader of `term`.
-    pub(crate) async fn check_term(&self, term: u64, timeout: Duration) -> bool {
-        let sets = self.raft.voter_sets();
+    /// Asks a majority whether it accepts this replica as the leader of `term`.
+    pub(crate) async fn check_term(&self, term: u64, timeout: Duration) -> TermCheck {
+        let (sets, began) = (self.raft.voter_sets(), Instant::now());
         let check = |follower: ReplicaId| async move {
             let append = term_check(Leadership {
                 term,
                 leader: self.replica,
             });
-            (follower, self.notify(follower, append, timeout).await)
+            let left = timeout.saturating_sub(began.elapsed());
+            (follower, self.notify(follower, append, left).await)
         };
         let mut followers = BTreeSet::from_iter(sets.iter().flatten().copied());
         followers.remove(&self.replica);
-        let mut replies = FuturesUnordered::from_iter(followers.into_iter().map(check));
+        // A starting broker first opens the groups that peers request, so it is asked last.
+        let (flow, mut spare) = (&self.network.flow, Vec::from_iter(followers));
+        spare.sort_by_cached_key(|it| (flow.is_healthy(it.broker), flow.uptime_of(it.broker)));
+        let first = spare.split_off(spare.len() / 2);
+        let mut replies = FuturesUnordered::from_iter(first.into_iter().map(check));
         let mut accepted = BTreeSet::from([self.replica]);
         while (sets.iter()).any(|set| set.intersection(&accepted).count() <= set.len() / 2) {
-            match replies.next().await {
+            let reply = tokio::select! {
+                biased;
+                reply = replies.next() => reply,
+                () = sleep_until(began + ASK_ALL_AFTER.min(timeout / 2)), if !spare.is_empty() => None,
+            };
+            match reply {
                 Some((follower, Some(AppendReply::Stored(_)))) => drop(accepted.insert(follower)),
-                Some((_, Some(AppendReply::Conflict(_)) | None)) => {}
-                Some((_, Some(AppendReply::HigherVote(_)))) | None => return false,
+                Some((_, Some(AppendReply::HigherVote(_)))) => return TermCheck::Superseded,
+                None if spare.is_empty() => return TermCheck::NoMajority,
+                _ => replies.extend(spare.drain(..).map(check)),
             }
         }
         // This replica counts only if it has not voted for a successor itself.
         let own = RaftVote::new_committed(term, self.replica);
-        self.network.log.has_vote(&own) && self.raft.voter_sets() == sets
+        if self.network.log.has_vote(&own) && self.raft.voter_sets() == sets {
+            TermCheck::Confirmed
+        } else {
+            TermCheck::Superseded
+        }
     }
 
     /// Whether `append` is a term check that this follower accepts.

@@ -252,13 +252,16 @@ fn redirect_if_stale(
     let is_incomplete =
         leaders().any(|id| id < 0) || topics.iter().any(|it| it.error_code == unavailable);
     let is_lasting = (broker.metadata.age_ms()).is_some_and(|age| age >= REDIRECT_AFTER_MS);
-    let redirects = if broker.metadata.controller().is_some() {
+    let is_stale = if broker.metadata.controller().is_some() {
         !topics.is_empty() && (is_lasting || broker.raft.disk_stall().is_some())
     } else {
-        // All brokers may be without a controller, so each connection gets one response.
-        is_lasting && is_incomplete && context.has_stale_metadata.swap(true, Ordering::Relaxed)
+        is_lasting && is_incomplete
     };
-    if redirects && !leaders().any(|id| id == broker.config.node_id as i32) {
+    // Each connection gets one response, because the client may know no other broker yet.
+    if is_stale
+        && !leaders().any(|id| id == broker.config.node_id as i32)
+        && context.has_stale_metadata.swap(true, Ordering::Relaxed)
+    {
         return Err(CloseConnection::because(
             "this broker is behind the cluster's metadata",
         ));

@@ -190,20 +190,26 @@ impl Lab {
 
     // Clients.
 
-    /// Sends a request once. Returns `None` if the broker does not respond.
-    pub(super) fn call<R>(
+    /// Sends a request `N` times on one connection. `None` stands for a missing response.
+    pub(super) fn call<R, const N: usize>(
         &mut self,
         node: usize,
         version: i16,
         request: R,
-    ) -> Result<Option<R::Response>>
+    ) -> Result<[Option<R::Response>; N]>
     where
         R: Request<Response: Send> + Send + Sync + 'static,
     {
         let mut client = Client::new(&self.cluster);
         client.request_timeout = Some(Duration::from_secs(10));
         let (done, mut result) = oneshot::channel();
-        let task = async move { drop(done.send(client.call(node, version, &request).await)) };
+        let task = async move {
+            let mut responses = [const { None }; N];
+            for response in &mut responses {
+                *response = client.call(node, version, &request).await;
+            }
+            drop(done.send(responses));
+        };
         self.clients.try_send(Box::pin(task)).unwrap();
         self.wait_for("a response", SETUP_MS_MAX, |_| !result.is_empty())?;
         Ok(result.try_recv()?)

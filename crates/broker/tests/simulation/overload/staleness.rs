@@ -19,15 +19,14 @@ use crate::client::topic_name;
 const PARK_AFTER_MS: u64 = 3_000;
 const PARKED_MS_MAX: u64 = 16_000;
 
-/// Returns a broker's error code for a topic, or `None` if the broker closes the connection.
-fn topic_error(lab: &mut Lab, node: usize, topic: &'static str) -> Result<Option<i16>> {
+/// Returns a topic's error codes in two responses, or `None` if the broker closes the connection.
+fn topic_errors(lab: &mut Lab, node: usize, topic: &'static str) -> Result<[Option<i16>; 2]> {
     let named = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
     let request = MetadataRequest::default()
         .with_allow_auto_topic_creation(false)
         .with_topics(Some(vec![named]));
-    Ok(lab
-        .call(node, 9, request)?
-        .map(|it| it.topics[0].error_code))
+    let responses = lab.call(node, 9, request)?;
+    Ok(responses.map(|it| Some(it?.topics[0].error_code)))
 }
 
 /// Returns the error code of a request for the latest offset of partition 0.
@@ -37,7 +36,8 @@ fn list_offsets_error(lab: &mut Lab, node: usize, topic: Topic) -> Result<i16> {
         .with_name(topic_name(topic.name))
         .with_partitions(vec![latest]);
     let request = ListOffsetsRequest::default().with_topics(vec![topic]);
-    let response = lab.call(node, 5, request)?.context("no response")?;
+    let [response] = lab.call(node, 5, request)?;
+    let response = response.context("no response")?;
     Ok(response.topics[0].partitions[0].error_code)
 }
 
@@ -47,7 +47,8 @@ fn epoch_end_error(lab: &mut Lab, node: usize, topic: Topic) -> Result<i16> {
         .with_topic(topic_name(topic.name))
         .with_partitions(vec![OffsetForLeaderPartition::default()]);
     let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
-    let response = lab.call(node, 3, request)?.context("no response")?;
+    let [response] = lab.call(node, 3, request)?;
+    let response = response.context("no response")?;
     Ok(response.topics[0].partitions[0].error_code)
 }
 
@@ -69,13 +70,17 @@ pub(super) fn frozen_metadata(lab: &mut Lab, cause: Cause) -> Result<()> {
     }
     lab.run_for(10_000)?;
     lab.create("new", &[&[controller, other]], &[])?;
-    let error = topic_error(lab, stale, "new")?;
-    ensure!(error.is_none(), "the stale broker responds with {error:?}");
-    ensure!(topic_error(lab, other, "new")? == Some(0));
+    let errors = topic_errors(lab, stale, "new")?;
+    let expected = [Some(ResponseError::LeaderNotAvailable.code()), None];
+    ensure!(
+        errors == expected,
+        "the stale broker responds with {errors:?}"
+    );
+    ensure!(topic_errors(lab, other, "new")? == [Some(0); 2]);
     lab.set_hung(stale, false);
     lab.links.clear_faults();
     lab.run_for(12_000)?;
-    ensure!(topic_error(lab, stale, "new")? == Some(0));
+    ensure!(topic_errors(lab, stale, "new")? == [Some(0); 2]);
     Ok(())
 }
 
