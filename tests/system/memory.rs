@@ -144,6 +144,31 @@ fn batches_that_wait_for_a_hung_disk_leave_memory_for_other_requests() {
     response.expect("a response while the disk hangs");
 }
 
+#[test]
+fn a_small_batch_at_the_end_of_a_congested_queue_does_not_keep_large_batches_in_memory() {
+    let flags = [
+        "--request-bytes-in-flight-max=8000000",
+        "--socket-request-max-bytes=2000000",
+    ];
+    let mut cluster = Cluster::start_with(1, &flags);
+    let disk = restart_with_faults(&mut cluster, 1);
+    cluster.kafka().create(TOPIC, 1, &[]);
+    let in_use = || cluster.node(1).metric("drave_request_bytes_in_use");
+    let mut wire = Wire::connect(&cluster.address(1)).expect("a connection");
+    disk.hang_during(|| {
+        eventually("memory for requests to be scarce", || {
+            wire.send(9, &large_request(TOPIC, 0, 1)).expect("a write");
+            std::thread::sleep(Duration::from_millis(200));
+            (in_use() > 6.5e6).then_some(())
+        });
+        let small = kafka::produce_request(TOPIC, 0, 0, Batch::of(&[("k", "v")]).encode());
+        wire.send(9, &small).expect("a write");
+        eventually("large batches to be shed", || {
+            (in_use() < 6.5e6).then_some(())
+        });
+    });
+}
+
 /// Stricter than the formula, because this load fills no budget. An allocation for each replica
 /// that reuses the pages of freed records would keep those pages resident.
 #[test]

@@ -79,6 +79,7 @@ impl FailedBatches {
             stream,
             sequence,
             group,
+            arrived_at: Instant::now(),
             is_refused: false,
             is_released: false,
         }
@@ -92,6 +93,7 @@ pub struct Turn {
     stream: Stream,
     sequence: i32,
     group: Option<u64>,
+    arrived_at: Instant,
     is_refused: bool,
     is_released: bool,
 }
@@ -121,14 +123,21 @@ impl Turn {
         failure.group.is_some() && self.group.is_some() && failure.group != self.group
     }
 
+    /// Whether a failure was old when this batch arrived. The time in a queue does not count,
+    /// because the producer cannot have changed the leader between two batches that it sent together.
+    fn follows_long_after(&self, failure: &Failure) -> bool {
+        self.arrived_at.saturating_duration_since(failure.at) > RECENT
+    }
+
     /// Looks for a failure among the earlier batches of the stream.
     pub fn earlier(&self) -> Earlier {
         let failures = self.failures();
-        match failures.by_stream.get(&self.stream) {
+        let known = failures.by_stream.get(&self.stream);
+        match known.filter(|it| !precedes(self.sequence, it.sequence)) {
             Some(it) if self.outlives(it) || !precedes(it.sequence, self.sequence) => {
                 Earlier::NoneFailed
             }
-            Some(it) if it.at.elapsed() > RECENT => Earlier::FailedLongAgo,
+            Some(it) if self.follows_long_after(it) => Earlier::FailedLongAgo,
             Some(it) if it.is_refusal => Earlier::Refused,
             Some(_) => Earlier::Failed,
             None if failures.overflowed_at.is_some() => Earlier::Unrecorded,
@@ -170,7 +179,7 @@ impl Drop for Turn {
         };
         let failures = &mut *self.failures();
         if let Some(known) = failures.by_stream.get_mut(&self.stream) {
-            let is_old = now - known.at > RECENT || self.outlives(known);
+            let is_old = self.follows_long_after(known) || self.outlives(known);
             if is_old || !precedes(known.sequence, self.sequence) {
                 *known = failure;
             }
@@ -239,6 +248,19 @@ mod tests {
     }
 
     #[test]
+    fn a_batch_that_was_queued_for_long_does_not_replace_the_failure_before_it() {
+        let connection = Arc::<FailedBatches>::default();
+        drop(turn(&connection, 0, 0));
+        let mut queued = turn(&connection, 0, 1);
+        queued.arrived_at -= RECENT * 2;
+        let old = |failure: &mut Failure| failure.at -= RECENT * 2;
+        (connection.0.lock().unpoisoned().by_stream.values_mut()).for_each(old);
+        let resent = turn(&connection, 0, 1);
+        drop(queued);
+        assert_ne!(resent.earlier(), Earlier::NoneFailed);
+    }
+
+    #[test]
     fn a_full_table_reports_that_failures_may_be_missing() {
         let (connection, last) = (Arc::<FailedBatches>::default(), FAILED_BATCHES_MAX as i32);
         (0..last).for_each(|partition| drop(turn(&connection, partition, 0)));
@@ -248,5 +270,9 @@ mod tests {
         assert_eq!(earlier(&connection, 0, 1), Earlier::Failed);
         let recorded = connection.0.lock().unpoisoned().by_stream.len();
         assert_eq!(recorded, FAILED_BATCHES_MAX);
+        // The failure of a later batch says nothing about the earlier batches.
+        turn(&connection, 0, 0).begin();
+        drop(turn(&connection, last, 2));
+        assert_eq!(earlier(&connection, last, 1), Earlier::Unrecorded);
     }
 }

@@ -37,6 +37,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::appenders::Appenders;
 use super::min_insync::MinInsync;
 use super::producer_order::{self, Order};
+use super::resends::NEVER;
 use crate::state::command::Command;
 use crate::state::machine::{BatchOutcome, PartitionMachine, Reply};
 use crate::state::producers::BatchRefusal;
@@ -283,14 +284,19 @@ impl Appender {
         self.shared.is_scarce() || (batch.charge.as_ref()).is_some_and(|it| it.is_scarce())
     }
 
-    /// Fails the newest batches for as long as memory is scarce.
+    /// Fails the newest batches whose budgets are nearly exhausted.
     fn shed(&self, queue: &mut Queue) {
-        while let Some(newest) = queue.batches.pop_back_if(|it| self.is_scarce(it)) {
-            queue.bytes -= newest.batch.len();
+        let mut kept = Vec::new();
+        while let Some(newest) = queue.batches.pop_back() {
+            if !self.is_scarce(&newest) {
+                kept.push(newest);
+                continue;
+            }
+            (queue.bytes, queue.held) = (queue.bytes - newest.batch.len(), 0);
             self.shared.dequeued(newest.weight());
             newest.fail(AppendError::Overloaded);
         }
-        queue.held = queue.held.min(queue.batches.len());
+        queue.batches.extend(kept.into_iter().rev());
     }
 
     async fn run(self: Arc<Self>) {
@@ -413,7 +419,7 @@ impl Appender {
         );
         (queue.in_flight, queue.in_flight_prompt) = (in_flight, prompt);
         queue.is_congested = is_late && in_flight == APPENDS_IN_FLIGHT_MAX;
-        if is_late && queue.batches.back().is_some_and(|it| self.is_scarce(it)) {
+        if is_late && queue.batches.iter().any(|it| self.is_scarce(it)) {
             // Free the memory by writing the batches if possible.
             queue.in_flight_prompt = APPENDS_IN_FLIGHT_MAX;
             if !queue.may_send() {
@@ -511,7 +517,8 @@ impl Appender {
                 Some(BatchOutcome::Refused(refusal)) => Err(AppendError::Refused(*refusal)),
                 None => Err(AppendError::Refused(BatchRefusal::Malformed)),
             };
-            // The state machine itself keeps later batches behind its other refusals.
+            // The producer resends a probe. The state machine itself keeps later batches behind its
+            // other refusals.
             let blocks = matches!(
                 result,
                 Err(AppendError::Refused(
@@ -519,7 +526,7 @@ impl Appender {
                         | BatchRefusal::InvalidTransactionState
                         | BatchRefusal::Importing
                 ))
-            );
+            ) || batch.expected_offset == Some(NEVER);
             if let Some(turn) = batch.turn.filter(|_| !blocks) {
                 turn.release();
             }

@@ -28,8 +28,8 @@ use crate::state::log::read::ReadRange;
 use crate::state::recent_batches::{BatchMetadata, RecentBatches};
 
 /// The expected offset of a probe.
-const NEVER: i64 = -1;
-/// Maximum number of entries in each map of [`State`]. The oldest producer id is evicted first.
+pub(super) const NEVER: i64 = -1;
+/// Maximum number of entries in each map of [`State`].
 const PRODUCERS_MAX: usize = 1024;
 /// After this many consecutive matches, a producer's batch counts as new. Otherwise a producer that
 /// repeats one record with a fixed timestamp could never write again.
@@ -47,6 +47,20 @@ struct State {
     undecided: BTreeMap<(i64, i16), u64>,
     /// The number of consecutive matches, by producer id.
     matches: BTreeMap<i64, usize>,
+}
+
+impl State {
+    /// Records an undecided batch, and returns its number. Evicts the producer that has been idle
+    /// for the longest time.
+    fn record_queued(&mut self, producer_id: i64, epoch: i16) -> u64 {
+        self.queued += 1;
+        self.undecided.insert((producer_id, epoch), self.queued);
+        if self.undecided.len() > PRODUCERS_MAX {
+            let oldest = self.undecided.values().min().copied();
+            self.undecided.retain(|_, number| Some(*number) != oldest);
+        }
+        self.queued
+    }
 }
 
 impl Resends {
@@ -150,12 +164,7 @@ impl Resendable {
                     || earlier_batches(replica, &self.header).is_some_and(|now| now != *compared)
             });
             push(is_probe.then_some(NEVER).or(expected_offset))?;
-            if state.undecided.len() >= PRODUCERS_MAX {
-                state.undecided.pop_first();
-            }
-            state.queued += 1;
-            let number = state.queued;
-            state.undecided.insert((id, epoch), number);
+            let number = state.record_queued(id, epoch);
             Ok(Ticket {
                 producer_id: id,
                 number,
@@ -187,4 +196,20 @@ fn digest(replica: &Partition, offset: i64) -> Option<u64> {
     let visit = |at, digest| found = found.or((at == offset).then_some(digest));
     record_digests::as_sent(&batch, visit).ok()?;
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn producers_that_have_left_do_not_evict_an_active_producer() {
+        let mut state = State::default();
+        for left in 1..=2 * PRODUCERS_MAX as i64 {
+            state.record_queued(0, 0);
+            state.record_queued(left, 0);
+            assert!(state.undecided.contains_key(&(0, 0)));
+        }
+        assert_eq!(state.undecided.len(), PRODUCERS_MAX);
+    }
 }
