@@ -153,7 +153,7 @@ pub(super) fn wanted_election(lab: &mut Lab) -> Result<()> {
             ensure!(ahead < IDLE, "{ahead} idle partitions were elected first");
             return Ok(());
         }
-        topic_error(lab, 3, wanted.name)?;
+        topic_errors(lab, 3, wanted.name)?;
         lab.run_for(100)?;
     }
     anyhow::bail!("the partition has no leader")
