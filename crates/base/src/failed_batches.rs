@@ -123,8 +123,8 @@ impl Turn {
         failure.group.is_some() && self.group.is_some() && failure.group != self.group
     }
 
-    /// Whether a failure was old when this batch arrived. The time in a queue does not count,
-    /// because the producer cannot have changed the leader between two batches that it sent together.
+    /// Whether a failure was old when this batch arrived. The batch's time in a queue does not
+    /// count, because its producer had already sent it to this leader.
     fn follows_long_after(&self, failure: &Failure) -> bool {
         self.arrived_at.saturating_duration_since(failure.at) > RECENT
     }

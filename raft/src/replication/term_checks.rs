@@ -71,12 +71,13 @@ impl ReplicaInner {
         spare.sort_by_cached_key(|it| (flow.is_healthy(it.broker), flow.uptime_of(it.broker)));
         let first = spare.split_off(spare.len() / 2);
         let mut replies = FuturesUnordered::from_iter(first.into_iter().map(check));
+        let ask_all_at = began + ASK_ALL_AFTER.min(timeout / 2);
         let mut accepted = BTreeSet::from([self.replica]);
         while (sets.iter()).any(|set| set.intersection(&accepted).count() <= set.len() / 2) {
             let reply = tokio::select! {
                 biased;
                 reply = replies.next() => reply,
-                () = sleep_until(began + ASK_ALL_AFTER.min(timeout / 2)), if !spare.is_empty() => None,
+                () = sleep_until(ask_all_at), if !spare.is_empty() => None,
             };
             match reply {
                 Some((follower, Some(AppendReply::Stored(_)))) => drop(accepted.insert(follower)),
