@@ -214,7 +214,11 @@ pub(crate) async fn metadata(
                 RequestedTopic::Id(id) => match view.image.topic_by_id(&id) {
                     Some(topic) => describe(topic),
                     None => MetadataResponseTopic::default()
-                        .with_error_code(ResponseError::UnknownTopicId.code())
+                        .with_error_code(if broker.metadata.is_current() {
+                            ResponseError::UnknownTopicId.code()
+                        } else {
+                            ResponseError::LeaderNotAvailable.code()
+                        })
                         .with_topic_id(id)
                         .with_name((context.version < 12).then(TopicName::default)),
                 },

@@ -76,6 +76,12 @@ pub(super) fn frozen_metadata(lab: &mut Lab, cause: Cause) -> Result<()> {
         errors == expected,
         "the stale broker responds with {errors:?}"
     );
+    let by_id = MetadataRequestTopic::default()
+        .with_name(None)
+        .with_topic_id(uuid::Uuid::from_u128(7));
+    let request = MetadataRequest::default().with_topics(Some(vec![by_id]));
+    let [response] = lab.call(stale, 12, request)?;
+    ensure!(response.map(|it| it.topics[0].error_code) == expected[0]);
     ensure!(topic_errors(lab, other, "new")? == [Some(0); 2]);
     lab.set_hung(stale, false);
     lab.links.clear_faults();
