@@ -105,9 +105,10 @@ pub(super) fn check_replica(
     if Some(&start) < model.log_starts.get(&place) {
         return Ok(None);
     }
-    // A restarted replica loads its compacted prefix before it reapplies its Raft log. Until the
-    // log is reapplied, the records that supersede the compacted ones are above the high watermark.
-    if state.compacted_offset > state.high_watermark {
+    // A replica that has restarted, or has copied its leader's compacted prefix, has that prefix
+    // before it applies its Raft log. Until then, the records that supersede the compacted ones can
+    // be above its last stable offset.
+    if state.compacted_offset > state.last_stable_offset {
         return Ok(None);
     }
     let (true, Ok(read)) = (is_complete, broker.read_committed(place.0, place.1, start)) else {
