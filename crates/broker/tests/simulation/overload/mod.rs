@@ -116,7 +116,7 @@ fn the_scenarios_find_each_planted_bug() {
         (
             "trust-heartbeats",
             "large_packets_are_lost",
-            "committed nothing",
+            "health does not report",
         ),
         (
             "keep-cut-off-leaders",
