@@ -37,12 +37,13 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::appenders::Appenders;
 use super::min_insync::MinInsync;
 use super::producer_order::{self, Order};
-use super::resends::NEVER;
 use crate::state::command::Command;
 use crate::state::machine::{BatchOutcome, PartitionMachine, Reply};
 use crate::state::producers::BatchRefusal;
 use crate::state::view::PartitionView;
 
+/// The expected offset of a probe, a batch that is never appended. See `super::resends`.
+pub(super) const NEVER: i64 = -1;
 /// The number of batch slots that an idle queue keeps allocated.
 const IDLE_SLOTS_MAX: usize = 4;
 /// A partition is congested if it waits for the commit of a batch that was queued this long ago.

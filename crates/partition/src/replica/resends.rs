@@ -22,13 +22,11 @@ use drave_protocol::record_digests;
 use drave_storage::Unpoisoned;
 
 use super::Partition;
-use super::append::AppendError;
+use super::append::{AppendError, NEVER};
 use crate::state::isolation::Isolation;
 use crate::state::log::read::ReadRange;
 use crate::state::recent_batches::{BatchMetadata, RecentBatches};
 
-/// The expected offset of a probe.
-pub(super) const NEVER: i64 = -1;
 /// Maximum number of entries in each map of [`State`].
 const PRODUCERS_MAX: usize = 1024;
 /// After this many consecutive matches, a producer's batch counts as new. Otherwise a producer that
