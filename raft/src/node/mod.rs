@@ -16,4 +16,5 @@ pub(crate) mod raft_node;
 pub(crate) mod resyncs;
 pub(crate) mod state;
 pub(crate) mod unfit_leaders;
+pub(crate) mod wanted_groups;
 pub(crate) mod wanted_leaders;

@@ -36,9 +36,8 @@ use crate::node::parker::run_parker;
 use crate::node::parking::ParkingPolicy;
 use crate::node::state::{NodeInner, Service, run_elections, run_purges};
 use crate::node::unfit_leaders::run_unfit_leaders;
-use crate::node::wanted_leaders::{
-    self, WANTED_LEADERS_SERVICE, WantedLeaders, run_wanted_leaders,
-};
+use crate::node::wanted_groups::WantedLeaders;
+use crate::node::wanted_leaders::{self, WANTED_LEADERS_SERVICE, run_wanted_leaders};
 use crate::replica::group::Group;
 use crate::replica::handle::Replica;
 use crate::replication::divergence::{Divergence, HistoryComparison};

@@ -25,7 +25,7 @@ use crate::node::election_schedule::Elections;
 use crate::node::leaders::Leaders;
 use crate::node::parking::Parking;
 use crate::node::resyncs::Resyncs;
-use crate::node::wanted_leaders::WantedLeaders;
+use crate::node::wanted_groups::WantedLeaders;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
 use crate::replication::divergence::NodeHistories;

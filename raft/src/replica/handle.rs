@@ -14,7 +14,7 @@ use crate::limits::APPLY_READ_BYTES_MAX;
 use crate::machine::rebuild;
 use crate::machine::state_machine::{Erased, StateMachine};
 use crate::replica::inner::ReplicaInner;
-use crate::replication::term_checks::TermCheck;
+use crate::replication::messages::TermCheck;
 use crate::types::{Leadership, ProposeError, ReplicaId};
 
 /// This replica's view of its group.

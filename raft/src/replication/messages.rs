@@ -352,6 +352,16 @@ pub(crate) enum AppendReply {
     HigherVote(VoteRecord),
 }
 
+/// The result of a leader's term check; see `crate::replication::term_checks`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TermCheck {
+    Confirmed,
+    /// A replica has voted in a later term, or the voters have changed.
+    Superseded,
+    /// Too few replicas have responded.
+    NoMajority,
+}
+
 /// Request for a vote or a pre-vote.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct VoteHeader {

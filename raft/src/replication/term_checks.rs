@@ -14,21 +14,11 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::codec;
 use crate::replica::inner::ReplicaInner;
-use crate::replication::messages::{self, Append, AppendReply, RaftVote};
+use crate::replication::messages::{self, Append, AppendReply, RaftVote, TermCheck};
 use crate::types::{Leadership, ReplicaId};
 
 /// A check first asks only as many followers as it needs. It asks the others after this time.
 const ASK_ALL_AFTER: Duration = Duration::from_millis(250);
-
-/// The result of [`ReplicaInner::check_term`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TermCheck {
-    Confirmed,
-    /// A replica has voted in a later term, or the voters have changed.
-    Superseded,
-    /// Too few replicas have responded.
-    NoMajority,
-}
 
 /// The append with which `own` checks its term.
 pub(super) fn term_check(own: Leadership) -> Append {
