@@ -271,7 +271,9 @@ mod tests {
         let recorded = connection.0.lock().unpoisoned().by_stream.len();
         assert_eq!(recorded, FAILED_BATCHES_MAX);
         // The failure of a later batch says nothing about the earlier batches.
-        turn(&connection, 0, 0).begin();
+        let resent = turn(&connection, 0, 0);
+        resent.begin();
+        resent.release();
         drop(turn(&connection, last, 2));
         assert_eq!(earlier(&connection, last, 1), Earlier::Unrecorded);
     }
