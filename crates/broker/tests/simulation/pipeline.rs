@@ -11,6 +11,10 @@
 //!
 //! The sources are `rdkafka_request.c` and `rdkafka_idempotence.c`, `TransactionManager.java`, and
 //! `sink.go`. Batches never expire, because a library then accepts duplicates.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the limit on requests in flight bounds the channels"
+)]
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
