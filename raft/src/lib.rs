@@ -45,6 +45,7 @@ pub use machine::side_data::{SideData, SideDataStep};
 pub use machine::state_machine::{Applied, COMMAND_TAG_MIN, Command, Parts, StateMachine};
 pub use node::clock::Clock;
 pub use node::disk_states::DiskState;
+pub use node::errors::{OpenError, StartError};
 pub use node::lifecycle::{COMMIT_NOTICE_WAIT, DataAfterClose, GroupSpec};
 pub use node::parking::ParkingPolicy;
 pub use node::raft_node::{CallError, NodeConfig, RaftNode};

@@ -281,6 +281,7 @@ fn raft_and_storage_errors_are_typed() {
         for line in code.lines() {
             let is_text = line.contains("Result<") && line.contains(", String>");
             let words = [
+                "anyhow",
                 "Err(format!(",
                 "map_err(|error| error.to_string())",
                 "to_string().contains(",

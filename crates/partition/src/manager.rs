@@ -387,7 +387,7 @@ impl Manager {
                         Err(error.into())
                     }
                 },
-                Err(error) => Err(error),
+                Err(error) => Err(error.into()),
             };
             Finished::Opened(group, partition)
         });

@@ -6,7 +6,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::anyhow;
 use drave_storage::{GroupId, Unpoisoned, Write};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -20,6 +19,7 @@ use crate::log::storage::{LogServices, LogStorage};
 use crate::machine::apply::{CheckpointPolicy, Driver};
 use crate::machine::checkpoint;
 use crate::machine::state_machine::AnyMachine;
+use crate::node::errors::OpenError;
 use crate::node::state::NodeInner;
 use crate::recovery::restoration;
 use crate::replica::handle::Replica;
@@ -94,7 +94,7 @@ pub(crate) fn open_group(
     with: OpenWith,
     machine_type: TypeId,
     machine: Box<dyn AnyMachine>,
-) -> BoxFuture<'_, anyhow::Result<Option<Replica>>> {
+) -> BoxFuture<'_, Result<Option<Replica>, OpenError>> {
     Box::pin(open(inner, spec, with, machine_type, machine))
 }
 
@@ -104,7 +104,7 @@ async fn open(
     with: OpenWith,
     machine_type: TypeId,
     machine: Box<dyn AnyMachine>,
-) -> anyhow::Result<Option<Replica>> {
+) -> Result<Option<Replica>, OpenError> {
     let id = spec.group;
     let _one_at_a_time = inner.opening[id.0 as usize % inner.opening.len()]
         .lock()
@@ -164,7 +164,7 @@ async fn open(
         Ok::<_, LogError>(Some((stored, log, driver, is_new, floor)))
     });
     let opened = match opened.await {
-        Ok(opened) => opened.map_err(|reason| anyhow!("cannot open {id}: {reason}")),
+        Ok(opened) => opened.map_err(|reason| OpenError::Log(id, reason)),
         Err(error) => Err(error.into()),
     };
     let opened = opened.inspect_err(|_| inner.repairs.close(id))?;
@@ -206,7 +206,8 @@ async fn open(
         parking: inner.parking.clone(),
         leaders: inner.leaders.clone(),
     });
-    let instance = instance.await.inspect_err(|_| inner.repairs.close(id))?;
+    let instance = instance.await.inspect_err(|_| inner.repairs.close(id));
+    let instance = instance.map_err(|error| OpenError::Raft(error.into()))?;
     lifecycle.opened();
     let raft = OpenraftGroup::new(replica, instance);
     let is_only_voter = raft.is_only_voter();

@@ -27,6 +27,7 @@ use crate::machine::state_machine::{Erased, StateMachine};
 use crate::node::announcements::{run_announcements, run_resyncs};
 use crate::node::clock::Clock;
 use crate::node::disk_states::{DiskState, DiskStates};
+use crate::node::errors::{OpenError, StartError};
 use crate::node::lagging_followers::run_nudges;
 use crate::node::leadership_transfer::{
     is_avoided, run_balance, stepped_down, successor, transfer_all, transfer_leadership,
@@ -106,15 +107,18 @@ impl RaftNode {
     pub fn start(
         config: NodeConfig,
         store: SharedStore,
-    ) -> BoxFuture<'static, anyhow::Result<Arc<RaftNode>>> {
+    ) -> BoxFuture<'static, Result<Arc<RaftNode>, StartError>> {
         Box::pin(Self::start_parts(config, store))
     }
 
-    async fn start_parts(config: NodeConfig, store: SharedStore) -> anyhow::Result<Arc<RaftNode>> {
+    async fn start_parts(
+        config: NodeConfig,
+        store: SharedStore,
+    ) -> Result<Arc<RaftNode>, StartError> {
         let (purge_due, purges) = mpsc::channel(PURGES_QUEUED_MAX);
         let incarnation = match config.directory.clone() {
             Some(directory) => {
-                let begun = tokio::task::spawn_blocking(move || directory.start_incarnation());
+                let begun = blocking::run(false, move || directory.start_incarnation());
                 begun.await??.current()
             }
             None => rand::random(),
@@ -216,7 +220,7 @@ impl RaftNode {
         &self,
         spec: GroupSpec,
         machine: M,
-    ) -> anyhow::Result<Group<M>> {
+    ) -> Result<Group<M>, OpenError> {
         let machine_type = TypeId::of::<M>();
         let machine = Box::new(Erased(machine));
         let with = OpenWith::Any;
@@ -232,7 +236,7 @@ impl RaftNode {
         &self,
         spec: GroupSpec,
         machine: M,
-    ) -> anyhow::Result<Option<Group<M>>> {
+    ) -> Result<Option<Group<M>>, OpenError> {
         let machine_type = TypeId::of::<M>();
         let machine = Box::new(Erased(machine));
         let with = OpenWith::Own;

@@ -82,6 +82,17 @@ pub struct Message {
     pub payload: Vec<Bytes>,
 }
 
+/// An invalid setting of a [`Transport`].
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// Every peer would be dead at once.
+    #[error("the peer timeout must be greater than 0")]
+    ZeroPeerTimeout,
+    /// Heartbeats would be sent without a pause.
+    #[error("the heartbeat interval must be greater than 0")]
+    ZeroHeartbeatInterval,
+}
+
 /// Settings of a [`Transport`].
 #[derive(Clone, Debug)]
 pub struct TransportConfig {
@@ -238,16 +249,14 @@ impl Transport {
 
     /// Starts to listen, to dial and to watch the peers. The receiver must be ready: a peer
     /// announces its leaderships right after the handshake, and does not repeat them.
-    pub fn start(&self, listener: TcpListener) -> anyhow::Result<()> {
+    pub fn start(&self, listener: TcpListener) -> Result<(), ConfigError> {
         let Transport { shared, tasks } = self;
-        anyhow::ensure!(
-            !shared.config.dead_after.is_zero(),
-            "the peer timeout must be greater than 0"
-        );
-        anyhow::ensure!(
-            !shared.config.heartbeat_every.is_zero(),
-            "the heartbeat interval must be greater than 0"
-        );
+        if shared.config.dead_after.is_zero() {
+            return Err(ConfigError::ZeroPeerTimeout);
+        }
+        if shared.config.heartbeat_every.is_zero() {
+            return Err(ConfigError::ZeroHeartbeatInterval);
+        }
         let dialers = Arc::downgrade(tasks);
         lock(tasks).spawn(accept::run(shared.clone(), listener));
         lock(tasks).spawn(dial::run(shared.clone(), dialers));

@@ -314,7 +314,7 @@ pub(crate) async fn open(
         commands: Vec::new(),
         stored: 0,
     };
-    raft.open_group(spec, machine).await
+    Ok(raft.open_group(spec, machine).await?)
 }
 
 /// Runs clients against an open replica, until the returned tasks are dropped.

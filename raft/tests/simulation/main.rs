@@ -3,11 +3,10 @@
 //! same run, byte for byte.
 //!
 //! ```text
-//! SIM_SEEDS=10000 \
-//!     cargo test --release -p drave-raft --features simulation --test simulation hundreds
-//! SIM_SEED=17 SIM_LOG=drave_raft=debug,simulation=info \
-//!     cargo test … one_seed -- --exact --nocapture
+//! SIM_SEEDS=10000 scripts/cargo-test --simulation hundreds
 //! ```
+//!
+//! A failed seed prints the command that replays it.
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
