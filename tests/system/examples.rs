@@ -105,9 +105,6 @@ fn help(secure: bool) -> Vec<Example> {
 #[test]
 fn the_help_examples_have_the_documented_results() {
     let shell = Shell::start(false);
-    // `drave up` can return before every coordinator has a leader, which `drave doctor` reports.
-    let is_healthy = || shell.run("drave cluster health").status.success();
-    crate::cluster::kafka::eventually("a healthy cluster", || is_healthy().then_some(()));
     shell.output("echo secret-password > alice.txt; echo orders,0,0 > offsets.csv");
     let invoice = r#"{"type":"record","name":"Invoice","fields":[{"name":"id","type":"int"}]}"#;
     shell.output(&format!("echo '{invoice}' > invoice.avsc"));

@@ -227,6 +227,19 @@ fn supervised(local: &Local) -> Child {
 }
 
 #[test]
+fn every_coordinator_has_a_leader_when_up_returns() {
+    let local = Local::new();
+    // The first start creates the coordinators, and the others elect their leaders again.
+    for _ in 0..3 {
+        local.up();
+        let status = local.json(&["cluster", "status"]);
+        assert!(status["coordinator_groups"].as_u64() > Some(0), "{status}");
+        assert_eq!(status["coordinators_without_leader"], 0, "{status}");
+        local.down();
+    }
+}
+
+#[test]
 fn ctrl_c_or_killing_the_supervisor_stops_every_broker() {
     let local = Local::new();
     for (kill, code) in [(Signal::INT, Some(0)), (Signal::KILL, None)] {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Args;
+use drave_admin::inspect::controller::coordinators;
 use drave_admin::inspect::overview::{BrokerLine, visible_overview};
 use drave_client::Cluster;
 
@@ -21,6 +22,8 @@ use super::secrets::Secrets;
 
 /// Time limit for the brokers to form the cluster.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time limit for the coordinators to elect their leaders and replicate their logs.
+const COORDINATORS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for the brokers to transfer leadership and stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// A broker that exits within this time after its start is not restarted.
@@ -272,7 +275,7 @@ fn save(plan: &Plan, nodes: &[Node]) -> anyhow::Result<()> {
     })
 }
 
-/// Waits until every broker responds and knows all brokers.
+/// Waits until every broker responds and knows all brokers, and then for the coordinators.
 async fn wait_until_ready(
     plan: &Plan,
     nodes: &mut [Node],
@@ -299,6 +302,7 @@ async fn wait_until_ready(
             }
         }
         if ready == plan.nodes {
+            wait_for_coordinators(plan, cluster).await;
             return cluster.any().await.map(drop).map_err(Into::into);
         }
         if Instant::now() > deadline {
@@ -310,6 +314,33 @@ async fn wait_until_ready(
             );
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Waits until every broker knows a leader for each coordinator, and all their replicas are in
+/// sync. A timeout is only a warning, because an operator needs a running cluster to repair it.
+async fn wait_for_coordinators(plan: &Plan, cluster: &Cluster) {
+    let is_ready = async |node| {
+        let connection = cluster.connection(&plan.address(node)).await.ok()?;
+        let state = coordinators(&connection).await?;
+        Some(state.groups > 0 && state.without_leader == 0 && state.under_replicated == 0)
+    };
+    let all_ready = async {
+        for node in 1..=plan.nodes {
+            while is_ready(node).await != Some(true) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+    };
+    if tokio::time::timeout(COORDINATORS_TIMEOUT, all_ready)
+        .await
+        .is_err()
+    {
+        eprintln!(
+            "warning: some coordinators have no leader or are under-replicated after {} s: run \
+             `drave cluster health`",
+            COORDINATORS_TIMEOUT.as_secs()
+        );
     }
 }
 

@@ -1,9 +1,10 @@
 //! Checks whether the cluster has a controller, and if not, why. The result explains a failed
-//! request or stale output.
+//! request or stale output. Also reports the state of the coordinators.
 
 use std::time::Duration;
 
 use drave_client::{ClientError, Cluster, Connection, check};
+use drave_protocol::internal_groups::{self, InternalGroups};
 use drave_protocol::metadata_state::{self, MetadataState};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -37,6 +38,14 @@ pub(super) async fn try_describe(
 pub(crate) fn state(described: &DescribeClusterResponse) -> Option<MetadataState> {
     let fields = &described.unknown_tagged_fields;
     MetadataState::decode(fields.get(&metadata_state::TAG)?)
+}
+
+/// The coordinator groups in the view of one broker. Returns `None` if the broker does not respond,
+/// knows no controller, or does not report them.
+pub async fn coordinators(connection: &Connection) -> Option<InternalGroups> {
+    let described = try_describe(connection).await.ok()??;
+    let field = described.unknown_tagged_fields.get(&internal_groups::TAG)?;
+    InternalGroups::decode(field).filter(|_| *described.controller_id >= 0)
 }
 
 /// Returns a message with the duration and the cause of a controller outage.
