@@ -8,7 +8,6 @@ use crate::cluster;
 
 #[test]
 fn every_replica_serves_its_records_after_retention_compaction_and_faults() {
-    let _alone = crate::lock_machine();
     if let Some(why) = Scenario::Ageing.unavailable_reason() {
         return cluster::skipped("ageing", &why);
     }

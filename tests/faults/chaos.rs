@@ -10,7 +10,6 @@ const SECONDS: &str = "30";
 
 #[test]
 fn processing_is_exactly_once_while_brokers_and_applications_are_killed() {
-    let _alone = crate::lock_machine();
     let seconds = std::env::var("DRAVE_CHAOS_SECONDS").unwrap_or_else(|_| SECONDS.to_owned());
     let output = Command::new(cluster::drave())
         .args(["bench", "chaos", "--seed=7", "--seconds", &seconds])

@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::cluster::kafka::{Kafka, eventually};
-use crate::cluster::latency::{assert_latency, extend_measurement};
+use crate::cluster::latency::{assert_failover, extend_measurement};
 use crate::cluster::ledger::{Ledger, Writers, check, wait_in_sync};
 use crate::cluster::{self, Cluster};
 
@@ -28,12 +28,11 @@ const MEDIAN_GAP_MAX: Duration = Duration::from_millis(1_500);
 const GAP_MAX: Duration = Duration::from_secs(15);
 /// Batches per partition between a broker's return and the next kill.
 const CALM_BATCHES: usize = 50;
-/// Additional time before the next kill when latency limits are asserted.
+/// Additional time before the next kill when failover bounds are asserted.
 const CALM: Duration = Duration::from_millis(1_500);
 
 #[test]
 fn acknowledged_records_keep_their_offsets_after_broker_kills() {
-    let _alone = crate::lock_machine();
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create(TOPIC, PARTITIONS, &[]);
@@ -116,12 +115,8 @@ fn acknowledged_records_keep_their_offsets_after_broker_kills() {
         summary(&mut all_at_once.gaps(&ledgers))
     );
     report += &format!("{records} records acknowledged and found at their offsets\n");
-    match franz {
-        Some(records) => {
-            report +=
-                &format!("franz-go: {records} records acknowledged and found at their offsets\n")
-        }
-        None => report += "franz-go: skipped, not installed\n",
+    if let Some(records) = franz {
+        report += &format!("franz-go: {records} records acknowledged and found at their offsets\n");
     }
     report += &format!("single kills: {}\n", summary(&mut gaps));
     // Writes to stderr, because the test runner hides the output of passing tests.
@@ -132,8 +127,8 @@ fn acknowledged_records_keep_their_offsets_after_broker_kills() {
     .expect("standard error");
     assert!(!gaps.is_empty(), "no kill met a leader");
     gaps.sort();
-    assert_latency("the median failover", gaps[gaps.len() / 2], MEDIAN_GAP_MAX);
-    assert_latency("the longest failover", gaps[gaps.len() - 1], GAP_MAX);
+    assert_failover("the median failover", gaps[gaps.len() / 2], MEDIAN_GAP_MAX);
+    assert_failover("the longest failover", gaps[gaps.len() - 1], GAP_MAX);
 }
 
 /// A kill, and the partitions that the broker led.
@@ -209,7 +204,9 @@ impl Franz {
                 .arg("go")
                 .output()
                 .expect("tests/compat/install runs");
-        if !String::from_utf8_lossy(&installed.stdout).contains("ready go") {
+        let printed = String::from_utf8_lossy(&installed.stdout);
+        if !printed.contains("ready go") {
+            cluster::skipped("franz-go while brokers are killed", printed.trim());
             return Franz {
                 process: None,
                 file,

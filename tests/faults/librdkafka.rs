@@ -27,7 +27,6 @@ fn setting(variable: &str, default: u64) -> u64 {
 
 #[test]
 fn delivered_records_survive_stalls_that_outlast_the_request_timeout() {
-    let _alone = crate::lock_machine();
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
     let installed = Command::new(tests.join("compat/install"))
         .arg("python")

@@ -1,5 +1,5 @@
 //! Clusters under load lose no acknowledged record while brokers are killed, stopped, paused and
-//! isolated. These tests run one at a time.
+//! isolated.
 
 mod ageing;
 mod chaos;
@@ -8,4 +8,4 @@ mod durability;
 mod librdkafka;
 mod soak;
 
-use drave_test_support::{self as cluster, lock_machine};
+use drave_test_support as cluster;

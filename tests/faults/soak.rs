@@ -47,7 +47,6 @@ impl Draw {
 
 #[test]
 fn acknowledged_records_survive_random_faults() {
-    let _alone = crate::lock_machine();
     let setting = |name| {
         let value = std::env::var(name).ok();
         value.map(|value| value.parse::<u64>().expect("a number"))

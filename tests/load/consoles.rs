@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use socket2::{Domain, Socket, Type};
 
 use crate::cluster::kafka::code;
+use crate::cluster::latency::report_at_most;
 use crate::cluster::{Cluster, Node};
 use crate::print_line;
 
@@ -99,7 +100,7 @@ fn ten_console_users_and_a_scrape_use_little_cpu_with_10000_partitions() {
          {slowest:.0?}; /metrics?by=topic: {series} series in {scrape:.0?}"
     ));
     assert!(watched <= CORES_MAX, "{watched:.3} cores");
-    assert!(slowest <= VIEW_MAX, "a response took {slowest:?}");
+    report_at_most("the slowest view", slowest, VIEW_MAX);
     assert!(series <= SERIES_MAX, "{series} series");
-    assert!(*scrape <= SCRAPE_MAX, "a scrape took {scrape:?}");
+    report_at_most("a scrape", *scrape, SCRAPE_MAX);
 }

@@ -11,6 +11,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{Kafka, code, produce, topic_name};
+use crate::cluster::latency::report_at_most;
 use crate::print_line;
 
 const TOPIC: &str = "transactions";
@@ -38,7 +39,7 @@ const SLOWER_MAX: f64 = 3.0;
 const SLOWER_ABORTED_MAX: f64 = 10.0;
 
 #[test]
-fn a_partition_with_many_transactions_restarts_and_serves_fetches_quickly() {
+fn a_partition_with_many_transactions_restarts_and_serves_fetches() {
     let _alone = crate::lock_machine();
     let given = std::env::var("DRAVE_SCALE_TRANSACTIONS").ok();
     let aborted = given.map_or(ABORTED, |given| given.parse().expect("a number"));
@@ -91,9 +92,13 @@ fn a_partition_with_many_transactions_restarts_and_serves_fetches_quickly() {
         print_line(&format!(
             "{what}: {bytes} bytes were fetched in {all:.2?}, and {listed} in {committed:.2?} by a reader of committed records ({slower:.2}×)"
         ));
-        assert!(slower <= slower_max, "{what}: {slower:.2} times as long");
+        report_at_most(
+            &format!("slowdown of read_committed, {what}"),
+            slower,
+            slower_max,
+        );
     }
-    assert!(ready <= READY_MAX, "ready after {ready:?}");
+    report_at_most("a restart", ready, READY_MAX);
 }
 
 /// Runs a step for each number, [`PRODUCERS`] at a time.

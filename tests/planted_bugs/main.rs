@@ -12,14 +12,24 @@ use serde_json::Value;
 /// Runs a scenario with the named bug and expects one of `findings`. Then runs it without the bug
 /// and expects no finding.
 fn assert_found(bug: &str, scenario: &str, load: &[&str], findings: &[&str]) {
+    assert_reported(bug, scenario, load, |has| findings.iter().any(|it| has(it)));
+}
+
+/// Like [`assert_found`]. `is_found` gets a function that returns whether a finding was reported.
+fn assert_reported(
+    bug: &str,
+    scenario: &str,
+    load: &[&str],
+    is_found: impl Fn(&dyn Fn(&str) -> bool) -> bool,
+) {
     for bug in [Some(bug), None] {
         let Some((code, kinds)) = run(bug, scenario, load) else {
             return;
         };
         assert_eq!(code, Some(i32::from(bug.is_some())), "{kinds:?}");
         if bug.is_some() {
-            let found = kinds.iter().any(|kind| findings.contains(&kind.as_str()));
-            assert!(found, "none of {findings:?} is among {kinds:?}");
+            let has = |finding: &str| kinds.iter().any(|kind| kind == finding);
+            assert!(is_found(&has), "unexpected findings: {kinds:?}");
         } else {
             assert!(kinds.is_empty(), "{kinds:?}");
         }
@@ -83,18 +93,15 @@ fn forgetting_the_vote_loses_records_when_an_old_leader_returns() {
 
 #[test]
 fn reusing_a_replica_id_elects_a_leader_with_an_incomplete_log() {
-    // The log also holds the share groups' acknowledgements. If the partition ends without a
-    // leader, its records cannot be compared, and only the lost acknowledgements show the loss.
-    let found = [
-        "acknowledged-and-lost",
-        "dirty-read",
-        "delivered-after-acceptance",
-    ];
     // Each leader must receive more bytes than the scenarios' replication throttle permits.
     // Otherwise the new replicas can be complete before a broker is restarted.
     let load = ["--rounds=1", "--rate=500", "--value-bytes=2048"];
     for scenario in ["move", "move-and-kill"] {
-        assert_found("reuse-replica-id", scenario, &load, &found);
+        assert_reported("reuse-replica-id", scenario, &load, |has| {
+            // The records of a partition without a leader cannot be compared. Its log also holds
+            // the share groups' acknowledgements, which must then show the loss.
+            has("acknowledged-and-lost") || has("unreadable") && has("delivered-after-acceptance")
+        });
     }
 }
 

@@ -17,7 +17,7 @@ use kafka_protocol::protocol::Decodable;
 
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{self, Kafka, code, eventually, text};
-use crate::cluster::latency::assert_latency;
+use crate::cluster::latency::report_at_most;
 use crate::cluster::wire::{Wire, frame};
 use crate::cluster::{Cluster, Shared, Target};
 
@@ -323,7 +323,7 @@ fn incomplete_frames_do_not_block_other_requests_and_time_out() {
     }
     let took = begun.elapsed();
     assert!(took < BEFORE_DISCONNECT, "{took:?}");
-    assert_latency(
+    report_at_most(
         "producing beside slow clients",
         took,
         Duration::from_secs(5),

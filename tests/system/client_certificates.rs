@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::clients::compat;
+use crate::clients::{compat, install};
 use crate::cluster::kafka::eventually;
 use crate::cluster::ports::free_ports;
 use crate::cluster::{Cluster, drave};
@@ -122,6 +122,8 @@ impl Certified {
 
 #[test]
 fn acls_apply_to_the_principal_of_a_client_certificate() {
+    let missing = install();
+    assert!(!missing.contains_key("java"), "{missing:?}");
     let certified = Certified::start();
     eventually("the operator to be let in", || {
         let health = certified.drave("operator", &["cluster", "health"]);

@@ -201,6 +201,10 @@ fn show(table: &BTreeMap<(&str, i32, &str), Outcome>) {
 
 /// Path of a script in tests/compat.
 pub(crate) fn compat(script: &str) -> std::path::PathBuf {
+    assert!(
+        std::env::var_os("DRAVE_TEST_QUICK").is_none(),
+        "`make test` uses no client but kcat: exclude this test in .config/nextest.toml"
+    );
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/compat")
         .join(script)

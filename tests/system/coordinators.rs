@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::groups::{committed, configure, coordinator, wait_for_feature};
 use crate::cluster::kafka::{self, Kafka, code, eventually};
-use crate::cluster::latency::assert_latency;
+use crate::cluster::latency::assert_failover;
 use crate::cluster::ledger::wait_in_sync;
 use crate::share_groups::Caller as ShareReader;
 
@@ -58,7 +58,7 @@ fn members_of_every_group_type_resume_after_their_coordinator_is_killed() {
         for (what, took) in &back {
             let line = format!("kill {round}: {what} after {} ms\n", took.as_millis());
             (std::io::stderr().write_all(line.as_bytes())).expect("standard error");
-            assert_latency(what, *took, RESUME_MAX);
+            assert_failover(what, *took, RESUME_MAX);
         }
         cluster.node_mut(broker).start();
         cluster.wait_ready();

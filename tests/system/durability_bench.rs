@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use crate::cluster::kafka::eventually;
-use crate::cluster::latency::assert_latency;
+use crate::cluster::latency::assert_failover;
 use crate::cluster::{self, Cluster};
 
 fn bench(folder: &Path, arguments: &[&str]) -> Output {
@@ -154,7 +154,7 @@ fn isolated_leaders_power_cuts_and_clock_jumps_lose_no_records() {
             // The isolation lasts at least 8 s, and other leaders take over before it ends.
             let worst_us = worst_us.expect("an outage");
             assert!(worst_us < 7_000_000, "{worst_us} µs");
-            assert_latency(
+            assert_failover(
                 "leader failover",
                 Duration::from_micros(worst_us),
                 Duration::from_secs(6),

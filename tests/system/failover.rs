@@ -11,7 +11,7 @@ use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
 use crate::cluster::batch::Batch;
 use crate::cluster::groups::{commit, committed, coordinator};
 use crate::cluster::kafka::{Kafka, code, eventually, topic_name};
-use crate::cluster::latency::assert_latency;
+use crate::cluster::latency::assert_failover;
 use crate::cluster::ledger::wait_in_sync;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
@@ -51,7 +51,7 @@ fn committed_offsets_survive_a_coordinator_failover() {
         );
         commit(&kafka, TOPIC, group, offset + 1, "");
     }
-    assert_latency(
+    assert_failover(
         "coordinator failover",
         killed.elapsed(),
         Duration::from_secs(10),

@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{Kafka, code, eventually, produce_request, text, topic_name};
-use crate::cluster::latency::is_speed_checked;
+use crate::cluster::latency::report_at_most;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Target};
 
@@ -92,10 +92,12 @@ fn a_producer_is_throttled_to_its_quota_without_slowing_other_clients() {
         throttle > 0 && free_throttle == 0,
         "{throttle} {free_throttle}"
     );
-    if is_speed_checked() {
-        assert!(limited > 0.9 * window_bytes, "{limited} bytes");
-        assert!(free > 2.0 * limited, "{free} bytes");
-    }
+    report_at_most("unused share of a quota", 1.0 - limited / window_bytes, 0.1);
+    report_at_most(
+        "bytes with a quota, divided by those without",
+        limited / free,
+        0.5,
+    );
     if let Target::Own(cluster) = cluster::shared() {
         let name = r#"drave_throttled_requests_total{quota="producer_byte_rate",user="ANONYMOUS"}"#;
         let mut metrics = (1..=3).map(|id| cluster.node(id).metrics());

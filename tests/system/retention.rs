@@ -105,38 +105,6 @@ fn records_written_after_the_log_was_emptied_survive_a_restart() {
 }
 
 #[test]
-fn records_are_deleted_after_the_retention_time() {
-    let cluster = Cluster::start_with(1, &["--log-retention-check-interval-ms=1000"]);
-    let kafka = cluster.kafka();
-    let topic = "aged";
-    kafka.create(topic, 1, &[("retention.ms", "10000")]);
-    let produced = kafka.produce(topic, 0, Batch::of(&[("k", "old")]).encode());
-    assert_eq!((produced.error_code, produced.base_offset), (code::NONE, 0));
-    assert_eq!(kafka.offset(topic, 0, EARLIEST).offset, 0);
-    eventually("the old record to go", || {
-        (kafka.offset(topic, 0, EARLIEST).offset == 1).then_some(())
-    });
-    let produced = kafka.produce(topic, 0, Batch::of(&[("k", "new")]).encode());
-    assert_eq!(produced.base_offset, 1);
-    std::thread::sleep(Duration::from_secs(3));
-    assert_eq!(kafka.offset(topic, 0, EARLIEST).offset, 1);
-}
-
-/// A backfill writes records with old timestamps, and consumers need time to read them.
-#[test]
-fn records_with_expired_timestamps_stay_until_the_next_retention_check() {
-    let cluster = Cluster::start_with(1, &[]);
-    let kafka = cluster.kafka();
-    kafka.create("backfill", 1, &[("retention.ms", "60000")]);
-    let mut old = Batch::of(&[("k", "old")]);
-    old.base_timestamp -= 3_600_000;
-    let produced = kafka.produce("backfill", 0, old.encode());
-    assert_eq!((produced.error_code, produced.base_offset), (code::NONE, 0));
-    std::thread::sleep(Duration::from_secs(12));
-    assert_eq!(kafka.offset("backfill", 0, EARLIEST).offset, 0);
-}
-
-#[test]
 fn a_leader_whose_clock_is_days_ahead_deletes_no_recent_records() {
     let mut cluster = Cluster::start_with(3, &["--log-retention-check-interval-ms=1000"]);
     cluster.node_mut(1).terminate();

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::clients::compat;
-use crate::cluster::latency::assert_latency;
+use crate::clients::{compat, install};
+use crate::cluster::latency::report_at_most;
 use crate::cluster::{self, local::LocalCluster};
 
 /// A secured local cluster, stopped on drop.
@@ -130,6 +130,8 @@ fn clients_authenticate_over_tls_with_the_configs_that_up_writes() {
     succeeds(&run("env", &by_variable, ""));
 
     let java = cluster.file("java.properties").display().to_string();
+    let missing = install();
+    assert!(!missing.contains_key("java"), "{missing:?}");
     let tool = ["java-tool", "org.apache.kafka.tools.TopicCommand", "--list"];
     let connect = [
         "--bootstrap-server",
@@ -315,7 +317,7 @@ fn an_unauthenticated_client_gets_no_data_and_a_clear_error() {
         after < Duration::from_secs(50),
         "it is tried again for {after:?}"
     );
-    assert_latency("a failed authentication", after, Duration::from_secs(5));
+    report_at_most("a failed authentication", after, Duration::from_secs(5));
     let (reason, _) = refused(java.replace("ssl.truststore", "ignored"), "8");
     assert!(reason.contains("certificate"), "{reason}");
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use drave_bench::network::{Link, Network};
 
 use crate::cluster::kafka::Kafka;
-use crate::cluster::latency::{assert_latency, extend_measurement};
+use crate::cluster::latency::{assert_failover, extend_measurement};
 use crate::cluster::ledger::{Ledger, Writers, check, wait_in_sync};
 use crate::cluster::{Cluster, signal, skipped};
 
@@ -122,7 +122,7 @@ fn a_broken_link_between_two_of_three_brokers_stops_no_partition() {
         let gaps = ledgers.iter().map(|ledger| longest_gap(ledger, from, to));
         let longest = gaps.max().expect("a writer");
         println!("{name}: no partition took no write for more than {longest:?}");
-        assert_latency(&format!("{name}: a write"), longest, CUT_GAP_MAX);
+        assert_failover(&format!("{name}: a write"), longest, CUT_GAP_MAX);
     }
 }
 
@@ -176,7 +176,7 @@ fn lose_a_leader(cluster: &Cluster, lose: impl FnOnce(i32), restore: impl FnOnce
         "{records} records acknowledged and found; {} partitions without their leader took no write for {longest:?} at most",
         led.len()
     );
-    assert_latency("leader failover", longest, GAP_MAX);
+    assert_failover("leader failover", longest, GAP_MAX);
     let insisters = ledgers
         .iter()
         .filter(|ledger| ledger.writer.starts_with("insister"));

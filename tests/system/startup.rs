@@ -13,7 +13,7 @@ use kafka_protocol::messages::DescribeClusterRequest;
 use super::topics::configs::alter;
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::latency::assert_latency;
+use crate::cluster::latency::assert_failover;
 use crate::cluster::replication::directory_id;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
@@ -470,7 +470,7 @@ fn a_stopping_broker_transfers_its_leaderships_immediately() {
     );
     let started = Instant::now();
     assert!(cluster.node_mut(1).terminate().success());
-    assert_latency("shutdown", started.elapsed(), Duration::from_secs(10));
+    assert_failover("shutdown", started.elapsed(), Duration::from_secs(10));
     let others = Kafka::new(&format!("{},{}", cluster.address(2), cluster.address(3)));
     let stopped = Instant::now();
     for partition in &led {
@@ -481,7 +481,7 @@ fn a_stopping_broker_transfers_its_leaderships_immediately() {
             code::NONE
         );
     }
-    assert_latency(
+    assert_failover(
         "writing to the transferred partitions",
         stopped.elapsed(),
         Duration::from_secs(2),

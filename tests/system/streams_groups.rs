@@ -15,7 +15,7 @@ use kafka_protocol::protocol::Request;
 
 use crate::cluster::groups::{configure, coordinator, wait_for_feature};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
-use crate::cluster::latency::assert_latency;
+use crate::cluster::latency::assert_failover;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster, batch, drave};
 
@@ -237,7 +237,7 @@ fn members_keep_their_tasks_when_their_coordinator_is_killed() {
             );
         }
     }
-    assert_latency(
+    assert_failover(
         "coordinator failover",
         since.elapsed(),
         Duration::from_secs(10),

@@ -451,8 +451,8 @@ fn an_outage_of_one_partition_counts_only_while_the_fault_persists() {
 }
 
 #[test]
-fn the_p99_latency_is_compared_with_its_baseline() {
-    for (slow_records, slow_ms, is_violated) in [(1, 900, false), (2, 60, false), (2, 61, true)] {
+fn the_p99_latency_is_reported_beside_its_baseline() {
+    for (slow_records, slow_ms, p99_ms) in [(1, 900, 30), (2, 60, 60), (2, 61, 61)] {
         let mut history = run(1, 200);
         for sent_ms in 0..200 {
             let is_slow = sent_ms >= 200 - slow_records;
@@ -464,8 +464,9 @@ fn the_p99_latency_is_compared_with_its_baseline() {
             during_us: 100 * MS..200 * MS,
             factor: 2,
         };
-        let (measured, found) = judged(&history, bound, FindingKind::HighLatency);
-        assert_eq!(found, is_violated, "{measured}");
+        let measured = format!("p99 produce latency {p99_ms} ms (limit 60 ms)");
+        let found = judged(&history, bound, FindingKind::HighLatency);
+        assert_eq!(found, (measured, false));
     }
 }
 
@@ -474,12 +475,26 @@ fn a_late_or_incomplete_recovery_is_a_violation() {
     for (took_us, timed_out, is_violated) in [(5, false, false), (6, false, true), (4, true, true)]
     {
         let bound = Bound::Recovery(Timing {
-            name: "rebuild".to_owned(),
+            name: "reconnection".to_owned(),
             took_us,
             timed_out,
             limit_us: 5,
         });
         let (measured, found) = judged(&run(1, 1), bound, FindingKind::SlowRecovery);
         assert_eq!(found, is_violated, "{measured}");
+    }
+}
+
+#[test]
+fn a_transfer_is_a_violation_only_if_it_does_not_finish() {
+    for timed_out in [false, true] {
+        let bound = Bound::Transfer(Timing {
+            name: "rebuild".to_owned(),
+            took_us: 6,
+            timed_out,
+            limit_us: 5,
+        });
+        let (measured, found) = judged(&run(1, 1), bound, FindingKind::SlowRecovery);
+        assert_eq!(found, timed_out, "{measured}");
     }
 }

@@ -19,6 +19,8 @@ const RUN_CPU_MAX: Duration = Duration::from_secs(300);
 /// Bounds a run that is blocked and uses no CPU: 25 minutes.
 const RUN_POLLS_MAX: u32 = 75_000;
 const POLL: Duration = Duration::from_millis(20);
+/// The distance between the first seeds of two scenarios.
+const SEEDS_PER_SCENARIO: u64 = 1_000_000;
 /// The test that runs one seed.
 const ONE_SEED: &str = "one_seed";
 
@@ -57,8 +59,8 @@ fn replay(seed: u64, injected_bug: InjectedBug) -> String {
     // Cargo sets this variable when it runs a test.
     let package = std::env::var("CARGO_PKG_NAME").unwrap_or_else(|_| "PACKAGE".to_owned());
     format!(
-        "SIM_SEED={seed} {broken}SIM_LOG=simulation=info cargo test --release -p {package} \
-         --features simulation --test simulation {ONE_SEED} -- --exact --nocapture"
+        "SIM_SEED={seed} {broken}SIM_LOG=simulation=info scripts/cargo-test --simulation \
+         --nextest run --no-capture -E 'package({package}) & test(={ONE_SEED})'"
     )
 }
 
@@ -123,8 +125,17 @@ pub fn number(variable: &str) -> Option<u64> {
 /// Runs `count` seeds after `base`, or the seeds that `SIM_FIRST` and `SIM_SEEDS` select. Panics at
 /// the first failure. Returns the summary lines of the runs.
 pub fn assert_all_pass(base: u64, count: u64) -> String {
+    assert_range_passes(base, SEEDS_PER_SCENARIO, count)
+}
+
+/// Like [`assert_all_pass`], for a scenario whose seeds are below `base + span`. `SIM_FIRST` wraps
+/// around, so that any number selects seeds of this scenario.
+pub fn assert_range_passes(base: u64, span: u64, count: u64) -> String {
     let count = number("SIM_SEEDS").unwrap_or(count);
-    let first = base + number("SIM_FIRST").unwrap_or(1);
+    assert!(count < span, "the scenario has {} seeds", span - 1);
+    let skipped = number("SIM_FIRST").unwrap_or(1).saturating_sub(1);
+    let first = base + 1 + skipped % (span - count);
+    println!("seeds {first} to {}", first + count - 1);
     let outcomes = Mutex::new(Vec::new());
     let (passed, failed) = run_until(first, count, InjectedBug::None, |ended| {
         outcomes.lock().unwrap().push(ended.outcome().to_owned());

@@ -53,7 +53,7 @@ const START_SECONDS: u64 = 60;
 /// Number of lines printed of each log after a failure.
 const LOG_LINES: usize = 50;
 
-/// Serializes the tests of this binary that need the whole machine. Dropping the guard lets the
+/// Serializes the tests of this process that need the whole machine. Dropping the guard lets the
 /// next test start.
 pub fn lock_machine() -> MutexGuard<'static, ()> {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());

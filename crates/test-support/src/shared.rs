@@ -1,4 +1,4 @@
-//! Clusters that several tests share, because starting one takes seconds.
+//! Clusters that the tests of one process share. cargo-nextest runs each test in its own process.
 
 use std::cell::Cell;
 use std::fs::File;

@@ -16,6 +16,7 @@ use super::kinds::Kind;
 use super::storm::Storm;
 use super::{PARTITIONS, TOPIC};
 use crate::cluster::groups::{coordinator, wait_for_feature};
+use crate::cluster::latency::report_at_most;
 use crate::cluster::{Cluster, drave};
 use crate::print_line;
 
@@ -93,7 +94,7 @@ impl Gathering {
             storm.claims.lock().expect("no panic").count,
             more_bytes >> 20,
         ));
-        assert!(settled <= SETTLED_MAX, "settled after {settled:?}");
+        report_at_most("the last rebalance", settled, SETTLED_MAX);
         assert!(more_bytes <= MORE_BYTES_MAX, "{more_bytes} bytes more");
     }
 

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use crate::cluster::kafka::{Kafka, eventually};
-use crate::cluster::latency::assert_latency;
+use crate::cluster::latency::report_at_most;
 use crate::cluster::reassignments::{partition_sizes, partitions};
 use crate::cluster::{Cluster, drave};
 use crate::reassignments::{FILLED, fill};
@@ -78,7 +78,7 @@ fn the_in_sync_health_check_fails_until_the_broker_has_caught_up() {
         (status(&cluster, "/health?in-sync") == "200").then_some(())
     });
     let limit = Duration::from_secs(30);
-    assert_latency("catching up", started.elapsed(), limit);
+    report_at_most("catching up", started.elapsed(), limit);
     let bytes: i64 = partition_sizes(&cluster.address(3), FILLED).values().sum();
     assert!(bytes >= 10 * 500_000, "in sync with {bytes} bytes");
 }

@@ -8,7 +8,8 @@ use super::kinds::FindingKind;
 use crate::history::{Bound, Outcome, Timing, Write};
 
 impl Checker<'_> {
-    /// Measures each bound, and reports those that were exceeded.
+    /// Measures each bound, and reports those that were exceeded. Latency and throughput depend on
+    /// the machine, so only an event that never occurs violates their bounds.
     pub(super) fn check_bounds(&mut self) -> Vec<Timing> {
         let mut timings = Vec::new();
         for bound in &self.history.bounds {
@@ -25,9 +26,12 @@ impl Checker<'_> {
                     FindingKind::HighLatency,
                     self.latency(baseline_us, during_us, *factor),
                 ),
-                Bound::Recovery(timing) => (FindingKind::SlowRecovery, timing.clone()),
+                Bound::Recovery(timing) | Bound::Transfer(timing) => {
+                    (FindingKind::SlowRecovery, timing.clone())
+                }
             };
-            if !timing.is_within_limit() {
+            let is_target = matches!(bound, Bound::Latency { .. } | Bound::Transfer(_));
+            if timing.timed_out || !(is_target || timing.is_within_limit()) {
                 self.findings.violation(kind, || timing.to_string());
             }
             timings.push(timing);

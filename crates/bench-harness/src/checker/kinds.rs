@@ -306,9 +306,10 @@ impl FindingKind {
                  scenario allows."
             }
             Self::SlowRecovery => {
-                "A leader change, a reconnection or a rebuild took longer than the scenario allows."
+                "A leader change or a reconnection took longer than the scenario allows, or a \
+                 rebuild did not finish."
             }
-            Self::HighLatency => "The p99 produce latency grew by more than the scenario allows.",
+            Self::HighLatency => "No record was produced while the latency was measured.",
         }
     }
 }

@@ -15,17 +15,19 @@ pub enum Bound {
         /// Longest permitted time without an acknowledgement.
         limit_us: u64,
     },
-    /// The p99 produce latency grows by no more than a factor.
+    /// Records are answered. Their p99 latency is reported beside a multiple of its baseline.
     Latency {
         /// When the records of the baseline were sent.
         baseline_us: Range<u64>,
         /// When the fault was in effect.
         during_us: Range<u64>,
-        /// Highest permitted multiple of the baseline.
+        /// The target, as a multiple of the baseline.
         factor: u64,
     },
     /// A recovery that the scenario timed, such as a reconnection.
     Recovery(Timing),
+    /// A transfer of data that must finish. Its time is reported beside the target.
+    Transfer(Timing),
 }
 
 /// A measured time and its limit.
@@ -37,7 +39,7 @@ pub struct Timing {
     pub took_us: u64,
     /// Whether the awaited event never occurred, so that `took_us` is only the time of the wait.
     pub timed_out: bool,
-    /// Longest permitted time.
+    /// Longest permitted time, or the target for a latency or a transfer.
     pub limit_us: u64,
 }
 

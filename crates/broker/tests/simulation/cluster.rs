@@ -95,6 +95,8 @@ pub(crate) struct Cluster {
     pub(crate) health: Mutex<BTreeMap<usize, Vec<String>>>,
     /// The idle time before parking. In half of the runs, replicas are parked between writes.
     pub(crate) park_after_ms: AtomicU64,
+    /// `log.retention.check.interval.ms` of the brokers that start from now on.
+    pub(crate) retention_check_ms: AtomicU64,
     brokers: Mutex<BTreeMap<usize, Arc<SimulatedBroker>>>,
     /// The id of each node's data directory, and the cluster that it has joined.
     directories: Mutex<Vec<(u128, Arc<OnceLock<u128>>)>>,
@@ -127,6 +129,7 @@ impl Cluster {
             links: OnceLock::new(),
             health: Mutex::default(),
             park_after_ms: [20, 30_000][seed as usize % 2].into(),
+            retention_check_ms: 500.into(),
             brokers: Mutex::default(),
             directories: Mutex::new(directories.collect()),
             oracle: Mutex::default(),
@@ -205,7 +208,7 @@ impl Cluster {
             group_share_delivery_count_limit: u16::MAX,
             // A short backoff, because a run is short.
             log_cleaner_backoff_ms: 250,
-            log_retention_check_interval_ms: 500,
+            log_retention_check_interval_ms: self.retention_check_ms.load(Ordering::Relaxed),
             replica_park_after_ms: self.park_after_ms.load(Ordering::Relaxed),
             // The default depends on the machine, and a seed must give the same run everywhere.
             memory_max_bytes: Some(1 << 30),

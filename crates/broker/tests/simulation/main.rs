@@ -3,9 +3,10 @@
 //! faults and seed runner come from crates/simulation-harness.
 //!
 //! ```text
-//! SIM_SEEDS=1000 cargo test -r -p drave-broker --features simulation --test simulation seeds
-//! SIM_SEED=17 SIM_LOG=simulation=info cargo test … one_seed -- --exact --nocapture
+//! SIM_SEEDS=1000 scripts/cargo-test --simulation seeds_uphold
 //! ```
+//!
+//! A failed seed prints the command that replays it.
 //!
 //! Seeds from 1,000,001 on run the [`mirror`] scenario, those from 2,000,001 on the [`remote`] one,
 //! those from 3,000,001 on [`overload`], those from 4,000,001 on [`delayed_rpcs`], those from

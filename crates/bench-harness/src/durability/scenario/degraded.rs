@@ -17,6 +17,7 @@ use crate::durability::brokers::BROKERS;
 use crate::durability::bulk::{self, Saturation};
 use crate::durability::testbed::Testbed;
 use crate::durability::topics::create_topic;
+use crate::history::Bound;
 use crate::network::{Connection, Network};
 
 /// The backlog is short, so that the metadata syncs of a broker that does not sync its records
@@ -110,9 +111,9 @@ pub(super) async fn hung_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     testbed.brokers.disk(leader)?.set_hung(true);
     let is_done = async || has_failed_over(testbed, leader).await;
     let failover = stopwatch
-        .recovery("leader change", HUNG_DISK_LIMIT, is_done)
+        .time("leader change", HUNG_DISK_LIMIT, is_done)
         .await;
-    testbed.bounds.push(failover);
+    testbed.bounds.push(Bound::Recovery(failover));
     bound_outage(testbed, stopwatch, HUNG_DISK_LIMIT).await;
     testbed.brokers.disk(leader)?.set_hung(false);
     // A broker that is exiting because of the hang can finish only after its disk requests return.
@@ -140,10 +141,8 @@ pub(super) async fn stalled_connection(testbed: &mut Testbed<'_>) -> anyhow::Res
         network.connections().keys().any(is_replacement)
             && matches!(network.is_established(stalled), Ok(false))
     };
-    let reconnection = stopwatch
-        .recovery("reconnection", STALL_LIMIT, is_done)
-        .await;
-    testbed.bounds.push(reconnection);
+    let reconnection = stopwatch.time("reconnection", STALL_LIMIT, is_done).await;
+    testbed.bounds.push(Bound::Recovery(reconnection));
     bound_outage(testbed, stopwatch, STALL_LIMIT).await;
     testbed.brokers.network()?.set_stalled(None);
     testbed.end_fault().await

@@ -97,8 +97,8 @@ pub enum Scenario {
     SlowDisk,
     /// One connection between two brokers stalls; it must be replaced within 3 s
     StalledConnection,
-    /// Replicas are rebuilt over a link with a 30 ms round trip; the rebuild must use 70% of the
-    /// spare bandwidth, and the p99 produce latency may at most double
+    /// Replicas are rebuilt over a link with a 30 ms round trip; the rebuild must finish, and its
+    /// time and the p99 produce latency are reported
     DistantRebuild,
 }
 

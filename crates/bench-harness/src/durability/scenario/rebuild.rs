@@ -25,7 +25,7 @@ pub(super) const LINK: Link = Link {
 };
 /// The fraction of a full packet that is TCP payload.
 const PAYLOAD_SHARE: f64 = 1448.0 / 1500.0;
-/// The fraction of the link's spare bandwidth that the rebuild must use.
+/// The fraction of the link's spare bandwidth that the rebuild should use.
 const UTILIZATION_MIN: f64 = 0.7;
 const LATENCY_FACTOR_MAX: u64 = 2;
 
@@ -62,7 +62,7 @@ pub(super) async fn distant_rebuild(testbed: &mut Testbed<'_>) -> anyhow::Result
     let stopwatch = Stopwatch::start(testbed.clock);
     reassign(&cluster, bulk::TOPIC, (0..PARTITIONS).map(|_| vec![TARGET])).await?;
     let is_done = async || is_moving(&cluster).await == Some(false);
-    let rebuild = stopwatch.recovery("rebuild", limit, is_done).await;
+    let rebuild = Bound::Transfer(stopwatch.time("rebuild", limit, is_done).await);
     let latency = Bound::Latency {
         baseline_us,
         during_us: stopwatch.interval_us(),

@@ -45,20 +45,20 @@ impl Stopwatch {
         true
     }
 
-    /// Waits for a condition that must hold within `limit` of the start.
-    pub(super) async fn recovery(
+    /// Waits for a condition that should hold within `limit` of the start.
+    pub(super) async fn time(
         self,
         name: &str,
         limit: Duration,
         is_done: impl AsyncFn() -> bool,
-    ) -> Bound {
+    ) -> Timing {
         let timed_out = !self.wait(is_done).await;
-        Bound::Recovery(Timing {
+        Timing {
             name: name.to_owned(),
             took_us: self.elapsed_us(),
             timed_out,
             limit_us: limit.as_micros() as u64,
-        })
+        }
     }
 
     /// Returns a bound on the outages from the start until now.

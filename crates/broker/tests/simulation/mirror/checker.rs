@@ -101,17 +101,13 @@ pub(super) fn check_replica(
     );
     let is_complete = check_batches(log, place, &state, end)? >= state.high_watermark;
     // A replica that has not applied a committed deletion can already lack the aborted transactions
-    // of the deleted records. It must not serve consumers, and a leader never does in this state.
-    if Some(&start) < model.log_starts.get(&place) {
-        return Ok(None);
-    }
-    // A replica that has restarted, or has copied its leader's compacted prefix, has that prefix
-    // before it applies its Raft log. Until then, the records that supersede the compacted ones can
-    // be above its last stable offset.
-    if state.compacted_offset > state.last_stable_offset {
-        return Ok(None);
-    }
-    let (true, Ok(read)) = (is_complete, broker.read_committed(place.0, place.1, start)) else {
+    // of the deleted records. The check of a follower therefore starts after those records.
+    let deleted_to = match broker.serving_epoch(place.0, place.1) {
+        Some(_) => start,
+        None => model.log_starts.get(&place).copied().unwrap_or(start),
+    };
+    let from = deleted_to.min(state.last_stable_offset).max(start);
+    let (true, Ok(read)) = (is_complete, broker.read_committed(place.0, place.1, from)) else {
         return Ok(None);
     };
     let mut batches = drave_client::batches(read.chunks.concat().into())?;
@@ -124,22 +120,21 @@ pub(super) fn check_replica(
     let records = batches
         .iter()
         .flat_map(records_of)
-        .filter(|it| it.offset >= start);
+        .filter(|it| it.offset >= from);
     let records: Vec<_> = records.collect();
-    check_committed(
-        log,
-        place,
-        &records,
-        start..state.last_stable_offset.min(end),
-        end,
-    )
-    .with_context(|| {
+    // A replica that has restarted, or has copied its leader's compacted prefix, has that prefix
+    // before it applies its Raft log. Until then, the records that supersede the compacted ones can
+    // be above its last stable offset.
+    let import_end = model.import_ends.get(&place).copied().unwrap_or(i64::MAX);
+    let hidden = state.last_stable_offset..state.compacted_offset.min(import_end);
+    let offsets = from..state.last_stable_offset.min(end);
+    check_committed(log, place, &records, offsets, hidden, end).with_context(|| {
         format!(
             "the replica has {start}..{}, and the source {}..{}",
             state.high_watermark, log.start, log.end
         )
     })?;
-    Ok(Some(records))
+    Ok((from == start).then_some(records))
 }
 
 /// Checks the offsets and bytes of the batches below `end`. Returns the offset after all batches.
@@ -183,11 +178,13 @@ fn check_batches(
 }
 
 /// Checks a `read_committed` read of `offsets` from a mirror that has copied the source to `end`.
+/// The committed records at the offsets `hidden` are not read, but can supersede earlier ones.
 pub(super) fn check_committed(
     log: &SourceLog,
     place: TopicPartition,
     read: &[ReadRecord],
     offsets: Range<i64>,
+    hidden: Range<i64>,
     end: i64,
 ) -> Result<()> {
     ensure!(
@@ -210,6 +207,11 @@ pub(super) fn check_committed(
         );
         found.insert(*offset);
         latest.insert(Some(&key[..]), *offset);
+    }
+    for (offset, written) in log.written.iter().filter(|it| hidden.contains(it.0)) {
+        if written.committed_at.is_some() {
+            latest.insert(written.record.key.as_deref(), *offset);
+        }
     }
     for (offset, written) in log.written.iter().filter(|it| offsets.contains(it.0)) {
         let is_superseded =

@@ -334,6 +334,7 @@ async fn resume(scenario: &Scenario, place: TopicPartition) -> Result<()> {
         place,
         &records,
         from..end,
+        end..end,
         end,
     )
     .map_err(|error| error.context(format!("a consumer of {place:?}")))

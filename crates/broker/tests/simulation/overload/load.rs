@@ -15,7 +15,7 @@ use crate::client::{Client, To, topic_name};
 use crate::cluster::TopicPartition;
 use crate::trace::now_ms;
 
-const PRODUCE_VERSION: i16 = 11;
+pub(super) const PRODUCE_VERSION: i16 = 11;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const METADATA_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -104,7 +104,7 @@ impl Load {
 
     /// Runs one connection until the load is stopped.
     pub(super) async fn run(self, mut client: Client, place: TopicPartition) {
-        let request = request(place, self.profile.record_bytes);
+        let request = request(place, self.profile.record_bytes, now_ms());
         self.responses().active += 1;
         while !self.responses().is_stopped {
             let start_ms = now_ms();
@@ -162,9 +162,14 @@ impl Load {
     }
 }
 
-fn request((topic, partition): TopicPartition, record_bytes: usize) -> ProduceRequest {
+/// A request with one record and `acks=all`.
+pub(super) fn request(
+    (topic, partition): TopicPartition,
+    record_bytes: usize,
+    timestamp: u64,
+) -> ProduceRequest {
     let mut builder = BatchBuilder::with_capacity(0);
-    builder.push_with_headers(now_ms() as i64, None, Some(&vec![b'v'; record_bytes]), &[]);
+    builder.push_with_headers(timestamp as i64, None, Some(&vec![b'v'; record_bytes]), &[]);
     let batch = builder.finish(Compression::None, -1, -1, -1).unwrap();
     let data = PartitionProduceData::default()
         .with_index(partition)

@@ -10,13 +10,14 @@ mod lab;
 mod load;
 mod recovery;
 mod staleness;
+mod timers;
 
 use self::connectivity::Direction::{Inbound, Outbound};
 use self::lab::Lab;
 use self::recovery::Bottleneck;
 use self::staleness::Cause;
 use crate::links::LinkFault::{NoDials, NoLargePackets};
-use crate::seeds::{assert_all_pass, assert_deterministic};
+use crate::seeds::{assert_deterministic, assert_range_passes};
 use crate::trace;
 
 pub(crate) const SEED_BASE: u64 = 3_000_000;
@@ -71,6 +72,8 @@ scenarios! {
     26 a_broker_apart_from_the_controller_serves_no_frozen_metadata: staleness::frozen_metadata(Cause::NoLinkToController);
     27 a_leader_without_a_majority_lists_no_offsets: staleness::unconfirmed_leader();
     28 idle_replicas_are_parked_beside_a_hung_follower: staleness::parking_beside_a_hung_follower();
+    29 records_are_deleted_after_the_retention_time: timers::retention_time();
+    30 records_with_expired_timestamps_stay_until_the_next_retention_check: timers::backfill();
     100 a_leader_that_reaches_no_majority_is_replaced: connectivity::leader_without_quorum();
     101 a_connected_majority_commits_whatever_the_other_links_do: connectivity::arbitrary();
     102 a_client_hastens_an_election_through_any_broker: staleness::wanted_election();
@@ -87,8 +90,8 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
 }
 
 fn assert_passes(scenario: u64) {
-    let outcomes = assert_all_pass(SEED_BASE + scenario * SEEDS_PER_SCENARIO, 1);
-    println!("{outcomes}");
+    let base = SEED_BASE + scenario * SEEDS_PER_SCENARIO;
+    println!("{}", assert_range_passes(base, SEEDS_PER_SCENARIO, 1));
 }
 
 #[test]
