@@ -1,4 +1,4 @@
-# `make up` starts a cluster, `make test` runs everything that CI runs, and `make release-check` runs the long suites.
+# `make up` starts a cluster, and `make test` tests it. docs/TESTING.md has the longer test levels.
 
 SHELL := /bin/bash
 # Outside the checkout, so that all clones share RocksDB and the other dependencies.
@@ -19,12 +19,13 @@ NODES ?= 3
 PACKAGES ?= target/packages
 ENGINE ?= docker
 
-.PHONY: up build tools test release-check test-long compat kafka-suite differential soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container
+.PHONY: up build tools test test-extended release-check nightly test-long compat kafka-suite differential soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container
 
 up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
 
 build: tools
+	@[ -e '$(DRAVE)' ] || echo 'The first build takes 30 to 50 CPU minutes, which is 15 to 25 minutes on two cores. Later builds reuse $(CARGO_TARGET_DIR).'
 	cargo build --release --locked
 
 tools:
@@ -32,16 +33,26 @@ tools:
 
 test:
 	@scripts/install-tools --tests
-	@scripts/test
+	@scripts/test quick
 
-# All long suites; a later run resumes. SUITES= selects suites or steps, MINUTES= limits the time, and
-# CHECK=--help lists the other options.
+# What CI runs after `make test`: other clients, fault tests, planted bugs and the lints.
+test-extended:
+	@scripts/install-tools --tests
+	@scripts/install-tools --lints
+	@scripts/test extended lint
+
+# The gate for a release; a later run resumes. SUITES= selects suites or steps, MINUTES= limits the
+# time, and CHECK=--help lists the other options.
 release-check:
 	@scripts/release-check $(if $(MINUTES),--minutes $(MINUTES)) $(CHECK) $(SUITES)
 
-# The Rust tests of the release check, regardless of stored results.
+# Tonight's part of all other suites. CHECK=--all runs every part.
+nightly:
+	@scripts/release-check --nightly $(if $(MINUTES),--minutes $(MINUTES)) $(CHECK)
+
+# The long Rust tests, regardless of stored results.
 test-long:
-	@scripts/release-check --again upgrade system speed faults load planted-bugs
+	@scripts/release-check --again upgrade system failover speed faults load planted-bugs
 
 # Does my client work? Runs every real client through the same cases, compares what it sees to what it sees with Apache Kafka, and writes docs/COMPATIBILITY.md.
 compat: build
@@ -92,11 +103,8 @@ monitoring: build
 	@DRAVE=$(DRAVE) tests/monitoring/run
 
 lint:
-	@scripts/install-tools --tests
-	cargo fmt --all --check
-	cargo clippy --release --workspace --all-targets --locked -- -D warnings
-	scripts/lint-scripts
-	scripts/lint-dependencies
+	@scripts/install-tools --lints
+	@scripts/test lint
 
 docs: tools
 	RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" cargo doc --release --workspace --no-deps --locked

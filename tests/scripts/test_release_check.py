@@ -12,9 +12,10 @@ from pathlib import Path
 RUNNER = Path(__file__).resolve().parents[2] / "scripts/release-check"
 SUITES = r"""
 build = 'test ! -e ../broken'
+unused = ['*.md']
 needs.tool = 'test -e ../tool'
 [suites]
-good = { minutes = 0.01, steps = 'echo a b', run = 'echo $STEP >>../ran' }
+good = { gate = ['a'], minutes = 0.01, steps = 'echo a b', run = 'echo $STEP >>../ran' }
 bad = { minutes = 0.01, run = 'echo bad >>../ran; echo "skipped test: x: y"; false' }
 partial = { minutes = 0.01, run = 'echo "skipped test: disks: requires root"' }
 empty = { minutes = 0.01, run = 'echo "test result: ok. 0 passed; 0 failed"' }
@@ -23,6 +24,10 @@ uninstalled = { minutes = 0.01, run = 'echo "missing go no compiler"; false' }
 long = { minutes = 600, run = 'echo long >>../ran' }
 stuck = { minutes = 0.01, timeout_minutes = 0.001, run = 'sleep 600' }
 editing = { minutes = 0.01, run = 'echo edit >>source' }
+own = { minutes = 0.01, files = ['own'], run = 'echo own >>../ran; echo "measured: p99: 3 ms"' }
+seeded = { minutes = 0.01, run = 'echo $SEED >>../ran; test ! -e ../unlucky' }
+pair = { minutes = 0.01, cores = 0.5, steps = ['x', 'y'], run = 'touch ../$STEP; until [ -e ../x -a -e ../y ]; do sleep 0.01; done; sleep 0.2; echo $STEP >>../ran' }
+alone = { minutes = 0.01, run = 'echo alone >>../ran' }
 waiting = { minutes = 0.001, run = 'test -e ../go || { sleep 600 & echo $! >../new; mv ../new ../pid; wait; }' }
 """
 
@@ -33,6 +38,11 @@ class ReleaseCheck(unittest.TestCase):
         self.tree = self.home / "tree"
         subprocess.run(["git", "init", "-q", self.tree], check=True)
         (self.tree / "suites.toml").write_text(SUITES)
+        self.commit()
+
+    def commit(self) -> None:
+        identity = ["-c", "user.name=test", "-c", "user.email=test@example.com"]
+        subprocess.run(["git", *identity, "commit", "-q", "--allow-empty", "-m", "test"], cwd=self.tree, check=True)
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         command = [str(RUNNER), "--suites", str(self.tree / "suites.toml"), *arguments]
@@ -66,6 +76,37 @@ class ReleaseCheck(unittest.TestCase):
         (self.tree / "source").write_text("code")
         self.check(0, "good")
         self.assertEqual(self.ran(), ["b", "a", "a", "b"])
+
+    def test_a_change_of_a_suites_own_files_discards_only_its_result(self) -> None:
+        self.assertIn("own: p99: 3 ms", self.check(0, "good/a", "own"))
+        (self.tree / "own").write_text("test")
+        self.check(0, "good/a", "own")
+        self.assertEqual(self.ran(), ["a", "own", "own"])
+        (self.tree / "suites.toml").write_text(SUITES.replace("echo own", "echo changed"))
+        self.check(0, "good/a", "own")
+        self.assertEqual(self.ran(), ["a", "own", "own", "changed"])
+
+    def test_each_commit_has_its_own_seed(self) -> None:
+        self.check(0, "seeded")
+        self.check(0, "seeded")
+        self.commit()
+        self.check(0, "seeded")
+        self.assertEqual((len(self.ran()), len(set(self.ran()))), (2, 2))
+
+    def test_another_seed_does_not_hide_a_failure(self) -> None:
+        (self.home / "unlucky").touch()
+        self.check(1, "seeded")
+        (self.home / "unlucky").unlink()
+        self.commit()
+        self.check(1, "seeded")
+
+    def test_light_steps_overlap_and_others_run_alone(self) -> None:
+        self.check(0, "pair", "alone")
+        self.assertEqual((sorted(self.ran()[:2]), self.ran()[2]), (["x", "y"], "alone"))
+
+    def test_only_the_gate_runs_by_default(self) -> None:
+        self.check(0)
+        self.assertEqual(self.ran(), ["a"])
 
     def test_a_failure_is_kept_until_it_is_discarded(self) -> None:
         self.check(1, "bad", "long")
@@ -115,7 +156,14 @@ class ReleaseCheck(unittest.TestCase):
         self.assertIn("the build failed", self.check(2, "good"))
         self.assertFalse((self.home / "ran").exists())
 
-    def test_every_real_suite_has_steps(self) -> None:
-        steps = subprocess.check_output([RUNNER, "--list"], text=True).split()
-        for step in ["upgrade", "durability/power-cut-all", "load/scale", "trials/fuzz", "compat/franz-go"]:
-            self.assertIn(step, steps)
+    def test_the_gate_and_the_nights_cover_every_real_step(self) -> None:
+        def listed(*arguments: str) -> tuple[set[str], int]:
+            *steps, total = subprocess.check_output([RUNNER, "--list", *arguments], text=True).splitlines()
+            return {step.split()[1] for step in steps}, int(total.split()[1])
+
+        gate, minutes = listed()
+        self.assertLessEqual(minutes, 90)
+        self.assertLessEqual({"upgrade/69883d6", "scenarios/power-cut-all", "compat/franz-go"}, gate)
+        nights = set().union(*(listed("--nightly", f"--date=2027-01-0{day}")[0] for day in range(1, 8)))
+        self.assertLessEqual({"durability/power-cut-all", "load/scale", "trials/fuzz"}, nights)
+        self.assertEqual(gate ^ nights, listed("--all")[0])
