@@ -32,6 +32,10 @@ impl DiskTimes {
         self.waiting >= HUNG_AFTER
     }
 
+    pub(crate) fn is_in_slow_sync(&self) -> bool {
+        self.waiting >= SLOW_SYNC
+    }
+
     /// Whether `other` is slow, and this disk is much faster.
     pub(crate) fn is_much_faster_than(&self, other: &DiskTimes) -> bool {
         other.sync >= SLOW_SYNC && self.sync < other.sync / FASTER_FACTOR
@@ -88,7 +92,7 @@ impl StallDetector {
             let better = peers.iter().flatten().filter(|peer| is_better(peer, own));
             better.count() * 2 > peers.len() + 1
         };
-        let is_slow = own.waiting >= SLOW_SYNC && most_peers(DiskTimes::is_much_faster_than);
+        let is_slow = own.is_in_slow_sync() && most_peers(DiskTimes::is_much_faster_than);
         self.syncs.step(step, is_slow, RECOVERED_AFTER);
         if own.is_hung() && self.syncs.is_stalled {
             self.syncs.healthy_for = Duration::ZERO;

@@ -39,7 +39,7 @@ pub(crate) async fn resend_commits(node: &Arc<NodeInner>) {
         else {
             continue;
         };
-        if node.flow.has_slow_syncs(broker) {
+        if node.flow.is_blocked(broker) {
             node.resyncs.unacknowledged().insert((id, broker));
         } else if group.raft.instance.is_parked() {
             parked.entry(broker).or_default().push((id, follower));

@@ -255,7 +255,7 @@ impl ReplicaInner {
     /// Whether the replica's broker is alive, and its disk completes syncs in time.
     pub(crate) fn can_store(&self, replica: ReplicaId) -> bool {
         let flow = &self.network.flow;
-        self.transport.is_replica_alive(replica) && !flow.has_slow_syncs(replica.broker)
+        self.transport.is_replica_alive(replica) && !flow.is_blocked(replica.broker)
     }
 
     /// Sets the order in which the replicas stand for election, the preferred leader first.

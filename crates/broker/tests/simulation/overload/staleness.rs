@@ -112,7 +112,8 @@ pub(super) fn unconfirmed_leader(lab: &mut Lab) -> Result<()> {
     Ok(())
 }
 
-/// Neither a hung follower nor a lag monitor keeps the other replicas from being parked.
+/// Neither a hung follower nor a lag monitor keeps the other replicas from being parked. The
+/// follower catches up as soon as its disk works again.
 pub(super) fn parking_beside_a_hung_follower(lab: &mut Lab) -> Result<()> {
     (lab.cluster.park_after_ms).store(PARK_AFTER_MS, Ordering::Relaxed);
     let idle = lab.create("idle", &[&NODES], &[])?;
@@ -132,8 +133,22 @@ pub(super) fn parking_beside_a_hung_follower(lab: &mut Lab) -> Result<()> {
     lab.set_hung(2, true);
     lab.fill(busy, 1, 1)?;
     lab.run_for(9_000)?;
-    lab.fill(idle, 1, 1)?;
-    wait_until_parked(lab)
+    lab.fill(idle, 200_000, 14_000)?;
+    wait_until_parked(lab)?;
+    lab.set_hung(2, false);
+    lab.wait_for("the follower to catch up", 5_000, |lab| {
+        let end = |node| {
+            Some(
+                lab.cluster
+                    .broker(node)?
+                    .replica(idle.name, 0)
+                    .ok()?
+                    .high_watermark,
+            )
+        };
+        end(2) == end(0)
+    })?;
+    Ok(())
 }
 
 /// After a failure, a partition holds its election ahead of hundreds of parked ones as soon as a
