@@ -63,7 +63,10 @@ pub(super) fn random_faults(lab: &mut Lab) -> Result<()> {
         match fault {
             Kill => lab.kill(node),
             HungDisk => lab.set_hung(node, true),
-            SlowDisk => lab.set_sync_ms(&[node], 50, 300),
+            SlowDisk => {
+                lab.set_sync_ms(&[node], 50, 300);
+                lab.outlier = Some(node);
+            }
             SlowLinks => lab.links.limit(node, SLOW_BYTES_PER_SECOND / 2),
             StalledConnection => lab.links.stall(node, (node + 1) % NODES.len()),
         }

@@ -71,6 +71,9 @@ pub(super) struct Lab {
     queued_bytes_peak: usize,
     /// The node whose disk hangs, or is still writing the resulting backlog.
     hung: Option<usize>,
+    /// The node whose disk is far slower than the others. Flow control does not wait for that disk,
+    /// so only the memory budget limits its queue.
+    pub(super) outlier: Option<usize>,
     figures: BTreeMap<&'static str, u64>,
 }
 
@@ -115,6 +118,7 @@ impl Lab {
             leaders: BTreeMap::new(),
             queued_bytes_peak: 0,
             hung: None,
+            outlier: None,
             figures: BTreeMap::new(),
         }
     }
@@ -135,7 +139,9 @@ impl Lab {
                 "node {node} has {queued} bytes queued"
             );
             if self.hung != Some(node) {
-                self.queued_bytes_peak = self.queued_bytes_peak.max(disk.queued_bytes).max(peers);
+                let is_limited = self.outlier != Some(node);
+                let on_disk = if is_limited { disk.queued_bytes } else { 0 };
+                self.queued_bytes_peak = self.queued_bytes_peak.max(on_disk).max(peers);
             } else if !self.cluster.disk_speed(node).is_hung && queued < QUEUED_BYTES_MAX / 4 {
                 self.hung = None;
             }

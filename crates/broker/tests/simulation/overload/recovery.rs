@@ -59,10 +59,10 @@ pub(super) fn catch_up(lab: &mut Lab) -> Result<()> {
     lab.record("catch_up_ms", ms);
     lab.record("read_ahead_bytes", peak as u64);
     lab.check_queues()?;
-    // Most of this allowance covers the comparison of term histories, which reads one entry per
-    // partition.
+    // The comparison of term histories reads one entry per partition.
+    let history_bytes = topic.partitions as usize * BULK.record_bytes;
     ensure!(
-        peak <= 2 * QUEUED_BYTES_MAX,
+        peak <= history_bytes + QUEUED_BYTES_MAX / 2,
         "the leader read {peak} bytes more than the follower had synced"
     );
     Ok(())
