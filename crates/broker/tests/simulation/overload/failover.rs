@@ -166,8 +166,9 @@ pub(super) fn throttled_disk(lab: &mut Lab) -> Result<()> {
     let rate = (bulk.acknowledged_bytes() - before) as u64 / 12;
     lab.record("bytes_per_second", rate);
     ensure!(rate >= 4 * SLOW, "producers get {rate} bytes per second");
+    // With some seeds the first burst causes long syncs, which are detected before the low rate.
     ensure!(
-        lab.health_mentions(node, "MB/s"),
+        lab.health_mentions(node, "MB/s") || lab.health_mentions(node, "sync"),
         "health does not name the disk"
     );
     lab.check_leader_changes(1)
