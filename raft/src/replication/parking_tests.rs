@@ -90,12 +90,13 @@ async fn an_election_with_a_waiting_client_precedes_elections_of_parked_replicas
 async fn a_leader_is_parked_while_the_disk_of_its_lagging_follower_is_stalled() {
     let follower = Arc::new(Follower::default());
     *follower.held.lock().unpoisoned() = Some(VecDeque::new());
-    let report = |has_only_low_rate| {
-        let report = Report {
+    let report = |has_only_low_rate, waiting_ms| {
+        let mut report = Report {
             is_stalled: true,
             has_only_low_rate,
             ..Report::default()
         };
+        report.disk.waiting = Duration::from_millis(waiting_ms);
         *follower.report.lock().unpoisoned() = report.encode();
     };
     let store = Arc::new(MemoryDisk::new(Sync::Always));
@@ -113,13 +114,19 @@ async fn a_leader_is_parked_while_the_disk_of_its_lagging_follower_is_stalled() 
             .is_err()
     );
 
-    report(false);
+    report(false, 1_000);
     park(&node).await;
     // Longer than the interval between two checks for lagging followers.
     let woken = timeout(Duration::from_millis(2_500), until(|| !group.is_parked()));
     assert!(woken.await.is_err(), "woken for a stalled follower");
     // A disk with a low rate still catches up.
-    report(true);
+    report(true, 1_000);
+    until(|| !group.is_parked()).await;
+
+    // So does a disk that is still marked as stalled after its last slow sync.
+    report(false, 1_000);
+    park(&node).await;
+    report(false, 0);
     until(|| !group.is_parked()).await;
     node.shutdown().await;
 }
