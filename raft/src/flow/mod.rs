@@ -268,15 +268,11 @@ impl Flow {
         self.state.lock().unpoisoned().detector.has_slow_syncs() || self.disk.times().is_hung()
     }
 
-    /// Whether a stalled disk is in a slow sync right now. The verdict of a stall outlasts its
-    /// cause, so that leadership does not flap, but a recovered disk can store entries at once.
+    /// Whether the slow syncs of a stalled disk continue. The verdict of a stall outlasts them, so
+    /// that leadership does not flap, but a recovered disk can store entries at once.
     pub(crate) fn is_blocked(&self, broker: u32) -> bool {
         self.has_slow_syncs(broker)
-            && if broker == self.broker {
-                self.disk.times().is_in_slow_sync()
-            } else {
-                (self.peer(broker).report()).is_none_or(|it| it.disk.is_in_slow_sync())
-            }
+            && (broker == self.broker || self.peer(broker).had_slow_sync(self.started.elapsed()))
     }
 
     /// Whether this broker's disk is stalled because of its transfer rate.

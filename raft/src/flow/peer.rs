@@ -7,6 +7,7 @@ use std::time::Duration;
 use drave_storage::Unpoisoned;
 
 use super::report::Report;
+use super::stall::GAP_MAX;
 use super::window::{Mode, Shape, Window};
 use crate::limits::APPEND_BYTES_MAX;
 
@@ -95,6 +96,8 @@ struct State {
     is_alive: bool,
     received: Option<Received>,
     round_trips: VecDeque<Duration>,
+    /// This node's clock when a report last showed a slow sync.
+    slow_sync_at: Option<Duration>,
 }
 
 impl State {
@@ -151,6 +154,13 @@ impl PeerFlow {
         received.map(|it| it.report.clone())
     }
 
+    /// Whether the peer's disk was in a slow sync at most [`GAP_MAX`] ago.
+    pub(super) fn had_slow_sync(&self, now: Duration) -> bool {
+        self.lock()
+            .slow_sync_at
+            .is_some_and(|at| now <= at + GAP_MAX)
+    }
+
     /// The round-trip time of the unloaded link.
     pub(super) fn round_trip(&self) -> Duration {
         self.lock().round_trip()
@@ -171,6 +181,9 @@ impl PeerFlow {
             |it: &Received| it.incarnation == incarnation && it.report.sent > report.sent;
         if state.received.as_ref().is_some_and(is_newer) {
             return;
+        }
+        if report.disk.is_in_slow_sync() {
+            state.slow_sync_at = Some(now);
         }
         let echo = report.echo;
         state.received = Some(Received {

@@ -15,7 +15,7 @@ const SLOW_SYNC: Duration = Duration::from_millis(500);
 /// A disk is much faster than another if its sync latency or its rate is better by this factor.
 const FASTER_FACTOR: u32 = 4;
 /// Outliers with a shorter gap between them count as one period.
-const GAP_MAX: Duration = Duration::from_millis(1_500);
+pub(super) const GAP_MAX: Duration = Duration::from_millis(1_500);
 /// A disk is stalled after a period of outliers this long. A single sync of 5 s is not enough.
 const STALLED_AFTER: Duration = Duration::from_millis(5_000);
 /// A stalled disk has recovered after this time without an outlier.

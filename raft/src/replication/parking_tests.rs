@@ -127,6 +127,10 @@ async fn a_leader_is_parked_while_the_disk_of_its_lagging_follower_is_stalled() 
     report(false, 1_000);
     park(&node).await;
     report(false, 0);
+    // A disk that stays slow has short gaps between its slow syncs.
+    let is_recovered = until(|| group.inner.can_store(replica(1)));
+    let recovered = timeout(Duration::from_millis(500), is_recovered);
+    assert!(recovered.await.is_err(), "recovered after one short sync");
     until(|| !group.is_parked()).await;
     node.shutdown().await;
 }
