@@ -23,12 +23,13 @@
 //! | 10 | tiered storage, backup and restore |
 //! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups; repacking and repair of remote objects; tickets, initial partition counts and disabled lock renewal in share groups; durable stops, resyncs, armed promotions, ACL owners and named secrets of mirrors; catalogs of version 2; the gaps of a restore |
 //! | 12 | conditional append; the schema registry, schema validation and the mirroring of schemas |
+//! | 13 | planned reassignments that name their premises; brokers that fence themselves before they exit; the directories of removed brokers |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
 
 /// The levels that this version supports. A new level requires a new minor version.
-pub const KNOWN: Levels = Levels { min: 1, max: 12 };
+pub const KNOWN: Levels = Levels { min: 1, max: 13 };
 /// The level that enables transactions.
 pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
 /// The level that enables log compaction.
@@ -119,7 +120,7 @@ mod tests {
 
     /// The major version, minor version and highest feature level of each release. Never change
     /// existing rows.
-    const RELEASES: [(u16, u16, u16); 3] = [(0, 2, 10), (0, 3, 11), (0, 4, 12)];
+    const RELEASES: [(u16, u16, u16); 4] = [(0, 2, 10), (0, 3, 11), (0, 4, 12), (0, 5, 13)];
 
     #[test]
     fn a_new_feature_level_requires_a_new_minor_version() {
