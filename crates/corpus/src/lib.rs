@@ -3,8 +3,11 @@
 //! The generated inputs are the same in every run. An input that once broke a decoder is stored in
 //! that decoder's folder in `tests/corpus/`, as hexadecimal text with a descriptive comment, and is
 //! retried in every run.
+//!
+//! [`growth`] checks how the cost of a function grows with large inputs.
 
 mod fuzz;
+pub mod growth;
 
 use std::fs;
 
