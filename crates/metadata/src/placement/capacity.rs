@@ -54,10 +54,20 @@ impl Disk {
 impl Broker {
     /// Whether the disk stays `margin` below its limit after adding `bytes`.
     pub(super) fn has_capacity(&self, bytes: u64, margin: f64) -> bool {
-        self.disk.is_none_or(|disk| {
-            let incoming = self.load.incoming_bytes.saturating_add(bytes);
-            !disk.is_full && disk.used.saturating_add(incoming) <= disk.limit_bytes(margin)
-        })
+        self.capacity_bytes(margin).is_some_and(|it| bytes <= it)
+    }
+
+    /// The bytes that can be added while the disk stays `margin` below its limit. `None` if not
+    /// even an empty replica fits.
+    pub(super) fn capacity_bytes(&self, margin: f64) -> Option<u64> {
+        match self.disk {
+            None => Some(u64::MAX),
+            Some(disk) if disk.is_full => None,
+            Some(disk) => {
+                let planned = disk.used.saturating_add(self.load.incoming_bytes);
+                disk.limit_bytes(margin).checked_sub(planned)
+            }
+        }
     }
 }
 

@@ -3,8 +3,13 @@
 //! A rebalance first spreads the replicas of each partition over racks. It then balances bytes,
 //! replica counts and preferred leaders, in that order, and moves no more replicas than necessary.
 
+mod candidates;
+#[cfg(test)]
+mod tests;
+
 use std::cmp::Reverse;
 
+use self::candidates::{Moves, Sizes, Successions};
 use super::capacity::MARGIN;
 use super::{Broker, Load, Partition, Planner, SIGNIFICANT_BYTES};
 
@@ -61,42 +66,54 @@ impl Planner {
             return 0;
         };
         let mut used = disk.used.saturating_sub(leaving_bytes);
+        let mut moves = Moves::default();
         while used > disk.limit_bytes(MARGIN) {
-            let excess = used - disk.limit_bytes(MARGIN);
-            let candidates = partitions.iter().enumerate();
-            let candidates = candidates.filter(|(_, it)| it.bytes > 0);
-            let moves = candidates.filter_map(|(at, partition)| {
-                let targets = self.balanced();
-                let targets = targets.filter(|(to, _)| self.may_move(partition, from, *to));
-                let load = |broker: &Broker| {
-                    let incoming = broker.load.incoming_bytes + partition.bytes;
-                    broker.disk.map_or(1.0, |disk| disk.load_with(incoming))
-                };
-                let (to, _) = targets.min_by(|a, b| load(a.1).total_cmp(&load(b.1)))?;
-                Some((partition.bytes.abs_diff(excess), at, to))
-            });
-            let Some((_, at, to)) = moves.min() else {
+            let sizes = Sizes {
+                allowed: 1..=u64::MAX,
+                ideal: used - disk.limit_bytes(MARGIN),
+            };
+            let targets = self.balanced();
+            let best =
+                targets.filter_map(|(to, _)| moves.best(self, partitions, (from, to), &sizes));
+            let Some((_, at)) = best.min() else {
                 break;
             };
-            self.move_replica(&mut partitions[at], from, to);
+            let Some(to) = self.emptiest_target(&partitions[at], from) else {
+                break;
+            };
+            moves.apply(self, (at, &mut partitions[at]), (from, to));
             used = used.saturating_sub(partitions[at].bytes);
         }
         used.saturating_sub(disk.limit_bytes(0.0))
+    }
+
+    /// The broker that can take the replica on `from`, and has the lowest disk usage afterwards.
+    fn emptiest_target(&self, partition: &Partition, from: u32) -> Option<u32> {
+        let targets = self.balanced();
+        let targets = targets.filter(|(to, _)| self.may_move(partition, from, *to));
+        let load = |broker: &Broker| {
+            let incoming = broker.load.incoming_bytes + partition.bytes;
+            broker.disk.map_or(1.0, |disk| disk.load_with(incoming))
+        };
+        let emptiest = targets.min_by(|a, b| load(a.1).total_cmp(&load(b.1)));
+        emptiest.map(|(to, _)| to)
     }
 
     fn balanced(&self) -> impl Iterator<Item = (u32, &Broker)> + Clone {
         self.open_brokers().filter(|(_, it)| it.is_balanced())
     }
 
-    /// Whether the replica fits on `to`, and the move does not reduce the partition's rack count.
+    /// Whether the replica may move to `to`, and fits there.
     fn may_move(&self, partition: &Partition, from: u32, to: u32) -> bool {
-        let fits = || {
-            let has_data = partition.before.contains(&to);
-            has_data || self.brokers[&to].has_capacity(partition.bytes, MARGIN)
-        };
+        let has_data = partition.before.contains(&to);
+        self.may_replace(partition, from, to)
+            && (has_data || self.brokers[&to].has_capacity(partition.bytes, MARGIN))
+    }
+
+    /// Whether `to` can replace `from` without reducing the partition's rack count.
+    fn may_replace(&self, partition: &Partition, from: u32, to: u32) -> bool {
         partition.replicas.contains(&from)
             && !partition.replicas.contains(&to)
-            && fits()
             && self.shared_racks(&partition.with(from, to))
                 <= self.shared_racks(&partition.replicas)
     }
@@ -131,27 +148,26 @@ impl Planner {
         gaps
     }
 
-    /// Moves replicas between the most imbalanced brokers. `cost(partition bytes, gap size)` ranks
-    /// the candidate partitions, lowest first; `None` excludes a partition.
+    /// Moves replicas between the most imbalanced brokers. `sizes` selects the replicas for a gap of
+    /// the given size.
     fn narrow_gaps(
         &mut self,
         partitions: &mut [&mut Partition],
         measure: impl Fn(&Load) -> u64,
         tolerated: u64,
-        cost: impl Fn(u64, u64) -> Option<u64>,
+        sizes: impl Fn(u64) -> Sizes,
     ) {
+        let mut moves = Moves::default();
         for _ in 0..partitions.len() * STEPS_PER_PARTITION_MAX {
             let found = self.gaps(&measure, tolerated).into_iter().find_map(|gap| {
-                let candidates = partitions.iter().enumerate().filter_map(|(at, it)| {
-                    let cost = cost(it.bytes, gap.size)?;
-                    self.may_move(it, gap.from, gap.to).then_some((cost, at))
-                });
-                candidates.min().map(|(_, at)| (at, gap))
+                let route = (gap.from, gap.to);
+                let (_, at) = moves.best(self, partitions, route, &sizes(gap.size))?;
+                Some((at, route))
             });
-            let Some((at, gap)) = found else {
+            let Some((at, route)) = found else {
                 return;
             };
-            self.move_replica(partitions[at], gap.from, gap.to);
+            moves.apply(self, (at, &mut *partitions[at]), route);
         }
     }
 
@@ -160,33 +176,44 @@ impl Planner {
         let average = total / self.balanced().count().max(1) as u64;
         let tolerated = ((average as f64 * TOLERANCE) as u64).max(SIGNIFICANT_BYTES);
         // Moving half the gap balances two brokers; moving the whole gap would only reverse it.
-        let cost = |bytes: u64, gap: u64| {
-            (bytes > 0 && bytes <= gap / 4 * 3).then(|| bytes.abs_diff(gap / 2))
+        let sizes = |gap: u64| Sizes {
+            allowed: 1..=gap / 4 * 3,
+            ideal: gap / 2,
         };
-        self.narrow_gaps(partitions, |load| load.bytes, tolerated, cost);
+        self.narrow_gaps(partitions, |load| load.bytes, tolerated, sizes);
     }
 
     fn balance_replicas(&mut self, partitions: &mut [&mut Partition]) {
-        let cost = |bytes: u64, _| (bytes < SIGNIFICANT_BYTES).then_some(bytes);
-        self.narrow_gaps(partitions, |load| load.replicas as u64, 1, cost);
+        let sizes = |_| Sizes {
+            allowed: 0..=SIGNIFICANT_BYTES - 1,
+            ideal: 0,
+        };
+        self.narrow_gaps(partitions, |load| load.replicas as u64, 1, sizes);
     }
 
     /// Reorders replicas, which moves no data.
     fn balance_leaders(&mut self, partitions: &mut [&mut Partition]) {
+        let mut successions = Successions::default();
+        for (at, partition) in partitions.iter().enumerate() {
+            successions.insert(at, &partition.replicas);
+        }
         for _ in 0..partitions.len() * STEPS_PER_PARTITION_MAX {
             let mut gaps = self.gaps(|load| load.leaders as u64, 1).into_iter();
             let found = gaps.find_map(|gap| {
-                let led = partitions.iter().enumerate();
-                let mut led = led.filter(|(_, it)| it.replicas.first() == Some(&gap.from));
-                led.find_map(|(at, it)| {
-                    let position = it.replicas.iter().position(|id| *id == gap.to)?;
-                    Some((at, position, gap))
-                })
+                let at = successions.first(gap.from, gap.to)?;
+                let position = partitions[at]
+                    .replicas
+                    .iter()
+                    .position(|id| *id == gap.to)?;
+                Some((at, position, gap))
             });
             let Some((at, position, gap)) = found else {
                 return;
             };
-            partitions[at].replicas.swap(0, position);
+            let replicas = &mut partitions[at].replicas;
+            successions.remove(at, replicas);
+            replicas.swap(0, position);
+            successions.insert(at, replicas);
             self.update(gap.from, |load| load.leaders -= 1);
             self.update(gap.to, |load| load.leaders += 1);
         }
