@@ -131,19 +131,26 @@ impl Reconciler {
             for placed in changed.filter(|(_, placement)| placement.initial_voters.is_some()) {
                 let group = GroupId(placed.1.group);
                 let placed = (placed.0, placed.1.clone());
-                if let Some(turn) = self.busy.get(&group)
-                    && old.get(&group) != Some(&placed)
-                {
-                    turn.store(true, Ordering::Relaxed);
+                if old.get(&group) != Some(&placed) {
+                    if let Some(turn) = self.busy.get(&group) {
+                        turn.store(true, Ordering::Relaxed);
+                    }
+                    // The group waits for the next check, which throttles its new replicas.
+                    self.queue.remove(&group);
+                    self.moves.remove(&group);
                 }
                 self.changed_placements.insert(group, placed);
                 self.mark_due(group);
             }
         }
-        self.set_throttle();
+        // A change of a reassigned topic has scheduled a check, which sets the throttles.
+        if !image.broker_configs.ptr_eq(&before.broker_configs) {
+            self.set_throttle();
+        }
     }
 
-    /// Sets the replication throttles of the groups that this broker leads.
+    /// Sets the replication throttles of the groups that this broker leads. Visits all
+    /// reassignments, so it must not run for every change of the metadata.
     fn set_throttle(&self) {
         let raft = &self.metadata.raft;
         let moving = self.changed_placements.values();

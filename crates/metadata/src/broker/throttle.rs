@@ -27,12 +27,18 @@ fn rate(image: &Image, broker: u32, name: &str) -> Option<u64> {
     value.parse().ok().filter(|rate| *rate < i64::MAX as u64)
 }
 
-/// Whether a throttled replica list, such as `0:101,0:102` or `*`, includes the replica.
-fn has(topic: &Topic, list: &str, index: u32, broker: u32) -> bool {
-    let list = topic.configs.get(list).map_or("", String::as_str);
-    let mut replicas = list.split(',').map(str::trim);
-    let replica = format!("{index}:{broker}");
-    replicas.any(|listed| listed == "*" || listed == replica)
+/// A list of throttled replicas, such as `0:101,0:102` or `*`.
+struct Replicas<'a>(BTreeSet<&'a str>);
+
+impl<'a> Replicas<'a> {
+    fn of(topic: &'a Topic, config: &str) -> Replicas<'a> {
+        let list = topic.configs.get(config).map_or("", String::as_str);
+        Replicas(list.split(',').map(str::trim).collect())
+    }
+
+    fn has(&self, index: u32, broker: u32) -> bool {
+        self.0.contains("*") || self.0.contains(format!("{index}:{broker}").as_str())
+    }
 }
 
 /// Computes the throttles for the data that broker `here` sends. `moving` lists the reassignments
@@ -49,16 +55,19 @@ pub(crate) fn of<'a>(
     }
     throttle.in_total = rate(image, here, LEADER_RATE);
     let mut leaders: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
+    let mut lists = BTreeMap::new();
     for (place, placement) in moving {
         let Some((topic, index)) = image.seen_as(*place) else {
             continue;
         };
         let group = GroupId(placement.group);
         let leader = leader(group).unwrap_or(here);
-        let is_sender = has(topic, LEADER_REPLICAS, index, leader);
+        let parse = || [LEADER_REPLICAS, FOLLOWER_REPLICAS].map(|it| Replicas::of(topic, it));
+        let [senders, receivers] = lists.entry(topic.id).or_insert_with(parse);
+        let is_sender = senders.has(index, leader);
         for replica in placement.adding() {
             let broker = replica.broker;
-            if is_sender || has(topic, FOLLOWER_REPLICAS, index, broker) {
+            if is_sender || receivers.has(index, broker) {
                 leaders.entry(broker).or_default().insert(leader);
                 throttle.replicas.insert((group, broker));
             }
@@ -85,8 +94,12 @@ mod tests {
     use crate::broker::replacement::tests::replica;
     use crate::state::image::Move;
 
-    #[test]
-    fn a_followers_throttle_rate_is_divided_among_its_leaders() {
+    fn own((name, value): (&str, &str)) -> (String, String) {
+        (name.to_owned(), value.to_owned())
+    }
+
+    /// A topic whose partitions all get a replica on broker 4.
+    fn reassigned(partitions: u32, configs: [(&str, &str); 2]) -> (Image, Vec<(Place, Placement)>) {
         let id = Uuid::from_u128(5);
         let placement = |group| Placement {
             moving: Some(Move {
@@ -96,26 +109,43 @@ mod tests {
             }),
             ..Placement::new(group, vec![replica(1, 1), replica(4, 1)])
         };
-        let moving = (0..3).map(|index| {
+        let moving = (0..partitions).map(|index| {
             (
                 Place::Partition { topic: id, index },
                 placement(u64::from(index)),
             )
         });
         let moving: Vec<_> = moving.collect();
-        let configs = [(LEADER_REPLICAS, "0:1"), (FOLLOWER_REPLICAS, "1:4, 2:5")];
-        let own = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         let topic = Topic {
             id,
             name: "t".into(),
             partitions: vec![],
             configs: configs.into_iter().map(own).collect(),
         };
-        let mut image = Image {
+        let image = Image {
             topics: OrdMap::unit("t".into(), Arc::new(topic)),
             topic_names: OrdMap::unit(id, "t".into()),
             ..Image::default()
         };
+        (image, moving)
+    }
+
+    #[test]
+    fn the_cost_of_throttles_is_linear_in_the_listed_replicas() {
+        drave_corpus::growth::assert_linear(250, |count| {
+            let list = Vec::from_iter((0..count).map(|index| format!("{index}:4"))).join(",");
+            let configs = [(LEADER_REPLICAS, &*list), (FOLLOWER_REPLICAS, &*list)];
+            let (mut image, moving) = reassigned(count as u32, configs);
+            let rates = [own((LEADER_RATE, "1000"))].into();
+            image.broker_configs.insert(String::new(), rates);
+            move || assert_eq!(of(&image, 1, moving.iter(), |_| None).replicas.len(), count)
+        });
+    }
+
+    #[test]
+    fn a_followers_throttle_rate_is_divided_among_its_leaders() {
+        let configs = [(LEADER_REPLICAS, "0:1"), (FOLLOWER_REPLICAS, "1:4, 2:5")];
+        let (mut image, moving) = reassigned(3, configs);
         let leader = |group: GroupId| Some(1 + group.0 as u32);
         let rates = |image: &Image| of(image, 1, moving.iter(), leader);
         assert_eq!(rates(&image), Throttle::default());
