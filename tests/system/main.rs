@@ -40,6 +40,7 @@ mod java_members;
 mod kafka_streams;
 mod lag;
 mod listeners;
+mod listings;
 mod local_cluster;
 mod lost_disk;
 mod memory;

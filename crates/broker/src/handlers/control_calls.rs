@@ -11,10 +11,12 @@ use drave_partition::fetch_budget::BudgetPermit;
 use drave_protocol::control::{self, ControlRequest};
 use drave_protocol::header::{Request, RequestHeader};
 
-use super::authorization::{Authorize, Verdict};
+use super::authorization::{Authorize, Completion, Verdict};
+use super::bulk;
 use super::changes::{Mutating, Operator, refuse};
 use super::context::Context;
 use super::records::record_reads::keep_until_sent;
+use crate::broker::Broker;
 
 /// A response, with the permit that is released when it is sent.
 type Handled<T> = Result<(T, Option<BudgetPermit>), CloseConnection>;
@@ -42,6 +44,30 @@ impl<T> IntoHandled<T> for Result<T, CloseConnection> {
     }
 }
 
+/// A handler's response, before it is amended by the authorization check and encoded.
+struct Reply<Req: ControlRequest> {
+    response: Req::Response,
+    permit: Option<BudgetPermit>,
+    complete: Option<Completion<Req::Response>>,
+    header: RequestHeader,
+    metrics: Arc<RequestMetrics>,
+}
+
+impl<Req: ControlRequest<Response: ErrorCodes>> Reply<Req> {
+    fn encode(mut self) -> Outcome {
+        if let Some(complete) = self.complete {
+            complete(&mut self.response);
+        }
+        let api_key = self.header.api_key;
+        self.metrics.errors.count(api_key, &self.response);
+        let mut encoded = encode::<Req>(&self.header, &self.response);
+        if let Ok(Some(response)) = &mut encoded {
+            keep_until_sent(&mut response.chunks, self.permit);
+        }
+        encoded
+    }
+}
+
 /// A request that has not been dispatched yet.
 pub(crate) struct Call {
     context: Context,
@@ -66,9 +92,44 @@ impl Call {
         handler: impl FnOnce(Arc<Part>, Context, Req) -> Fut,
     ) -> Pending
     where
-        Req: Authorize,
+        Req: Authorize + 'static,
         Req::Response: ErrorCodes + 'static,
         Fut: Future<Output: IntoHandled<Req::Response>> + Send + 'static,
+    {
+        self.handle(part, handler, |reply| ready(reply.encode()))
+    }
+
+    /// Like `on`, for a request that can list all topics, ACLs or users. `items` counts them in the
+    /// response, and a long response is encoded on a blocking thread.
+    pub(super) fn list<Req, Fut>(
+        self,
+        broker: &Arc<Broker>,
+        handler: impl FnOnce(Arc<Broker>, Context, Req) -> Fut,
+        items: fn(&Req::Response) -> usize,
+    ) -> Pending
+    where
+        Req: Authorize + 'static,
+        Req::Response: ErrorCodes + Send + 'static,
+        Fut: Future<Output: IntoHandled<Req::Response>> + Send + 'static,
+    {
+        let partitions = broker.partitions.clone();
+        self.handle(broker, handler, move |reply| async move {
+            let items = items(&reply.response);
+            bulk::run(&partitions, items, || reply.encode()).await?
+        })
+    }
+
+    fn handle<Part, Req, Fut, Encoded>(
+        self,
+        part: &Arc<Part>,
+        handler: impl FnOnce(Arc<Part>, Context, Req) -> Fut,
+        finish: impl FnOnce(Reply<Req>) -> Encoded + Send + 'static,
+    ) -> Pending
+    where
+        Req: Authorize + 'static,
+        Req::Response: ErrorCodes + 'static,
+        Fut: Future<Output: IntoHandled<Req::Response>> + Send + 'static,
+        Encoded: Future<Output = Outcome> + Send,
     {
         let mut body = match decode::<Req>(&self.request) {
             Ok(body) => body,
@@ -85,17 +146,17 @@ impl Call {
         };
         let handled = handler(part.clone(), self.context, body);
         Box::pin(async move {
-            let (mut response, permit) = handled.await.into_handled()?;
-            if let Some(complete) = complete {
-                complete(&mut response);
-            }
-            let header = &self.request.header;
-            self.metrics.errors.count(header.api_key, &response);
-            let mut encoded = encode::<Req>(header, &response);
-            if let Ok(Some(response)) = &mut encoded {
-                keep_until_sent(&mut response.chunks, permit);
-            }
-            encoded
+            let encoded = {
+                let (response, permit) = handled.await.into_handled()?;
+                finish(Reply {
+                    response,
+                    permit,
+                    complete,
+                    header: self.request.header,
+                    metrics: self.metrics,
+                })
+            };
+            encoded.await
         })
     }
 

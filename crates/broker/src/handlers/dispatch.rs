@@ -224,9 +224,9 @@ fn dispatch(
 
         ApiKey::Metadata => {
             let operator = operator();
-            call.on(broker, |broker, context, request| {
-                metadata::metadata(broker, operator, context, request)
-            })
+            let handler =
+                |broker, context, request| metadata::metadata(broker, operator, context, request);
+            call.list(broker, handler, |it| it.topics.len())
         }
         ApiKey::DescribeTopicPartitions => call.on(broker, metadata::describe_topic_partitions),
         ApiKey::DescribeCluster => call.on(broker, cluster::describe_cluster),
@@ -247,16 +247,20 @@ fn dispatch(
         ApiKey::CreateTopics => call.change(operator(), broker, topics::create_topics),
         ApiKey::DeleteTopics => call.change(operator(), broker, topics::delete_topics),
         ApiKey::CreatePartitions => call.change(operator(), broker, topics::create_partitions),
-        ApiKey::DescribeAcls => call.on(broker, acls::describe_acls),
+        ApiKey::DescribeAcls => call.list(broker, acls::describe_acls, |it| {
+            it.resources.iter().map(|it| it.acls.len()).sum()
+        }),
         ApiKey::CreateAcls => call.change(operator(), broker, acls::create_acls),
         ApiKey::DeleteAcls => call.change(operator(), broker, acls::delete_acls),
         ApiKey::DescribeClientQuotas => call.on(broker, client_quotas::describe_client_quotas),
         ApiKey::AlterClientQuotas => {
             call.change(operator(), broker, client_quotas::alter_client_quotas)
         }
-        ApiKey::DescribeUserScramCredentials => {
-            call.on(broker, scram_credentials::describe_user_scram_credentials)
-        }
+        ApiKey::DescribeUserScramCredentials => call.list(
+            broker,
+            scram_credentials::describe_user_scram_credentials,
+            |it| it.results.len(),
+        ),
         ApiKey::AlterUserScramCredentials => call.change(
             operator(),
             broker,
@@ -280,7 +284,9 @@ fn dispatch(
             call.change(operator(), &session(), delegation_tokens::expire_token)
         }
         ApiKey::DescribeDelegationToken => call.on(&session(), delegation_tokens::describe_tokens),
-        ApiKey::DescribeConfigs => call.on(broker, describe_configs::describe_configs),
+        ApiKey::DescribeConfigs => call.list(broker, describe_configs::describe_configs, |it| {
+            it.results.len()
+        }),
         ApiKey::ListConfigResources => call.on(broker, config_resources::list_config_resources),
         ApiKey::AlterConfigs => call.change(operator(), broker, alter_configs::alter_configs),
         ApiKey::IncrementalAlterConfigs => {

@@ -7,6 +7,7 @@
 
 pub mod admin;
 mod authorization;
+mod bulk;
 pub(crate) mod changes;
 pub(crate) mod configs;
 pub(crate) mod context;

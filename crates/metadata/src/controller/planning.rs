@@ -157,9 +157,9 @@ pub(crate) fn validate_topic(
     planned: &[String],
     topic: &TopicToCreate,
 ) -> Result<TopicCreated, Refusal> {
-    let key = names::collision_key(&topic.name);
-    let mut others = image.topics.keys().chain(planned);
-    if let Some(other) = others.find(|other| names::collision_key(other) == key) {
+    let earlier = || planned.iter().find(|it| names::collide(it, &topic.name));
+    if let Some(other) = names::colliding(&image.topics, &topic.name).or_else(|| earlier().cloned())
+    {
         return Err(Refusal::new(
             ResponseError::InvalidTopicException,
             format!(

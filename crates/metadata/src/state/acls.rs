@@ -1,7 +1,7 @@
 //! ACLs, with Kafka's terms and the authorization rules of its StandardAuthorizer. Pure.
 //!
 //! ACLs are indexed by resource name and then by principal, so a decision takes about as long with
-//! 10,000 ACLs as with 10.
+//! 10,000 ACLs as with 10. A second index finds the resources of a principal.
 
 mod filter;
 mod hosts;
@@ -11,7 +11,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use imbl::{HashMap, OrdMap};
+use imbl::{HashMap, OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::filter::{Filter, PatternFilter};
@@ -122,6 +122,13 @@ pub struct Acl {
     pub operation: Operation,
     /// Whether the ACL allows or denies. A denial takes precedence.
     pub permission: Permission,
+}
+
+impl Acl {
+    fn principal_key(&self) -> (String, ResourceType, PatternType, String) {
+        let (principal, name) = (self.principal.clone(), self.name.clone());
+        (principal, self.resource_type, self.pattern, name)
+    }
 }
 
 /// An ACL without its resource pattern and principal.
@@ -235,6 +242,35 @@ impl fmt::Display for Found<'_> {
     }
 }
 
+/// A resource pattern and its ACLs.
+#[derive(Clone, Copy)]
+struct Resource<'a> {
+    resource_type: ResourceType,
+    pattern: PatternType,
+    name: &'a str,
+    entries: &'a Entries,
+}
+
+impl<'a> Resource<'a> {
+    fn acls(self) -> impl Iterator<Item = Found<'a>> {
+        let principals = self.entries.keys();
+        principals.flat_map(move |principal| self.acls_of(principal))
+    }
+
+    fn acls_of(self, principal: &str) -> impl Iterator<Item = Found<'a>> + use<'a> {
+        let own = self.entries.get_key_value(principal).into_iter();
+        own.flat_map(move |(principal, rules)| {
+            rules.iter().map(move |entry| Found {
+                resource_type: self.resource_type,
+                pattern: self.pattern,
+                name: self.name,
+                principal,
+                entry,
+            })
+        })
+    }
+}
+
 /// The result of an authorization check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AclDecision<'a> {
@@ -252,6 +288,8 @@ pub enum AclDecision<'a> {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Acls {
     by_type: OrdMap<(ResourceType, PatternType), Names>,
+    /// Each principal with each resource pattern for which it has an ACL.
+    by_principal: OrdSet<(String, ResourceType, PatternType, String)>,
     count: usize,
 }
 
@@ -269,6 +307,7 @@ impl Acls {
 
     /// Adds an ACL unless it already exists.
     pub fn insert(&mut self, acl: Acl) {
+        self.by_principal.insert(acl.principal_key());
         let names = self.by_type.entry((acl.resource_type, acl.pattern));
         let Names { entries, lengths } = names.or_default();
         if !entries.contains_key(&acl.name) {
@@ -303,6 +342,7 @@ impl Acls {
         self.count -= usize::from(of_principal.remove(&entry));
         if of_principal.is_empty() {
             entries.remove(&acl.principal);
+            self.by_principal.remove(&acl.principal_key());
         }
         if entries.is_empty() {
             names.entries.remove(&acl.name);
@@ -317,23 +357,49 @@ impl Acls {
 
     /// Iterates over all ACLs in order.
     pub fn iter(&self) -> impl Iterator<Item = Acl> {
-        let mut all = Vec::with_capacity(self.count);
-        for ((of, pattern), names) in &self.by_type {
-            for (name, entries) in &names.entries {
-                for (principal, rules) in entries.iter() {
-                    let found = |entry| Found {
-                        resource_type: *of,
-                        pattern: *pattern,
-                        name,
-                        principal,
-                        entry,
-                    };
-                    all.extend(rules.iter().map(|entry| found(entry).to_acl()));
-                }
-            }
-        }
+        let all = self.resources().flat_map(Resource::acls);
+        let mut all: Vec<Acl> = all.map(Found::to_acl).collect();
         all.sort_unstable();
         all.into_iter()
+    }
+
+    fn resources(&self) -> impl Iterator<Item = Resource<'_>> {
+        self.by_type.iter().flat_map(|((of, pattern), names)| {
+            names.entries.iter().map(|(name, entries)| Resource {
+                resource_type: *of,
+                pattern: *pattern,
+                name,
+                entries,
+            })
+        })
+    }
+
+    fn resource(&self, of: ResourceType, pattern: PatternType, name: &str) -> Option<Resource<'_>> {
+        let (name, entries) = self.by_type.get(&(of, pattern))?.get(name)?;
+        Some(Resource {
+            resource_type: of,
+            pattern,
+            name,
+            entries,
+        })
+    }
+
+    /// The ACLs of one principal for one type of resource.
+    fn of_principal<'a>(
+        &'a self,
+        principal: &'a str,
+        of: ResourceType,
+    ) -> impl Iterator<Item = Found<'a>> {
+        let first = (
+            principal.to_owned(),
+            of,
+            PatternType::Literal,
+            String::new(),
+        );
+        let keys = self.by_principal.range(first..);
+        keys.take_while(move |key| key.0 == principal && key.1 == of)
+            .filter_map(move |(.., pattern, name)| self.resource(of, *pattern, name))
+            .flat_map(move |resource| resource.acls_of(principal))
     }
 
     /// Returns the resource patterns that match a resource, with their ACLs.
@@ -400,17 +466,12 @@ impl Acls {
         operation: Operation,
         of: ResourceType,
     ) -> bool {
-        let is_denied = |entries: &Arc<Entries>| {
-            let mut rules = subject
-                .names(roles)
-                .filter_map(|it| entries.get(it))
-                .flatten();
-            rules.any(|it| {
-                it.permission == Permission::Deny && it.applies_to(subject.host, operation)
-            })
+        let is_denied = |it: Found<'_>| {
+            it.entry.permission == Permission::Deny && it.entry.applies_to(subject.host, operation)
         };
-        let patterns = [PatternType::Literal, PatternType::Prefixed].into_iter();
-        let names = patterns.filter_map(|pattern| self.by_type.get(&(of, pattern)));
+        let mut own = subject
+            .names(roles)
+            .flat_map(|it| self.of_principal(it, of));
         let wildcard = self.by_type.get(&(of, PatternType::Literal));
         let wildcard = wildcard.and_then(|names| names.get(ANY));
         let is_allowed = wildcard.is_some_and(|(_, entries)| {
@@ -420,7 +481,7 @@ impl Acls {
                 .flatten();
             rules.any(|it| it.applies_to(subject.host, operation))
         });
-        is_allowed && !names.flat_map(|it| it.entries.values()).any(is_denied)
+        is_allowed && !own.any(is_denied)
     }
 
     /// Whether the operation may be allowed on at least one resource of the type.
@@ -432,20 +493,15 @@ impl Acls {
         of: ResourceType,
     ) -> bool {
         let rules = |pattern: PatternType, permission: Permission| {
-            let names = self.by_type.get(&(of, pattern)).into_iter();
-            let names = names.flat_map(|names| &names.entries);
-            let principals = subject.names(roles);
-            names.filter_map(move |(name, entries)| {
-                let mut rules = (principals.clone())
-                    .filter_map(|it| entries.get(it))
-                    .flatten();
-                let applies = rules.any(|entry| {
-                    let operations = [operation, Operation::All];
-                    entry.permission == permission
-                        && operations.contains(&entry.operation)
-                        && hosts::covers(&entry.host, subject.host)
-                });
-                applies.then_some(&name[..])
+            let own = subject
+                .names(roles)
+                .flat_map(move |it| self.of_principal(it, of));
+            own.filter_map(move |it| {
+                let applies = it.pattern == pattern
+                    && it.entry.permission == permission
+                    && [operation, Operation::All].contains(&it.entry.operation)
+                    && hosts::covers(&it.entry.host, subject.host);
+                applies.then_some(it.name)
             })
         };
         let denied: BTreeSet<&str> = rules(PatternType::Literal, Permission::Deny).collect();

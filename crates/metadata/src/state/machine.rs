@@ -145,7 +145,7 @@ impl MetadataMachine {
                 }
             }
             Command::RemoveExpiredTokens { now_ms } => {
-                self.image().tokens.retain(|token| !token.is_over(now_ms));
+                self.image().tokens.remove_expired(now_ms);
                 Ok(())
             }
             Command::Mirror { name, id, change } => {
@@ -489,8 +489,7 @@ impl MetadataMachine {
                 Some(client) => {
                     if let Some(user) = image.clients.alter(client, alter) {
                         // A deleted user must not be able to authenticate with a token either.
-                        let owner = format!("User:{user}");
-                        image.tokens.retain(|token| token.owner != owner);
+                        image.tokens.remove_owned_by(format!("User:{user}"));
                     }
                 }
                 None => alter_in(&mut image.broker_configs, name, alter),

@@ -4,6 +4,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use drave_base::limits::TOPIC_NAME_BYTES_MAX;
+use imbl::OrdMap;
 use uuid::Uuid;
 
 /// Kafka's name of the metadata log.
@@ -48,6 +49,30 @@ pub fn topic_name_fault(name: &str) -> Option<String> {
 /// Topic names collide if their keys are equal: Kafka's metric names treat `.` and `_` alike.
 pub(crate) fn collision_key(name: &str) -> String {
     name.replace('.', "_")
+}
+
+/// Whether two names have the same [`collision_key`].
+pub(crate) fn collide(one: &str, other: &str) -> bool {
+    let key = |byte| if byte == b'.' { b'_' } else { byte };
+    one.len() == other.len() && one.bytes().map(key).eq(other.bytes().map(key))
+}
+
+/// Finds the topic whose name collides with `name`. It extends only those spellings of the name
+/// that are a prefix of an existing topic, so it visits no unrelated topics.
+pub(crate) fn colliding<T>(topics: &OrdMap<String, T>, name: &str) -> Option<String> {
+    let is_prefix = |it: &String| {
+        topics
+            .get_next(it)
+            .is_some_and(|(name, _)| name.starts_with(it))
+    };
+    let mut parts = name.split(['.', '_']);
+    let mut spellings = vec![parts.next()?.to_owned()];
+    for part in parts {
+        let extend = |start| ['.', '_'].map(|separator| format!("{start}{separator}{part}"));
+        let extended = spellings.into_iter().flat_map(extend);
+        spellings = extended.filter(is_prefix).collect();
+    }
+    spellings.into_iter().find(|it| topics.contains_key(it))
 }
 
 /// Returns the number of names, and a comma-separated list of the first 3.
@@ -103,6 +128,28 @@ mod tests {
             assert!(topic_name_fault(name).is_some(), "{name}");
         }
         assert_eq!(collision_key("a.b"), collision_key("a_b"));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn collisions_match_a_comparison_of_all_keys(
+            topics in proptest::collection::btree_set("[a._]{1,4}", 0..40),
+            name in "[a._]{1,4}",
+        ) {
+            let expected = topics.iter().find(|it| collision_key(it) == collision_key(&name));
+            proptest::prop_assert_eq!(topics.iter().find(|it| collide(it, &name)), expected);
+            let map: OrdMap<String, ()> = topics.iter().map(|it| (it.clone(), ())).collect();
+            proptest::prop_assert_eq!(colliding(&map, &name), expected.cloned());
+        }
+    }
+
+    #[test]
+    fn the_cost_of_finding_a_collision_is_constant() {
+        drave_corpus::growth::assert_constant(500, |count| {
+            let topics = (0..count).map(|it| (format!("eu.orders_{it}"), ()));
+            let topics: OrdMap<String, ()> = topics.collect();
+            move || assert_eq!(colliding(&topics, "eu_orders.new"), None)
+        });
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! A role is stored as configs, with one config per member, so that concurrent changes don't
 //! overwrite each other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::{HashMap, OrdMap};
 /// Role config: the name prefix of a tenant's topics, groups and transactional ids.
@@ -74,6 +74,8 @@ pub struct Roles {
     configs: OrdMap<String, Configs>,
     /// Role principals by member principal.
     of_members: HashMap<String, Vec<String>>,
+    /// The names of the tenants, by their prefix.
+    by_prefix: HashMap<String, BTreeSet<String>>,
 }
 
 impl Roles {
@@ -115,6 +117,17 @@ impl Roles {
             // changes.
             roles.sort_unstable();
         }
+        if let Some(prefix) = before.get(PREFIX) {
+            let mut others = self.by_prefix.remove(prefix).unwrap_or_default();
+            others.remove(&role);
+            if !others.is_empty() {
+                self.by_prefix.insert(prefix.clone(), others);
+            }
+        }
+        if let Some(prefix) = now.get(PREFIX) {
+            let tenants = self.by_prefix.entry(prefix.clone()).or_default();
+            tenants.insert(role.clone());
+        }
         if !now.is_empty() {
             self.configs.insert(role, now);
         }
@@ -128,12 +141,17 @@ impl Roles {
         added: usize,
         existing: impl Fn(&str) -> usize,
     ) -> Option<(&str, usize, usize)> {
-        self.configs.iter().find_map(|(name, configs)| {
-            let prefix = configs.get(PREFIX).filter(|it| topic.starts_with(&***it))?;
-            let most: usize = configs.get(PARTITIONS_MAX)?.parse().ok()?;
+        let prefixes = (0..=topic.len()).filter_map(|length| topic.get(..length));
+        let tenants = prefixes.flat_map(|prefix| {
+            let names = self.by_prefix.get(prefix).into_iter().flatten();
+            names.map(move |name| (name, prefix))
+        });
+        let full = tenants.filter_map(|(name, prefix)| {
+            let most: usize = self.configs.get(name)?.get(PARTITIONS_MAX)?.parse().ok()?;
             let existing = existing(prefix);
             (existing + added > most).then_some((&name[..], existing, most))
-        })
+        });
+        full.min()
     }
 }
 
@@ -163,6 +181,24 @@ mod tests {
         configs
             .map(|(key, value)| (key.into(), value.into()))
             .into()
+    }
+
+    #[test]
+    fn the_cost_of_finding_the_tenant_of_a_topic_is_constant() {
+        drave_corpus::growth::assert_constant(500, |count| {
+            let mut roles = Roles::default();
+            for number in 0..count {
+                roles.alter(number.to_string(), |configs| *configs = tenant("1"));
+                let prefix = format!("{number}.");
+                roles.alter(number.to_string(), |it| {
+                    drop(it.insert(PREFIX.into(), prefix))
+                });
+            }
+            move || {
+                assert_eq!(roles.full_tenant("7.orders", 2, |_| 0), Some(("7", 0, 1)));
+                assert_eq!(roles.full_tenant("acme.orders", 2, |_| 0), None);
+            }
+        });
     }
 
     #[test]

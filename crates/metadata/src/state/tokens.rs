@@ -8,8 +8,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use aws_lc_rs::constant_time;
-use imbl::OrdMap;
+use aws_lc_rs::digest::{SHA256, digest};
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 /// Length of a token's secret, the same as that of Kafka's HMAC-SHA-512.
@@ -63,68 +63,127 @@ impl Token {
     }
 }
 
-/// All tokens of the cluster, by id.
+/// A property by which tokens are looked up.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    /// The first variant, so that the index begins with the earliest expiry time.
+    Expiry(i64),
+    Owner(String),
+    Requester(String),
+    /// The time of a lookup by digest reveals nothing about the secrets.
+    SecretDigest(Vec<u8>),
+}
+
+impl Key {
+    fn of_secret(secret: &[u8]) -> Key {
+        Key::SecretDigest(digest(&SHA256, secret).as_ref().to_vec())
+    }
+
+    fn all_of(token: &Token) -> [Key; 4] {
+        [
+            Key::Expiry(token.expires_at_ms),
+            Key::Owner(token.owner.clone()),
+            Key::Requester(token.requester.clone()),
+            Key::of_secret(&token.secret.0),
+        ]
+    }
+}
+
+/// All tokens of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Tokens(OrdMap<String, Arc<Token>>);
+pub struct Tokens {
+    by_id: OrdMap<String, Arc<Token>>,
+    /// Each key of each token, with the token's id.
+    index: OrdSet<(Key, String)>,
+}
 
 impl Tokens {
     /// Number of tokens, including expired ones that are not removed yet.
     #[expect(clippy::len_without_is_empty, reason = "callers need only the count")]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.by_id.len()
     }
 
     /// Iterates over the tokens in order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = &Token> {
-        self.0.values().map(Arc::as_ref)
+        self.by_id.values().map(Arc::as_ref)
     }
 
     /// Finds a token by its id, even if it has expired.
     pub fn get(&self, id: &str) -> Option<&Token> {
-        self.0.get(id).map(Arc::as_ref)
+        self.by_id.get(id).map(Arc::as_ref)
     }
 
-    /// Finds a token by its secret. Each comparison takes constant time.
+    /// Finds a token by its secret.
     pub fn by_secret(&self, secret: &[u8]) -> Option<&Token> {
-        self.iter()
-            .find(|it| constant_time::verify_slices_are_equal(&it.secret.0, secret).is_ok())
+        self.get(self.ids_with(Key::of_secret(secret)).next()?)
+    }
+
+    /// Number of tokens that a principal has requested.
+    pub fn count_requested_by(&self, principal: &str) -> usize {
+        self.ids_with(Key::Requester(principal.to_owned())).count()
+    }
+
+    /// The ids of the tokens that have expired.
+    pub fn expired(&self, now_ms: i64) -> impl Iterator<Item = &String> {
+        let expired = self.index.range(..(Key::Expiry(now_ms), String::new()));
+        expired.map(|(_, id)| id)
+    }
+
+    fn ids_with(&self, key: Key) -> impl Iterator<Item = &String> {
+        let rest = self.index.range((key.clone(), String::new())..);
+        rest.take_while(move |it| it.0 == key).map(|(_, id)| id)
     }
 
     /// Adds a token, replacing any token with the same id.
     pub fn insert(&mut self, token: Token) {
-        self.0.insert(token.id.clone(), Arc::new(token));
+        self.remove(&token.id);
+        for key in Key::all_of(&token) {
+            self.index.insert((key, token.id.clone()));
+        }
+        self.by_id.insert(token.id.clone(), Arc::new(token));
+    }
+
+    fn remove(&mut self, id: &str) -> Option<Arc<Token>> {
+        let token = self.by_id.remove(id)?;
+        for key in Key::all_of(&token) {
+            self.index.remove(&(key, token.id.clone()));
+        }
+        Some(token)
     }
 
     /// Sets a token's expiry time, or removes the token if the time is `None`. Returns `false` if
     /// the token does not exist.
     pub(crate) fn set_end(&mut self, id: &str, expires_at_ms: Option<i64>) -> bool {
-        match expires_at_ms {
-            None => self.0.remove(id).is_some(),
-            Some(expires_at_ms) => {
-                let token = self.0.get_mut(id).map(Arc::make_mut);
-                let is_known = token.is_some();
-                if let Some(token) = token {
-                    token.expires_at_ms = expires_at_ms.min(token.expires_at_ms_max);
-                }
-                is_known
-            }
+        let Some(token) = self.remove(id) else {
+            return false;
+        };
+        if let Some(expires_at_ms) = expires_at_ms {
+            let mut token = Arc::unwrap_or_clone(token);
+            token.expires_at_ms = expires_at_ms.min(token.expires_at_ms_max);
+            self.insert(token);
+        }
+        true
+    }
+
+    pub(crate) fn remove_expired(&mut self, now_ms: i64) {
+        for id in Vec::from_iter(self.expired(now_ms).cloned()) {
+            self.remove(&id);
         }
     }
 
-    /// Removes the tokens for which `is_kept` returns false.
-    pub fn retain(&mut self, is_kept: impl Fn(&Token) -> bool) {
-        let gone = self.iter().filter(|token| !is_kept(token));
-        let gone: Vec<String> = gone.map(|token| token.id.clone()).collect();
-        for id in gone {
-            self.0.remove(&id);
+    pub(crate) fn remove_owned_by(&mut self, principal: String) {
+        for id in Vec::from_iter(self.ids_with(Key::Owner(principal)).cloned()) {
+            self.remove(&id);
         }
     }
 }
 
 impl FromIterator<Token> for Tokens {
     fn from_iter<I: IntoIterator<Item = Token>>(all: I) -> Tokens {
-        let all = all.into_iter();
-        Tokens(all.map(|it| (it.id.clone(), Arc::new(it))).collect())
+        let mut tokens = Tokens::default();
+        all.into_iter().for_each(|token| tokens.insert(token));
+        tokens
     }
 }
 
@@ -152,9 +211,10 @@ pub(crate) mod tests {
         assert!(!token("a").is_over(10) && token("a").is_over(11));
         assert!(tokens.set_end("a", Some(99)) && !tokens.set_end("c", Some(99)));
         assert_eq!(tokens.get("a").unwrap().expires_at_ms, 20);
-        tokens.retain(|it| !it.is_over(11));
+        assert_eq!(tokens.expired(10).count(), 0);
+        tokens.remove_expired(11);
         assert!(tokens.get("a").is_some() && tokens.get("b").is_none());
-        assert!(tokens.set_end("a", None) && tokens.len() == 0);
+        assert!(tokens.set_end("a", None) && tokens == Tokens::default());
     }
 
     #[test]
@@ -171,5 +231,26 @@ pub(crate) mod tests {
             !format!("{token:?}").contains('8'),
             "secrets stay out of logs"
         );
+    }
+
+    #[test]
+    fn the_cost_of_an_operation_on_one_token_is_constant() {
+        let numbered = |number: usize| Token {
+            owner: format!("User:{number}"),
+            requester: format!("User:{number}"),
+            secret: Secret(number.to_be_bytes().into()),
+            ..token(&number.to_string())
+        };
+        drave_corpus::growth::assert_constant(500, |count| {
+            let mut tokens: Tokens = (0..count).map(numbered).collect();
+            move || {
+                tokens.insert(numbered(99));
+                assert_eq!(tokens.by_secret(&99_usize.to_be_bytes()).unwrap().id, "99");
+                assert_eq!(tokens.count_requested_by("User:99"), 1);
+                tokens.remove_expired(10);
+                tokens.remove_owned_by("User:99".to_owned());
+                assert_eq!(tokens.len(), count - 1);
+            }
+        });
     }
 }

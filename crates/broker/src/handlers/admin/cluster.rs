@@ -181,11 +181,12 @@ pub(crate) async fn describe_log_dirs(
     });
     let me = broker.raft.replica();
     let mut groups: Vec<(String, i32, GroupId)> = Vec::new();
-    for topic in image.all_topics() {
-        let listed = match requested.as_ref().map(|topics| topics.get(&topic.name)) {
-            Some(None) => continue,
-            listed => listed.flatten(),
-        };
+    let topics: Vec<_> = match &requested {
+        Some(named) => named.keys().filter_map(|name| image.topic(name)).collect(),
+        None => image.all_topics().collect(),
+    };
+    for topic in topics {
+        let listed = requested.as_ref().and_then(|named| named.get(&topic.name));
         for (index, placement) in topic.partitions.iter().enumerate() {
             let is_requested = listed.is_none_or(|listed| listed.contains(&(index as i32)));
             if is_requested && placement.replica_on(me).is_some() {

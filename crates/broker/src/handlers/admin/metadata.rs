@@ -35,6 +35,7 @@ use uuid::Uuid;
 use super::topics::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
 use crate::broker::Broker;
 use crate::handlers::authorization::may_create;
+use crate::handlers::bulk;
 use crate::handlers::changes::Operator;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
@@ -131,14 +132,14 @@ pub(crate) async fn metadata(
     broker: Arc<Broker>,
     operator: Operator,
     context: Context,
-    request: MetadataRequest,
+    mut request: MetadataRequest,
 ) -> Result<MetadataResponse, CloseConnection> {
     // An empty list means all topics in version 0, and no topics in later versions.
     let all = match &request.topics {
         None => true,
         Some(topics) => topics.is_empty() && context.version == 0,
     };
-    let topics = distinct_by(request.topics.unwrap_or_default(), |topic| {
+    let topics = distinct_by(request.topics.take().unwrap_or_default(), |topic| {
         (topic.name.clone(), topic.topic_id)
     });
     let requested: Vec<RequestedTopic> = (topics.into_iter())
@@ -147,9 +148,8 @@ pub(crate) async fn metadata(
             _ => RequestedTopic::Id(topic.topic_id),
         })
         .collect();
-    let is_own_client = (request.unknown_tagged_fields).contains_key(&starting_broker::TAG);
     if !broker.metadata.has_caught_up() {
-        if is_own_client {
+        if is_own_client(&request) {
             return Ok(not_caught_up(context.version, requested));
         }
         wait_caught_up(&broker).await?;
@@ -177,17 +177,37 @@ pub(crate) async fn metadata(
             refused = create(&broker, &operator, &context, &missing).await;
         }
     }
+    let (partitions, requested) = (broker.partitions.clone(), (!all).then_some(requested));
+    let count = (requested.as_ref()).map_or_else(|| broker.metadata.image().topics.len(), Vec::len);
+    let describe = move || describe_metadata(&broker, &context, &request, requested, &refused);
+    bulk::run(&partitions, count, describe).await?
+}
+
+fn is_own_client(request: &MetadataRequest) -> bool {
+    (request.unknown_tagged_fields).contains_key(&starting_broker::TAG)
+}
+
+/// Describes the `requested` topics, or all topics. `refused` has the error codes of the topics that
+/// could not be created.
+fn describe_metadata(
+    broker: &Broker,
+    context: &Context,
+    request: &MetadataRequest,
+    requested: Option<Vec<RequestedTopic>>,
+    refused: &BTreeMap<String, i16>,
+) -> Result<MetadataResponse, CloseConnection> {
+    let all = requested.is_none();
     let view = broker.metadata.view();
     let operations = request.include_topic_authorized_operations;
     let describe = |topic: &Topic| {
-        let described = describe_topic(&view, &context, topic, operations);
+        let described = describe_topic(&view, context, topic, operations);
         if !all {
             let partitions = topic.partitions.iter().zip(&described.partitions);
             for (placement, _) in partitions.filter(|(_, it)| it.leader_id.0 < 0) {
                 broker.raft.need_leader(GroupId(placement.group));
             }
         }
-        described.with_is_internal(is_internal(&broker, topic))
+        described.with_is_internal(is_internal(broker, topic))
     };
     let topics: Vec<MetadataResponseTopic> = if all {
         // Authorization would drop the other topics. Filtering first makes the cost proportional to
@@ -199,13 +219,13 @@ pub(crate) async fn metadata(
             .map(|topic| describe(topic))
             .collect()
     } else {
-        (requested.into_iter())
+        (requested.into_iter().flatten())
             .map(|requested| match requested {
                 RequestedTopic::Name(name) => match view.image.topic(&name) {
                     Some(topic) => describe(topic),
                     None => {
                         let code = refused.get(name.as_str()).copied();
-                        let code = code.unwrap_or_else(|| missing(&broker, &name));
+                        let code = code.unwrap_or_else(|| missing(broker, &name));
                         MetadataResponseTopic::default()
                             .with_error_code(code)
                             .with_name(Some(name))
@@ -225,8 +245,8 @@ pub(crate) async fn metadata(
             })
             .collect()
     };
-    if !is_own_client && !broker.metadata.is_current() {
-        redirect_if_stale(&broker, &context, &topics)?;
+    if !is_own_client(request) && !broker.metadata.is_current() {
+        redirect_if_stale(broker, context, &topics)?;
     }
     let brokers = view.brokers();
     let brokers = brokers.filter_map(|it| describe_broker(it, &context.listener));
@@ -235,7 +255,7 @@ pub(crate) async fn metadata(
         .with_cluster_id(Some(StrBytes::from_string(kafka_uuid(
             view.image.cluster_id,
         ))))
-        .with_controller_id(controller(&view, &context, broker.config.node_id))
+        .with_controller_id(controller(&view, context, broker.config.node_id))
         .with_topics(topics);
     if request.include_cluster_authorized_operations && (8..=10).contains(&context.version) {
         response.cluster_authorized_operations = CLUSTER_OPERATIONS;
@@ -401,19 +421,6 @@ pub(crate) async fn describe_topic_partitions(
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let view = broker.metadata.view();
-    let mut names: Vec<String> = if request.topics.is_empty() {
-        (view.image.all_topics())
-            .map(|topic| topic.name.clone())
-            .collect()
-    } else {
-        request
-            .topics
-            .iter()
-            .map(|topic| topic.name.to_string())
-            .collect()
-    };
-    names.sort();
-    names.dedup();
     let (first_name, first_partition) = match &request.cursor {
         Some(cursor) => (
             cursor.topic_name.to_string(),
@@ -425,6 +432,19 @@ pub(crate) async fn describe_topic_partitions(
         limit if limit > 0 => limit.min(DESCRIBE_PARTITIONS_MAX) as usize,
         _ => DESCRIBE_PARTITIONS_MAX as usize,
     };
+    let mut names: Vec<String> = if request.topics.is_empty() {
+        // Each topic after the first adds a partition to the page, and one more is the cursor.
+        let page = view.image.topics.range(first_name.clone()..).take(left + 2);
+        let page = page
+            .map(|(_, topic)| topic)
+            .chain(&view.image.offsets_topic);
+        page.map(|topic| topic.name.clone()).collect()
+    } else {
+        let topics = request.topics.iter();
+        topics.map(|topic| topic.name.to_string()).collect()
+    };
+    names.sort();
+    names.dedup();
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in names.into_iter().filter(|name| *name >= first_name) {
         let wire_name = TopicName(StrBytes::from_string(name.clone()));

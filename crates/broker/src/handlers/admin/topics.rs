@@ -66,6 +66,7 @@ pub(crate) async fn create_topics(
     // After a timeout, config validation rejects the topics that need a higher feature level.
     drop(broker.metadata.wait_for_level(configs, deadline).await);
     let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.clone()));
+    let mut reported = BTreeSet::new();
     let mut wanted = Vec::new();
     let mut access = None;
     // Results are in request order. A duplicate name gets a single result.
@@ -73,7 +74,7 @@ pub(crate) async fn create_topics(
     for topic in request.topics {
         let name = topic.name.clone();
         if duplicates.contains(&name) {
-            if !results.iter().any(|(seen, _)| *seen == name) {
+            if reported.insert(name.clone()) {
                 let message = "Duplicate topic name.";
                 results.push((
                     name,
@@ -426,12 +427,13 @@ pub(crate) async fn create_partitions(
     let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.clone()));
     let mut results: Vec<CreatePartitionsTopicResult> = Vec::with_capacity(request.topics.len());
     let mut grown = Vec::new();
+    let mut reported = BTreeSet::new();
     for topic in request.topics {
         let result = CreatePartitionsTopicResult::default().with_name(topic.name.clone());
         let name = topic.name.to_string();
         let outcome = if !duplicates.contains(&topic.name) {
             add_partitions(&broker, &context, topic, request.validate_only, timeout).await
-        } else if results.iter().any(|seen| seen.name == topic.name) {
+        } else if !reported.insert(topic.name) {
             continue;
         } else {
             Err(Refusal::new(

@@ -31,7 +31,7 @@ const CLUSTER_DENIED: i16 = ResponseError::ClusterAuthorizationFailed.code();
 const TRANSACTION_DENIED: i16 = ResponseError::TransactionalIdAuthorizationFailed.code();
 
 /// Amends or filters a handler's response.
-type Completion<Response> = Box<dyn FnOnce(&mut Response) + Send>;
+pub(super) type Completion<Response> = Box<dyn FnOnce(&mut Response) + Send>;
 
 /// The result of authorizing a request.
 pub(crate) enum Verdict<Response> {

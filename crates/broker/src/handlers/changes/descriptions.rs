@@ -20,7 +20,7 @@ use super::{Described, Mutating};
 use crate::handlers::configs::operations::{DELETE, SET};
 use crate::handlers::configs::resources::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 use crate::handlers::configs::{mirrors, remote};
-use crate::handlers::security::acls::{matching, read_acl, read_filter};
+use crate::handlers::security::acls::{read_acl, read_filter};
 use crate::handlers::security::client_quotas::read_entity;
 
 /// The maximum number of list entries in an audit event.
@@ -158,7 +158,7 @@ changing! {
     },
     DeleteAclsRequest true => |req, image| {
         let filters = req.filters.iter().map(|filter| {
-            let found = read_filter(filter).map(|filter| matching(image, &filter));
+            let found = read_filter(filter).map(|filter| image.acls.matching(&filter));
             let found = found.unwrap_or_default().into_iter();
             change("ACL", filter.principal_filter.as_deref().unwrap_or("*"), ON_CLUSTER)
                 .from(list(found.map(|acl| acl_text(&acl))))

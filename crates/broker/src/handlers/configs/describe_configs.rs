@@ -8,6 +8,7 @@ use drave_base::log_levels;
 use drave_config::dynamic::split;
 use drave_config::{SETTINGS, ValueType, listeners};
 use drave_groups::assigned::assignors::ASSIGNORS;
+use drave_kafka_server::CloseConnection;
 use drave_metadata::controller::placement;
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::group_configs::{self, GROUP_CONFIGS, GroupConfig, GroupDefault};
@@ -30,6 +31,7 @@ use super::resources::{
     BROKER, BROKER_LOGGER, GROUP, TOPIC, check_this_broker, invalid_request, without_configs,
 };
 use crate::broker::Broker;
+use crate::handlers::bulk;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 use crate::handlers::lookup::{missing_topic, not_hosted};
@@ -50,40 +52,50 @@ pub(crate) async fn describe_configs(
     broker: Arc<Broker>,
     context: Context,
     request: DescribeConfigsRequest,
-) -> DescribeConfigsResponse {
-    let image = broker.metadata.image();
-    let describer = Describer {
-        broker: &broker,
-        image: &image,
-        synonyms: request.include_synonyms,
-        documentation: request.include_documentation,
-    };
+) -> Result<DescribeConfigsResponse, CloseConnection> {
     let resources = distinct_by(request.resources, |resource| {
         (resource.resource_type, resource.resource_name.clone())
     });
-    let mut results = Vec::with_capacity(resources.len());
+    let mut messages = Vec::with_capacity(resources.len());
     for resource in &resources {
-        let result = DescribeConfigsResult::default().with_error_message(None);
-        let described = match resource.resource_type {
-            MIRROR => (super::mirrors::query(&broker, &context, resource).await)
-                .map(|json| result.with_unknown_tagged_field(RESOURCE_MESSAGE, json)),
-            REMOTE => (super::remote::query(&broker, &context, &resource.unknown_tagged_fields)
-                .await)
-                .map(|json| result.with_unknown_tagged_field(RESOURCE_MESSAGE, json)),
-            _ => (describer.describe(resource)).map(|configs| result.with_configs(configs)),
-        };
-        let result = described.unwrap_or_else(|refusal| {
-            DescribeConfigsResult::default()
-                .with_error_code(refusal.code)
-                .with_error_message(nullable_text(refusal.message))
+        let tags = &resource.unknown_tagged_fields;
+        messages.push(match resource.resource_type {
+            MIRROR => Some(super::mirrors::query(&broker, &context, resource).await),
+            REMOTE => Some(super::remote::query(&broker, &context, tags).await),
+            _ => None,
         });
-        results.push(
-            result
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name.clone()),
-        );
     }
-    DescribeConfigsResponse::default().with_results(results)
+    let partitions = broker.partitions.clone();
+    bulk::run(&partitions, resources.len(), move || {
+        let describer = Describer {
+            broker: &broker,
+            image: &broker.metadata.image(),
+            synonyms: request.include_synonyms,
+            documentation: request.include_documentation,
+        };
+        let results = resources
+            .into_iter()
+            .zip(messages)
+            .map(|(resource, message)| {
+                let result = DescribeConfigsResult::default().with_error_message(None);
+                let described = match message {
+                    Some(json) => {
+                        json.map(|it| result.with_unknown_tagged_field(RESOURCE_MESSAGE, it))
+                    }
+                    None => (describer.describe(&resource)).map(|it| result.with_configs(it)),
+                };
+                let result = described.unwrap_or_else(|refusal| {
+                    DescribeConfigsResult::default()
+                        .with_error_code(refusal.code)
+                        .with_error_message(nullable_text(refusal.message))
+                });
+                result
+                    .with_resource_type(resource.resource_type)
+                    .with_resource_name(resource.resource_name)
+            });
+        DescribeConfigsResponse::default().with_results(results.collect())
+    })
+    .await
 }
 
 /// A broker config that only a restart can change.

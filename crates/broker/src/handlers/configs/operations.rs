@@ -1,5 +1,7 @@
 //! Computes and validates the result of an operation on one config or log level.
 
+use std::collections::BTreeSet;
+
 use drave_base::log_levels;
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::group_configs::{self, Bounds};
@@ -131,19 +133,18 @@ pub(super) fn change(
 
 /// Appends items to a list, or subtracts them.
 fn merge_list(current: &str, words: &str, add: bool) -> String {
-    let split = |list: &str| -> Vec<String> {
-        list.split(',')
-            .map(|w| w.trim().to_owned())
-            .filter(|w| !w.is_empty())
-            .collect()
+    let split = |list| {
+        str::split(list, ',')
+            .map(str::trim)
+            .filter(|it| !it.is_empty())
     };
-    let mut list = split(current);
-    for word in split(words) {
-        match add {
-            true if !list.contains(&word) => list.push(word),
-            true => {}
-            false => list.retain(|known| *known != word),
-        }
+    let mut list: Vec<&str> = split(current).collect();
+    if add {
+        let mut known: BTreeSet<&str> = split(current).collect();
+        list.extend(split(words).filter(|word| known.insert(word)));
+    } else {
+        let removed: BTreeSet<&str> = split(words).collect();
+        list.retain(|word| !removed.contains(word));
     }
     list.join(",")
 }
@@ -197,5 +198,16 @@ mod tests {
         assert_eq!(merge_list("a,b", "c,a", true), "a,b,c");
         assert_eq!(merge_list("a, b", "b", false), "a");
         assert_eq!(merge_list("", "x", true), "x");
+    }
+
+    #[test]
+    fn the_cost_of_changing_a_list_is_linear() {
+        drave_corpus::growth::assert_linear(500, |count| {
+            let list = Vec::from_iter((0..count).map(|index| format!("{index}:1"))).join(",");
+            move || {
+                assert_eq!(merge_list(&list, &list, true), list);
+                assert_eq!(merge_list(&list, &list, false), "");
+            }
+        });
     }
 }

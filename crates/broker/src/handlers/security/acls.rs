@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use drave_base::limits::ACLS_MAX;
 use drave_config::AuthorizerMode;
+use drave_kafka_server::CloseConnection;
 use drave_metadata::state::acls::{
     Acl, AddressRange, CLUSTER, Filter, Operation, PatternFilter, PatternType, Permission,
     ResourceType,
 };
 use drave_metadata::state::command::{Command, Refusal};
 use drave_metadata::state::feature_level::ACLS;
-use drave_metadata::state::image::Image;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -31,6 +31,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use crate::broker::Broker;
+use crate::handlers::bulk;
 use crate::handlers::configs::resources::invalid_request;
 use crate::handlers::context::Context;
 use crate::handlers::outcome::{done_or_refusal, nullable_text};
@@ -66,7 +67,7 @@ pub(crate) async fn describe_acls(
     broker: Arc<Broker>,
     _context: Context,
     request: DescribeAclsRequest,
-) -> DescribeAclsResponse {
+) -> Result<DescribeAclsResponse, CloseConnection> {
     let filter = DeleteAclsFilter::default()
         .with_resource_type_filter(request.resource_type_filter)
         .with_resource_name_filter(request.resource_name_filter)
@@ -75,14 +76,23 @@ pub(crate) async fn describe_acls(
         .with_host_filter(request.host_filter)
         .with_operation(request.operation)
         .with_permission_type(request.permission_type);
-    let found = match catch_up(&broker).await.and_then(|()| read_filter(&filter)) {
-        Ok(filter) => matching(&broker.metadata.image(), &filter),
+    let filter = match catch_up(&broker).await.and_then(|()| read_filter(&filter)) {
+        Ok(filter) => filter,
         Err(refusal) => {
-            return DescribeAclsResponse::default()
+            return Ok(DescribeAclsResponse::default()
                 .with_error_code(refusal.code)
-                .with_error_message(nullable_text(refusal.message));
+                .with_error_message(nullable_text(refusal.message)));
         }
     };
+    let acls = broker.metadata.image().acls.clone();
+    let count = acls.len();
+    bulk::run(&broker.partitions, count, move || {
+        described(acls.matching(&filter))
+    })
+    .await
+}
+
+fn described(found: Vec<Acl>) -> DescribeAclsResponse {
     let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
     for acl in found {
         let described = AclDescription::default()
@@ -103,14 +113,6 @@ pub(crate) async fn describe_acls(
     DescribeAclsResponse::default()
         .with_error_message(None)
         .with_resources(resources.collect())
-}
-
-pub(crate) fn matching(image: &Image, filter: &Filter) -> Vec<Acl> {
-    image
-        .acls
-        .iter()
-        .filter(|acl| filter.matches(acl))
-        .collect()
 }
 
 pub(crate) async fn create_acls(
@@ -156,15 +158,17 @@ pub(crate) async fn delete_acls(
     broker: Arc<Broker>,
     _context: Context,
     request: DeleteAclsRequest,
-) -> DeleteAclsResponse {
+) -> Result<DeleteAclsResponse, CloseConnection> {
     let checked = catch_up(&broker).await;
-    let filters = request.filters.iter();
-    let found: Vec<Result<Vec<Acl>, Refusal>> = filters
-        .map(|filter| {
-            let filter = checked.clone().and_then(|()| read_filter(filter))?;
-            Ok(matching(&broker.metadata.image(), &filter))
-        })
-        .collect();
+    let acls = broker.metadata.image().acls.clone();
+    let visited_max = acls.len().saturating_mul(request.filters.len());
+    let find = move || {
+        let filters = request.filters.iter();
+        let filters = filters.map(|filter| checked.clone().and_then(|()| read_filter(filter)));
+        filters.map(|filter| Ok(acls.matching(&filter?))).collect()
+    };
+    let found: Vec<Result<Vec<Acl>, Refusal>> =
+        bulk::run(&broker.partitions, visited_max, find).await?;
     let remove: Vec<Acl> = found.iter().flatten().flatten().cloned().collect();
     let outcome = if remove.is_empty() {
         Ok(())
@@ -187,7 +191,7 @@ pub(crate) async fn delete_acls(
                 .with_error_message(nullable_text(refusal.message)),
         }
     });
-    DeleteAclsResponse::default().with_filter_results(results.collect())
+    Ok(DeleteAclsResponse::default().with_filter_results(results.collect()))
 }
 
 fn deleted(acl: Acl) -> DeleteAclsMatchingAcl {

@@ -142,9 +142,12 @@ pub(crate) async fn describe_client_quotas(
         }
     };
     let image = broker.metadata.image();
-    let matching = image.clients.quotas.iter();
-    let matching = matching.filter(|(entity, _)| filter.matches(entity));
-    let entries = matching.map(|(entity, quotas)| {
+    let all = &image.clients.quotas;
+    let matching: Vec<_> = match filter.only_entity() {
+        Some(entity) => all.get_key_value(&entity).into_iter().collect(),
+        None => all.iter().filter(|(it, _)| filter.matches(it)).collect(),
+    };
+    let entries = matching.into_iter().map(|(entity, quotas)| {
         let values = quotas.iter().map(|(name, value)| {
             described::ValueData::default()
                 .with_key(StrBytes::from_static_str(name))
@@ -196,6 +199,15 @@ impl Filter {
             by_type,
             strict: request.strict,
         })
+    }
+
+    /// Returns the entity if the filter can match no other.
+    fn only_entity(&self) -> Option<Entity> {
+        let parts = self.by_type.iter().map(|(kind, wanted)| match wanted {
+            Match::Exactly(name) => Some((kind.clone(), name.clone())),
+            Match::Anything => None,
+        });
+        parts.collect::<Option<Entity>>().filter(|_| self.strict)
     }
 
     fn matches(&self, entity: &Entity) -> bool {

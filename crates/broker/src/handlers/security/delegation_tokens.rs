@@ -197,8 +197,7 @@ fn renewed(broker: &Broker, now_ms: i64) -> i64 {
 }
 
 fn has_capacity(image: &Image, requester: &str) -> bool {
-    let tokens = image.tokens.iter();
-    let own = tokens.filter(|token| token.requester == requester).count();
+    let own = image.tokens.count_requested_by(requester);
     image.tokens.len() < TOKENS_MAX && own < TOKENS_PER_USER_MAX
 }
 

@@ -3,11 +3,12 @@
 //! The broker stores only the keys that verify a client's proof (RFC 5802), which are not
 //! sufficient to authenticate. The salted password in the request is neither stored nor logged.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drave_auth::accounts::ADMIN;
 use drave_auth::scram::{Credential, Mechanism};
+use drave_kafka_server::CloseConnection;
 use drave_metadata::state::clients;
 use drave_metadata::state::command::{Command, Refusal};
 use drave_metadata::state::image::Image;
@@ -26,6 +27,7 @@ use tracing::warn;
 
 use super::client_quotas::resource;
 use crate::broker::Broker;
+use crate::handlers::bulk;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::duplicates;
 use crate::handlers::groups::group_members::text;
@@ -144,20 +146,22 @@ pub(crate) async fn describe_user_scram_credentials(
     broker: Arc<Broker>,
     _context: Context,
     request: DescribeUserScramCredentialsRequest,
-) -> DescribeUserScramCredentialsResponse {
+) -> Result<DescribeUserScramCredentialsResponse, CloseConnection> {
     let image = broker.metadata.image();
-    let known: BTreeMap<String, Vec<CredentialInfo>> = (image.clients.users.iter())
-        .map(|(user, credentials)| {
-            let infos = Mechanism::ALL.iter().filter_map(|mechanism| {
-                let credential = Credential::parse(credentials.get(mechanism.name())?)?;
-                let info = CredentialInfo::default().with_mechanism(mechanism.number());
-                Some(info.with_iterations(credential.iterations as i32))
-            });
-            (user.clone(), infos.collect())
-        })
-        .collect();
     let requested = request.users.unwrap_or_default();
     let requested: Vec<String> = requested.iter().map(|user| user.name.to_string()).collect();
+    let count = match requested.len() {
+        0 => image.clients.users.len(),
+        count => count,
+    };
+    bulk::run(&broker.partitions, count, move || {
+        describe(&image, requested)
+    })
+    .await
+}
+
+fn describe(image: &Image, requested: Vec<String>) -> DescribeUserScramCredentialsResponse {
+    let known = &image.clients.users;
     let twice = duplicates(requested.iter().cloned());
     let users: BTreeSet<String> = if requested.is_empty() {
         known.keys().cloned().collect()
@@ -168,9 +172,15 @@ pub(crate) async fn describe_user_scram_credentials(
         let result = DescribeUserScramCredentialsResult::default().with_error_message(None);
         let refusal = match known.get(&user) {
             _ if twice.contains(&user) => altered_twice(),
-            Some(infos) => {
-                let infos = infos.clone();
-                return result.with_user(text(user)).with_credential_infos(infos);
+            Some(credentials) => {
+                let infos = Mechanism::ALL.iter().filter_map(|mechanism| {
+                    let credential = Credential::parse(credentials.get(mechanism.name())?)?;
+                    let info = CredentialInfo::default().with_mechanism(mechanism.number());
+                    Some(info.with_iterations(credential.iterations as i32))
+                });
+                return result
+                    .with_user(text(user))
+                    .with_credential_infos(infos.collect());
             }
             None => {
                 let message = format!("The user {user} has no SCRAM credentials.");

@@ -1,6 +1,6 @@
 //! The ACL filters of DescribeAcls and DeleteAcls.
 
-use super::{ANY, Acl, Operation, PatternType, Permission, ResourceType};
+use super::{ANY, Acl, Acls, Found, Operation, PatternType, Permission, Resource, ResourceType};
 
 /// The patterns that a [`Filter`]'s name is compared with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,5 +61,53 @@ impl Filter {
                 PatternType::Prefixed => name.starts_with(&acl.name),
             },
         }
+    }
+}
+
+impl Acls {
+    /// Returns the ACLs that match a filter, in order. Visits all ACLs only if the filter has
+    /// neither a resource name nor a principal.
+    pub fn matching(&self, filter: &Filter) -> Vec<Acl> {
+        let types = ResourceType::ALL.iter().copied();
+        let types = types.filter(|of| filter.resource_type.is_none_or(|it| it == *of));
+        let named = |name| {
+            let types = types.clone();
+            types.flat_map(move |of| self.named(of, name, filter.pattern))
+        };
+        let candidates: Vec<Found<'_>> = match (filter.name.as_deref(), &filter.principal) {
+            (Some(name), Some(principal)) => {
+                named(name).flat_map(|it| it.acls_of(principal)).collect()
+            }
+            (Some(name), None) => named(name).flat_map(Resource::acls).collect(),
+            (None, Some(principal)) => types
+                .flat_map(|of| self.of_principal(principal, of))
+                .collect(),
+            (None, None) => self.resources().flat_map(Resource::acls).collect(),
+        };
+        let candidates = candidates.into_iter().map(Found::to_acl);
+        let mut found: Vec<Acl> = candidates.filter(|acl| filter.matches(acl)).collect();
+        found.sort_unstable();
+        // A filter for the name `*` finds the wildcard twice.
+        found.dedup();
+        found
+    }
+
+    /// The resource patterns that a filter with this name can match.
+    fn named(&self, of: ResourceType, name: &str, filter: PatternFilter) -> Vec<Resource<'_>> {
+        if filter != PatternFilter::Match {
+            let patterns = PatternType::ALL.iter();
+            return patterns
+                .filter_map(|it| self.resource(of, *it, name))
+                .collect();
+        }
+        let matching = self
+            .about(of, name)
+            .map(|(pattern, name, entries)| Resource {
+                resource_type: of,
+                pattern,
+                name,
+                entries,
+            });
+        matching.collect()
     }
 }

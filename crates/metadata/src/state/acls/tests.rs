@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use drave_corpus::growth::assert_constant;
 use proptest::prelude::*;
 
 use super::*;
@@ -260,6 +261,49 @@ fn slow(all: &BTreeSet<Acl>, subject: &Subject, operation: Operation, name: &str
     (is_allowed, about.is_empty())
 }
 
+fn filter(pattern: PatternFilter, name: Option<&str>, user: Option<&str>) -> Filter {
+    Filter {
+        resource_type: None,
+        pattern,
+        name: name.map(str::to_owned),
+        principal: user.map(|user| format!("User:{user}")),
+        host: None,
+        operation: None,
+        permission: None,
+    }
+}
+
+/// Each user may write to a topic of its own.
+fn of_users(count: usize) -> Acls {
+    let lines = (0..count).map(|it| format!("allow literal topic-{it} user-{it} write"));
+    lines.map(|line| topic(&line)).collect()
+}
+
+#[test]
+fn the_cost_of_a_filter_with_a_name_or_a_principal_is_constant() {
+    let filters = &[
+        filter(PatternFilter::Any, Some("topic-7"), Some("user-7")),
+        filter(PatternFilter::Match, Some("topic-7"), None),
+        filter(PatternFilter::Any, None, Some("user-7")),
+    ];
+    assert_constant(500, |count| {
+        let acls = of_users(count);
+        move || assert!(filters.iter().all(|it| acls.matching(it).len() == 1))
+    });
+}
+
+#[test]
+fn the_cost_of_checking_any_or_every_topic_is_independent_of_other_principals() {
+    assert_constant(500, |count| {
+        let (mut acls, user) = (of_users(count), subject("user-7"));
+        acls.insert(topic("allow literal * user-7 write"));
+        move || {
+            assert!(acls.allow_any(&user, &[], Operation::Write, ResourceType::Topic));
+            assert!(acls.allow_every(&user, &[], Operation::Write, ResourceType::Topic));
+        }
+    });
+}
+
 fn any_acl() -> impl Strategy<Value = Acl> {
     let operations = prop::sample::select(Operation::ALL);
     let user = prop::sample::select(vec!["a", "b", "*"]);
@@ -284,6 +328,25 @@ fn any_acl() -> impl Strategy<Value = Acl> {
 }
 
 proptest! {
+    #[test]
+    fn filters_match_a_linear_search(
+        all in prop::collection::btree_set(any_acl(), 0..30),
+        gone in prop::collection::btree_set(any_acl(), 0..30),
+        name in prop::option::of("[ab*]{1,2}"),
+        user in prop::option::of("[ab*]"),
+    ) {
+        let mut acls: Acls = all.union(&gone).cloned().collect();
+        gone.difference(&all).for_each(|acl| acls.remove(acl));
+        let rebuilt: Acls = all.iter().cloned().collect();
+        prop_assert_eq!(&acls.by_principal, &rebuilt.by_principal);
+        let exact = PatternType::ALL.iter().copied().map(PatternFilter::Of);
+        for pattern in exact.chain([PatternFilter::Any, PatternFilter::Match]) {
+            let filter = filter(pattern, name.as_deref(), user.as_deref());
+            let expected = Vec::from_iter(all.iter().filter(|it| filter.matches(it)).cloned());
+            prop_assert_eq!(acls.matching(&filter), expected, "{:?}", filter);
+        }
+    }
+
     #[test]
     fn decisions_match_a_linear_search(
         all in prop::collection::btree_set(any_acl(), 0..30),
