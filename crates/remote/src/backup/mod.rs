@@ -146,13 +146,16 @@ impl Publisher {
     /// Waits until backup is on or a topic is tiered. A round costs a read barrier per partition.
     async fn wait_for_use(&self) {
         let mut images = self.remote.metadata.watch();
+        let mut seen = Arc::<Image>::default();
         loop {
             let image = images.borrow_and_update().clone();
             let is_used = self.remote.bucket.settings().remote_backup_enable
-                || image.topics.values().any(|it| is_tiered(&it.configs));
+                || (image.topics_since(&seen).filter_map(|change| change.now))
+                    .any(|it| is_tiered(&it.configs));
             if is_used || images.changed().await.is_err() {
                 return;
             }
+            seen = image;
         }
     }
 
