@@ -7,12 +7,17 @@ use anyhow::{Context, ensure};
 use clap::Subcommand;
 use drave_client::{Cluster, check, str_bytes};
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use serde::Serialize;
 use serde_json::json;
 
 use super::Connect;
 use super::output::{OutputArgs, print_done, print_list};
+
+/// Kafka's match types in a quota filter.
+const MATCH_NAME: i8 = 0;
+const MATCH_DEFAULT: i8 = 1;
 
 /// Subcommands of `drave quota`.
 #[derive(Subcommand)]
@@ -218,8 +223,20 @@ pub(crate) async fn of_entity(
     cluster: &Cluster,
     who: &QuotaEntity,
 ) -> anyhow::Result<Vec<(String, f64)>> {
-    let (quotas, name) = (list(cluster).await?, who.to_string());
-    let own = quotas.into_iter().filter(|line| line.who == name);
+    let components = who.0.iter().map(|(kind, name)| {
+        ComponentData::default()
+            .with_entity_type(str_bytes(kind))
+            .with_match_type(if name.is_some() {
+                MATCH_NAME
+            } else {
+                MATCH_DEFAULT
+            })
+            .with_match(name.as_deref().map(str_bytes))
+    });
+    let request = DescribeClientQuotasRequest::default()
+        .with_components(components.collect())
+        .with_strict(true);
+    let own = describe(cluster, &request).await?.into_iter();
     Ok(own.map(|line| (line.quota, line.value)).collect())
 }
 
@@ -236,8 +253,14 @@ pub(crate) async fn remove(
 }
 
 pub(crate) async fn list(cluster: &Cluster) -> anyhow::Result<Vec<QuotaLine>> {
-    let request = DescribeClientQuotasRequest::default();
-    let response = cluster.call(&request).await?;
+    describe(cluster, &DescribeClientQuotasRequest::default()).await
+}
+
+async fn describe(
+    cluster: &Cluster,
+    request: &DescribeClientQuotasRequest,
+) -> anyhow::Result<Vec<QuotaLine>> {
+    let response = cluster.call(request).await?;
     let message = response.error_message.as_ref().map(|it| it.as_str());
     check(response.error_code, || "quotas".to_owned(), message)?;
     let mut quotas = Vec::new();

@@ -82,11 +82,10 @@ async fn show(cluster: &Cluster, args: &SizesArgs) -> anyhow::Result<()> {
             "broker {id} is down or does not exist: see `drave cluster status`"
         );
     }
-    let listed = sizes::of_replicas(cluster).await?;
+    let listed = sizes::of_replicas(cluster, (!topics.is_empty()).then_some(&metadata)).await?;
     let mut totals: BTreeMap<Key, u64> = BTreeMap::new();
     for replica in &listed.lines {
-        let is_named = topics.is_empty() || topics.contains(&replica.topic);
-        if is_named && args.broker.is_none_or(|id| id == replica.broker) {
+        if args.broker.is_none_or(|id| id == replica.broker) {
             let key = Key {
                 topic: (args.by != Unit::Broker).then(|| replica.topic.clone()),
                 partition: (args.by == Unit::Partition).then_some(replica.partition),

@@ -9,6 +9,7 @@ use anyhow::{Context, ensure};
 use clap::Subcommand;
 use drave_admin::inspect::acls;
 use drave_admin::inspect::configs::Owner;
+use drave_admin::inspect::topics;
 use drave_admin::operate;
 use drave_client::{ClientError, Cluster, str_bytes};
 use drave_metadata::state::acls::{ANY, Operation, PatternType, Permission, ResourceType};
@@ -258,18 +259,19 @@ async fn remove(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
 
 async fn list(cluster: &Cluster) -> anyhow::Result<Vec<TenantLine>> {
     let roles = roles::all(cluster).await?;
-    let quotas = quota::list(cluster).await?;
-    let metadata = cluster.metadata_with_retry(None).await?;
+    let mut quotas: BTreeMap<String, BTreeMap<String, f64>> = BTreeMap::new();
+    for line in quota::list(cluster).await? {
+        let own = quotas.entry(line.who).or_default();
+        own.insert(line.quota, line.value);
+    }
+    let topics = topics::list(&cluster.metadata_with_retry(None).await?);
     let tenants = roles.into_iter().filter_map(|(name, configs)| {
         let prefix = configs.get(PREFIX)?;
-        let topics = metadata.topics.iter();
-        let own = topics.filter(|it| it.name.as_ref().is_some_and(|it| it.starts_with(&**prefix)));
-        let partitions = own.map(|topic| topic.partitions.len()).sum();
+        let rest = topics[topics.partition_point(|it| it.name < *prefix)..].iter();
+        let own = rest.take_while(|it| it.name.starts_with(prefix));
+        let partitions = own.map(|topic| topic.partitions).sum();
         let who = quota::QuotaEntity::role(&name).to_string();
-        let quotas = quotas.iter().filter(|line| line.who == who);
-        let quotas = quotas
-            .map(|line| (line.quota.clone(), line.value))
-            .collect();
+        let quotas = quotas.remove(&who).unwrap_or_default();
         let members = members(&configs).map(acl::short);
         Some(TenantLine {
             members: members.collect(),

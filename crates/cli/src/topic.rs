@@ -1,5 +1,7 @@
 //! `drave topic`: creates, lists, describes, changes and deletes topics.
 
+use std::collections::BTreeSet;
+
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use drave_admin::inspect::configs::{self, EffectiveConfig};
@@ -236,7 +238,7 @@ async fn list(cluster: &Cluster, names: &[String], output: OutputArgs) -> anyhow
     let wanted = if names.is_empty() {
         None
     } else {
-        Some(matching(cluster, names).await?)
+        Some(BTreeSet::from_iter(matching(cluster, names).await?))
     };
     let metadata = cluster.metadata_with_retry(None).await?;
     warn_if_outdated(cluster, *metadata.controller_id).await;

@@ -1,5 +1,7 @@
 //! Selects topics by names and patterns.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, bail};
 use drave_client::Cluster;
 
@@ -30,8 +32,9 @@ pub(crate) async fn confirm_patterns(
 /// Expands patterns to the names of existing topics.
 pub(crate) async fn matching(cluster: &Cluster, names: &[String]) -> anyhow::Result<Vec<String>> {
     let mut found: Vec<String> = Vec::new();
+    let mut seen = BTreeSet::new();
     let mut add = |name: &str| {
-        if !found.iter().any(|known| known == name) {
+        if seen.insert(name.to_owned()) {
             found.push(name.to_owned());
         }
     };

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
-use drave_admin::inspect::users::{HASHES, list};
+use drave_admin::inspect::users::{HASHES, find, list};
 use drave_base::text;
 use drave_client::{Cluster, SaslMechanism, check, random_text, str_bytes};
 use kafka_protocol::messages::AlterUserScramCredentialsRequest;
@@ -149,8 +149,7 @@ async fn add(cluster: &Cluster, name: &str, password: &str) -> anyhow::Result<()
 }
 
 async fn delete(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
-    let users = list(cluster).await?;
-    let known = users.into_iter().find(|user| user.name == name);
+    let known = find(cluster, name).await?;
     let known = known.with_context(|| format!("user {name} does not exist"))?;
     for (mechanism, hash) in HASHES {
         if !known

@@ -22,9 +22,21 @@ pub struct ReplicaSize {
     pub bytes: u64,
 }
 
-/// The sizes of all replicas on the live brokers.
-pub async fn of_replicas(cluster: &Cluster) -> anyhow::Result<Listed<ReplicaSize>> {
-    let request = DescribeLogDirsRequest::default().with_topics(None);
+/// The sizes of the replicas on the live brokers: of the topics in `only`, or of all topics.
+pub async fn of_replicas(
+    cluster: &Cluster,
+    only: Option<&MetadataResponse>,
+) -> anyhow::Result<Listed<ReplicaSize>> {
+    let topics = only.map(|metadata| {
+        let topics = metadata.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| it.partition_index);
+            DescribableLogDirTopic::default()
+                .with_topic(topic.name.clone().unwrap_or_default())
+                .with_partitions(partitions.collect())
+        });
+        topics.collect()
+    });
+    let request = DescribeLogDirsRequest::default().with_topics(topics);
     let read =
         |broker: i32, response: DescribeLogDirsResponse| -> Result<Vec<ReplicaSize>, ClientError> {
             check(response.error_code, || "log directories".to_owned(), None)?;

@@ -1,7 +1,9 @@
 //! Lists the users that have SCRAM credentials. Brokers never return the credentials themselves.
 
-use drave_client::{Cluster, SaslMechanism, ScramHash, check};
+use drave_client::{Cluster, SaslMechanism, ScramHash, check, str_bytes};
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeUserScramCredentialsRequest;
+use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 use serde::Serialize;
 
 /// Kafka's codes for the SCRAM mechanisms.
@@ -18,10 +20,24 @@ pub struct UserLine {
 
 /// Lists all users.
 pub async fn list(cluster: &Cluster) -> anyhow::Result<Vec<UserLine>> {
-    let request = DescribeUserScramCredentialsRequest::default().with_users(None);
-    let response = cluster.call(&request).await?;
+    describe(cluster, None).await
+}
+
+/// Returns a user, or `None` if the user has no credentials.
+pub async fn find(cluster: &Cluster, name: &str) -> anyhow::Result<Option<UserLine>> {
+    let users = vec![UserName::default().with_name(str_bytes(name))];
+    Ok(describe(cluster, Some(users)).await?.pop())
+}
+
+async fn describe(
+    cluster: &Cluster,
+    users: Option<Vec<UserName>>,
+) -> anyhow::Result<Vec<UserLine>> {
+    let request = DescribeUserScramCredentialsRequest::default().with_users(users);
+    let mut response = cluster.call(&request).await?;
     let message = response.error_message.as_ref().map(|it| it.as_str());
     check(response.error_code, || "users".to_owned(), message)?;
+    (response.results).retain(|user| user.error_code != ResponseError::ResourceNotFound.code());
     let users = response.results.into_iter().map(|user| {
         let mechanisms = user.credential_infos.iter().filter_map(|info| {
             let (_, hash) = HASHES
