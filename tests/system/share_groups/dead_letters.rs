@@ -9,6 +9,7 @@ use kafka_protocol::records::RecordBatchDecoder;
 
 use super::requests::{Caller, alter, beat, delete, forget, start_offset};
 use super::{ACCEPT, NON_EMPTY_GROUP, REJECT, RELEASE, another, shared, unique, values, write};
+use crate::cluster::batch::{self, Batch};
 use crate::cluster::groups::{configure, wait_for_feature};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
 use crate::cluster::{Cluster, shared as shared_cluster};
@@ -213,10 +214,49 @@ fn the_dead_letter_queue_is_auto_created_if_that_is_enabled() {
     });
     let offsets: Vec<i64> = letters.iter().map(Letter::offset).collect();
     assert_eq!(offsets, [0, 1]);
-    let written = "drave_dead_letters_total{outcome=\"written\"} 2\n";
-    eventually("them to be counted", || {
-        cluster.node(1).metrics().contains(written).then_some(())
+    expect_counts(&cluster, 2, 0);
+}
+
+/// Waits until broker 1 has counted exactly these numbers of dead letters.
+fn expect_counts(cluster: &Cluster, written: u64, dropped: u64) {
+    let lines = [("written", written), ("dropped", dropped)].map(|(outcome, count)| {
+        format!("drave_dead_letters_total{{outcome=\"{outcome}\"}} {count}\n")
     });
+    eventually(&lines.concat(), || {
+        let metrics = cluster.node(1).metrics();
+        lines.iter().all(|it| metrics.contains(it)).then_some(())
+    });
+}
+
+#[test]
+fn a_dead_letter_that_the_queue_refuses_is_dropped_without_the_rest_of_its_batch() {
+    /// The position of the key length in a batch of one short record, and -1 as a varint.
+    const NULL_KEY: (usize, u8) = (65, 1);
+    let cluster = Cluster::start_with(1, &[]);
+    let kafka = cluster.kafka();
+    wait_for_feature(&kafka, "share.version");
+    let (topic, queue) = ("work", "dlq.work");
+    kafka.create(queue, 1, &[(ENABLE, "true"), ("cleanup.policy", "compact")]);
+    let mut member = member(&kafka, topic, queue, true);
+    for offset in 0..10 {
+        let is_keyless = offset == 5;
+        let key = if is_keyless {
+            String::new()
+        } else {
+            offset.to_string()
+        };
+        let mut batch = Batch::of(&[(&key, "job")]).encode();
+        if is_keyless {
+            batch[NULL_KEY.0] = NULL_KEY.1;
+            batch::seal(&mut batch);
+        }
+        assert_eq!(kafka.produce(topic, 0, batch).error_code, code::NONE);
+    }
+    assert_eq!(member.acquire(5_000), [(0, 4, 1), (5, 9, 1)]);
+    assert_eq!(member.acknowledge(&[(0, 9, &[REJECT])]), code::NONE);
+    expect_counts(&cluster, 9, 1);
+    let offsets: Vec<i64> = letters(&kafka, queue).iter().map(Letter::offset).collect();
+    assert_eq!(offsets, [0, 1, 2, 3, 4, 6, 7, 8, 9]);
 }
 
 /// Creates a topic with one partition and one replica.
@@ -273,6 +313,7 @@ fn dead_letters_survive_a_queue_outage_and_a_leader_kill() {
     offsets.sort_unstable();
     offsets.dedup();
     assert!(offsets.into_iter().eq(0..10), "{letters:?}");
+    assert!(letters.iter().all(|it| it.value.is_some()), "{letters:?}");
     let mut second = Caller::new(&others, topic, "second", topic);
     assert_eq!(second.acquire(0), [], "none is delivered again");
 }
@@ -319,6 +360,23 @@ fn resetting_or_deleting_a_group_waits_for_its_pending_dead_letters() {
     let mut offsets: Vec<i64> = letters(&kafka, queue).iter().map(Letter::offset).collect();
     offsets.dedup();
     assert_eq!(offsets, [0, 1, 2]);
+}
+
+#[test]
+fn pending_dead_letters_whose_records_are_deleted_are_counted_once() {
+    let mut cluster = Cluster::start_with(1, &[]);
+    let (topic, queue) = ("trimmed", "dlq.trimmed");
+    leave(&mut cluster, topic, queue, 5);
+    let kafka = cluster.kafka();
+    assert_eq!(kafka.delete_before(topic, 3), (code::NONE, 3));
+    expect_counts(&cluster, 0, 3);
+    // After a kill, the broker applies the deletion again.
+    let broker = cluster.node_mut(1);
+    broker.kill();
+    broker.set_flag("disk-reserve-bytes", "0");
+    broker.start();
+    cluster.wait_ready();
+    expect_counts(&cluster, 2, 0);
 }
 
 /// Leaves one rejected record pending for its dead-letter queue.

@@ -6,6 +6,8 @@
 //! dead-letter topic and then archives them. If the leader fails between these steps, the next
 //! leader writes them again. Delivery is therefore at least once, and no consumer waits for it.
 //!
+//! A pending record that is deleted from its partition leaves that state. It is counted as dropped.
+//!
 //! - [`destination`]: finds the partition for a group's dead letters, or the reason why there is
 //!   none.
 //! - [`records`]: builds the records.
@@ -28,6 +30,7 @@ use drave_raft::GroupId;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tokio::time::sleep;
 
+use self::records::Source;
 use crate::broker::Broker;
 
 /// The poll interval for dead letters, which bounds the delay before their writer starts.
@@ -51,7 +54,21 @@ async fn run(broker: Arc<Broker>) {
         }
         while writers.try_join_next().is_some() {}
         busy.retain(|_, writer| !writer.is_finished());
-        let mut found = search(&broker);
+        let mut found = Vec::new();
+        for replica in replicas(&broker) {
+            // Read before the counts, which may be from replayed entries until the replica leads.
+            let leads = replica.serving_epoch().is_some();
+            let discarded = replica.shares.take_discarded_letters();
+            if !leads {
+                continue;
+            }
+            for (group, records) in discarded {
+                let reason = "the records or the group's offsets were deleted first";
+                writer::note_loss(&broker, &Source::of(&replica, group), records, reason);
+            }
+            let groups = replica.shares.with_dead_letters().into_iter();
+            found.extend(groups.map(|group| (Arc::clone(&replica), group)));
+        }
         found.retain(|(replica, group)| !busy.contains_key(&(replica.group(), group.clone())));
         // Rotate the order, so that writers whose destination has no leader do not starve the rest.
         let first = round % found.len().max(1);
@@ -67,15 +84,9 @@ async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Returns the (partition, group) pairs with pending dead letters whose leader is this broker.
-fn search(broker: &Broker) -> Vec<(Arc<Partition>, String)> {
+/// The open replicas of this broker.
+fn replicas(broker: &Broker) -> Vec<Arc<Partition>> {
     let registry = broker.partitions.registry();
     let slots = registry.topics().flat_map(|topic| &topic.partitions);
-    let replicas = slots.filter_map(|slot| slot.replica());
-    let found = replicas.flat_map(|replica| {
-        let groups = replica.shares.with_dead_letters().into_iter();
-        groups.map(move |group| (Arc::clone(&replica), group))
-    });
-    let led = found.filter(|(replica, _)| replica.serving_epoch().is_some());
-    led.collect()
+    slots.filter_map(|slot| slot.replica()).collect()
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use drave_base::limits::DEAD_LETTERS_BYTES_MAX;
+use drave_partition::Partition;
 use drave_partition::share::undeliverable::DeadLetter;
 use drave_protocol::batches::Batches;
 use drave_protocol::new_batch::{NewBatch, NewRecord};
@@ -22,6 +23,16 @@ pub(super) struct Source {
     pub group: String,
     pub topic: String,
     pub partition: i32,
+}
+
+impl Source {
+    pub(super) fn of(replica: &Partition, group: String) -> Source {
+        Source {
+            group,
+            topic: replica.topic.clone(),
+            partition: replica.index,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -78,9 +89,6 @@ pub(super) fn write(
     let partition = source.partition.to_string();
     for letter in letters {
         let is_first = batch.count() == 0;
-        if !is_first && originals.is_some_and(|it| letter.offset >= it.end_offset) {
-            break;
-        }
         let (offset, deliveries) = (letter.offset.to_string(), letter.deliveries.to_string());
         let message = if letter.is_rejected {
             REJECTED

@@ -20,11 +20,7 @@ use crate::broker::Broker;
 
 /// Writes dead letters until none is pending or a transient error occurs. The next poll retries.
 pub(super) async fn write(broker: Arc<Broker>, replica: Arc<Partition>, group: String) {
-    let source = Source {
-        topic: replica.topic.clone(),
-        partition: replica.index,
-        group,
-    };
+    let source = Source::of(&replica, group);
     while let Some(epoch) = replica.serving_epoch()
         && let Some(sharing) = replica.shares.get(&source.group, epoch)
     {
@@ -62,42 +58,63 @@ async fn write_some(
     let to = match broker.dead_letter_queue(&source.group, replica.index).await {
         Ok(destination) => destination,
         Err(Fault::Refused(reason)) => {
-            note_loss(broker, source, letters.len(), &reason);
+            note_loss(broker, source, letters.len() as u64, &reason);
             return Some(letters.len());
         }
         Err(Fault::Missing(_) | Fault::Transient) => return None,
     };
-    let originals = if to.has_copies {
-        Some(read(broker, replica, letters, &to).await?)
-    } else {
-        None
+    if !to.has_copies {
+        return append(broker, source, &to, letters, None).await;
+    }
+    let originals = read(broker, replica, letters, &to).await?;
+    let searched = letters.partition_point(|it| it.offset < originals.end_offset);
+    let letters = &letters[..searched.max(1)];
+    append(broker, source, &to, letters, Some(&originals)).await
+}
+
+/// Appends `letters` until a transient error occurs. Returns how many were handled, if any. A batch
+/// that the queue refuses is split, so that a dead letter is dropped only if it is refused alone.
+async fn append(
+    broker: &Broker,
+    source: &Source,
+    to: &Destination,
+    letters: &[DeadLetter],
+    originals: Option<&Originals>,
+) -> Option<usize> {
+    let build = |letters, originals| {
+        let now_ms = broker.partitions.now_ms();
+        records::write(source, letters, originals, to.batch_bytes_max, now_ms)
     };
-    let now_ms = broker.partitions.now_ms();
-    let build =
-        |letters, originals| records::write(source, letters, originals, to.batch_bytes_max, now_ms);
-    let (batch, count) = build(letters, originals.as_ref());
-    let mut appended = (broker.append_records(to.target, batch).await, count);
-    if appended.0 == Err(ResponseError::MessageTooLarge) {
-        // The queue's leader has a different limit, or `compression.type` has made the batch
-        // larger.
-        let (batch, count) = build(&letters[..1], None);
-        appended = (broker.append_records(to.target, batch).await, count);
+    let (mut handled, mut count_max) = (0, letters.len());
+    while handled < letters.len() {
+        let next = &letters[handled..letters.len().min(handled + count_max)];
+        let (batch, count) = build(next, originals);
+        let mut appended = broker.append_records(to.target, batch).await;
+        if count == 1 && originals.is_some() && appended == Err(ResponseError::MessageTooLarge) {
+            // The queue's leader has a different limit, or `compression.type` has made the batch
+            // larger.
+            let (batch, _) = build(&next[..1], None);
+            appended = broker.append_records(to.target, batch).await;
+        }
+        match appended {
+            Ok(()) => {
+                let written = &broker.partitions.dead_letters.written;
+                written.fetch_add(count as u64, Ordering::Relaxed);
+                handled += count;
+                count_max = count * 2;
+            }
+            Err(error) if error.is_retriable() && error != ResponseError::CorruptMessage => {
+                debug!(group = source.group, %error, "can't write to the dead-letter queue, retrying");
+                break;
+            }
+            Err(_) if count > 1 => count_max = count / 2,
+            Err(error) => {
+                note_loss(broker, source, 1, &error.to_string());
+                handled += 1;
+            }
+        }
     }
-    match appended {
-        (Ok(()), count) => {
-            let written = &broker.partitions.dead_letters.written;
-            written.fetch_add(count as u64, Ordering::Relaxed);
-            Some(count)
-        }
-        (Err(error), _) if error.is_retriable() && error != ResponseError::CorruptMessage => {
-            debug!(group = source.group, %error, "can't write to the dead-letter queue, retrying");
-            None
-        }
-        (Err(error), count) => {
-            note_loss(broker, source, count, &error.to_string());
-            Some(count)
-        }
-    }
+    (handled > 0).then_some(handled)
 }
 
 /// Reads at least some of the original records. Returns `None` if they can't be read now.
@@ -137,9 +154,10 @@ async fn read(
     broker.partitions.run_cpu_bound(read).await
 }
 
-fn note_loss(broker: &Broker, source: &Source, records: usize, reason: &str) {
+/// Counts and logs dead letters that will never be written.
+pub(super) fn note_loss(broker: &Broker, source: &Source, records: u64, reason: &str) {
     let dropped = &broker.partitions.dead_letters.dropped;
-    dropped.fetch_add(records as u64, Ordering::Relaxed);
+    dropped.fetch_add(records, Ordering::Relaxed);
     if let Some(withheld) = log_message_rate::pass("dead letters lost") {
         let Source {
             group,

@@ -19,7 +19,7 @@ use super::import::apply::Origin;
 use super::log::keys::{self, Keys};
 use super::log::state::{LogCheckpoint, LogState};
 use super::producers::{BatchRefusal, Producers, Verdict};
-use super::share::stored::SharePartitions;
+use super::share::stored::{DiscardedLetters, SharePartitions};
 use super::view::{PartitionView, Shared};
 use super::waiters::NewBytes;
 
@@ -260,6 +260,8 @@ impl PartitionMachine {
         if shared.log.observe(entry) {
             self.leader_changed = true;
             shared.abort_uploads();
+            // An earlier leader has reported them, or this replica has before it was restarted.
+            shared.discarded_letters.0.clear();
             if planted_bugs::FORGET_PRODUCERS.is_planted() {
                 shared.producers = Producers::default();
             }
@@ -348,6 +350,7 @@ pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Share
         manifest,
         appended_bytes: 0,
         restores: 0,
+        discarded_letters: DiscardedLetters::default(),
     })
 }
 
@@ -390,7 +393,11 @@ impl StateMachine for PartitionMachine {
             Command::Share(updates) => {
                 let log_start_offset = shared.log_start_offset();
                 let updates = updates.into_iter();
-                let applied = updates.map(|it| shared.shares.apply(it, log_start_offset));
+                let applied = updates.map(|it| {
+                    let discarded = shared.shares.letters_discarded_by(&it, log_start_offset);
+                    shared.discarded_letters.add(&it.group, discarded);
+                    shared.shares.apply(it, log_start_offset)
+                });
                 Reply::Shared(applied.collect())
             }
             Command::Withhold { from } => {

@@ -1,7 +1,7 @@
 //! The state that a partition's state machine publishes to readers.
 //!
-//! The state machine is the only writer. It takes the lock once per entry and a reader takes it for
-//! one lookup, so waits are short.
+//! The state machine is the only writer of the replicated state. It takes the lock once per entry
+//! and a reader takes it for one lookup, so waits are short.
 //!
 //! Every change of the published offsets must notify the waiters afterwards, because fetch sessions
 //! do not read a partition again until then.
@@ -20,7 +20,7 @@ use super::import::state::Import;
 use super::isolation::Isolation;
 use super::log::state::LogState;
 use super::producers::Producers;
-use super::share::stored::SharePartitions;
+use super::share::stored::{DiscardedLetters, SharePartitions};
 use super::tiers::manifest::Manifest;
 use super::waiters::Waiters;
 
@@ -49,6 +49,9 @@ pub struct Shared {
     pub appended_bytes: u64,
     /// The number of checkpoints that this replica has restored. Not persisted.
     pub restores: u64,
+    /// Dead letters that were discarded in the current leader epoch, and are not reported yet. Not
+    /// persisted.
+    pub discarded_letters: DiscardedLetters,
 }
 
 impl Shared {

@@ -34,7 +34,8 @@ pub(super) const SERIES: &[Series] = &[
         kind: MetricType::Counter,
         labels: &["outcome"],
         help: "Records that share groups could not process, reported by the partition leader: \
-               written to the dead-letter queue, or dropped because the queue cannot accept them.",
+               written to the dead-letter queue, or dropped because the queue cannot accept them \
+               or they were deleted first.",
         samples: |now| counters(now.dead_letters),
     },
 ];

@@ -28,7 +28,7 @@ mod tests;
 pub mod tickets;
 pub mod undeliverable;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -424,6 +424,15 @@ impl Shares {
         let groups = shared.shares.iter();
         let having = groups.filter(|(_, stored)| stored.dead_letters().next().is_some());
         having.map(|(group, _)| group.clone()).collect()
+    }
+
+    /// Returns the number of each group's dead letters that were discarded since the last call,
+    /// because their records were deleted or the group was reset. Every replica counts them.
+    pub fn take_discarded_letters(&self) -> BTreeMap<String, u64> {
+        if self.view.read().discarded_letters.0.is_empty() {
+            return BTreeMap::new();
+        }
+        std::mem::take(&mut self.view.write().discarded_letters.0)
     }
 
     /// Returns the first `count_max` pending dead letters of the group, and their revision.

@@ -313,7 +313,8 @@ impl Simulation {
             Step::ChangeLeader { committed } => self.change_leader(committed),
             Step::DeleteRecords { offset } => {
                 self.log_start_offset = self.log_start_offset.max(offset);
-                self.stored.trim(self.log_start_offset);
+                self.stored
+                    .trim(self.log_start_offset, &mut Default::default());
             }
             Step::Archive { count } => self.archive(count),
         }

@@ -62,7 +62,8 @@ pub struct DeadLetter {
 pub struct DeadLetterCounts {
     /// Records written to a dead-letter queue.
     pub written: AtomicU64,
-    /// Records dropped because the group's dead-letter queue can't accept them.
+    /// Records dropped because the group's dead-letter queue can't accept them, or because they
+    /// were deleted first.
     pub dropped: AtomicU64,
 }
 

@@ -85,7 +85,7 @@ impl Shared {
         let is_unused = self.import.is_none() && self.log.next_offset() == 0 && offset >= 0;
         if is_unused {
             self.log.start_at(offset, keys);
-            self.shares.trim(offset);
+            self.shares.trim(offset, &mut self.discarded_letters);
             self.import = Some(Box::default());
         }
         is_unused

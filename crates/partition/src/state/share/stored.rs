@@ -161,12 +161,48 @@ impl SharePartitions {
         true
     }
 
-    /// Called when the log start offset has moved.
-    pub fn trim(&mut self, log_start_offset: i64) {
-        for group in self.by_group.values_mut() {
+    /// The number of dead letters that an update discards instead of leaving them pending.
+    pub(crate) fn letters_discarded_by(&self, update: &ShareUpdate, log_start_offset: i64) -> u64 {
+        let Some(known) = self.by_group.get(&update.group) else {
+            return 0;
+        };
+        match &update.change {
+            ShareChange::Store { revision, records } if *revision == known.revision => {
+                letters_before(records, log_start_offset)
+            }
+            ShareChange::Reset { .. } | ShareChange::Delete => {
+                letters_before(&known.records, i64::MAX)
+            }
+            _ => 0,
+        }
+    }
+
+    /// Called when the log start offset has moved. Adds the pending dead letters before that offset
+    /// to `discarded`.
+    pub(crate) fn trim(&mut self, log_start_offset: i64, discarded: &mut DiscardedLetters) {
+        for (name, group) in &mut self.by_group {
+            discarded.add(name, letters_before(&group.records, log_start_offset));
             group.advance(log_start_offset);
         }
     }
+}
+
+/// The number of pending dead letters that were discarded before they were written, by group.
+#[derive(Debug, Default)]
+pub struct DiscardedLetters(pub BTreeMap<String, u64>);
+
+impl DiscardedLetters {
+    pub(crate) fn add(&mut self, group: &str, count: u64) {
+        if count > 0 {
+            *self.0.entry(group.to_owned()).or_default() += count;
+        }
+    }
+}
+
+fn letters_before(records: &Ranges<RecordState>, end: i64) -> u64 {
+    let known = records.within(Span { start: 0, end });
+    let letters = known.filter(|(_, state)| matches!(state, RecordState::Archiving { .. }));
+    letters.map(|(span, _)| span.len().unsigned_abs()).sum()
 }
 
 impl SharePartition {

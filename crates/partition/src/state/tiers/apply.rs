@@ -37,8 +37,9 @@ impl Shared {
         if let Some(manifest) = &mut self.manifest {
             Arc::make_mut(manifest).trim(offset.min(local_start));
         }
-        self.shares.trim(self.log_start_offset());
-        self.log_start_offset()
+        let start_offset = self.log_start_offset();
+        self.shares.trim(start_offset, &mut self.discarded_letters);
+        start_offset
     }
 
     /// Called when a round of compaction begins.
@@ -145,7 +146,8 @@ impl Shared {
         if is_valid {
             next.attached_end = next.end(ChainKind::Stable);
             self.log.start_at(next.attached_end, keys);
-            self.shares.trim(next.start_offset);
+            self.shares
+                .trim(next.start_offset, &mut self.discarded_letters);
             self.import = Some(Box::default());
         }
         is_valid
