@@ -1,6 +1,7 @@
 //! Broker speed and resource use at scale and under attack. `make test-long` runs these tests, one
 //! at a time, because the measurements need the whole machine.
 
+mod admin_costs;
 mod consoles;
 mod coordinator_scale;
 mod disk_usage;
