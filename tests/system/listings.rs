@@ -1,4 +1,4 @@
-//! Requests that list many objects: long responses, which are built on a blocking thread, and pages.
+//! Requests that list many objects: long responses, pages and ACL filters.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;

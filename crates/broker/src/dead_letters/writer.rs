@@ -104,7 +104,10 @@ async fn append(
                 count_max = count * 2;
             }
             Err(error) if error.is_retriable() && error != ResponseError::CorruptMessage => {
-                debug!(group = source.group, %error, "can't write to the dead-letter queue, retrying");
+                debug!(
+                    group = source.group, %error,
+                    "can't write to the dead-letter queue, retrying"
+                );
                 break;
             }
             Err(_) if count > 1 => count_max = count / 2,

@@ -148,8 +148,8 @@ impl Planner {
         gaps
     }
 
-    /// Moves replicas between the most imbalanced brokers. `sizes` selects the replicas for a gap of
-    /// the given size.
+    /// Moves replicas between the most imbalanced brokers. `sizes` selects the replicas for a gap
+    /// of the given size.
     fn narrow_gaps(
         &mut self,
         partitions: &mut [&mut Partition],

@@ -187,8 +187,8 @@ fn is_own_client(request: &MetadataRequest) -> bool {
     (request.unknown_tagged_fields).contains_key(&starting_broker::TAG)
 }
 
-/// Describes the `requested` topics, or all topics. `refused` has the error codes of the topics that
-/// could not be created.
+/// Describes the `requested` topics, or all topics. `refused` has the error codes of the topics
+/// that could not be created.
 fn describe_metadata(
     broker: &Broker,
     context: &Context,
