@@ -370,7 +370,19 @@ async fn a_new_process_of_a_peer_is_reported_as_a_restart() {
     drop(first);
     let mut second = accept(&listener, 6).await;
     beat(&mut second, 6).await;
-    let _dialed = dial(address, hello(2, 6, 1)).await.expect("accepted");
+    // The node refuses the new process until it has processed the reply on its own connection.
+    let _dialed = timeout(SOON, async {
+        loop {
+            match dial(address, hello(2, 6, 1)).await {
+                Err(HandshakeError::RefusedByPeer(HandshakeRefusal::InUse)) => {
+                    sleep(Duration::from_millis(5)).await;
+                }
+                dialed => break dialed.expect("accepted"),
+            }
+        }
+    })
+    .await
+    .expect("the new process is accepted");
     let restarted = PeerEvent::Restarted {
         peer: replica(2),
         incarnation: 6,
