@@ -99,7 +99,8 @@ pub(crate) async fn found(broker: &Broker, directory: &Arc<DataDirectory>) -> St
     // image.
     let read = tokio::task::spawn_blocking(move || stored_image::read(&store).unwrap_or_default());
     let image = read.await.unwrap_or_default();
-    let groups: Vec<GroupId> = stored_image::groups(&image).map(|it| it.0).collect();
+    let names: BTreeMap<GroupId, String> = stored_image::groups(&image).collect();
+    let groups: Vec<GroupId> = names.keys().copied().collect();
     let mut found = BTreeMap::new();
     let mut unknown = 0;
     for comparison in 1..=COMPARISONS_MAX {
@@ -113,7 +114,9 @@ pub(crate) async fn found(broker: &Broker, directory: &Arc<DataDirectory>) -> St
     }
     let store = broker.store.clone();
     let measured = tokio::task::spawn_blocking(move || {
-        measure(&store, found.values(), |group| image.describe(group))
+        measure(&store, found.values(), |group| {
+            names.get(&group).cloned().unwrap_or_default()
+        })
     });
     match measured.await {
         Ok(loss) => require_decision(directory, Loss { unknown, ..loss }.words(id)).await,

@@ -2,7 +2,6 @@
 //!
 //! Start reading at [`node`]. docs/ARCHITECTURE.md has the map of the crates.
 
-mod balancer;
 pub mod cli;
 mod client_listeners;
 mod copied_directory;

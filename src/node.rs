@@ -2,8 +2,8 @@
 //!
 //! Startup order: listeners, data directory, store, Raft node, metadata, coordinators, partitions,
 //! client server. Listeners come first, so that a port in use is detected before anything changes.
-//! On shutdown, the broker transfers its leaderships while it still serves clients, and then stops
-//! the components in reverse order.
+//! On shutdown, the broker transfers its leaderships and is fenced while it still serves clients.
+//! It then stops the components in reverse order.
 //!
 //! rustc compiles generic functions and `async fn` bodies in the crate that uses them. Code that
 //! runs per request or per partition is therefore started through non-generic functions that spawn
@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use drave_admin::balancer;
 use drave_auth::expiry;
 use drave_auth::peers::PeerTls;
 use drave_base::version;
@@ -24,6 +25,7 @@ use drave_broker::disk_reports;
 use drave_broker::envelope;
 use drave_broker::lag;
 use drave_broker::metrics::collectors::ScrubMetrics;
+use drave_broker::recovery;
 use drave_broker::schema_registry;
 use drave_broker::scrub;
 use drave_broker::startup::{serve_clients, serve_http, start_parts};
@@ -40,7 +42,7 @@ use drave_storage::{DataDirectory, StorageError, Unpoisoned};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use crate::balancer;
+use crate::cli::recover;
 use crate::client_listeners::{ClientListeners, bind};
 use crate::data_directory;
 use crate::descriptors::{DescriptorBudget, Optional, raise_limit};
@@ -203,6 +205,8 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     .await?;
     tasks.push(disk.watch(broker.raft.clone(), broker.store.clone()));
     tasks.push(tokio::spawn(start_packing(broker.clone())));
+    tasks.push(recovery::start(&broker, directory.clone()).await?);
+    recover::running::serve(&broker);
     let options = drave_kafka_server::Options {
         connections_max: files.clients,
         ..drave_kafka_server::Options::of(&broker.config)
@@ -230,7 +234,11 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     envelope::serve(&broker);
     disk_reports::serve(&broker);
     tasks.push(disk_reports::start(broker.clone()));
-    tasks.push(tokio::spawn(balancer::run(broker.clone())));
+    tasks.push(tokio::spawn(balancer::task(
+        broker.metadata.clone(),
+        broker.config.clone(),
+        envelope::balancer_client(&broker),
+    )));
     let scrubbed = Arc::new(Mutex::new(ScrubMetrics::default()));
     let scrub_progress = directory.store_path().join(scrub::PROGRESS_FILE);
     tasks.push(scrub::start(
@@ -306,6 +314,7 @@ impl Running {
         if !matches!(end, End::Outdated(_)) {
             let leases = self.broker.partitions.release_read_leases();
             tokio::join!(leases, self.broker.raft.transfer_leaderships());
+            self.broker.metadata.fence_before_exit().await;
         }
         self.clients.stop().await;
         if let Some(registry) = &self.registry {

@@ -16,7 +16,8 @@ use crate::replication::messages::{concat_payload, kind};
 use crate::transport::Message;
 use crate::transport::frames::{Frame, FrameType, WireError};
 use crate::transport::handshake::{
-    GUEST_TIMEOUT, HANDSHAKE_TIMEOUT, HandshakeError, Hello, Identity, PROTOCOL_VERSION, initiate,
+    GUEST_TIMEOUT, HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hello, Identity,
+    PROTOCOL_VERSION, initiate,
 };
 use crate::transport::reader::FrameReader;
 use crate::transport::secured::{Channel, Security};
@@ -40,18 +41,33 @@ pub struct Guest {
 
 /// Describes why a guest's request failed.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct GuestError(String);
+pub enum GuestError {
+    /// The broker is not running at this address.
+    #[error("{0}")]
+    NotConnected(String),
+    /// The broker may be running, but has refused the guest or has not responded.
+    #[error("{0}")]
+    NoResponse(String),
+}
 
 impl From<HandshakeError> for GuestError {
     fn from(error: HandshakeError) -> Self {
-        GuestError(error.to_string())
+        use HandshakeRefusal::{OtherCluster, WrongBroker};
+        match error {
+            HandshakeError::RefusedByPeer(OtherCluster | WrongBroker) => {
+                GuestError::NotConnected(error.to_string())
+            }
+            HandshakeError::Insecure(_)
+            | HandshakeError::RefusedByPeer(_)
+            | HandshakeError::RefusedWith(_) => GuestError::NoResponse(error.to_string()),
+            _ => GuestError::NotConnected(error.to_string()),
+        }
     }
 }
 
 impl From<WireError> for GuestError {
     fn from(error: WireError) -> Self {
-        GuestError(error.to_string())
+        GuestError::NoResponse(error.to_string())
     }
 }
 
@@ -90,9 +106,13 @@ impl Guest {
                 Some(frame) if frame.frame_type == FrameType::Reply => {
                     Ok(concat_payload(&frame.message.payload))
                 }
-                _ => Err(GuestError("the peer refused the request".to_owned())),
+                _ => Err(GuestError::NoResponse(
+                    "the peer refused the request".to_owned(),
+                )),
             },
-            Err(_) => Err(GuestError("the request to the peer timed out".to_owned())),
+            Err(_) => Err(GuestError::NoResponse(
+                "the request to the peer timed out".to_owned(),
+            )),
         }
     }
 

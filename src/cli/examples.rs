@@ -17,7 +17,10 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "drave up --nodes 3 --data /tmp/try --base-port 19092 --detach",
     ]),
     ("down", &["drave down --data /tmp/try"]),
-    ("recover", &["drave recover --config /etc/drave.toml --lost 2,3"]),
+    ("recover", &[
+        "drave recover --config /etc/drave.toml broker-1.json broker-2.json broker-3.json",
+        "drave recover --config /etc/drave.toml --lost 2,3",
+    ]),
     ("recover report", &["drave recover report --config /etc/drave.toml > broker-1.json"]),
     ("recover restore", &[
         "drave recover restore --config /etc/drave.toml broker-1.json broker-2.json broker-3.json",

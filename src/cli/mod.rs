@@ -7,7 +7,7 @@
 
 mod aliases;
 mod examples;
-mod recover;
+pub(crate) mod recover;
 mod server;
 
 use std::io::Write;

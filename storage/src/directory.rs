@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 use crate::directory::identity::{IDENTITY, Identity, lost, refused};
 use crate::directory::incarnations::{Incarnations, start_number};
-use crate::directory::layout::{RECOVERED, STORE, is_kept, lock};
+use crate::directory::layout::{RECOVERED, RECOVERED_PARTITIONS, STORE, is_kept, lock};
 use crate::engine;
 use crate::error::StorageError;
 use crate::files::{replace_file, sync_directory};
@@ -296,6 +296,30 @@ impl DataDirectory {
     /// Removes that mark, which can reappear after a power cut. Blocks.
     pub fn clear_recovered(&self) -> Result<(), StorageError> {
         fs::remove_file(self.path.join(RECOVERED)).map_err(recovery_mark_error)
+    }
+
+    /// Reads the list of recovered partitions, if there is one. Blocks.
+    pub fn recovered_partitions(&self) -> Result<Option<Vec<u8>>, StorageError> {
+        match fs::read(self.path.join(RECOVERED_PARTITIONS)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some).map_err(recovery_mark_error),
+        }
+    }
+
+    /// Durably replaces or removes the list of recovered partitions. Blocks.
+    pub fn set_recovered_partitions(&self, list: Option<&[u8]>) -> Result<(), StorageError> {
+        let path = self.path.join(RECOVERED_PARTITIONS);
+        let changed = match list {
+            Some(list) => replace_file(&path, list),
+            None if !path.exists() => Ok(()),
+            None => fs::remove_file(&path).and_then(|()| sync_directory(&self.path)),
+        };
+        changed.map_err(recovery_mark_error)
+    }
+
+    /// The reason of [`DataDirectory::require_decision`], until an operator has decided.
+    pub fn pending_decision(&self) -> Option<String> {
+        self.identity().undecided.clone()
     }
 
     /// Directories of other brokers, each with its last seen incarnation.

@@ -2,6 +2,7 @@
 //! without losing records.
 
 mod capacity;
+mod operator_commands;
 
 use std::process::{Command, Stdio};
 
@@ -49,8 +50,9 @@ fn a_new_broker_gets_its_share_of_replicas_and_is_removed_cleanly() {
     eventually("equal shares of leaders", || has("leads", &[3, 3, 3, 3]));
     assert!(drave(&["cluster", "balance"], "").contains("no replicas moved"));
 
+    // On the broker's own machine, the broker is the default bootstrap server.
     let mut removing = Command::new(cluster::drave())
-        .args(["cluster", "remove", "4", "--bootstrap", &bootstrap])
+        .args(["cluster", "remove", "4", "--bootstrap", &cluster.address(4)])
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
@@ -70,6 +72,21 @@ fn a_new_broker_gets_its_share_of_replicas_and_is_removed_cleanly() {
         &RECORDS.to_string(),
     ];
     assert_eq!(drave(&read, "").lines().count(), RECORDS);
+
+    // Scaling up with Helm starts a removed broker on the volume that it has kept.
+    cluster.node_mut(4).start();
+    eventually("the broker to join again", || {
+        (brokers().len() == 4).then_some(())
+    });
+    // The command fails while the broker is starting.
+    eventually("a rebalance", || {
+        cluster
+            .cli(1, "cluster balance")
+            .status
+            .success()
+            .then_some(())
+    });
+    eventually("equal shares", || has("replicas", &[9, 9, 9, 9]));
 }
 
 #[test]

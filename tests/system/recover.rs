@@ -1,15 +1,23 @@
-//! `drave recover`: a survivor continues alone when a majority of a group's replicas is permanently
+//! `drave recover`: the survivors continue when a majority of a group's replicas is permanently
 //! lost.
+
+mod afterwards;
+mod runbook;
+mod without_reports;
 
 use std::fs;
 use std::process::{Command, Output};
 
+use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use kafka_protocol::messages::{BrokerId, CreateTopicsRequest};
+
 use crate::cluster::batch::Batch;
 use crate::cluster::groups::{commit, committed};
-use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::kafka::{Kafka, code, eventually, topic_name};
 use crate::cluster::registry::avro_record;
 use crate::cluster::replication::wait_fully_replicated;
 use crate::cluster::{self, Cluster, Node};
+use crate::security::succeeds;
 
 const PARTITIONS: i32 = 6;
 
@@ -20,19 +28,111 @@ pub(crate) fn recover(node: &Node, more: &[&str]) -> Output {
     command.output().expect("drave runs")
 }
 
-fn text(output: &Output) -> String {
+pub(crate) fn text(output: &Output) -> String {
     let both = [&output.stdout[..], &output.stderr].concat();
     String::from_utf8(both).expect("text")
 }
 
-fn write_all(kafka: &Kafka, topic: &str, value: &str) {
-    for partition in 0..PARTITIONS {
-        eventually("a record to be acknowledged", || {
-            let batch = Batch::of(&[("k", value)]).encode();
-            let response = kafka.try_produce(topic, partition, &batch).ok()?;
-            (response.error_code == code::NONE).then_some(())
-        });
+/// Returns the output of `drave recover report`.
+fn report(node: &Node, more: &[&str]) -> String {
+    let mut command = Command::new(cluster::drave());
+    command.args(["recover", "report"]).args(node.flags());
+    succeeds(&command.args(more).output().expect("drave runs"))
+}
+
+/// Recovers a stopped cluster in which the `lost` brokers have new disks. Returns the printed plan.
+fn follow_runbook(cluster: &mut Cluster, lost: &[i32]) -> String {
+    let (dir, mut arguments) = (cluster.dir().to_owned(), vec!["--yes".to_owned()]);
+    for node in cluster.nodes_mut() {
+        let path = dir.join(format!("broker-{}.json", node.id));
+        let new_disk = Vec::from_iter(lost.contains(&node.id).then_some("--new-disk"));
+        fs::write(&path, report(node, &new_disk)).expect("written");
+        arguments.push(path.display().to_string());
     }
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    // The second run stands for the repetition of an interrupted command.
+    let nodes = cluster.nodes_mut().iter().flat_map(|node| [node; 2]);
+    let mut plans: Vec<String> = nodes.map(|it| succeeds(&recover(it, &arguments))).collect();
+    plans.dedup();
+    assert_eq!(plans.len(), 1, "{plans:#?}");
+    cluster.nodes_mut().iter_mut().for_each(Node::start);
+    plans.remove(0)
+}
+
+/// Kills brokers and deletes their data directories.
+fn destroy(cluster: &mut Cluster, brokers: &[i32]) {
+    brokers.iter().for_each(|id| cluster.node_mut(*id).kill());
+    for id in brokers {
+        fs::remove_dir_all(cluster.node(*id).data()).expect("removed");
+    }
+}
+
+/// Creates a topic with these replicas of each partition.
+pub(crate) fn create(kafka: &Kafka, topic: &str, placements: &[Vec<i32>]) {
+    let assignments = (0..).zip(placements).map(|(index, brokers)| {
+        CreatableReplicaAssignment::default()
+            .with_partition_index(index)
+            .with_broker_ids(brokers.iter().copied().map(BrokerId).collect())
+    });
+    let wanted = CreatableTopic::default()
+        .with_name(topic_name(topic))
+        .with_num_partitions(-1)
+        .with_replication_factor(-1)
+        .with_assignments(assignments.collect());
+    let request = CreateTopicsRequest::default()
+        .with_topics(vec![wanted])
+        .with_timeout_ms(30_000);
+    eventually("a topic to be created", || {
+        let error = kafka.any(7, &request).ok()?.topics[0].error_code;
+        [code::NONE, code::TOPIC_ALREADY_EXISTS]
+            .contains(&error)
+            .then_some(())
+    });
+}
+
+pub(crate) fn write(kafka: &Kafka, topic: &str, partition: i32, value: &str) {
+    eventually("a record to be acknowledged", || {
+        let batch = Batch::of(&[("k", value)]).encode();
+        let response = kafka.try_produce(topic, partition, &batch).ok()?;
+        (response.error_code == code::NONE).then_some(())
+    });
+}
+
+fn write_all(kafka: &Kafka, topic: &str, value: &str) {
+    (0..PARTITIONS).for_each(|partition| write(kafka, topic, partition, value));
+}
+
+/// The number of records that a broker's replica knows to be committed.
+fn held_records(cluster: &Cluster, broker: i32, topic: &str, partition: i32) -> usize {
+    let labels = format!(r#"topic="{topic}",partition="{partition}""#);
+    let name = format!("drave_partition_high_watermark{{{labels}}} ");
+    let metrics = cluster.node(broker).metrics();
+    let mut values = metrics.lines().filter_map(|line| line.strip_prefix(&name));
+    values
+        .next()
+        .map_or(0, |value| value.parse().expect("a number"))
+}
+
+/// The majority that has acknowledged a record need not include a given broker.
+fn wait_held(cluster: &Cluster, broker: i32, topic: &str, partition: i32, records: usize) {
+    eventually("a replica to have the records", || {
+        (held_records(cluster, broker, topic, partition) >= records).then_some(())
+    });
+}
+
+/// Waits until `drave cluster health` reports `healthy` through broker 1.
+pub(crate) fn wait_healthy(cluster: &Cluster) {
+    let mut last = String::new();
+    eventually("a healthy cluster", || {
+        let health = cluster.cli(1, "cluster health");
+        if std::mem::replace(&mut last, text(&health)) != last {
+            print!("{last}");
+        }
+        if !health.status.success() {
+            std::thread::sleep(std::time::Duration::from_millis(500));
+        }
+        health.status.success().then_some(())
+    });
 }
 
 #[test]
@@ -82,18 +182,8 @@ fn one_of_three_brokers_recovers_the_whole_cluster() {
     let kafka = cluster.kafka();
     kafka.create("all", PARTITIONS, &[]);
     write_all(&kafka, "all", "before");
-    // The majority that acknowledged a record need not include the survivor.
-    for partition in 0..PARTITIONS {
-        let labels = format!(r#"topic="all",partition="{partition}""#);
-        let line = format!("drave_partition_high_watermark{{{labels}}} 1\n");
-        eventually("broker 3 to have the record", || {
-            cluster.node(3).metrics().contains(&line).then_some(())
-        });
-    }
-    for id in [1, 2] {
-        cluster.node_mut(id).kill();
-        fs::remove_dir_all(cluster.node(id).data()).expect("removed");
-    }
+    (0..PARTITIONS).for_each(|partition| wait_held(&cluster, 3, "all", partition, 1));
+    destroy(&mut cluster, &[1, 2]);
     assert!(cluster.node_mut(3).terminate().success());
     let printed = recover(cluster.node(3), &["--lost=1,2", "--yes"]);
     assert!(
@@ -192,15 +282,8 @@ fn the_schema_registry_skips_ids_once_after_a_quorum_loss() {
     let mut cluster = Cluster::start_with_registry(3, &[]);
     let before = register(&cluster, 3, "before");
     let end = cluster.kafka().end("__schemas", 0);
-    let labels = r#"topic="__schemas",partition="0""#;
-    let line = format!("drave_partition_high_watermark{{{labels}}} {end}\n");
-    eventually("broker 3 to have the schema", || {
-        cluster.node(3).metrics().contains(&line).then_some(())
-    });
-    for id in [1, 2] {
-        cluster.node_mut(id).kill();
-        fs::remove_dir_all(cluster.node(id).data()).expect("removed");
-    }
+    wait_held(&cluster, 3, "__schemas", 0, end as usize);
+    destroy(&mut cluster, &[1, 2]);
     assert!(cluster.node_mut(3).terminate().success());
     let printed = recover(cluster.node(3), &["--lost=1,2", "--yes"]);
     assert!(printed.status.success(), "{}", text(&printed));

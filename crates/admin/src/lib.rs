@@ -2,7 +2,9 @@
 //!
 //! [`inspect`] reads the cluster's state, [`operate`] changes it, and [`verify`] compares and
 //! repairs the replicas of a partition. [`records`] prints fetched records and reads new ones.
+//! [`balancer`] is the task that rebalances a cluster automatically.
 
+pub mod balancer;
 pub mod inspect;
 pub mod operate;
 pub mod records;

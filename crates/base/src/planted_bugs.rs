@@ -25,6 +25,9 @@ pub const LATE_OFFSET_MARKERS: PlantedBug = PlantedBug::named("late-offset-marke
 /// The controller applies every copy of a retried request.
 pub const REPEAT_REQUESTS: PlantedBug = PlantedBug::named("repeat-requests");
 
+/// A planned reassignment is applied although its premises no longer hold.
+pub const IGNORE_PREMISES: PlantedBug = PlantedBug::named("ignore-premises");
+
 /// A transaction's offset commits are visible before the transaction commits or aborts.
 pub const SHOW_PENDING_OFFSETS: PlantedBug = PlantedBug::named("show-pending-offsets");
 
@@ -123,6 +126,7 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         ACKNOWLEDGE_MARKER_EARLY,
         LATE_MARKERS,
         REPEAT_REQUESTS,
+        IGNORE_PREMISES,
         LATE_OFFSET_MARKERS,
         SHOW_PENDING_OFFSETS,
         ACCEPT_ZOMBIES,

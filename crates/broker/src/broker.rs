@@ -1,6 +1,6 @@
 //! The parts of a running broker, for request handlers and metrics.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
 use drave_auth::accounts::Accounts;
@@ -65,4 +65,6 @@ pub struct Broker {
     pub unreadable_table: Mutex<Option<String>>,
     /// Whether the scrubber has found a table with a wrong checksum.
     pub has_corrupt_table: AtomicBool,
+    /// The number of recovered partitions whose committed offsets are not reconciled yet.
+    pub(crate) unreconciled_partitions: AtomicUsize,
 }

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use drave_auth::authorizer::broker_principal;
 use drave_auth::sasl::Rule;
 use drave_base::limits::{ENVELOPE_BYTES_MAX, ENVELOPE_PIPE_BYTES};
 use drave_client::{Cluster, Security, host_port};
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use crate::broker::Broker;
+use crate::handlers::admin::reassignments::BALANCER_CLIENT_ID;
 use crate::handlers::dispatch::Handlers;
 use crate::handlers::throttling::Throttling;
 
@@ -137,6 +139,16 @@ pub fn cluster_for(broker: &Arc<Broker>, sender: Sender, older: &OlderBrokers) -
     };
     let security = Security::dialed(Arc::new(dial));
     Cluster::secured(&bootstrap, client_id, RETRY_TIMEOUT, security)
+}
+
+/// Returns the balancer's client, which has this broker's own principal.
+pub fn balancer_client(broker: &Arc<Broker>) -> Cluster {
+    let sender = Sender {
+        principal: broker_principal(broker.config.node_id),
+        address: Ipv4Addr::LOCALHOST.into(),
+        client_id: BALANCER_CLIENT_ID,
+    };
+    cluster_for(broker, sender, &OlderBrokers::default())
 }
 
 fn address_of(broker: &Broker, id: u32) -> Option<String> {

@@ -1,6 +1,8 @@
 //! Describes the faults of this broker that need an operator, for `/health` and
 //! `drave cluster health`. Nothing here touches the disk.
 
+use std::sync::atomic::Ordering;
+
 use drave_metadata::state::image::Image;
 use drave_raft::{GroupId, LinkFault, StuckTask};
 use drave_storage::Unpoisoned;
@@ -16,8 +18,8 @@ pub(crate) fn disk_stall(broker: &Broker) -> Option<String> {
     ))
 }
 
-/// Describes a slow disk, broken links, an unreadable table, lost remote objects and stuck tasks, in
-/// one sentence each.
+/// Describes a slow disk, broken links, an unreadable table, lost remote objects, an unfinished
+/// recovery, hanging transactions and stuck tasks, in one sentence each.
 pub(crate) fn persistent(broker: &Broker) -> Vec<String> {
     let (id, image) = (broker.config.node_id, broker.metadata.image());
     let table = broker.unreadable_table.lock().unpoisoned().clone();
@@ -27,12 +29,21 @@ pub(crate) fn persistent(broker: &Broker) -> Vec<String> {
         let (data, mb) = (broker.config.data.display(), rate as f64 / 1e6);
         format!("the disk of {data} writes {mb:.1} MB/s, far less than those of the other brokers")
     });
+    let recovery = match broker.unreconciled_partitions.load(Ordering::Relaxed) {
+        0 => None,
+        count => Some(format!(
+            "committed offsets are not yet reconciled with {count} of the recovered partitions: do \
+             not start consumers until this is complete"
+        )),
+    };
     let links = broker.raft.link_faults().into_iter();
     let faults = slow_disk
         .into_iter()
         .chain(links.map(|(peer, fault)| describe_link(id, peer, fault)))
         .chain(table)
         .chain(broker.remote.has_lost_objects().then(|| lost.to_owned()))
+        .chain(recovery)
+        .chain(broker.transactions.faults())
         .chain(stuck.map(|task| describe(&task, &image)));
     faults
         .map(|fault| format!("broker {id}: {fault}"))

@@ -19,6 +19,7 @@ pub mod handlers;
 pub mod http_server;
 pub mod lag;
 pub mod metrics;
+pub mod recovery;
 pub(crate) mod replica_digests;
 pub mod restart;
 pub mod schema_registry;

@@ -12,8 +12,9 @@ use bytes::Bytes;
 use drave_config::Config;
 use drave_kafka_server::Options;
 use drave_kafka_server::simulated::SimulatedServer;
+use drave_metadata::Metadata;
 use drave_metadata::state::feature_level::KNOWN;
-use drave_metadata::state::image::{Endpoint, PARTITION_GROUP_MIN};
+use drave_metadata::state::image::{Endpoint, Image, PARTITION_GROUP_MIN};
 use drave_metadata::state::mirrors::Phase;
 use drave_metadata::state::remote::CatalogRef;
 use drave_metadata::state::remote::Step;
@@ -25,7 +26,7 @@ use drave_partition::tiers::manifest::Manifest;
 use drave_raft::{GroupId, NodeConfig, PeerListener, RaftNode, ReplicaId, Security};
 use drave_registry::Internal;
 use drave_remote::Connector;
-use drave_storage::SharedStore;
+use drave_storage::{DiskSpace, Ledger, SharedStore};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
@@ -34,6 +35,7 @@ use crate::broker::Broker;
 use crate::handlers::dispatch::Handlers;
 use crate::http_server::Readiness;
 use crate::startup::{assemble, health};
+use crate::{disk_reports, envelope};
 
 /// The state of a simulated broker that survives a restart.
 #[derive(Clone)]
@@ -127,7 +129,10 @@ impl SimulatedBroker {
             Ok(())
         });
         // The disk is in memory: it never fills up.
-        let disk = Disk::new(&std::env::temp_dir(), config.node_id, Some(0))?;
+        let ledger = Ledger::new(Some(0));
+        let (total, free) = (1 << 40, 1 << 39);
+        ledger.measure(|| Ok(DiskSpace { total, free }))?;
+        let disk = Disk::of(ledger, config.node_id);
         let config = Arc::new(config);
         let started = assemble(
             config,
@@ -145,6 +150,20 @@ impl SimulatedBroker {
             broker,
             tasks,
         })
+    }
+
+    /// Registers the services that a balancer calls, and returns what this broker's balancer needs.
+    pub fn balancer_parts(&self) -> (Arc<Metadata>, Arc<Config>, drave_client::Cluster) {
+        let broker = &self.broker;
+        envelope::serve(broker);
+        disk_reports::serve(broker);
+        let client = envelope::balancer_client(broker);
+        (broker.metadata.clone(), broker.config.clone(), client)
+    }
+
+    /// This broker's newest metadata.
+    pub fn image(&self) -> Arc<Image> {
+        self.broker.metadata.image()
     }
 
     /// Serves the connection of a client until it is closed.
@@ -342,6 +361,7 @@ impl SimulatedBroker {
     /// Shuts the broker down gracefully.
     pub async fn stop(&self) {
         self.broker.raft.transfer_leaderships().await;
+        self.broker.metadata.fence_before_exit().await;
         self.broker.partitions.stop();
         self.broker.metadata.stop();
         for task in &self.tasks {

@@ -179,6 +179,7 @@ pub(crate) async fn assemble(
         collectors: Default::default(),
         unreadable_table: Default::default(),
         has_corrupt_table: Default::default(),
+        unreconciled_partitions: Default::default(),
     });
     schemas.attach(&broker);
     broker_records::serve(&broker);
@@ -252,6 +253,7 @@ pub fn health(broker: &Broker, readiness: Readiness) -> Health {
         brokers_dead: dead.iter().map(|peer| peer.broker).collect(),
         degraded: [
             broker.metadata.single_points_of_failure(),
+            broker.metadata.shared_addresses(),
             broker.metadata.stalled_replicas(),
             broker.remote.degraded(),
             faults::persistent(broker),

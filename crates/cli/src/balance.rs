@@ -1,18 +1,21 @@
 //! `drave cluster balance`: reassigns replicas until the brokers have about the same load.
 
+use std::collections::BTreeMap;
+
 use anyhow::bail;
 use clap::Args;
 use drave_admin::inspect::configs::Owner;
 use drave_admin::operate::balance::{Change, Goal, Initiator, Outcome, execute, make_plan};
 use drave_admin::operate::configs;
 use drave_client::Cluster;
+use drave_metadata::state::expected::BALANCER_ENABLE;
 use serde_json::json;
 
 use super::output::{Output, OutputArgs, commas, count, print_done, print_json, print_line, table};
 use super::{Connect, waiting};
 
-/// The setting that enables automatic rebalancing.
-const BALANCER_ENABLE: &str = "balancer.enable";
+/// The command gives up after this many outdated plans.
+const PLANS_MAX: usize = 3;
 
 /// Arguments of `drave cluster balance`.
 #[derive(Args)]
@@ -46,18 +49,27 @@ pub(crate) async fn run(args: BalanceArgs) -> anyhow::Result<()> {
         };
         return print_done(args.output, message, json!({ "by_itself": args.resume }));
     }
-    let plan =
+    let make =
         async |cluster: &Cluster| make_plan(cluster, &Goal::Rebalance, Initiator::Operator).await;
-    let plan = args.connect.run(plan).await?;
-    let planned = plan.changes;
+    let mut plan = args.connect.run(make).await?;
     let is_json = args.output.output == Output::Json;
-    if args.dry_run && (is_json || !planned.is_empty()) {
-        return show(&args, &planned);
+    if args.dry_run && (is_json || !plan.changes.is_empty()) {
+        return show(&args, &plan.changes);
     }
-    if !planned.is_empty() {
+    // The last planned change of each partition.
+    let mut planned: BTreeMap<(String, i32), Change> = BTreeMap::new();
+    for number in 1.. {
+        let name = |change: &Change| (change.topic.clone(), change.partition);
+        planned.extend(plan.changes.iter().map(|it| (name(it), it.clone())));
         let cluster = args.connect.cluster();
-        match waiting::with_messages(&cluster, execute(&cluster, &planned, |_| true)).await? {
-            Outcome::Done => {}
+        let executed = execute(&cluster, &plan.changes, Initiator::Operator, |_| true);
+        match waiting::with_messages(&cluster, executed).await? {
+            Outcome::Done => break,
+            Outcome::Outdated if number < PLANS_MAX => plan = args.connect.run(make).await?,
+            Outcome::Outdated => bail!(
+                "other requests keep changing the partitions of the rebalance: run the command \
+                 again when they have finished"
+            ),
             Outcome::Interrupted => {
                 bail!("a reassignment of the rebalance was cancelled: run the command again")
             }
@@ -67,7 +79,7 @@ pub(crate) async fn run(args: BalanceArgs) -> anyhow::Result<()> {
             ),
         }
     }
-    let bytes: u64 = planned.iter().map(|it| it.bytes).sum();
+    let bytes: u64 = planned.values().map(|it| it.bytes).sum();
     let (partitions, size) = (count(planned.len(), "partition"), mib(bytes));
     let sentence = match (planned.len(), plan.shortage) {
         (0, Some(shortage)) => format!("no replicas moved: {shortage}"),

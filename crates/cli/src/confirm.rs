@@ -60,10 +60,19 @@ impl TopicIds {
     /// Fails if a topic has been deleted or recreated since its id was read.
     pub(crate) async fn check(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let names: Vec<String> = self.0.keys().cloned().collect();
-        let now = TopicIds::read(cluster, &names).await?;
-        for (name, id) in &self.0 {
+        self.check_some(cluster, &names).await
+    }
+
+    /// Like [`TopicIds::check`], for some of the topics.
+    pub(crate) async fn check_some(
+        &self,
+        cluster: &Cluster,
+        names: &[String],
+    ) -> anyhow::Result<()> {
+        let now = TopicIds::read(cluster, names).await?;
+        for name in names {
             ensure!(
-                now.0.get(name) == Some(id),
+                now.0.get(name) == self.0.get(name),
                 "topic {name} was deleted or recreated while the command ran: check it, then \
                  repeat the command"
             );

@@ -101,6 +101,15 @@ impl Connect {
         Cluster::secured(&self.bootstrap, "drave-cli", retry_timeout, security)
     }
 
+    /// Returns the same settings with more bootstrap addresses, which are tried first.
+    pub(crate) fn preferring<'a>(&'a self, addresses: impl Iterator<Item = &'a str>) -> Connect {
+        let all: Vec<&str> = addresses.chain([self.bootstrap.as_str()]).collect();
+        Connect {
+            bootstrap: all.join(","),
+            ..self.clone()
+        }
+    }
+
     /// Runs a command with the time limit of `--timeout`.
     pub(crate) async fn run<T>(
         &self,

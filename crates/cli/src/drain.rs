@@ -3,10 +3,12 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::ensure;
 use clap::Args;
+use drave_admin::inspect::overview::visible_overview;
 use drave_admin::operate::timeout_ms;
 use drave_client::{Cluster, check, str_bytes};
-use drave_protocol::drain;
+use drave_protocol::reassignment_options::{self, ReassignmentOptions};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -94,12 +96,26 @@ async fn cancel(args: MemberArgs) -> anyhow::Result<ExitCode> {
 pub(crate) async fn begin(cluster: &Cluster, broker: i32) -> anyhow::Result<()> {
     let mut request =
         AlterPartitionReassignmentsRequest::default().with_timeout_ms(timeout_ms(cluster));
-    let field = drain::encode(u32::try_from(broker)?);
-    request.unknown_tagged_fields.insert(drain::TAG, field);
+    let field = ReassignmentOptions::Drain(u32::try_from(broker)?).encode();
+    request
+        .unknown_tagged_fields
+        .insert(reassignment_options::TAG, field);
     let response = cluster.call(&request).await?;
     let message = response.error_message.as_ref().map(|text| text.as_str());
     check(response.error_code, || format!("broker {broker}"), message)
         .map_err(unsafe_change::or_other)
+}
+
+/// Fails after `drave cluster drain --cancel`, which another drain request would undo.
+async fn check_cordoned(cluster: &Cluster, broker: i32) -> anyhow::Result<()> {
+    let (overview, id) = (visible_overview(cluster).await?, u32::try_from(broker)?);
+    // Without a controller, the overview has no default replication factor and no cordons.
+    let is_known = overview.default_replicas.is_some();
+    ensure!(
+        !is_known || overview.cordoned.contains(&id),
+        "the drain was cancelled: broker {broker} is no longer cordoned"
+    );
+    Ok(())
 }
 
 /// Waits until the broker has no replicas. Returns how many were moved away.
@@ -109,6 +125,7 @@ pub(crate) async fn follow(cluster: &Cluster, broker: i32) -> anyhow::Result<usi
         let mut leaving = reassignment_progress::leaving(cluster, broker).await?;
         if leaving == 0 {
             moved += std::mem::take(&mut most);
+            check_cordoned(cluster, broker).await?;
             // An operator may have cancelled a reassignment, or started one to this broker.
             begin(cluster, broker).await?;
             leaving = reassignment_progress::leaving(cluster, broker).await?;

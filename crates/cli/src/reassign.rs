@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::Connect;
 use super::assignment::spread;
-use super::output::{OutputArgs, commas, count, print_done, print_line, print_list};
+use super::output::{OutputArgs, commas, count, print_done, print_line, print_list, print_message};
 use super::reassignment_progress::{self, ReassignmentProgress};
 use super::waiting;
 
@@ -188,6 +188,12 @@ async fn begin(cluster: &Cluster, args: &ReassignArgs) -> anyhow::Result<BTreeMa
     });
     let topics = BTreeMap::from([(&*args.topic, placements.collect())]);
     reassignments::begin(cluster, &topics).await?;
+    let is_small = |replicas: &Vec<i32>| (1..3).contains(&replicas.len());
+    if args.topic == "__consumer_offsets" && wanted.values().any(is_small) {
+        let warning = "the controller gives each coordinator group 3 replicas again if there are \
+                       enough uncordoned brokers";
+        print_message("warning", warning);
+    }
     Ok(wanted)
 }
 
@@ -196,8 +202,17 @@ async fn placement(
     cluster: &Cluster,
     args: &ReassignArgs,
 ) -> anyhow::Result<BTreeMap<i32, Vec<i32>>> {
+    let moving = reassignment_progress::of_topic(cluster, &args.topic).await?;
     let metadata = cluster.metadata_with_retry(Some(&[&args.topic])).await?;
-    let present = replicas(&metadata, &args.topic)?;
+    let mut present = replicas(&metadata, &args.topic)?;
+    // During a reassignment, the metadata lists the old and the new replicas.
+    let moving = moving.into_iter();
+    let moving = moving.chain(reassignment_progress::of_topic(cluster, &args.topic).await?);
+    for it in moving {
+        present
+            .entry(it.partition)
+            .and_modify(|all| *all = it.replicas);
+    }
     if args.brokers.is_empty() {
         let all = present
             .keys()

@@ -29,14 +29,18 @@ pub(crate) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
             return Err(Hidden::Cluster.into());
         }
         check_majority(&overview, broker)?;
-        drain::begin(cluster, broker).await
+        drain::begin(cluster, broker).await?;
+        Ok(overview.brokers)
     });
-    begun.await?;
-    let cluster = args.connect.cluster();
+    // The bootstrap server may be the broker that the operator is about to stop.
+    let mut others = begun.await?;
+    others.retain(|it| it.id != broker && it.state == State::Up);
+    let connect = (args.connect).preferring(others.iter().map(|it| it.address.as_str()));
+    let cluster = connect.cluster();
     let moved = waiting::with_messages(&cluster, drain::follow(&cluster, broker)).await?;
-    let voters = (args.connect).run(async |cluster| members::voters(cluster).await);
+    let voters = connect.run(async |cluster| members::voters(cluster).await);
     if voters.await?.contains(&broker) {
-        (args.connect)
+        connect
             .run(async |cluster| members::stop_voting(cluster, broker).await)
             .await?;
     }
@@ -50,7 +54,7 @@ pub(crate) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
             sleep(POLL).await;
         }
     }
-    let forgotten = (args.connect).run(async |cluster| members::forget(cluster, broker).await);
+    let forgotten = connect.run(async |cluster| members::forget(cluster, broker).await);
     forgotten.await?;
     print_done(
         args.output,

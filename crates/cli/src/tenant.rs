@@ -236,7 +236,7 @@ async fn change(args: Members, are_in: bool) -> anyhow::Result<()> {
 }
 
 async fn remove(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
-    let keys: Vec<String> = known(cluster, name).await?.into_keys().collect();
+    known(cluster, name).await?;
     // Quotas require different permissions than ACLs and roles, so check them before any change.
     let entity = quota::QuotaEntity::role(name);
     let quotas = quota::of_entity(cluster, &entity).await?;
@@ -254,6 +254,8 @@ async fn remove(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
         print_message("warning", &warning);
     }
     quota::remove(cluster, &entity, &quotas).await?;
+    // A member may have been added meanwhile.
+    let keys: Vec<String> = known(cluster, name).await?.into_keys().collect();
     operate::configs::alter(cluster, Owner::Role(name), &[], &keys).await
 }
 

@@ -20,7 +20,7 @@ use super::hints;
 use super::output::{
     Output, OutputArgs, commas, count, print_done, print_json, print_line, print_list, table,
 };
-use super::topic_names::{confirm_patterns, matching};
+use super::topic_names::{change_each, confirm_patterns, matching};
 use super::waiting::warn_if_outdated;
 use super::{reassign, sizes, trim};
 
@@ -388,10 +388,10 @@ async fn alter(args: AlterArgs) -> anyhow::Result<()> {
         confirm_patterns(&args.connect, action, &args.names, &names).await?;
     }
     let alter_all = async |cluster: &Cluster| {
-        for name in &names {
-            alter_one(cluster, name, &args).await?;
-        }
-        anyhow::Ok(())
+        change_each(cluster, &names, async |name| {
+            alter_one(cluster, name, &args).await
+        })
+        .await
     };
     args.connect.run(alter_all).await
 }
@@ -420,7 +420,7 @@ async fn delete(args: DeleteArgs) -> anyhow::Result<()> {
         confirm_patterns(&args.connect, "Permanently delete", &args.names, &names).await?;
     }
     let delete_all = async |cluster: &Cluster| {
-        for name in &names {
+        change_each(cluster, &names, async |name| {
             let (verb, done) = if args.dry_run {
                 // Fails if the topic does not exist, as the deletion would.
                 cluster.leaders_with_retry(name).await?;
@@ -429,9 +429,9 @@ async fn delete(args: DeleteArgs) -> anyhow::Result<()> {
                 operate::topics::delete(cluster, name).await?;
                 ("deleted", json!({ "topic": name }))
             };
-            print_done(args.output, &format!("{verb} topic {name}"), done)?;
-        }
-        anyhow::Ok(())
+            print_done(args.output, &format!("{verb} topic {name}"), done)
+        })
+        .await
     };
     args.connect.run(delete_all).await
 }

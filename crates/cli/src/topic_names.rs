@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use drave_client::Cluster;
 
 use super::Connect;
-use super::confirm::confirm_topics;
+use super::confirm::{TopicIds, confirm_topics};
 use super::output::count;
 
 fn is_pattern(name: &str) -> bool {
@@ -27,6 +27,24 @@ pub(crate) async fn confirm_patterns(
     let topics = count(matched.len(), "topic");
     let question = format!("{action} {topics} ({})?", matched.join(", "));
     confirm_topics(&connect.cluster(), connect.timeout, matched, &question).await
+}
+
+/// Runs `change` for each topic in turn. That can take long, so it fails at a topic that has been
+/// recreated meanwhile.
+pub(crate) async fn change_each(
+    cluster: &Cluster,
+    names: &[String],
+    change: impl AsyncFn(&str) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    if let [name] = names {
+        return change(name).await;
+    }
+    let ids = TopicIds::read(cluster, names).await?;
+    for name in names {
+        ids.check_some(cluster, std::slice::from_ref(name)).await?;
+        change(name).await?;
+    }
+    Ok(())
 }
 
 /// Expands patterns to the names of existing topics.

@@ -128,6 +128,7 @@ async fn assignments(cluster: &Cluster, topic: Option<&str>) -> anyhow::Result<V
             continue;
         }
         assignments.extend(listed.partitions.iter().map(|partition| Assignment {
+            topic_id: listed.topic_id.as_u128(),
             topic: name.to_owned(),
             partition: partition.partition_index,
             replicas: partition.replica_nodes.iter().map(|id| id.0).collect(),

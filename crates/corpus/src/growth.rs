@@ -43,7 +43,7 @@ fn cost_ns(operation: &mut impl FnMut()) -> f64 {
         for _ in 0..=runs {
             operation();
         }
-        runs += runs + 1;
+        runs = 2 * runs + 1;
         let spent = thread_cpu_ns() - began;
         if spent >= MEASURED_NS_MIN {
             return spent as f64 / f64::from(runs);

@@ -270,6 +270,11 @@ impl Groups {
             .collect()
     }
 
+    /// This broker's replica of the coordinator with this Raft group.
+    pub fn with_raft_group(&self, group: GroupId) -> Option<Arc<Coordinator>> {
+        self.coordinators().into_iter().find(|it| it.id() == group)
+    }
+
     /// Broker that leads the coordinator of a group or transactional id.
     pub fn leader(&self, id: &str) -> Result<u32, ResponseError> {
         let position = position(id, self.image.borrow().coordinators.len());

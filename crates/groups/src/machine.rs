@@ -23,6 +23,7 @@ use super::command::{
 use super::open_transactions::OpenTransactions;
 use super::stored_group::{self, GroupState};
 use super::tracked_map::TrackedMap;
+use super::transactions::Producer;
 use super::transactions::stored::{self as stored_transactions, StoredTransactions};
 
 /// Estimated memory of a group besides its id, members and offsets.
@@ -159,6 +160,15 @@ impl StateMachine for CoordinatorMachine {
 }
 
 impl State {
+    /// The group, producer and revision of each transaction that has pending offsets.
+    pub(crate) fn transactions_with_offsets(&self) -> Vec<(String, Producer, u64)> {
+        let open = self.open_transactions.list();
+        let pending = open.filter(|(group, producer, _)| {
+            (self.groups.get(group)).is_some_and(|it| it.pending.has_producer(producer.id))
+        });
+        pending.collect()
+    }
+
     /// Estimated memory of the groups, in bytes. Transactional ids have their own budget.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes

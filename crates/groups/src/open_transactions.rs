@@ -15,6 +15,7 @@ use drave_raft::{FormatError, codec};
 use crate::command::{CommitPendingOffsets, EndPendingOffsets};
 use crate::part_key;
 use crate::tracked_map::TrackedMap;
+use crate::transactions::Producer;
 
 /// Tag of the keys of these checkpoint parts. Persisted.
 pub(crate) const PART_TAG: u8 = 8;
@@ -52,6 +53,15 @@ impl OpenTransactions {
             self.remove(&key);
         }
         ends
+    }
+
+    /// Iterates over the group, producer and revision of each transaction.
+    pub(crate) fn list(&self) -> impl Iterator<Item = (String, Producer, u64)> {
+        self.iter().filter_map(|(key, &(epoch, revision))| {
+            let (id, group) = key.split_once(':')?;
+            let id = id.parse().ok()?;
+            Some((group.to_owned(), Producer { id, epoch }, revision))
+        })
     }
 
     /// Encodes a checkpoint part: key and value, `None` if the transaction has ended.

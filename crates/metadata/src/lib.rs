@@ -50,14 +50,15 @@ use uuid::Uuid;
 use broker::view::ClusterView;
 use controller::capacity::Capacity;
 use controller::load::Load;
-use controller::planning::{NewPartitions, NewTopic, RequestedMove};
+use controller::planning::{ConditionalMove, NewPartitions, NewTopic};
 use controller::request::{MemberChange, Request};
 use state::command::{Command, Refusal, Reply};
-use state::feature_level::FeatureLevel;
-use state::image::{Endpoint, Image, METADATA_GROUP};
+use state::feature_level::{FeatureLevel, PLANNED_MOVES};
+use state::image::{Endpoint, Image, METADATA_GROUP, Placement};
 use state::machine::MetadataMachine;
 
 pub use broker::outage::name_brokers;
+pub use controller::internal_groups::describe_shared_address;
 
 /// Default timeout of a change.
 pub const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -139,6 +140,7 @@ pub struct Metadata {
     catch_ups: broker::confirmation::CatchUps,
     in_sync: broker::in_sync::InSync,
     stalls: broker::stalls::Stalls,
+    stopping: broker::stopping::Stopping,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -177,6 +179,7 @@ impl Metadata {
             catch_ups: broker::confirmation::CatchUps::default(),
             in_sync: broker::in_sync::InSync::default(),
             stalls: broker::stalls::Stalls::default(),
+            stopping: broker::stopping::Stopping::default(),
             tasks: Mutex::default(),
         });
         controller::service::serve(&metadata);
@@ -251,6 +254,12 @@ impl Metadata {
             .map(|leadership| leadership.leader.broker)
     }
 
+    /// Whether this broker knows a live leader of a partition or coordinator. After
+    /// `drave recover`, a group can have one although most of its assigned replicas are down.
+    pub fn has_leader(&self, placement: &Placement) -> bool {
+        self.raft.leadership(GroupId(placement.group)).is_some()
+    }
+
     /// Sends a change to the controller and waits until this broker has applied it.
     pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
         broker::client::call(self, Request::Submit(command), SUBMIT_TIMEOUT).await
@@ -307,10 +316,22 @@ impl Metadata {
     /// Reassigns replicas. Replies with one outcome for each reassignment, in order.
     pub async fn move_replicas(
         &self,
-        moves: Vec<RequestedMove>,
+        moves: Vec<ConditionalMove>,
         timeout: Duration,
     ) -> Result<Reply, SubmitError> {
-        broker::client::call(self, Request::MoveReplicas(moves), timeout).await
+        // A controller of an earlier version cannot check premises. During an election, any live
+        // broker may become the controller.
+        let controller = self.controller();
+        let is_older = self.raft.peers().iter().any(|peer| {
+            controller.map_or(peer.alive, |it| it == peer.broker)
+                && !peer.levels.contains(PLANNED_MOVES.0)
+        });
+        let request = if is_older || moves.iter().all(|(_, expected)| expected.is_none()) {
+            Request::MoveReplicas(moves.into_iter().map(|(moved, _)| moved).collect())
+        } else {
+            Request::MoveReplicasIf(moves)
+        };
+        broker::client::call(self, request, timeout).await
     }
 
     /// Reassigns all replicas of a broker. Replies as [`Metadata::move_replicas`] does.

@@ -99,6 +99,12 @@ pub enum Service {
     MirrorSchemas = 53,
     /// Queries whether a broker's requests use the configs of a metadata entry.
     IsServed = 62,
+    /// Describes a running broker's replicas to `drave recover`.
+    RunningReplicas = 63,
+    /// Rewinds a coordinator's offsets to the ends of recovered partitions.
+    RewindOffsets = 64,
+    /// Queries a coordinator for the transactions that are open in a partition or group.
+    TransactionStatus = 65,
 }
 
 /// An inter-broker request. Its field and variant order is the wire format: never reorder them.

@@ -42,8 +42,8 @@ pub mod throttle_time;
 pub mod wire;
 
 pub use extensions::{
-    cleaning_status, drain, hidden_topics, internal_groups, machine, metadata_state,
-    placement_state, readers, refusals, replica_progress, report, stalled_replicas,
+    cleaning_status, hidden_topics, internal_groups, machine, metadata_state, placement_state,
+    readers, reassignment_options, refusals, replica_progress, report, stalled_replicas,
     starting_broker,
 };
 

@@ -195,6 +195,13 @@ impl Cluster {
     /// Adds a broker on the IPv6 loopback address. Its `peers` contain only broker `seed`, by host
     /// name.
     pub fn add(&mut self, seed: i32) -> i32 {
+        let id = self.start_new(seed);
+        self.wait_ready();
+        id
+    }
+
+    /// Like [`Cluster::add`], but does not wait for any broker.
+    pub fn start_new(&mut self, seed: i32) -> i32 {
         let ports = free_ports(3);
         let at = |port: u16| format!("[::1]:{port}");
         let place = Place {
@@ -209,8 +216,25 @@ impl Cluster {
         let mut node = Node::new(id, place, &peers, &self.dir, &[]);
         node.start();
         self.nodes.push(node);
-        self.wait_ready();
         id
+    }
+
+    /// Runs a command, whose words are separated by spaces, against one broker.
+    pub fn cli(&self, via: i32, line: &str) -> std::process::Output {
+        let mut command = std::process::Command::new(drave());
+        command
+            .args(line.split(' '))
+            .args(["--bootstrap", &self.address(via)]);
+        command.output().expect("drave runs")
+    }
+
+    /// The voters of the metadata according to one broker, in ascending order.
+    pub fn voters(&self, via: i32) -> Vec<i64> {
+        let status = replication::status(&self.address(via)).unwrap_or_default();
+        let voters = status["voters"].as_array().into_iter().flatten();
+        let mut voters: Vec<i64> = voters.filter_map(|it| it.as_i64()).collect();
+        voters.sort_unstable();
+        voters
     }
 
     /// Client address of a broker.

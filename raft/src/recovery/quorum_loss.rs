@@ -1,5 +1,5 @@
-//! Recovers a group that has permanently lost a majority of its voters, by making a surviving
-//! replica the only voter.
+//! Recovers a group that has permanently lost a majority of its voters, by making surviving
+//! replicas its only voters.
 //!
 //! Raft never does this, because the lost voters may have acknowledged entries that the survivor
 //! lacks. An operator makes the decision, and the change is applied to the store of a stopped node.
@@ -21,59 +21,9 @@ use crate::types::ReplicaId;
 /// Entries searched, from the end of the log, for the last command. Each election and each wake
 /// of a parked leader appends an entry that is not a command.
 const LAST_ENTRIES: usize = 1 << 12;
-/// The margin by which the new term exceeds every locally known term. A lost replica that does
-/// return then finds a newer leader, regardless of its votes in the meantime.
-const TERMS_AHEAD: u64 = 1 << 16;
-
-/// A group that can no longer elect a leader, as seen by one of its replicas.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Orphan {
-    /// The replica on this node.
-    pub replica: ReplicaId,
-    /// The group's voters, including the lost ones.
-    pub voters: Vec<ReplicaId>,
-    /// Index of the last entry on this replica.
-    pub last_index: u64,
-    /// Time of the last command, in ms since 1970, or 0 if the last entries contain no command.
-    pub last_ms: i64,
-}
-
-/// Returns the group if it can't elect a leader without the `lost` brokers, and this node's replica
-/// is a voter, or a learner whose voters are all lost.
-pub fn orphaned(
-    store: &SharedStore,
-    group: GroupId,
-    node: ReplicaId,
-    lost: &[u32],
-) -> Result<Option<Orphan>, LogError> {
-    let log = store.log(group)?;
-    let state = log.state();
-    let membership = membership(&log, &state)?;
-    let voter_here = |held: &GroupMembership| {
-        // If every voter is lost, a learner has the best remaining copy.
-        let all_lost = held.voter_ids().all(|voter| lost.contains(&voter.broker));
-        let learners = held.non_write_voter_ids().filter(|_| all_lost);
-        let mut members = held.voter_ids().chain(learners);
-        members.find(|member| member.is_on(node))
-    };
-    let Some((replica, membership)) = membership.and_then(|held| Some((voter_here(&held)?, held)))
-    else {
-        return Ok(None);
-    };
-    let is_decided_without = |voters: &BTreeSet<ReplicaId>| {
-        let left = voters.iter().filter(|voter| !lost.contains(&voter.broker));
-        left.count() * 2 > voters.len()
-    };
-    if membership.get_joint_config().iter().all(is_decided_without) {
-        return Ok(None);
-    }
-    Ok(Some(Orphan {
-        replica,
-        voters: membership.voter_ids().collect(),
-        last_index: state.last.map_or(0, |(index, _)| index),
-        last_ms: last_ms(&log, &state)?,
-    }))
-}
+/// The margin by which the new term exceeds that of the last entry. A lost replica that does return
+/// then finds a newer leader, regardless of its votes in the meantime.
+pub const TERMS_AHEAD: u64 = 1 << 16;
 
 /// Reads the last membership in a log, committed or not.
 pub(crate) fn membership(
@@ -109,24 +59,44 @@ pub(crate) fn last_ms(log: &SharedLog, state: &GroupState) -> Result<i64, LogErr
     Ok(0)
 }
 
-/// Durably makes `replica` the only voter of a group. The other replicas are added again once
-/// `replica` is the leader.
-pub fn make_only_voter(
+/// Appends an entry of `term` that makes `voters` the only members of a group. `replica` is the one
+/// on this node. The leader adds the other replicas again. The caller flushes the store.
+///
+/// `term` exceeds the term of the last entry by [`TERMS_AHEAD`], and does not depend on votes. If
+/// several voters each append such an entry, the order of their logs therefore stays the same, and
+/// they still elect the most up-to-date one.
+pub fn replace_voters(
     store: &SharedStore,
     group: GroupId,
     replica: ReplicaId,
+    voters: BTreeSet<ReplicaId>,
+    term: u64,
 ) -> Result<(), LogError> {
     let log = store.log(group)?;
     let state = log.state();
-    let last_vote = state.vote.as_deref().map(messages::decode_vote);
-    let voted = last_vote.transpose()?.map_or(0, |vote| vote.leader_id.term);
-    let (index, written) = state.last.map_or((0, 0), |(index, term)| (index + 1, term));
-    let term = voted.max(written) + TERMS_AHEAD;
-    let entry = membership_entry(index, term, BTreeSet::from([replica]))?;
-    let vote = messages::encode_vote(&RaftVote::new(term, replica));
-    log.submit(Write::Vote(vote), None);
+    let last_term = state.last.map(|(_, term)| term);
+    assert!(Some(term) > last_term, "the terms of a log must not fall");
+    let entry = membership_entry(state.next_index(), term, voters)?;
+    vote_in(store, group, replica, term)?;
     log.submit(Write::Append(vec![entry]), None);
-    Ok(store.flush()?)
+    Ok(())
+}
+
+/// Stores a vote for `replica` itself, unless it has voted in `term` or later. The caller flushes
+/// the store.
+pub fn vote_in(
+    store: &SharedStore,
+    group: GroupId,
+    replica: ReplicaId,
+    term: u64,
+) -> Result<(), LogError> {
+    let log = store.log(group)?;
+    let last_vote = log.state().vote.as_deref().map(messages::decode_vote);
+    if last_vote.transpose()?.map(|vote| vote.leader_id.term) < Some(term) {
+        let vote = messages::encode_vote(&RaftVote::new(term, replica));
+        log.submit(Write::Vote(vote), None);
+    }
+    Ok(())
 }
 
 /// Applies the whole log of a group on this node to `machine`, committed or not.

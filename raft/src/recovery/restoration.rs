@@ -29,10 +29,14 @@ pub struct StoredReplica {
     pub term_history: TermHistory,
     /// Index after the last entry that is known to be committed.
     pub committed_end: u64,
-    /// Voters of the group.
-    pub voters: Vec<ReplicaId>,
+    /// The voters of the group: one set, or two during a change.
+    pub quorums: Vec<Vec<ReplicaId>>,
+    /// The members that do not vote.
+    pub learners: Vec<ReplicaId>,
     /// Time of the last command, in ms since 1970, or 0 if the last entries contain no command.
     pub last_ms: i64,
+    /// Index and term of the entry that every leader must have, after an earlier recovery.
+    pub floor: Option<(u64, u64)>,
 }
 
 /// How a replica's log was changed to follow the most up-to-date backup.
@@ -54,11 +58,17 @@ pub fn read(store: &SharedStore, group: GroupId) -> Result<Option<StoredReplica>
         return Ok(None);
     }
     let membership = quorum_loss::membership(&log, &state)?;
+    let quorums = membership.iter().flat_map(|it| it.get_joint_config());
     Ok(Some(StoredReplica {
         term_history: TermHistory::read(&log, &state)?,
         committed_end: committed_end(&log)?,
-        voters: membership.map_or_else(Vec::new, |it| it.voter_ids().collect()),
+        quorums: quorums.map(|it| it.iter().copied().collect()).collect(),
+        learners: membership
+            .iter()
+            .flat_map(|it| it.non_write_voter_ids())
+            .collect(),
         last_ms: quorum_loss::last_ms(&log, &state)?,
+        floor: stored_floor(&log)?,
     }))
 }
 
@@ -104,8 +114,10 @@ pub fn follow(
 
 /// Reads the entry that every leader of the group must have. Blocks.
 pub(crate) fn floor(log: &SharedLog) -> Result<Option<EntryId>, LogError> {
-    let stored = log.get(KEY)?;
-    let stored = stored.map(|bytes| codec::decode::<(u64, u64)>(VERSION, &bytes));
-    let floor = stored.transpose()?;
-    Ok(floor.map(|(index, term)| entry_id(term, index)))
+    Ok(stored_floor(log)?.map(|(index, term)| entry_id(term, index)))
+}
+
+fn stored_floor(log: &SharedLog) -> Result<Option<(u64, u64)>, LogError> {
+    let stored = log.get(KEY)?.map(|bytes| codec::decode(VERSION, &bytes));
+    Ok(stored.transpose()?)
 }

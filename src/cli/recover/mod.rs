@@ -1,12 +1,19 @@
 //! `drave recover`: offline recovery of a stopped broker's data directory, for failures that need
-//! an operator's decision. Each subcommand has its own module.
+//! an operator's decision.
+//!
+//! The recovery from quorum loss and the restore from backups are one [`procedure`]: each broker
+//! writes a [`report`], and every broker computes the same [`plan`] from all reports and applies
+//! its own part.
 
+mod apply;
+mod copies;
+mod explain;
 mod new_cluster;
 mod plan;
+mod procedure;
 mod quarantine;
-mod quorum_loss;
 mod report;
-mod restore;
+pub(crate) mod running;
 
 use std::io::{IsTerminal, Write as _, stdin, stdout};
 use std::path::PathBuf;
@@ -23,15 +30,15 @@ pub(crate) struct RecoverArgs {
     #[command(subcommand)]
     command: Option<RecoverCommand>,
     #[command(flatten)]
-    lost_majority: quorum_loss::LostMajorityArgs,
+    quorum_loss: procedure::QuorumLossArgs,
 }
 
 #[derive(Subcommand)]
 enum RecoverCommand {
-    /// Describe a stopped broker's replicas as JSON, for `drave recover restore`
-    Report(BrokerArgs),
+    /// Describe a stopped broker's replicas as JSON, for a recovery or a restore
+    Report(report::ReportArgs),
     /// Restore a cluster from backups of its data directories, even if taken at different times
-    Restore(restore::RestoreArgs),
+    Restore(procedure::RestoreArgs),
     /// Clone a cluster: assign a new cluster id to a copy of a data directory
     NewCluster(new_cluster::NewClusterArgs),
     /// Quarantine a stopped broker's data, so that the broker is rebuilt from the other replicas
@@ -68,9 +75,9 @@ impl BrokerArgs {
 
 pub(crate) fn run(args: RecoverArgs) -> anyhow::Result<()> {
     match args.command {
-        None => quorum_loss::run(&args.lost_majority),
-        Some(RecoverCommand::Report(broker)) => report::run(&broker),
-        Some(RecoverCommand::Restore(args)) => restore::run(&args),
+        None => procedure::recover(&args.quorum_loss),
+        Some(RecoverCommand::Report(args)) => report::run(&args),
+        Some(RecoverCommand::Restore(args)) => procedure::restore(&args),
         Some(RecoverCommand::NewCluster(args)) => new_cluster::run(&args),
         Some(RecoverCommand::Quarantine(args)) => quarantine::run(&args),
     }
@@ -84,11 +91,17 @@ fn open(config: &Config) -> anyhow::Result<(DataDirectory, SharedStore)> {
         .with_context(|| format!("can't read {}", path.display()))?;
     if files.next().is_none() {
         bail!(
-            "data directory {} is empty: check --data or --config",
+            "data directory {} is empty: check --data or --config; for the replacement of a \
+             lost disk, run `drave recover report --new-disk` first",
             path.display()
         );
     }
-    let directory = DataDirectory::open_stopped(path, config.node_id)?;
+    open_any(config)
+}
+
+/// Like [`open`], but formats a data directory that is missing or empty.
+fn open_any(config: &Config) -> anyhow::Result<(DataDirectory, SharedStore)> {
+    let directory = DataDirectory::open_stopped(&config.data, config.node_id)?;
     directory.check_store()?;
     let store = Engine::open(&directory.store_path(), EngineOptions::default())?;
     Ok((directory, store))

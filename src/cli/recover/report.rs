@@ -1,28 +1,71 @@
 //! `drave recover report`: describes a stopped broker's replica of each Raft group, as input for
-//! `drave recover restore`. The command changes no data.
+//! the [plan](super::plan). The command changes no data.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
 
 use anyhow::anyhow;
-use drave_metadata::state::image::{Image, PARTITION_GROUP_MIN};
+use clap::Args;
+use drave_metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_metadata::state::stored_image;
 use drave_partition::log::stored::offset_before;
-use drave_raft::{COMMAND_TAG_MIN, GroupId, TermHistory, restoration};
+use drave_raft::quorum_loss::TERMS_AHEAD;
+use drave_raft::{COMMAND_TAG_MIN, GroupId, ReplicaId, TermHistory, restoration};
 use drave_storage::{DataDirectory, SharedLog, SharedStore};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{BrokerArgs, open};
+use super::{BrokerArgs, open, open_any};
 
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 /// A report includes the offsets of this many of a log's latest terms.
 const OFFSETS: usize = 16;
 /// Entries searched for a command at the start of a term.
 const FIRST_ENTRIES: usize = 16;
 
+/// Arguments of `drave recover report`.
+#[derive(Args)]
+pub(super) struct ReportArgs {
+    /// Accept an empty data directory, which replaces a lost one
+    #[arg(long)]
+    new_disk: bool,
+    #[command(flatten)]
+    broker: BrokerArgs,
+}
+
+/// A [`ReplicaId`]. Its directory is text in JSON, because tools round large numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Member(u32, Uuid);
+
+impl From<ReplicaId> for Member {
+    fn from(replica: ReplicaId) -> Member {
+        Member(replica.broker, Uuid::from_u128(replica.directory))
+    }
+}
+
+impl Member {
+    pub(super) fn id(&self) -> ReplicaId {
+        ReplicaId {
+            broker: self.0,
+            directory: self.1.as_u128(),
+        }
+    }
+}
+
+/// A group in a broker's metadata.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct GroupReport {
+    /// Human-readable name of the group.
+    pub(super) name: String,
+    /// The topic id of a partition.
+    pub(super) topic: Option<Uuid>,
+    /// The assigned replicas, including those that a reassignment is removing. For the metadata
+    /// group, these are all registered brokers.
+    pub(super) holders: Vec<Member>,
+}
+
 /// The contents of a stopped broker's data directory.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Report {
     pub(super) format: u32,
     pub(super) broker: u32,
@@ -31,19 +74,19 @@ pub(super) struct Report {
     /// Data directories that the broker has seen or that its metadata lists, each with an
     /// incarnation.
     pub(super) met: Vec<(u32, Uuid, u64)>,
-    /// Ids of all groups in the broker's metadata.
-    pub(super) known: Vec<u64>,
-    /// Topic id of each partition in the broker's metadata, by group id.
-    #[serde(default)]
-    pub(super) topics: BTreeMap<u64, Uuid>,
-    /// The brokers that host each group according to this broker's metadata, by group id.
-    #[serde(default)]
-    pub(super) placed: BTreeMap<u64, Vec<u32>>,
+    /// The incarnation of the last process that ran on the directory.
+    pub(super) incarnation: u64,
+    /// The directory with which each other broker last connected.
+    pub(super) last_seen: BTreeMap<u32, Uuid>,
+    /// Whether the cluster stores records in a bucket.
+    pub(super) has_bucket: bool,
+    /// The groups in the broker's metadata, by id.
+    pub(super) groups: BTreeMap<u64, GroupReport>,
     pub(super) replicas: Vec<ReplicaReport>,
 }
 
-/// A replica on a stopped broker.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A replica. Also sent by running brokers: never reorder the fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ReplicaReport {
     pub(super) group: u64,
     /// Human-readable name of the group.
@@ -52,38 +95,80 @@ pub(super) struct ReplicaReport {
     pub(super) term_history: TermHistory,
     /// Index after the last entry that is known to be committed.
     pub(super) committed_end: u64,
-    /// Broker ids of the voters.
-    pub(super) voters: Vec<u32>,
+    /// The voters: one set, or two during a change.
+    pub(super) quorums: Vec<Vec<Member>>,
+    /// The members that do not vote.
+    pub(super) learners: Vec<Member>,
     /// When a command was last proposed, in ms since 1970; 0 if unknown.
     pub(super) last_ms: i64,
     /// For a partition: the offsets at the start of terms and at the end of the log, by index.
     pub(super) offsets: Vec<(u64, i64)>,
     /// Timestamp and checksum of the first command of each term whose start is still in the log.
-    #[serde(default)]
     pub(super) first_commands: BTreeMap<u64, (i64, u32)>,
+    /// Index and term of the entry that an earlier recovery requires of every leader.
+    pub(super) floor: Option<(u64, u64)>,
+}
+
+impl ReplicaReport {
+    /// Term and index of the last entry, by which Raft compares two logs.
+    pub(super) fn reach(&self) -> Option<(u64, u64)> {
+        let last = self.term_history.last();
+        last.map(|(index, term)| (term, index))
+    }
+
+    pub(super) fn voters(&self) -> impl Iterator<Item = ReplicaId> {
+        self.quorums.iter().flatten().map(Member::id)
+    }
+
+    /// Whether the log ends with the entry of a `drave recover` that did not know the copies of the
+    /// other voters. The term of that entry says nothing about which copy is the best.
+    pub(super) fn awaits_other_voters(&self) -> bool {
+        let [.., (before, _), (term, start)] = self.term_history.terms()[..] else {
+            return false;
+        };
+        term == before + TERMS_AHEAD
+            && start + 1 == self.term_history.end()
+            && self.committed_end <= start
+            && self.voters().count() > 1
+    }
+
+    /// For a partition: the offset after its last record.
+    pub(super) fn end_offset(&self) -> Option<i64> {
+        let mut offsets = self.offsets.iter();
+        let end = offsets.find(|(index, _)| *index == self.term_history.end());
+        end.map(|(_, offset)| *offset)
+    }
 }
 
 impl Report {
+    /// The broker and its data directory.
+    pub(super) fn node(&self) -> ReplicaId {
+        Member(self.broker, self.directory).id()
+    }
+
     /// Parses a report from untrusted text.
-    pub(super) fn parse(text: &str) -> anyhow::Result<Report> {
+    pub(super) fn parse(text: &[u8]) -> anyhow::Result<Report> {
         #[derive(Deserialize)]
         struct Version {
             format: u32,
         }
+        // An editor on Windows may have added a byte order mark.
+        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         let wrong = |error| anyhow!("not valid output of `drave recover report`: {error}");
-        let Version { format } = serde_json::from_str(text).map_err(wrong)?;
+        let Version { format } = serde_json::from_slice(text).map_err(wrong)?;
         if format != FORMAT {
             return Err(anyhow!(
                 "the report has format {format}, but this version of drave supports format \
                  {FORMAT}: use the same version on all brokers"
             ));
         }
-        serde_json::from_str(text).map_err(wrong)
+        serde_json::from_slice(text).map_err(wrong)
     }
 }
 
-pub(super) fn run(broker: &BrokerArgs) -> anyhow::Result<()> {
-    let (directory, store) = open(&broker.config()?)?;
+pub(super) fn run(args: &ReportArgs) -> anyhow::Result<()> {
+    let open = if args.new_disk { open_any } else { open };
+    let (directory, store) = open(&args.broker.config()?)?;
     let report = read(&directory, &store)?;
     let mut out = std::io::stdout().lock();
     serde_json::to_writer(&mut out, &report)?;
@@ -95,39 +180,63 @@ pub(super) fn run(broker: &BrokerArgs) -> anyhow::Result<()> {
 pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Result<Report> {
     let image = stored_image::read(store)
         .map_err(|reason| anyhow!("can't read the cluster metadata: {reason}"))?;
-    let groups: Vec<(GroupId, String)> = stored_image::groups(&image).collect();
+    let groups = groups(&image);
     // An earlier run of `drave recover restore` may have emptied the metadata and kept these logs.
     let stored = store.groups()?.into_iter();
     let mut names: BTreeMap<GroupId, String> =
         stored.map(|id| (id, format!("group {}", id.0))).collect();
-    names.extend(groups.iter().cloned());
+    names.extend(
+        groups
+            .iter()
+            .map(|(id, it)| (GroupId(*id), it.name.clone())),
+    );
     let mut replicas = Vec::new();
     for (group, name) in &names {
         let replica = replica(store, *group, name);
         replicas.extend(replica.map_err(|reason| anyhow!("can't read {name}: {reason}"))?);
     }
-    let topics = image.topics.values().flat_map(|topic| {
-        let partitions = topic.partitions.iter();
-        partitions.map(move |placement| (placement.group, topic.id))
-    });
-    let placed = image.placements().map(|placement| {
-        let brokers = placement.holders().map(|replica| replica.broker);
-        (placement.group, brokers.collect::<Vec<u32>>())
-    });
+    // The most recently seen directory is last.
+    let met = directory.peer_directories().into_iter();
+    let met = met.filter(|(_, directory, _)| *directory != 0);
     Ok(Report {
         format: FORMAT,
         broker: directory.broker_id(),
         directory: Uuid::from_u128(directory.directory_id()),
         cluster: directory.cluster_id().map(Uuid::from_u128),
         met: peer_directories(directory, &image),
-        known: groups.iter().map(|(group, _)| group.0).collect(),
-        topics: topics.collect(),
-        placed: placed.collect(),
+        incarnation: directory.incarnations().current(),
+        last_seen: met.map(|(id, on, _)| (id, Uuid::from_u128(on))).collect(),
+        has_bucket: image.remote.is_claimed,
+        groups,
         replicas,
     })
 }
 
-fn replica(
+fn groups(image: &Image) -> BTreeMap<u64, GroupReport> {
+    let named = stored_image::groups(image).map(|(group, name)| {
+        let report = GroupReport {
+            name,
+            ..GroupReport::default()
+        };
+        (group.0, report)
+    });
+    let mut groups: BTreeMap<u64, GroupReport> = named.collect();
+    let brokers = image.brokers.values().map(|it| it.replica.into());
+    groups.entry(METADATA_GROUP.0).or_default().holders = brokers.collect();
+    for placed in image.placements() {
+        let holders = placed.holders().map(|it| Member::from(*it));
+        groups.entry(placed.group).or_default().holders = holders.collect();
+    }
+    for topic in image.topics.values() {
+        for placed in &topic.partitions {
+            groups.entry(placed.group).or_default().topic = Some(topic.id);
+        }
+    }
+    groups
+}
+
+/// Reads the store's replica of a group, if it has one. Blocks.
+pub(super) fn replica(
     store: &SharedStore,
     group: GroupId,
     name: &str,
@@ -143,19 +252,26 @@ fn replica(
         let starts = stored.term_history.terms().iter().rev();
         let starts = starts.map(|(_, index)| *index).take(OFFSETS);
         for index in [stored.term_history.end()].into_iter().chain(starts) {
-            let offset = offset_before(&log, index).map_err(|error| error.to_string())?;
-            offsets.push((index, offset));
+            // The plan does not depend on the offsets, so a damaged entry must not prevent it.
+            offsets.extend(
+                offset_before(&log, index)
+                    .ok()
+                    .map(|offset| (index, offset)),
+            );
         }
     }
+    let members = |all: Vec<ReplicaId>| all.into_iter().map(Member::from).collect();
     Ok(Some(ReplicaReport {
         group: group.0,
         name: name.to_owned(),
         term_history: stored.term_history,
         committed_end: stored.committed_end,
-        voters: stored.voters.iter().map(|voter| voter.broker).collect(),
+        quorums: stored.quorums.into_iter().map(members).collect(),
+        learners: members(stored.learners),
         last_ms: stored.last_ms,
         offsets,
         first_commands,
+        floor: stored.floor,
     }))
 }
 

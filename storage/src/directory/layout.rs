@@ -12,6 +12,9 @@ const LOCK: &str = "lock";
 pub(crate) const STORE: &str = "store";
 /// Marks a directory whose recovery is not yet recorded by the cluster. Earlier releases ignore it.
 pub(crate) const RECOVERED: &str = ".recovered";
+/// Lists the recovered partitions whose committed offsets are not reconciled yet. Earlier releases
+/// ignore it.
+pub(crate) const RECOVERED_PARTITIONS: &str = ".recovered-partitions";
 /// Name prefix of quarantined data within a data directory.
 pub(crate) const QUARANTINE_PREFIX: &str = "damaged-";
 

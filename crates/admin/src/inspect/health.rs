@@ -1,5 +1,8 @@
 //! Rates the health of a cluster, and lists the reasons for a degraded rating.
 
+use std::collections::BTreeMap;
+
+use drave_metadata::describe_shared_address;
 use serde::Serialize;
 
 use super::overview::{Overview, State, named};
@@ -37,6 +40,15 @@ pub fn health_of(overview: &Overview) -> (Health, Vec<String>) {
             .refusals()
             .map(|reason| (Health::NotAvailable, reason)),
     );
+    let mut by_address: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
+    for broker in (overview.brokers.iter()).filter(|it| it.alive && !it.address.is_empty()) {
+        let brokers = by_address.entry(&broker.address).or_default();
+        brokers.extend(u32::try_from(broker.id));
+    }
+    for (address, brokers) in by_address.iter().filter(|(_, brokers)| brokers.len() > 1) {
+        let reason = describe_shared_address(brokers, address);
+        found.push((Health::NotAvailable, reason));
+    }
     let groups = format!("{} coordinator groups", overview.coordinator_groups);
     if overview.coordinators_without_leader > 0 {
         let reason = format!(

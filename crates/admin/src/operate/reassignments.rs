@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
 use drave_client::{Cluster, check, check_topic, topic_name};
+use drave_metadata::state::expected::OUTDATED_PLAN;
+use drave_protocol::reassignment_options::{self, ReassignmentOptions};
+pub use drave_protocol::reassignment_options::{Author, ExpectedReplicas};
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -16,6 +20,12 @@ use super::timeout_ms;
 
 const PREFERRED_LEADER_NOT_AVAILABLE: i16 = 80;
 const ELECTION_NOT_NEEDED: i16 = 84;
+/// The errors of a partition that has changed since a plan was made.
+const OUTDATED: [ResponseError; 3] = [
+    OUTDATED_PLAN,
+    ResponseError::UnknownTopicOrPartition,
+    ResponseError::NoReassignmentInProgress,
+];
 
 /// The target replicas of each partition, with the preferred leader first. `None` cancels the
 /// partition's reassignment.
@@ -23,6 +33,26 @@ pub type Placements = BTreeMap<i32, Option<Vec<i32>>>;
 
 /// Starts or cancels reassignments.
 pub async fn begin(cluster: &Cluster, wanted: &BTreeMap<&str, Placements>) -> anyhow::Result<()> {
+    send(cluster, wanted, None).await.map(drop)
+}
+
+/// Like [`begin`], but changes only the partitions that still have the `expected` replicas and that
+/// `author` may change. Returns the reasons why the other partitions were left alone.
+pub async fn begin_planned(
+    cluster: &Cluster,
+    wanted: &BTreeMap<&str, Placements>,
+    author: Author,
+    expected: ExpectedReplicas,
+) -> anyhow::Result<BTreeMap<(String, i32), String>> {
+    let plan = ReassignmentOptions::Planned(author, expected);
+    send(cluster, wanted, Some(plan)).await
+}
+
+async fn send(
+    cluster: &Cluster,
+    wanted: &BTreeMap<&str, Placements>,
+    plan: Option<ReassignmentOptions>,
+) -> anyhow::Result<BTreeMap<(String, i32), String>> {
     let topics = wanted.iter().map(|(topic, placements)| {
         let partitions = placements.iter().map(|(partition, replicas)| {
             let replicas = replicas.as_ref();
@@ -35,24 +65,41 @@ pub async fn begin(cluster: &Cluster, wanted: &BTreeMap<&str, Placements>) -> an
             .with_name(topic_name(topic))
             .with_partitions(partitions.collect())
     });
-    let request = AlterPartitionReassignmentsRequest::default()
+    let mut request = AlterPartitionReassignmentsRequest::default()
         .with_timeout_ms(timeout_ms(cluster))
         .with_allow_replication_factor_change(true)
         .with_topics(topics.collect());
+    let field = plan
+        .as_ref()
+        .map(|it| (reassignment_options::TAG, it.encode()));
+    request.unknown_tagged_fields.extend(field);
     let response = cluster.call(&request).await?;
     let message = response.error_message.as_ref().map(|text| text.as_str());
     match wanted.keys().next() {
         Some(topic) if wanted.len() == 1 => check_topic(response.error_code, topic, message)?,
         _ => check(response.error_code, || "reassignments".to_owned(), message)?,
     }
+    let mut outdated = BTreeMap::new();
     for topic in &response.responses {
         for partition in &topic.partitions {
+            let (index, code) = (partition.partition_index, partition.error_code);
             let message = partition.error_message.as_ref().map(|text| text.as_str());
-            let name = || format!("{}-{}", topic.name.as_str(), partition.partition_index);
-            check(partition.error_code, name, message)?;
+            if plan.is_some() && OUTDATED.iter().any(|error| error.code() == code) {
+                let reason = message.unwrap_or("The partition has changed.").to_owned();
+                outdated.insert((topic.name.to_string(), index), reason);
+                continue;
+            }
+            check(code, || format!("{}-{index}", topic.name.as_str()), message)?;
         }
     }
-    Ok(())
+    Ok(outdated)
+}
+
+/// Converts Kafka's broker ids into those of [`ExpectedReplicas`].
+pub fn broker_ids(ids: &[i32]) -> Vec<u32> {
+    ids.iter()
+        .filter_map(|id| u32::try_from(*id).ok())
+        .collect()
 }
 
 /// Reads the replicas of each partition from the metadata of one topic.

@@ -20,6 +20,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Assignment {
     /// The topic name.
     pub topic: String,
+    /// The topic id.
+    pub topic_id: u128,
     /// The partition index.
     pub partition: i32,
     /// Broker ids, the preferred leader first.
@@ -128,6 +130,7 @@ impl<'a> Client<'a> {
         let replicas = reassignments::replicas(&metadata, topic)?.remove(&known.partition);
         Ok(replicas.map(|replicas| Assignment {
             replicas,
+            topic_id: metadata.topics[0].topic_id.as_u128(),
             ..known.clone()
         }))
     }

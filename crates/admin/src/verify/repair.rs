@@ -17,7 +17,7 @@ use super::check::{Checked, check};
 use super::client::{Assignment, Client, POLL_INTERVAL};
 use super::compare::{NoSafeSource, repair_sources};
 use crate::inspect::reassignment_progress;
-use crate::operate::reassignments;
+use crate::operate::reassignments::{Author, begin_planned, broker_ids};
 
 /// Why a repair is not attempted. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -79,6 +79,7 @@ impl Plan {
             topic,
             partition,
             replicas,
+            ..
         } = &self.assignment;
         let replicas: Vec<String> = replicas.iter().map(i32::to_string).collect();
         let replicas = replicas.join(",");
@@ -93,13 +94,18 @@ impl Plan {
             bail!(Refusal::Reassigned);
         }
         let removed = self.remove_minority(client).await;
+        if removed.as_ref().is_err_and(|error| error.is::<Refusal>()) {
+            return removed;
+        }
         let is_refused = removed.is_err()
             && matches!(self.is_reassigning(client).await, Ok(false))
             && matches!(client.refresh(assignment).await, Ok(Some(now)) if now == *assignment);
         if !is_refused {
             // This also runs after a failure, which must not leave the partition with fewer
             // replicas.
-            let restored = self.reassign(client, &assignment.replicas).await;
+            let restored = self
+                .reassign(client, &self.majority, &assignment.replicas)
+                .await;
             let command = self.restore_command();
             restored.with_context(|| format!("can't add the replicas again; run `{command}`"))?;
         }
@@ -129,7 +135,8 @@ impl Plan {
     /// Returns when the minority's brokers have deleted their data. A broker that is assigned the
     /// partition again before that would reuse its log.
     async fn remove_minority(&self, client: &Client<'_>) -> anyhow::Result<()> {
-        self.reassign(client, &self.majority).await?;
+        self.reassign(client, &self.assignment.replicas, &self.majority)
+            .await?;
         self.wait_reassigned(client, client.timeout).await?;
         let started = Instant::now();
         for broker in &self.minority {
@@ -144,10 +151,28 @@ impl Plan {
         Ok(())
     }
 
-    async fn reassign(&self, client: &Client<'_>, replicas: &[i32]) -> anyhow::Result<()> {
-        let placements = BTreeMap::from([(self.assignment.partition, Some(replicas.to_vec()))]);
-        let wanted = BTreeMap::from([(self.assignment.topic.as_str(), placements)]);
-        reassignments::begin(client.cluster, &wanted).await
+    /// Fails unless the partition still has the `expected` replicas, so that the repair cannot undo
+    /// another reassignment.
+    async fn reassign(
+        &self,
+        client: &Client<'_>,
+        expected: &[i32],
+        replicas: &[i32],
+    ) -> anyhow::Result<()> {
+        let Assignment {
+            topic,
+            topic_id,
+            partition,
+            ..
+        } = &self.assignment;
+        let placements = BTreeMap::from([(*partition, Some(replicas.to_vec()))]);
+        let wanted = BTreeMap::from([(topic.as_str(), placements)]);
+        let expected = BTreeMap::from([((*topic_id, *partition), broker_ids(expected))]);
+        let outdated = begin_planned(client.cluster, &wanted, Author::Operator, expected).await?;
+        if !outdated.is_empty() {
+            bail!(Refusal::Reassigned);
+        }
+        Ok(())
     }
 
     async fn is_reassigning(&self, client: &Client<'_>) -> anyhow::Result<bool> {

@@ -63,7 +63,7 @@ async fn run(broker: Arc<Broker>) {
                 continue;
             }
             for (group, records) in discarded {
-                let reason = "the records or the group's offsets were deleted first";
+                let reason = "the records or the group's offsets were deleted before the write";
                 writer::note_loss(&broker, &Source::of(&replica, group), records, reason);
             }
             let groups = replica.shares.with_dead_letters().into_iter();

@@ -10,6 +10,7 @@
 //! - [`routing`]: keeps markers from going to a deleted topic of the same name.
 //! - [`peers`]: the RPCs between the participating brokers.
 //! - [`maintenance`]: the task that ends transactions after a coordinator failover or a timeout.
+//! - [`hanging`]: the task that finds transactions which no coordinator will end.
 //!
 //! A transaction ends in three steps, and a new leader resumes at the step where its predecessor
 //! stopped:
@@ -23,6 +24,7 @@
 //! A record replaces only the revision from which it was derived, so two brokers that both act as
 //! the coordinator can't make conflicting decisions.
 
+mod hanging;
 mod id_locks;
 mod maintenance;
 mod markers;
@@ -33,6 +35,7 @@ mod routing;
 mod tests;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drave_config::Config;
 use drave_groups::Groups;
@@ -86,10 +89,13 @@ pub struct Transactions {
     bytes_max: usize,
     locks: Arc<IdLocks>,
     routing: Routing,
+    /// `transaction.max.timeout.ms`
+    timeout_max: Duration,
+    findings: hanging::Findings,
 }
 
 impl Transactions {
-    /// Registers the inter-broker service, and spawns the maintenance task.
+    /// Registers the inter-broker service, and spawns the task for maintenance and checks.
     pub(crate) fn start(
         config: &Config,
         raft: Arc<RaftNode>,
@@ -108,9 +114,14 @@ impl Transactions {
             bytes_max: config.transaction_coordinator_state_max_bytes as usize,
             locks: Arc::default(),
             routing: Routing::default(),
+            timeout_max: Duration::from_millis(config.transaction_max_timeout_ms.into()),
+            findings: hanging::Findings::default(),
         });
         peers::serve(&transactions);
-        let upkeep = tokio::spawn(maintenance::run(transactions.clone()));
+        let (maintained, checked) = (transactions.clone(), transactions.clone());
+        let upkeep = tokio::spawn(async move {
+            tokio::join!(maintenance::run(maintained), hanging::run(checked));
+        });
         (transactions, upkeep)
     }
 

@@ -123,6 +123,7 @@ impl Broker {
 
     async fn init(&self, timeout_ms: i32) -> TransactionalProducer {
         let request = InitProducer {
+            recovered_at_ms: None,
             timeout_ms,
             expected: None,
         };
@@ -258,6 +259,7 @@ async fn requests_for_one_transactional_id_are_serialized() {
         .unwrap();
     // Each request aborts the previous request's transaction, and gets its own epoch.
     let request = InitProducer {
+        recovered_at_ms: None,
         timeout_ms: 60_000,
         expected: None,
     };

@@ -267,6 +267,13 @@ pub(crate) async fn run_node(
 async fn poll_health(cluster: Arc<Cluster>, node: usize, broker: Arc<SimulatedBroker>) {
     loop {
         let problems = broker.health_problems();
+        // No simulated fault loses a committed marker.
+        if let Some(hanging) = problems
+            .iter()
+            .find(|it| it.contains("unknown to the coordinators"))
+        {
+            cluster.oracle().violated(hanging.clone());
+        }
         cluster.health.lock().unwrap().insert(node, problems);
         tokio::time::sleep(HEALTH_POLL).await;
     }

@@ -131,7 +131,7 @@ impl Coordinator {
         page
     }
 
-    fn write_offsets(
+    pub(super) fn write_offsets(
         &self,
         locked: &mut Locked<'_>,
         topics: Vec<TopicCommit>,

@@ -39,6 +39,8 @@ pub struct InitProducer {
     pub timeout_ms: i32,
     /// The producer's current id and epoch if it recovers from an error; `None` for a new producer.
     pub expected: Option<Producer>,
+    /// The time of the cluster's last `drave recover`, in ms since 1970.
+    pub recovered_at_ms: Option<i64>,
 }
 
 /// EndTxn request.
@@ -63,6 +65,7 @@ pub fn init_producer(
     let InitProducer {
         timeout_ms,
         expected,
+        recovered_at_ms,
     } = request;
     let known = stored.map(|stored| stored.producer);
     if let Some(stored) = stored {
@@ -88,6 +91,9 @@ pub fn init_producer(
         }
     }
     let new_producer = new_producer_id.map(|id| Producer { id, epoch: 0 });
+    // A recovery may have lost later epochs of this producer id, which partitions still know.
+    let used_at = stored.map(|stored| stored.started_at.unwrap_or(stored.updated_at));
+    let known = known.filter(|_| used_at >= recovered_at_ms);
     let Some(producer) = known.and_then(Producer::next_epoch).or(new_producer) else {
         return Ok(Step::NeedsProducerId);
     };

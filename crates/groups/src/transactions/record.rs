@@ -195,6 +195,21 @@ impl TransactionRecord {
         state == TransactionState::PrepareCommit || state == TransactionState::CompleteCommit
     }
 
+    /// Whether the last transaction is complete, was committed, and is the one that a participant
+    /// has open. The participant has verified it for `producer` at the public `revision`, and has
+    /// appended its last record at `active_at`.
+    pub fn has_committed(&self, producer: Producer, revision: u64, active_at: Option<i64>) -> bool {
+        // A transaction takes at least three revisions, and is verified before its last two.
+        let revisions = self.revision.checked_sub(revision & ((1 << 48) - 1));
+        let is_recent = revision > 0 && revisions.is_some_and(|it| (2..5).contains(&it));
+        // A recovered coordinator may have lost the participant's transaction, which is then newer.
+        let is_newer = (revision > 0 && revisions < Some(2)) || active_at > Some(self.updated_at);
+        let is_within = self.started_at.is_some_and(|at| active_at > Some(at));
+        let is_last = is_recent || (is_within && !is_newer);
+        self.state == TransactionState::CompleteCommit
+            && (self.previous == Some(producer) || (self.producer == producer && is_last))
+    }
+
     /// The producer id and epoch after this transaction.
     pub fn next_producer(&self) -> Producer {
         match self.next_producer_id {

@@ -68,6 +68,7 @@ impl TestScenario {
 
     fn init(&mut self, expected: Option<Producer>) -> Result<Producer, ResponseError> {
         let request = InitProducer {
+            recovered_at_ms: None,
             timeout_ms: TIMEOUT_MS,
             expected,
         };
@@ -425,4 +426,61 @@ fn no_transaction_is_open_after_an_aborting_epoch_bump() {
         sim.end(1, bumped, false),
         Err(ResponseError::InvalidTxnState)
     );
+}
+
+#[test]
+fn a_transactional_id_from_before_a_recovery_gets_a_new_producer_id() {
+    let stored = TransactionRecord {
+        producer: Producer { id: 7, epoch: 3 },
+        state: TransactionState::CompleteAbort,
+        started_at: Some(100),
+        updated_at: 300,
+        ..TransactionRecord::default()
+    };
+    let next = |recovered_at_ms| {
+        let request = InitProducer {
+            timeout_ms: TIMEOUT_MS,
+            expected: None,
+            recovered_at_ms,
+        };
+        match init_producer(Some(&stored), request, Some(8), 400) {
+            Ok(Step::Store(record)) => (record.producer.id, record.producer.epoch),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(
+        [None, Some(100), Some(101)].map(next),
+        [(7, 4), (7, 4), (8, 0)]
+    );
+}
+
+#[test]
+fn a_commit_applies_only_to_the_last_transaction() {
+    let producer = Producer { id: 7, epoch: 3 };
+    let committed = TransactionRecord {
+        producer,
+        revision: 20,
+        state: TransactionState::CompleteCommit,
+        started_at: Some(100),
+        updated_at: 200,
+        ..TransactionRecord::default()
+    };
+    let by_revision = [15, 16, 18, 19, 18 + (1 << 48)];
+    let by_revision = by_revision.map(|it| committed.has_committed(producer, it, None));
+    assert_eq!(by_revision, [false, true, true, false, true]);
+    let by_time = [100, 101, 200, 201].map(|at| committed.has_committed(producer, 9, Some(at)));
+    assert_eq!(by_time, [false, true, true, false]);
+    assert!(!committed.has_committed(producer, 21, Some(101)));
+    let bumped = TransactionRecord {
+        producer: Producer { id: 7, epoch: 4 },
+        previous: Some(producer),
+        ..committed.clone()
+    };
+    assert!(bumped.has_committed(producer, 9, None));
+    assert!(!bumped.has_committed(Producer { id: 7, epoch: 2 }, 18, Some(101)));
+    let aborted = TransactionRecord {
+        state: TransactionState::CompleteAbort,
+        ..committed
+    };
+    assert!(!aborted.has_committed(producer, 18, Some(101)));
 }

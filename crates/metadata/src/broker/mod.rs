@@ -21,6 +21,7 @@ pub mod redundancy;
 pub(crate) mod registration;
 pub(crate) mod replacement;
 pub(crate) mod stalls;
+pub(crate) mod stopping;
 pub(crate) mod throttle;
 pub(crate) mod topic_creation;
 pub mod view;

@@ -1,16 +1,41 @@
-//! Reports that `drave recover` may have lost schemas, so that the registry does not reuse their
-//! ids.
+//! Reports that `drave recover` may have lost acknowledged writes, so that the registry does not
+//! reuse the ids of schemas, and transactions are reconciled.
 //!
 //! The command runs offline, so it can only set a recovery flag in the data directory. Before the
-//! broker registers, it changes the schema [history](crate::schemas_state::history) id and then
-//! clears the flag. A crash between these steps changes the id twice, which is harmless.
+//! broker registers, it records the time, changes the schema
+//! [history](crate::schemas_state::history) id, and then clears the flag. A crash before the last
+//! step repeats the others, which is harmless.
 
 use tracing::info;
 use uuid::Uuid;
 
-use crate::state::command::Command;
+use crate::state::command::{Command, ConfigResource};
 use crate::state::feature_level::SCHEMA_REGISTRY;
+use crate::state::image::Image;
 use crate::{Metadata, SUBMIT_TIMEOUT, done_or_refusal};
+
+/// The time is stored as a broker config under a name that no broker has, so that it works at every
+/// feature level.
+const RESOURCE: &str = "recovery";
+const TIME_MS: &str = "time.ms";
+
+impl Image {
+    /// When the cluster last continued after `drave recover`, in ms since 1970.
+    pub fn recovered_at_ms(&self) -> Option<i64> {
+        self.broker_configs
+            .get(RESOURCE)?
+            .get(TIME_MS)?
+            .parse()
+            .ok()
+    }
+
+    /// Removes that time from a copy of the broker configs.
+    pub fn without_recovery_time<T>(
+        configs: impl IntoIterator<Item = (String, T)>,
+    ) -> impl Iterator<Item = (String, T)> {
+        configs.into_iter().filter(|(name, _)| name != RESOURCE)
+    }
+}
 
 /// Succeeds once the data directory's recovery flag is clear.
 pub(crate) async fn report(metadata: &Metadata) -> anyhow::Result<()> {
@@ -23,6 +48,13 @@ pub(crate) async fn report(metadata: &Metadata) -> anyhow::Result<()> {
     }
     // The image of a starting broker can have an old feature level.
     metadata.catch_up(SUBMIT_TIMEOUT).await?;
+    let now_ms = metadata.raft.clock().now_ms();
+    let time = Command::AlterConfigs {
+        resource: ConfigResource::Broker(RESOURCE.to_owned()),
+        changes: vec![(TIME_MS.to_owned(), Some(now_ms.to_string()))],
+        replace_all: false,
+    };
+    done_or_refusal(metadata.submit(time).await)?;
     if metadata.image().feature_level >= SCHEMA_REGISTRY {
         let command = Command::SetSchemaHistory(Uuid::new_v4());
         done_or_refusal(metadata.submit(command).await)?;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use drave_raft::{GroupStatus, PeerStatus, ReplicaId};
 
+use crate::placement::majority;
 use crate::state::image::{Brokers, Placement};
 
 /// A learner of the metadata group that lacks at most this many entries may become a voter.
@@ -51,7 +52,8 @@ pub(crate) fn next_step(
     let is_ready = |replica: &ReplicaId| {
         voters.contains(replica) || is_alive(replica) && has_reached(replica, status, recent_end)
     };
-    let mut next = next_voters(placement, status, is_ready);
+    let absent = absent_replicas(placement, status, is_alive);
+    let mut next = next_voters(placement, status, &absent, is_ready);
     let leaves = !next.is_empty() && !next.contains(&here);
     if leaves {
         // The leader stays a voter, because a group accepts no records during an election.
@@ -73,7 +75,8 @@ pub(crate) fn next_step(
     if !old.is_empty() {
         return Step::RemoveLearners(old);
     }
-    let mut to_come = placed.iter().filter(|replica| !voters.contains(replica));
+    let to_come = placed.iter().filter(|replica| !voters.contains(replica));
+    let mut to_come = to_come.filter(|replica| !absent.contains(replica));
     if to_come.clone().next().is_none() {
         return if leaves || !status.members_committed {
             Step::CatchUp
@@ -105,15 +108,43 @@ fn wanted_members(placement: &Placement, voters: &[ReplicaId]) -> Vec<ReplicaId>
         .collect()
 }
 
+/// Returns the replicas that a reassignment keeps, but need not wait for: they are down, and
+/// `drave recover` has removed them from the voters. The result is empty if the group would end up
+/// with fewer voters than it has, or with no majority of its assigned replicas.
+fn absent_replicas(
+    placement: &Placement,
+    status: &GroupStatus,
+    is_alive: impl Fn(&ReplicaId) -> bool,
+) -> Vec<ReplicaId> {
+    let (placed, origin) = (&placement.replicas, placement.origin().unwrap_or_default());
+    let votes = |replica: &ReplicaId| status.voters.iter().any(|it| it.broker == replica.broker);
+    let absent = (placed.iter()).filter(|it| origin.contains(it) && !is_alive(it) && !votes(it));
+    let absent: Vec<ReplicaId> = absent.copied().collect();
+    // A leader that is being removed stays a voter until its successor removes it.
+    let voters = status.next_voters.as_ref().unwrap_or(&status.voters);
+    let present = placed.iter().filter(|it| !absent.contains(it));
+    let is_changed = present.clone().all(|it| voters.contains(it));
+    let is_leaving = |it: &ReplicaId| origin.contains(it) && !placed.contains(it);
+    let leaving = usize::from(is_changed && voters.iter().any(is_leaving));
+    let needed = (voters.len() - leaving).max(majority(placed.len()));
+    if present.count() >= needed {
+        absent
+    } else {
+        Vec::new()
+    }
+}
+
 /// Returns the next voter set. Old voters stay, even if dead, until the new ones have caught up:
 /// with one voter fewer, a smaller majority could commit.
 fn next_voters(
     placement: &Placement,
     status: &GroupStatus,
+    absent: &[ReplicaId],
     is_ready: impl Fn(&ReplicaId) -> bool,
 ) -> BTreeSet<ReplicaId> {
     let placed = &placement.replicas;
-    if placement.moving.is_some() && !placed.iter().all(&is_ready) {
+    let mut awaited = placed.iter().filter(|replica| !absent.contains(replica));
+    if placement.moving.is_some() && !awaited.all(&is_ready) {
         // A reassignment changes all voters at once. Until then, only voters on replaced disks
         // change.
         let present = status.next_voters.as_ref().unwrap_or(&status.voters);
@@ -278,6 +309,7 @@ pub(crate) mod tests {
         let mut placed = Placement::new(1, new.to_vec());
         placed.moving = Some(Move {
             since: 7,
+            is_rebalance: false,
             leaving: old.to_vec(),
             origin: Some(old.to_vec()),
         });
@@ -316,6 +348,7 @@ pub(crate) mod tests {
         let mut placed = Placement::new(1, old.to_vec());
         placed.moving = Some(Move {
             since: 8,
+            is_rebalance: false,
             leaving: new.to_vec(),
             origin: None,
         });
@@ -332,6 +365,33 @@ pub(crate) mod tests {
         let mut joint = status(&[old, new].concat(), &[]);
         joint.next_voters = Some(new.to_vec());
         assert_eq!(step(old[0], &joint), Step::ChangeVoters(old.to_vec()));
+    }
+
+    #[test]
+    fn a_reassignment_does_not_wait_for_a_replica_that_a_recovery_has_removed() {
+        let [one, two, three, four, five] = [1, 2, 3, 4, 5].map(|broker| replica(broker, 1));
+        let step = |target: &[ReplicaId], status: &GroupStatus| {
+            let mut placed = Placement::new(1, target.to_vec());
+            placed.moving = Some(Move {
+                since: 7,
+                leaving: vec![two],
+                origin: Some(vec![one, two, three]),
+                is_rebalance: false,
+            });
+            let alive = peers(&[one, four, five]);
+            next_step(&placed, one, &alive, status, log_end(status))
+        };
+        let target = [one, four, three];
+        let promote = Step::ChangeVoters(vec![one, four]);
+        assert_eq!(step(&target, &status(&[one], &[four])), promote);
+        assert_eq!(step(&target, &status(&[one, four], &[])), Step::Complete);
+        // An earlier target of this reassignment has made three other brokers the voters.
+        let replaced = status(&[one, four, five], &[]);
+        assert_eq!(step(&target, &replaced), Step::ReplicaDown);
+        let former_leader = status(&[one, two, four], &[]);
+        assert_eq!(step(&target, &former_leader), promote);
+        let minority = step(&[one, three], &status(&[one], &[]));
+        assert_eq!(minority, Step::ReplicaDown);
     }
 
     #[test]

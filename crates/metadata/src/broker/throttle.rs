@@ -104,6 +104,7 @@ mod tests {
         let placement = |group| Placement {
             moving: Some(Move {
                 since: 1,
+                is_rebalance: false,
                 leaving: vec![],
                 origin: Some(vec![replica(1, 1)]),
             }),

@@ -224,6 +224,7 @@ mod tests {
         assert!(not_voting(&placement, 2).is_empty());
         placement.moving = Some(Move {
             since: 1,
+            is_rebalance: false,
             leaving: vec![replica(1, 1)],
             origin: Some(old),
         });

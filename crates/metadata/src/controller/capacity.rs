@@ -5,7 +5,7 @@
 //! that supports only feature level 7 or lower does not report, and the planner applies no limit to
 //! its disk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
@@ -34,6 +34,9 @@ pub struct Capacity {
     pub privileged_bytes: AtomicU64,
     /// The work that the balancer cannot do for lack of capacity. Empty except on the controller.
     pub shortages: ArcSwap<Vec<String>>,
+    /// The brokers that have been down for `balancer.dead.broker.ms`. Empty except on the
+    /// controller, and while the balancer is paused.
+    pub lost_brokers: ArcSwap<BTreeSet<u32>>,
 }
 
 /// Requests a [`DiskReport`]. Sent between brokers.

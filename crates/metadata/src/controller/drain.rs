@@ -26,6 +26,7 @@ pub(super) fn plan_drain(
     reports: &Reports,
     broker: u32,
     peers: &[PeerStatus],
+    has_leader: impl Fn(&Placement) -> bool,
 ) -> Result<Vec<RequestedMove>, Refusal> {
     if !image.brokers.contains_key(&broker) {
         let message = format!("broker {broker} is not registered");
@@ -44,7 +45,8 @@ pub(super) fn plan_drain(
     for (_, placed) in &hosted {
         let voters = brokers_of(placed.origin().unwrap_or(&placed.replicas));
         let (up, all) = (count_up(&voters), voters.len());
-        if up < majority(all) {
+        // A recovered group has a leader although most of its assigned replicas are lost.
+        if up < majority(all) && !has_leader(placed) {
             return refuse(format!(
                 "{} can't be reassigned while only {up} of its {all} replicas are up: start the \
                  other brokers, delete the topic, or see `drave recover`",
@@ -190,7 +192,7 @@ mod tests {
             ..Image::default()
         };
         image.topics.insert("t".to_owned(), Arc::new(topic));
-        plan_drain(&image, &Reports::new(), 1, &[peer(1), peer(2)]).unwrap()
+        plan_drain(&image, &Reports::new(), 1, &[peer(1), peer(2)], |_| true).unwrap()
     }
 
     #[test]

@@ -107,8 +107,15 @@ fn decide(
         }];
     }
     let mut commands = fencing(image, peers, leading_for >= FENCING_GRACE);
+    commands.retain(|command| match *command {
+        Command::UnfenceBroker {
+            broker,
+            incarnation,
+        } => !metadata.stopping.contains(broker, incarnation),
+        _ => true,
+    });
     let now_ms = metadata.raft.clock().now_ms();
-    if image.tokens.iter().any(|token| token.is_over(now_ms)) {
+    if image.tokens.expired(now_ms).next().is_some() {
         commands.push(Command::RemoveExpiredTokens { now_ms });
     }
     if image.secret.is_none() && image.feature_level >= SECRET {

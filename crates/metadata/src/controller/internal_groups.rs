@@ -1,5 +1,5 @@
 //! Adds replicas of the coordinators and of the schema registry, and metadata voters, as the
-//! cluster grows.
+//! cluster grows. Replaces those of a broker that the balancer considers lost.
 //!
 //! One task on every broker, active while that broker is the controller. The task tracks each
 //! broker's uptime, and [`plan`] decides what to add. Replicas are added by ordinary
@@ -18,9 +18,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::{info, warn};
 
 use self::plan::{Host, Presence, STEADY_AFTER};
+pub use self::single_points_of_failure::describe_shared_address;
 use crate::broker::replacement::has_caught_up;
-use crate::controller::capacity::Disks;
 use crate::controller::placement::replication_factor_default;
+use crate::controller::planning::planned_from;
+use crate::controller::propose::catch_up;
 use crate::controller::request::Response;
 use crate::controller::service::{begin_placing, move_replicas};
 use crate::state::command::Reply;
@@ -57,6 +59,19 @@ impl Image {
         let value = all.and_then(|all| all.get(QUORUM_AUTO_JOIN));
         value.is_none_or(|value| !value.eq_ignore_ascii_case("false"))
     }
+
+    /// Whether the controller would keep these voters while all brokers are up.
+    pub(crate) fn would_keep_voters(&self, voters: &[u32]) -> bool {
+        let hosts = self.brokers.iter().map(|(&broker, known)| Host {
+            broker,
+            rack: known.rack.clone(),
+            is_cordoned: self.is_cordoned(broker),
+            is_to_fill: false,
+            disk: None,
+            presence: Presence::Steady(STEADY_AFTER),
+        });
+        plan::plan_voters(voters, &hosts.collect::<Vec<Host>>()).is_none()
+    }
 }
 
 /// Periodically adds missing replicas and voters, until the task is aborted.
@@ -70,32 +85,34 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
             seen = Seen::default();
             continue;
         };
-        let (disks, peers) = (metadata.capacity.disks.load_full(), metadata.raft.peers());
-        let hosts = seen.record_uptimes(&metadata.image(), &disks, &peers, Instant::now());
-        if !plan::is_unsettled(&hosts) {
-            follow_with_replicas(&metadata, &group, &hosts).await;
-            follow_with_voters(&metadata, &group, &hosts).await;
+        if !plan::is_unsettled(&seen.hosts(&metadata)) {
+            follow_with_replicas(&metadata, &group, &mut seen).await;
+            follow_with_voters(&metadata, &group, &mut seen).await;
         }
     }
 }
 
-async fn follow_with_replicas(metadata: &Metadata, group: &Group<MetadataMachine>, hosts: &[Host]) {
-    let factor = metadata.settings.internal_replicas(hosts.len());
-    let plan = |image: &Image| {
-        if image.feature_level >= ARRIVALS {
-            plan::plan_replicas(&plan::internal_groups(image), hosts, factor)
-        } else {
-            Vec::new()
-        }
+async fn follow_with_replicas(
+    metadata: &Metadata,
+    group: &Group<MetadataMachine>,
+    seen: &mut Seen,
+) {
+    let mut plan = || {
+        let (image, hosts) = (metadata.image(), seen.hosts(metadata));
+        let factor = metadata.settings.internal_replicas(hosts.len());
+        let mut groups = plan::internal_groups(&image);
+        // A group without a leader could not complete a reassignment.
+        groups.retain(|(_, placed)| image.feature_level >= ARRIVALS && metadata.has_leader(placed));
+        planned_from(&image, plan::plan_replicas(&groups, &hosts, factor))
     };
-    if plan(&metadata.image()).is_empty() {
+    if plan().is_empty() {
         return;
     }
     let Some(_placing) = begin_placing(metadata, group, CHANGE_TIMEOUT).await else {
         return;
     };
-    let moves = plan(&metadata.image());
-    info!(groups = moves.len(), "adding replicas to internal groups");
+    let moves = plan();
+    info!(groups = moves.len(), "reassigning internal groups");
     let moved = move_replicas(metadata, group, None, moves, CHANGE_TIMEOUT).await;
     let refusal = match moved {
         Response::Reply {
@@ -114,35 +131,41 @@ async fn follow_with_replicas(metadata: &Metadata, group: &Group<MetadataMachine
         .retries()
         .report("the placement of internal groups", None, &outcome);
     if let Some(refusal) = refusal {
-        warn!(%refusal, "cannot add replicas to internal groups; retrying");
+        warn!(%refusal, "cannot reassign internal groups; retrying");
     }
 }
 
-async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>, hosts: &[Host]) {
+async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>, seen: &mut Seen) {
     let Ok(_changing) = metadata.changing_members.try_lock() else {
         return;
     };
     let Ok(leader_term) = group.leader_term() else {
         return;
     };
-    let status = group.status();
-    if !metadata.image().voters_follow() || status.next_voters.is_some() {
+    let mut plan = || {
+        let status = group.status();
+        let follows = metadata.image().voters_follow() && status.next_voters.is_none();
+        let present: Vec<u32> = status.voters.iter().map(|voter| voter.broker).collect();
+        let wanted = plan::plan_voters(&present, &seen.hosts(metadata)).filter(|_| follows)?;
+        Some((status, present, wanted))
+    };
+    // The image may lack an operator's latest choice of voters, or a cordon.
+    if plan().is_none() || catch_up(metadata, group, CHANGE_TIMEOUT).await.is_none() {
         return;
     }
-    let present: Vec<u32> = status.voters.iter().map(|voter| voter.broker).collect();
-    let Some(wanted) = plan::plan_voters(&present, hosts) else {
+    let Some((status, present, wanted)) = plan() else {
         return;
     };
+    let peers = metadata.raft.peers();
+    let is_alive = |voter: &ReplicaId| peers.iter().any(|peer| peer.has_live(*voter));
     if !wanted.contains(&metadata.raft.replica().broker) {
-        // The next controller continues the change.
-        let transfer =
-            metadata
-                .raft
-                .transfer_group_leadership(METADATA_GROUP, None, CHANGE_TIMEOUT);
-        transfer.await;
+        // The next controller continues the change, so it should be a voter that stays.
+        let mut staying = (status.voters.iter().copied()).filter(|it| wanted.contains(&it.broker));
+        let next = staying.find(|voter| is_alive(voter) && has_caught_up(voter, &status));
+        let raft = &metadata.raft;
+        (raft.transfer_group_leadership(METADATA_GROUP, next, CHANGE_TIMEOUT)).await;
         return;
     }
-    let peers = metadata.raft.peers();
     let replica = |broker: &u32| {
         let mut peers = peers.iter().filter(|peer| peer.alive);
         let replica = peers.find(|peer| peer.broker == *broker)?.replica?;
@@ -153,10 +176,12 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
         return; // The new voters are still catching up.
     };
     info!(voters = ?wanted, "changing the metadata voters to match the cluster");
-    let leaving = |voter: &&ReplicaId| !wanted.contains(&voter.broker);
-    let all = status.voters.iter().copied().chain(new).collect();
+    // A live voter stays in the group as a learner, so it is demoted in a second step.
+    let mut kept = status.voters.clone();
+    kept.retain(|voter| wanted.contains(&voter.broker) || is_alive(voter));
+    let all = kept.iter().copied().chain(new).collect();
     let mut changed = leader_term.change_voters(all, CHANGE_TIMEOUT).await;
-    for voter in status.voters.iter().filter(leaving) {
+    for voter in kept.iter().filter(|voter| !wanted.contains(&voter.broker)) {
         if changed.is_ok() {
             changed = leader_term.demote_voter(*voter, CHANGE_TIMEOUT).await;
         }
@@ -184,21 +209,22 @@ struct Uptime {
 
 impl Seen {
     /// Records which registered brokers are up now.
-    fn record_uptimes(
-        &mut self,
-        image: &Image,
-        disks: &Disks,
-        peers: &[PeerStatus],
-        now: Instant,
-    ) -> Vec<Host> {
+    fn hosts(&mut self, metadata: &Metadata) -> Vec<Host> {
+        let (image, peers, now) = (metadata.image(), metadata.raft.peers(), Instant::now());
+        let disks = metadata.capacity.disks.load();
+        let lost = metadata.capacity.lost_brokers.load();
         self.0
             .retain(|broker, _| image.brokers.contains_key(broker));
         let host = |(&broker, known): (&u32, &Arc<BrokerRegistration>)| Host {
             broker,
             rack: known.rack.clone(),
             is_cordoned: image.is_cordoned(broker),
+            is_to_fill: image.fill(broker) == Some(true),
             disk: disks.get(&broker).copied(),
-            presence: self.presence(known, peers, now),
+            presence: match self.presence(known, &peers, now) {
+                _ if known.fenced && lost.contains(&broker) => Presence::Lost,
+                presence => presence,
+            },
         };
         image.brokers.iter().map(host).collect()
     }

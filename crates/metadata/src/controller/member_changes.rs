@@ -24,6 +24,8 @@ use crate::state::machine::MetadataMachine;
 const POLL: Duration = Duration::from_millis(50);
 /// Maximum time until every broker notices that another broker has stopped.
 const STOP_NOTICED: Duration = Duration::from_millis(1_500);
+/// Maximum time between the fencing of a broker that shuts down and its exit.
+const SHUTDOWN: Duration = Duration::from_secs(10);
 
 /// Why a change failed.
 enum Fault {
@@ -78,7 +80,8 @@ pub(crate) async fn change(
         MemberChange::ForgetBroker { broker } => members.forget(broker).await,
     };
     if changed.is_ok() {
-        voter_selection::note_choice(metadata, group, voters(&group.status()).len(), chooses).await;
+        let voters: Vec<u32> = voters(&group.status()).iter().map(|it| it.broker).collect();
+        voter_selection::note_choice(metadata, group, &voters, chooses).await;
     }
     let reply = match changed {
         Ok(()) => Reply::Done,
@@ -156,7 +159,8 @@ impl Members<'_> {
         };
         let Some(voter) = voters.iter().find(matches).copied() else {
             let image = self.metadata.image();
-            if image.voters_follow() && image.is_cordoned(broker) {
+            let is_fenced = image.brokers.get(&broker).is_some_and(|it| it.fenced);
+            if image.voters_follow() && (image.is_cordoned(broker) || is_fenced) {
                 return Ok(()); // Another broker has replaced this voter.
             }
             return refuse(
@@ -205,6 +209,8 @@ impl Members<'_> {
         let known = image.brokers.get(&broker);
         let votes = !replicas_of(&voters(&status)).is_empty();
         if known.is_none() && !votes && replicas_of(&status.learners).is_empty() {
+            // An earlier controller may have failed between the two steps.
+            self.uncordon(broker).await;
             return refuse(
                 ResponseError::BrokerIdNotRegistered,
                 format!("broker {broker} is not registered"),
@@ -214,8 +220,10 @@ impl Members<'_> {
         let mut peers = self.metadata.raft.watch_peers();
         let is_up = |peer: &PeerStatus| peer.broker == broker && (peer.alive || peer.present);
         let stopped = peers.wait_for(|peers| !peers.iter().any(is_up));
+        let is_fenced = known.is_some_and(|known| known.fenced);
+        let patience = if is_fenced { SHUTDOWN } else { STOP_NOTICED };
         if !matches!(
-            timeout(STOP_NOTICED.min(self.time_left()), stopped).await,
+            timeout(patience.min(self.time_left()), stopped).await,
             Ok(Ok(_))
         ) {
             return refuse(
@@ -248,12 +256,6 @@ impl Members<'_> {
         if !matches!(timeout_at(self.deadline, fenced).await, Ok(Ok(_))) {
             return Err(Fault::NotLeader);
         }
-        let image = self.metadata.image();
-        if image.is_cordoned(broker) || image.fill(broker).is_some() {
-            // If the broker returns, it is treated as a new broker.
-            let forget = Command::set_cordon(broker, false);
-            propose(self.group, forget, self.time_left()).await;
-        }
         // No request may plan replicas for the broker while it is being removed.
         let placing = timeout_at(self.deadline, self.metadata.placing.lock()).await;
         let _placing = placing.map_err(|_| Fault::NotLeader)?;
@@ -266,9 +268,22 @@ impl Members<'_> {
                 reply: Reply::Refused(refusal),
                 ..
             } => Err(Fault::Refused(refusal)),
-            Response::Reply { .. } => Ok(()),
+            Response::Reply { .. } => {
+                // Until this point, a failed removal leaves the broker cordoned.
+                self.uncordon(broker).await;
+                Ok(())
+            }
             Response::NotLeader => Err(Fault::NotLeader),
             Response::Unknown => Err(Fault::Unknown),
+        }
+    }
+
+    /// Makes an unregistered broker count as a new broker if it returns.
+    async fn uncordon(&self, broker: u32) {
+        let image = self.metadata.image();
+        if image.is_cordoned(broker) || image.fill(broker).is_some() {
+            let uncordon = Command::set_cordon(broker, false);
+            propose(self.group, uncordon, self.time_left()).await;
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Validates and places new topics, new partitions and reassignments before the controller proposes
 //! them. Pure functions of an image.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use drave_base::limits::PARTITIONS_PER_COMMAND_MAX;
 use drave_raft::ReplicaId;
 use kafka_protocol::ResponseError;
@@ -10,6 +12,7 @@ use uuid::Uuid;
 use crate::controller::placement::{self, replication_factor_default};
 use crate::placement::Planner;
 use crate::state::command::{Command, Refusal, TopicCreated, TopicToCreate};
+use crate::state::expected::{Author, Expected};
 use crate::state::feature_level::ARRIVALS;
 use crate::state::image::{Image, Place, PlacementChange};
 use crate::state::internal_topic::{OFFSETS_TOPIC, not_writable};
@@ -72,6 +75,21 @@ pub struct RequestedMove {
     pub brokers: Option<Vec<i32>>,
     /// Whether the reassignment may change the replication factor.
     pub changes_factor: bool,
+}
+
+/// A reassignment, with its premises if a planner has computed it.
+pub type ConditionalMove = (RequestedMove, Option<Expected>);
+
+/// Makes the controller's own reassignments conditional on the image that they were planned from.
+pub(crate) fn planned_from(image: &Image, moves: Vec<RequestedMove>) -> Vec<ConditionalMove> {
+    let conditional = |moved: RequestedMove| {
+        let expected = image.placement(moved.place).map(|placed| Expected {
+            replicas: placement::brokers_of(&placed.replicas),
+            author: Author::Controller,
+        });
+        (moved, expected)
+    };
+    moves.into_iter().map(conditional).collect()
 }
 
 /// Validates and places a topic, and adds its replicas to the planner's load. The cluster has at
@@ -151,13 +169,15 @@ pub(crate) fn plan_topic(
     })
 }
 
-/// Validates a topic for `validate_only`. `planned` lists the earlier topics of the request.
+/// Validates a topic for `validate_only`. `planned` has the earlier topics of the request by their
+/// collision keys, and receives this topic.
 pub(crate) fn validate_topic(
     image: &Image,
-    planned: &[String],
+    planned: &mut BTreeMap<String, String>,
     topic: &TopicToCreate,
 ) -> Result<TopicCreated, Refusal> {
-    let earlier = || planned.iter().find(|it| names::collide(it, &topic.name));
+    let key = names::collision_key(&topic.name);
+    let earlier = || planned.get(&key);
     if let Some(other) = names::colliding(&image.topics, &topic.name).or_else(|| earlier().cloned())
     {
         return Err(Refusal::new(
@@ -168,6 +188,7 @@ pub(crate) fn validate_topic(
             ),
         ));
     }
+    planned.insert(key, topic.name.clone());
     Ok(topic.into())
 }
 
@@ -316,20 +337,27 @@ pub(crate) fn check_total(
     Ok(())
 }
 
-/// Enforces the partition limit of a topic's tenant. `planned` are the other topics of the same
-/// request.
+/// Enforces the partition limit of a topic's tenant. `counted` has the partitions of each tenant's
+/// prefix, including the earlier topics of the request, and receives the added ones.
 pub(crate) fn check_tenant(
     image: &Image,
     topic: &str,
     added: usize,
-    planned: &[(String, usize)],
+    counted: &mut BTreeMap<String, usize>,
 ) -> Result<(), Refusal> {
+    let mut prefixes = BTreeSet::new();
     let existing = |prefix: &str| {
-        let planned = planned.iter().filter(|(name, _)| name.starts_with(prefix));
-        image.partitions_with_prefix(prefix) + planned.map(|(_, count)| count).sum::<usize>()
+        prefixes.insert(prefix.to_owned());
+        let count = counted.entry(prefix.to_owned());
+        *count.or_insert_with(|| image.partitions_with_prefix(prefix))
     };
     match image.roles.full_tenant(topic, added, existing) {
-        None => Ok(()),
+        None => {
+            for prefix in prefixes {
+                *counted.entry(prefix).or_default() += added;
+            }
+            Ok(())
+        }
         Some((tenant, existing, most)) => Err(Refusal::new(
             ResponseError::PolicyViolation,
             format!(

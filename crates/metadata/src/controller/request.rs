@@ -10,7 +10,7 @@ use drave_raft::FormatError;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 
-use crate::controller::planning::{NewPartitions, NewTopic, RequestedMove};
+use crate::controller::planning::{ConditionalMove, NewPartitions, NewTopic, RequestedMove};
 use crate::peer_calls::{PeerRequest, Service};
 use crate::state::command::{Command, Refusal, Reply, RequestId};
 use crate::state::feature_level::FeatureLevel;
@@ -53,6 +53,8 @@ pub(crate) enum Request {
         is_retry: bool,
         request: Box<Request>,
     },
+    /// Like `MoveReplicas`, with premises. The controller must support feature level 13.
+    MoveReplicasIf(Vec<ConditionalMove>),
 }
 
 impl PeerRequest for Request {
@@ -79,6 +81,8 @@ impl Request {
             Request::Submit(command) => matches!(
                 command,
                 Command::DeleteTopicOnce { .. }
+                    // Only a broker that shuts down sends this command.
+                    | Command::FenceBroker { .. }
                     | Command::AlterConfigs { .. }
                     | Command::IfConfigs { .. }
                     | Command::Mirror { .. }
@@ -88,7 +92,10 @@ impl Request {
             Request::CreateTopics { validate_only, .. }
             | Request::CreatePartitions { validate_only, .. }
             | Request::RaiseFeatureLevel { validate_only, .. } => !validate_only,
-            Request::ChangeMembers(_) | Request::MoveReplicas(_) | Request::Drain { .. } => true,
+            Request::ChangeMembers(_)
+            | Request::MoveReplicas(_)
+            | Request::MoveReplicasIf(_)
+            | Request::Drain { .. } => true,
             Request::CatchUp | Request::Once { .. } => false,
         }
     }

@@ -1,5 +1,6 @@
 //! Handles requests from brokers to the controller.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,13 +15,14 @@ use crate::controller::drain::plan_drain;
 use crate::controller::load::Load;
 use crate::controller::member_changes;
 use crate::controller::placement;
-use crate::controller::planning::{self, NewTopic, RequestedMove};
+use crate::controller::planning::{self, ConditionalMove, NewTopic};
 use crate::controller::propose::{catch_up, propose, propose_and_wait};
 use crate::controller::request::{ATTEMPT_TIMEOUT, Request, Response};
 use crate::controller::upgrade;
 use crate::peer_calls;
 use crate::state::command::{Command, Planned, Refusal, Reply, RequestId};
-use crate::state::feature_level::MOVES;
+use crate::state::feature_level::{MOVES, PLANNED_MOVES};
+use crate::state::image::Placement;
 use crate::state::machine::MetadataMachine;
 
 /// How long placement waits for the brokers of a new cluster. Below [`ATTEMPT_TIMEOUT`].
@@ -106,7 +108,16 @@ async fn execute(
                 "a request has two ids",
             )),
         },
-        Request::Submit(command) => propose(&group, once(id, command), timeout).await,
+        Request::Submit(command) => {
+            if let Command::FenceBroker {
+                broker,
+                incarnation,
+            } = command
+            {
+                metadata.stopping.add(broker, incarnation);
+            }
+            propose(&group, once(id, command), timeout).await
+        }
         Request::CreateTopics {
             topics,
             validate_only,
@@ -144,7 +155,12 @@ async fn execute(
                 {
                     planning::check_total(load.partitions(), placements.len(), partitions_max)?;
                     if let Some(name) = image.topic_names.get(topic) {
-                        planning::check_tenant(&image, name, placements.len(), &[])?;
+                        planning::check_tenant(
+                            &image,
+                            name,
+                            placements.len(),
+                            &mut BTreeMap::new(),
+                        )?;
                     }
                 }
                 Ok(command)
@@ -162,6 +178,11 @@ async fn execute(
             }
         }
         Request::MoveReplicas(moves) => {
+            let moves = moves.into_iter().map(|moved| (moved, None)).collect();
+            let request = Request::MoveReplicasIf(moves);
+            Box::pin(execute(metadata, group, id, request, timeout)).await
+        }
+        Request::MoveReplicasIf(moves) => {
             let Some(_placing) = begin_placing(metadata, &group, timeout).await else {
                 return Response::NotLeader;
             };
@@ -224,8 +245,9 @@ async fn drain(
         // A live broker did not report its disk. The caller retries.
         return Response::NotLeader;
     };
-    let moves = match plan_drain(&image, &reports, broker, &metadata.raft.peers()) {
-        Ok(moves) => moves,
+    let has_leader = |placed: &Placement| metadata.has_leader(placed);
+    let moves = match plan_drain(&image, &reports, broker, &metadata.raft.peers(), has_leader) {
+        Ok(moves) => planning::planned_from(&image, moves),
         Err(refusal) => {
             let reply = Reply::Refused(refusal);
             return Response::Reply { index: 0, reply };
@@ -255,9 +277,9 @@ async fn create_topics(
     let mut accepted = Vec::new();
     // A log index at or after the commit of a retried request's earlier attempt.
     let mut earlier_index = None;
-    let mut names = Vec::new();
+    let mut names = BTreeMap::new();
     let mut partitions = 0;
-    let mut of_topics = Vec::new();
+    let mut of_tenants = BTreeMap::new();
     let mut outcomes = Vec::with_capacity(topics.len());
     for topic in topics {
         let planned = planning::plan_topic(&image, &mut planner, voters, topic);
@@ -276,17 +298,14 @@ async fn create_topics(
                 planning::check_total(load.partitions(), partitions, partitions_max)?;
                 let added = topic.placements.len();
                 if !image.remote.is_restoring(&topic.name, topic.id) {
-                    planning::check_tenant(&image, &topic.name, added, &of_topics)?;
+                    planning::check_tenant(&image, &topic.name, added, &mut of_tenants)?;
                 }
-                of_topics.push((topic.name.clone(), added));
             }
             Ok(topic)
         });
         outcomes.push(planned.and_then(|topic| {
             if validate_only {
-                let valid = planning::validate_topic(&image, &names, &topic)?;
-                names.push(topic.name);
-                return Ok(Some(valid));
+                return planning::validate_topic(&image, &mut names, &topic).map(Some);
             }
             // An earlier attempt has created the topic. Proposing it again could undo a deletion.
             let is_repeated = image.topic_names.get(&topic.id) == Some(&topic.name)
@@ -337,7 +356,7 @@ pub(crate) async fn move_replicas(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,
     id: Option<RequestId>,
-    moves: Vec<RequestedMove>,
+    moves: Vec<ConditionalMove>,
     timeout: Duration,
 ) -> Response {
     let image = metadata.image();
@@ -357,12 +376,23 @@ pub(crate) async fn move_replicas(
         return refuse(ResponseError::PolicyViolation, why);
     }
     let mut accepted = Vec::new();
-    let mut plan = |wanted| planning::plan_move(&image, wanted).map(|it| accepted.push(it));
+    let mut plan = |(wanted, expected): ConditionalMove| {
+        let change = planning::plan_move(&image, wanted)?;
+        if let Some(expected) = &expected {
+            image.check_expected(&change, expected)?;
+        }
+        accepted.push((change, expected));
+        Ok(())
+    };
     let planned: Vec<Result<(), Refusal>> = moves.into_iter().map(&mut plan).collect();
     if accepted.is_empty() {
         return reply(0, Reply::Moves(planned));
     }
     let planned = planned.into_iter().map(|it| it.map(|()| None)).collect();
-    let command = Command::MoveReplicas(accepted);
+    let command = if image.feature_level >= PLANNED_MOVES {
+        Command::MoveReplicasIf(accepted)
+    } else {
+        Command::MoveReplicas(accepted.into_iter().map(|(change, _)| change).collect())
+    };
     propose_planned(metadata, group, id, planned, command, timeout).await
 }

@@ -26,12 +26,12 @@ pub(crate) fn voters_wanted(brokers: usize) -> usize {
 }
 
 /// Records whether the controller selects the voters automatically. Automatic selection is disabled
-/// if an operator `chooses` a voter count other than the controller's, and is enabled again once
-/// the two counts match.
+/// if an operator `chooses` voters that the controller would change, and is enabled again once it
+/// would keep them.
 pub(crate) async fn note_choice(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,
-    voters: usize,
+    voters: &[u32],
     chooses: bool,
 ) {
     let applied = group.status().applied.unwrap_or(0);
@@ -43,7 +43,8 @@ pub(crate) async fn note_choice(
     let open = brokers
         .filter(|broker| !image.is_cordoned(**broker))
         .count();
-    let is_expected = voters == voters_wanted(open);
+    let is_expected =
+        voters.len() == voters_wanted(open) && (!chooses || image.would_keep_voters(voters));
     let follows = is_expected || (image.voters_follow() && !chooses);
     if follows == image.voters_follow() {
         return;

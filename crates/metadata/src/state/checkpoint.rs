@@ -56,6 +56,8 @@ mod version {
     pub(super) const RESTORE_LOSSES: u8 = 15;
     /// The history of the schema registry, and the registries that mirrors copy.
     pub(super) const SCHEMAS: u8 = 16;
+    /// The Raft groups whose reassignment a rebalance has started.
+    pub(super) const REBALANCES: u8 = 17;
 }
 
 /// Configs by resource name.
@@ -100,6 +102,8 @@ pub(crate) fn encode(state: &State) -> Bytes {
     let moving = image.placements();
     let moving = moving.filter_map(|placed| Some((placed.group, placed.moving.as_ref()?)));
     let moving: BTreeMap<_, _> = moving.collect();
+    let rebalanced = moving.iter().filter(|(_, it)| it.is_rebalance);
+    let rebalanced: Vec<GroupNumber> = rebalanced.map(|(group, _)| *group).collect();
     let acls: Vec<Acl> = image.acls.iter().collect();
     let endpoints = image.brokers.iter();
     let endpoints = endpoints.map(|(id, broker)| (id, &broker.endpoints));
@@ -109,6 +113,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
     let mirror_states = image.mirrors.states();
     let schemas: Schemas = (image.schema_history, image.mirrors.schema_sources());
     let version = match image.feature_level {
+        _ if !rebalanced.is_empty() => version::REBALANCES,
         _ if schemas != Schemas::default() => version::SCHEMAS,
         _ if image.remote.losses != Default::default() => version::RESTORE_LOSSES,
         _ if mirror_states != Default::default() => version::MIRROR_STATES,
@@ -141,6 +146,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
         .field(version::MIRROR_STATES, &mirror_states)
         .field(version::RESTORE_LOSSES, &image.remote.losses)
         .field(version::SCHEMAS, &schemas)
+        .field(version::REBALANCES, &rebalanced)
         .finish()
 }
 
@@ -152,15 +158,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
         image.clients = Clients::restore(&mut image.broker_configs);
         return Ok(state);
     }
-    let mut fields = FieldsReader::new(version::STATE..=version::SCHEMAS, bytes)?;
+    let mut fields = FieldsReader::new(version::STATE..=version::REBALANCES, bytes)?;
     let mut state: State = fields.first()?;
     let image = Arc::make_mut(&mut state.image);
     image.feature_level = fields.field(version::LEVEL)?.unwrap_or_default();
     let groups: Option<Configs> = fields.field(version::GROUP_CONFIGS)?;
     image.group_configs = groups.unwrap_or_default().into();
-    if let Some(moves) = fields.field(version::MOVES)? {
-        restore_moves(image, moves);
-    }
+    let mut moves: Moves = fields.field(version::MOVES)?.unwrap_or_default();
     let acls: Option<Vec<Acl>> = fields.field(version::ACLS)?;
     image.acls = acls.into_iter().flatten().collect();
     let endpoints: Option<Endpoints> = fields.field(version::ENDPOINTS)?;
@@ -187,6 +191,11 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
     let (history, sources) = schemas.unwrap_or_default();
     image.schema_history = history;
     image.mirrors.restore_schema_sources(sources);
+    let rebalanced: Option<Vec<GroupNumber>> = fields.field(version::REBALANCES)?;
+    for group in rebalanced.unwrap_or_default() {
+        moves.entry(group).and_modify(|it| it.is_rebalance = true);
+    }
+    restore_moves(image, moves);
     fields.finish()?;
     image.clients = Clients::restore(&mut image.broker_configs);
     Ok(state)
@@ -451,6 +460,7 @@ mod tests {
         let topic = Arc::make_mut(image.topics.get_mut("t").expect("a topic"));
         topic.partitions[0].moving = Some(Move {
             since: 3,
+            is_rebalance: false,
             leaving: vec![replica(4, 5)],
             origin: None,
         });

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::state::acls::Acl;
+use crate::state::expected::Expected;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::image::{BrokerRegistration, Endpoint, Place, PlacementChange};
 use crate::state::mirror_changes::{MirrorChange, MirrorError};
@@ -171,6 +172,9 @@ pub enum Command {
     Planned(Vec<Planned>, Box<Command>),
     /// Sets a random [`crate::schemas_state::history`]. From feature level 12 on.
     SetSchemaHistory(Uuid),
+    /// Like `MoveReplicas`, but rejects each change whose premises no longer hold. From feature
+    /// level 13 on.
+    MoveReplicasIf(Vec<(PlacementChange, Option<Expected>)>),
 }
 
 /// Identifies all attempts of one request.

@@ -393,6 +393,10 @@ pub struct Move {
     pub leaving: Vec<ReplicaId>,
     /// The replicas before the reassignment; `None` once a cancellation has restored them.
     pub origin: Option<Vec<ReplicaId>>,
+    /// Whether a rebalance has started the reassignment, and may therefore cancel it. A separate
+    /// checkpoint field, from feature level 13 on.
+    #[serde(skip)]
+    pub is_rebalance: bool,
 }
 
 /// New replicas of a group. Persisted.

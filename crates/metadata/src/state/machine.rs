@@ -122,10 +122,11 @@ impl MetadataMachine {
             } => self.forget_broker(broker, incarnation),
             Command::RaiseFeatureLevel(level) => self.raise_feature_level(level),
             Command::MoveReplicas(changes) => {
-                let image = self.image();
-                let changes = changes.into_iter();
-                let outcomes = changes.map(|change| image.change_placement(change, index));
-                return Reply::Moves(outcomes.collect());
+                let changes = changes.into_iter().map(|change| (change, None));
+                return self.image().change_placements(changes, index);
+            }
+            Command::MoveReplicasIf(changes) => {
+                return self.image().change_placements(changes, index);
             }
             Command::EndMove { place, since } => self.image().end_move(place, since),
             Command::AlterAcls { add, remove } => {

@@ -8,6 +8,7 @@ pub mod clients;
 pub mod command;
 mod conditional;
 pub(crate) mod deletions;
+pub mod expected;
 pub mod feature_level;
 #[cfg(test)]
 mod fuzz_tests;

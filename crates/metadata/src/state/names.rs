@@ -51,12 +51,6 @@ pub(crate) fn collision_key(name: &str) -> String {
     name.replace('.', "_")
 }
 
-/// Whether two names have the same [`collision_key`].
-pub(crate) fn collide(one: &str, other: &str) -> bool {
-    let key = |byte| if byte == b'.' { b'_' } else { byte };
-    one.len() == other.len() && one.bytes().map(key).eq(other.bytes().map(key))
-}
-
 /// Finds the topic whose name collides with `name`. It extends only those spellings of the name
 /// that are a prefix of an existing topic, so it visits no unrelated topics.
 pub(crate) fn colliding<T>(topics: &OrdMap<String, T>, name: &str) -> Option<String> {
@@ -137,7 +131,7 @@ mod tests {
             name in "[a._]{1,4}",
         ) {
             let expected = topics.iter().find(|it| collision_key(it) == collision_key(&name));
-            proptest::prop_assert_eq!(topics.iter().find(|it| collide(it, &name)), expected);
+            proptest::prop_assert_eq!(topics.iter().find(|it| collision_key(it) == collision_key(&name)), expected);
             let map: OrdMap<String, ()> = topics.iter().map(|it| (it.clone(), ())).collect();
             proptest::prop_assert_eq!(colliding(&map, &name), expected.cloned());
         }

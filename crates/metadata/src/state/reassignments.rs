@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 use drave_raft::ReplicaId;
 use kafka_protocol::ResponseError;
 
-use crate::state::command::Refusal;
+use crate::state::command::{Refusal, Reply};
+use crate::state::expected::Expected;
 use crate::state::feature_level::ARRIVALS;
 use crate::state::image::{Image, Move, Place, Placement, PlacementChange};
 
@@ -83,6 +84,7 @@ impl Placement {
             since,
             leaving,
             origin,
+            is_rebalance: false,
         });
     }
 
@@ -143,12 +145,28 @@ impl Image {
         })
     }
 
-    /// Starts or cancels the reassignment of a group.
+    /// Applies each change independently, and replies with their outcomes.
+    pub(crate) fn change_placements(
+        &mut self,
+        changes: impl IntoIterator<Item = (PlacementChange, Option<Expected>)>,
+        since: u64,
+    ) -> Reply {
+        let change = |(change, expected): (_, Option<Expected>)| {
+            self.change_placement(change, expected.as_ref(), since)
+        };
+        Reply::Moves(changes.into_iter().map(change).collect())
+    }
+
+    /// Starts or cancels the reassignment of a group, unless it was planned for another state.
     pub(crate) fn change_placement(
         &mut self,
         change: PlacementChange,
+        expected: Option<&Expected>,
         since: u64,
     ) -> Result<(), Refusal> {
+        if let Some(expected) = expected {
+            self.check_expected(&change, expected)?;
+        }
         let (brokers, level) = (self.brokers.clone(), self.feature_level);
         let placement = self.placement_mut(change.place)?;
         match change.replicas {
@@ -170,6 +188,9 @@ impl Image {
                     to
                 };
                 placement.start_reassignment(to, since);
+                if let Some(moving) = &mut placement.moving {
+                    moving.is_rebalance = expected.is_some_and(Expected::is_rebalance);
+                }
             }
         }
         // A broker may have registered another directory since its replica was chosen.

@@ -139,7 +139,7 @@ impl Roles {
         &self,
         topic: &str,
         added: usize,
-        existing: impl Fn(&str) -> usize,
+        mut existing: impl FnMut(&str) -> usize,
     ) -> Option<(&str, usize, usize)> {
         let prefixes = (0..=topic.len()).filter_map(|length| topic.get(..length));
         let tenants = prefixes.flat_map(|prefix| {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use drave_raft::{GroupId, LogError, ReplicaId, quorum_loss, rewrite};
-use drave_storage::{SharedStore, StorageError};
+use drave_raft::{GroupId, LogError, quorum_loss, rewrite};
+use drave_storage::SharedStore;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -30,31 +30,15 @@ pub fn rename_cluster(store: &SharedStore, cluster_id: Uuid) -> Result<(), LogEr
     )
 }
 
-/// Lists every Raft group with its display name, the metadata group first.
+/// Lists every Raft group with its display name, the metadata group first. The names are those of
+/// [`Image::describe`].
 pub fn groups(image: &Image) -> impl Iterator<Item = (GroupId, String)> {
-    let others = image.placements().map(|placed| GroupId(placed.group));
-    let groups = std::iter::once(METADATA_GROUP).chain(others);
-    groups.map(|group| (group, image.describe(group)))
-}
-
-/// Returns a node's replica of a group if every replica of the group has lost its disk, including
-/// this node's. Such a group can only restart empty.
-pub fn all_replicas_lost(
-    image: &Image,
-    store: &SharedStore,
-    group: GroupId,
-    node: ReplicaId,
-    lost: &[u32],
-) -> Result<Option<ReplicaId>, StorageError> {
-    let placement = image.placements().find(|placed| placed.group == group.0);
-    let replica = placement.and_then(|placed| {
-        let replica = placed.replica_on(node)?;
-        let is_lost = |it: &ReplicaId| it.broker == node.broker || lost.contains(&it.broker);
-        // An initial voter bootstraps the group automatically.
-        let waits = placed.first_voters(replica).is_empty();
-        (waits && placed.holders().all(is_lost)).then_some(replica)
+    let coordinators = image.coordinators.iter().map(|placed| placed.group);
+    let internal = std::iter::once(METADATA_GROUP).chain(coordinators.map(GroupId));
+    let partitions = image.topics.values().flat_map(|topic| {
+        let partitions = topic.partitions.iter().enumerate();
+        partitions.map(|(index, it)| (GroupId(it.group), format!("{}-{index}", topic.name)))
     });
-    let log = store.log(group)?;
-    let state = log.state();
-    Ok(replica.filter(|_| state.last.is_none() && state.checkpoints.is_empty()))
+    let internal = internal.map(|group| (group, image.describe(group)));
+    internal.chain(partitions)
 }

@@ -189,6 +189,11 @@ impl Partition {
         self.appender.set_min_insync(needed);
     }
 
+    /// Whether a quorum confirms that this replica leads. Its view then has all committed entries.
+    pub async fn is_confirmed_leader(&self, timeout: std::time::Duration) -> bool {
+        self.group.read_barrier(timeout).await.is_ok()
+    }
+
     /// Ends a producer's transaction in this partition. Waits until the marker is committed.
     /// Without a `revision`, the marker ends any transaction up to its producer epoch.
     pub async fn end_transaction(

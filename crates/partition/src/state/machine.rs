@@ -260,7 +260,7 @@ impl PartitionMachine {
         if shared.log.observe(entry) {
             self.leader_changed = true;
             shared.abort_uploads();
-            // An earlier leader has reported them, or this replica has before it was restarted.
+            // An earlier leader has reported them, which may be this replica before a restart.
             shared.discarded_letters.0.clear();
             if planted_bugs::FORGET_PRODUCERS.is_planted() {
                 shared.producers = Producers::default();

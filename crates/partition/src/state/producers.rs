@@ -93,6 +93,8 @@ pub struct ProducerDescription {
     pub last_sequence: i32,
     /// The time of the producer's last append, in ms since 1970.
     pub active_at: i64,
+    /// The revision of the producer's last transaction in this epoch; 0 if there is none.
+    pub revision: u64,
     /// The producer's transaction state in this partition.
     pub transactions: ProducerTransactions,
 }
@@ -162,6 +164,7 @@ impl Producers {
             epoch: producer.epoch,
             last_sequence: producer.recent.last_sequence(),
             active_at: producer.active_at,
+            revision: producer.revision,
             transactions: self.transactions.of(*id),
         })
     }

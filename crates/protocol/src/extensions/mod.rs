@@ -4,13 +4,13 @@
 //! that Kafka may add, and other clients ignore them. Each submodule encodes one field.
 
 pub mod cleaning_status;
-pub mod drain;
 pub mod hidden_topics;
 pub mod internal_groups;
 pub mod machine;
 pub mod metadata_state;
 pub mod placement_state;
 pub mod readers;
+pub mod reassignment_options;
 pub mod refusals;
 pub mod registry_status;
 pub mod replica_progress;
@@ -53,8 +53,8 @@ pub const FAULTS: i32 = 7_299;
 pub const CLEANING_STATUS: i32 = 7_284;
 /// [`readers`], in the partitions of the DescribeLogDirs response.
 pub const READERS: i32 = 7_285;
-/// [`drain`], in the AlterPartitionReassignments request.
-pub const DRAIN: i32 = 7_286;
+/// [`reassignment_options`], in the AlterPartitionReassignments request.
+pub const REASSIGNMENT_OPTIONS: i32 = 7_286;
 /// The digests of `drave cluster verify`, in the DescribeLogDirs request and response.
 pub const VERIFY: i32 = 7_289;
 

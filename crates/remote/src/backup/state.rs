@@ -31,7 +31,7 @@ pub(super) fn capture(image: &Image, offsets_at_ms: i64) -> ClusterBackup {
     let mut brokers = image.broker_configs.clone();
     image.clients.store(&mut brokers);
     ClusterBackup {
-        brokers: brokers.into_iter().collect(),
+        brokers: Image::without_recovery_time(brokers).collect(),
         groups: image.group_configs.clone().into_iter().collect(),
         roles: image.roles.configs().clone().into_iter().collect(),
         acls: image.acls.iter().collect(),

@@ -14,7 +14,9 @@ use tokio::time::{Instant, sleep};
 
 pub use self::survey::Initiator;
 use self::survey::{PartitionName, Survey};
-use super::reassignments::{self, Placements, elect_available};
+use super::reassignments::{
+    self, Author, ExpectedReplicas, Placements, broker_ids, elect_available,
+};
 use crate::inspect::plural::count;
 use crate::inspect::reassignment_progress;
 
@@ -30,6 +32,9 @@ const REMEDY: &str = "add a broker, delete data, or raise balancer.disk.max.load
 pub struct Change {
     /// The topic name.
     pub topic: String,
+    /// The topic id.
+    #[serde(skip)]
+    topic_id: u128,
     /// The partition index.
     pub partition: i32,
     /// The target replicas, the preferred leader first.
@@ -41,10 +46,11 @@ pub struct Change {
 }
 
 impl Change {
-    fn new((topic, index): PartitionName, planned: &Partition) -> Change {
+    fn new((topic, index): PartitionName, topic_id: u128, planned: &Partition) -> Change {
         let ids = |ids: &[u32]| ids.iter().map(|id| *id as i32).collect();
         Change {
             topic,
+            topic_id,
             partition: index,
             replicas: ids(&planned.replicas),
             replicas_before: ids(planned.before()),
@@ -56,12 +62,38 @@ impl Change {
         (self.topic.clone(), self.partition)
     }
 
+    fn start(&self) -> Step<'_> {
+        Step {
+            name: self.name(),
+            topic_id: self.topic_id,
+            expected: &self.replicas_before,
+            target: Some(&self.replicas),
+        }
+    }
+
+    fn cancellation(&self) -> Step<'_> {
+        Step {
+            expected: &self.replicas,
+            target: None,
+            ..self.start()
+        }
+    }
+
     /// Returns the brokers that receive a new replica.
     pub fn added(&self) -> impl Iterator<Item = u32> {
         let replicas = self.replicas.iter();
         let added = replicas.filter(|id| !self.replicas_before.contains(id));
         added.map(|id| *id as u32)
     }
+}
+
+/// A request for one partition, which applies only if the partition has the `expected` replicas.
+struct Step<'a> {
+    name: PartitionName,
+    topic_id: u128,
+    expected: &'a [i32],
+    /// `None` cancels the reassignment.
+    target: Option<&'a [i32]>,
 }
 
 /// The purpose of a plan.
@@ -92,6 +124,9 @@ pub enum Outcome {
     Interrupted,
     /// The disks have filled up since the plan was made.
     NoCapacity,
+    /// Some changes were left out, because other requests have changed their partitions or target
+    /// brokers since the plan was made.
+    Outdated,
 }
 
 /// Plans reassignments. Partitions that are already being reassigned are left alone.
@@ -110,8 +145,11 @@ pub async fn make_plan(
     let shortage = match goal {
         Goal::Rebalance => {
             planner.rebalance(&mut partitions);
-            let is_blocked = !partitions.iter().any(Partition::is_changed)
-                && planner.would_rebalance_without_limits(&partitions);
+            let is_empty = !partitions.iter().any(Partition::is_changed);
+            if let Some(broker) = survey.unreached_broker.filter(|_| is_empty) {
+                anyhow::bail!("broker {broker} does not respond: run the command again");
+            }
+            let is_blocked = is_empty && planner.would_rebalance_without_limits(&partitions);
             is_blocked.then(|| format!("the brokers cannot be balanced: {REMEDY}"))
         }
         Goal::Repair(lost) => {
@@ -132,8 +170,12 @@ pub async fn make_plan(
     };
     let named = survey.names.into_iter().zip(&partitions);
     let changed = named.filter(|(_, planned)| planned.is_changed());
+    let change = |(name, planned): (PartitionName, _)| {
+        let topic_id = survey.topic_ids[&name.0];
+        Change::new(name, topic_id, planned)
+    };
     Ok(Plan {
-        changes: changed.map(|(name, it)| Change::new(name, it)).collect(),
+        changes: changed.map(change).collect(),
         shortage: shortage.map(|reason| format!("not enough capacity: {reason}")),
     })
 }
@@ -162,8 +204,14 @@ fn describe_stranded(stranded: &[Stranded], partitions: &[Partition]) -> Option<
 pub async fn execute(
     cluster: &Cluster,
     planned: &[Change],
+    initiator: Initiator,
     mut may_continue: impl FnMut(&[&Change]) -> bool,
 ) -> anyhow::Result<Outcome> {
+    let author = match initiator {
+        Initiator::Operator => Author::Rebalance,
+        Initiator::Balancer => Author::Balancer,
+    };
+    let mut is_outdated = false;
     let mut ordered: Vec<&Change> = planned.iter().collect();
     ordered.sort_by_key(|it| it.bytes);
     let (mut rest, mut checked_at) = (&ordered[..], Instant::now());
@@ -176,17 +224,19 @@ pub async fn execute(
         if !may_continue(&running) {
             return Ok(Outcome::Interrupted);
         }
-        let targets = running.iter().map(|it| (it, Some(it.replicas.clone())));
-        let targets = targets.map(|(it, replicas)| (it.name(), replicas));
-        let targets: Vec<_> = targets.collect();
-        reassign(cluster, &targets).await?;
+        let steps: Vec<Step> = running.iter().map(|it| it.start()).collect();
+        let (count, started) = (steps.len(), reassign(cluster, author, steps).await?);
+        is_outdated |= started.len() < count;
+        running.retain(|it| started.contains(&it.name()));
         let mut rest_fits = true;
         loop {
             let moving = reassignment_progress::by_partition(cluster).await?;
-            running.retain(|it| moving.contains_key(&it.name()));
+            // An operator's reassignment may have replaced a change.
+            running
+                .retain(|it| (moving.get(&it.name())).is_some_and(|to| to.replicas == it.replicas));
             let names: Vec<PartitionName> = running.iter().map(|it| it.name()).collect();
             if !names.is_empty() && !may_continue(&running) {
-                cancel(cluster, &names).await?;
+                reassign(cluster, author, cancellations(&running)).await?;
                 return Ok(Outcome::Interrupted);
             }
             if checked_at.elapsed() >= CAPACITY_CHECK_INTERVAL {
@@ -194,7 +244,7 @@ pub async fn execute(
                 if let Ok(survey) = Survey::take(cluster, Initiator::Operator).await {
                     let doomed = cannot_finish(&survey, Ceiling::LoadLimit);
                     if names.iter().any(|name| doomed.contains(name)) {
-                        cancel(cluster, &names).await?;
+                        reassign(cluster, author, cancellations(&running)).await?;
                         return Ok(Outcome::NoCapacity);
                     }
                     rest_fits = fits(&survey, rest);
@@ -210,7 +260,14 @@ pub async fn execute(
             return Ok(Outcome::NoCapacity);
         }
     }
+    if is_outdated {
+        return Ok(Outcome::Outdated);
+    }
     finish(cluster, planned).await
+}
+
+fn cancellations<'a>(running: &[&'a Change]) -> Vec<Step<'a>> {
+    running.iter().map(|it| it.cancellation()).collect()
 }
 
 /// Checks that no change was cancelled, and waits for the preferred leaders.
@@ -258,26 +315,34 @@ pub async fn cancel_stuck(
     let survey = Survey::take(cluster, Initiator::Balancer).await?;
     let mut stuck = cannot_finish(&survey, Ceiling::DiskSize);
     stuck.extend(survey.adding_to(lost));
-    let stuck: Vec<PartitionName> = stuck.into_iter().collect();
-    if !stuck.is_empty() {
-        cancel(cluster, &stuck).await?;
-    }
-    Ok(stuck)
+    let cancellation = |name: PartitionName| Step {
+        topic_id: survey.topic_ids[&name.0],
+        expected: &survey.targets[&name],
+        target: None,
+        name,
+    };
+    let steps: Vec<Step> = stuck.into_iter().map(cancellation).collect();
+    reassign(cluster, Author::Controller, steps).await
 }
 
-async fn cancel(cluster: &Cluster, partitions: &[PartitionName]) -> anyhow::Result<()> {
-    let targets: Vec<_> = partitions.iter().map(|it| (it.clone(), None)).collect();
-    reassign(cluster, &targets).await
-}
-
+/// Returns the partitions whose step was accepted. The other steps were outdated.
 async fn reassign(
     cluster: &Cluster,
-    targets: &[(PartitionName, Option<Vec<i32>>)],
-) -> anyhow::Result<()> {
-    let mut topics: BTreeMap<&str, Placements> = BTreeMap::new();
-    for ((topic, index), replicas) in targets {
-        let placements = topics.entry(topic).or_default();
-        placements.insert(*index, replicas.clone());
+    author: Author,
+    steps: Vec<Step<'_>>,
+) -> anyhow::Result<Vec<PartitionName>> {
+    if steps.is_empty() {
+        return Ok(Vec::new());
     }
-    reassignments::begin(cluster, &topics).await
+    let mut topics: BTreeMap<&str, Placements> = BTreeMap::new();
+    let mut expected = ExpectedReplicas::new();
+    for step in &steps {
+        let (topic, index) = &step.name;
+        let placements = topics.entry(topic).or_default();
+        placements.insert(*index, step.target.map(<[i32]>::to_vec));
+        expected.insert((step.topic_id, *index), broker_ids(step.expected));
+    }
+    let outdated = reassignments::begin_planned(cluster, &topics, author, expected).await?;
+    let names = steps.into_iter().map(|step| step.name);
+    Ok(names.filter(|name| !outdated.contains_key(name)).collect())
 }

@@ -12,6 +12,7 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, MetadataResponse};
 use crate::inspect::controller::REQUEST_TIMEOUT;
 use crate::inspect::overview::{BrokerLine, Overview, State, is_coordinators, overview};
 use crate::inspect::reassignment_progress::{self, ReassignmentProgress};
+use crate::operate::reassignments::broker_ids;
 
 pub(super) type PartitionName = (String, i32);
 
@@ -32,12 +33,18 @@ pub(super) struct Survey {
     pub partitions: Vec<Partition>,
     /// The names of `partitions`, in the same order.
     pub names: Vec<PartitionName>,
+    /// The id of each topic, by name.
+    pub topic_ids: BTreeMap<String, u128>,
+    /// The target replicas of the reassignments in flight.
+    pub targets: BTreeMap<PartitionName, Vec<i32>>,
     /// Reassignments in flight, except those of coordinator groups.
     pub in_flight: BTreeMap<PartitionName, Reassignment>,
     /// Bytes that the reassignments in flight will remove, by broker.
     pub leaving_bytes: BTreeMap<u32, u64>,
     /// A live broker that did not report its disk usage, if any.
     pub silent_broker: Option<i32>,
+    /// A live broker that is starting or cannot be reached, if any.
+    pub unreached_broker: Option<i32>,
 }
 
 impl Survey {
@@ -66,9 +73,14 @@ impl Survey {
         let up = overview.brokers.iter().filter(|it| it.state == State::Up);
         let mut survey = Survey {
             silent_broker: up.map(|it| it.id).find(|id| !directories.contains_key(id)),
+            unreached_broker: (overview.brokers.iter())
+                .find(|it| it.state == State::NoAnswer)
+                .map(|it| it.id),
             planner: Planner::new(brokers),
             partitions: Vec::new(),
             names: Vec::new(),
+            topic_ids: BTreeMap::new(),
+            targets: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             leaving_bytes: BTreeMap::new(),
         };
@@ -84,6 +96,7 @@ impl Survey {
     ) {
         for topic in metadata.topics.iter().filter(|it| !is_coordinators(it)) {
             let topic_name = topic.name.as_ref().map_or("", |name| name.as_str());
+            (self.topic_ids).insert(topic_name.to_owned(), topic.topic_id.as_u128());
             for partition in &topic.partitions {
                 let name = (topic_name.to_owned(), partition.partition_index);
                 // A partition of unknown size may be large, so it is not reassigned.
@@ -95,11 +108,13 @@ impl Survey {
                     self.count_in_flight(name, moving, bytes, sizes);
                     continue;
                 }
-                let replicas = partition.replica_nodes.iter().map(|id| **id);
-                let replicas = broker_ids(replicas);
+                let replicas: Vec<i32> = partition.replica_nodes.iter().map(|id| **id).collect();
+                let replicas = broker_ids(&replicas);
                 self.planner.count(&replicas, bytes);
-                // The reassignment of a partition without a majority would never complete.
-                if partition.offline_replicas.len() * 2 < replicas.len() {
+                // Without a majority, a reassignment completes only in a recovered partition, which
+                // has a leader.
+                let has_majority = partition.offline_replicas.len() * 2 < replicas.len();
+                if has_majority || *partition.leader_id >= 0 {
                     self.partitions.push(Partition::new(replicas, bytes));
                     self.names.push(name);
                 }
@@ -114,17 +129,17 @@ impl Survey {
         bytes: u64,
         sizes: &BTreeMap<u32, u64>,
     ) {
-        let ids = |ids: &[i32]| broker_ids(ids.iter().copied());
         let size = |id: u32| sizes.get(&id).copied().unwrap_or(0);
-        let adding = ids(&moving.adding).into_iter();
+        let adding = broker_ids(&moving.adding).into_iter();
         let reassignment = Reassignment {
             remaining_bytes: adding.map(|id| (id, bytes - size(id))).collect(),
         };
-        for id in ids(&moving.removing) {
+        for id in broker_ids(&moving.removing) {
             *self.leaving_bytes.entry(id).or_default() += size(id);
         }
-        self.planner.count(&ids(&moving.replicas), bytes);
+        self.planner.count(&broker_ids(&moving.replicas), bytes);
         self.planner.count_in_flight(&reassignment);
+        self.targets.insert(name.clone(), moving.replicas.clone());
         self.in_flight.insert(name, reassignment);
     }
 
@@ -134,10 +149,6 @@ impl Survey {
         let adding = all.filter(|(_, it)| it.remaining_bytes.keys().any(|id| brokers.contains(id)));
         adding.map(|(name, _)| name.clone()).collect()
     }
-}
-
-fn broker_ids(ids: impl Iterator<Item = i32>) -> Vec<u32> {
-    ids.filter_map(|id| u32::try_from(id).ok()).collect()
 }
 
 /// The data directory of every broker that responds.

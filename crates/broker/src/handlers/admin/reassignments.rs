@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use drave_metadata::controller::planning::RequestedMove;
+use drave_metadata::controller::planning::{ConditionalMove, RequestedMove};
 use drave_metadata::state::command::{Command, Refusal, Reply};
+use drave_metadata::state::expected::{Expected, outdated_plan};
 use drave_metadata::state::image::{Image, Place, Placement, Topic};
-use drave_protocol::drain;
+use drave_protocol::reassignment_options::{self, ReassignmentOptions};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
 use kafka_protocol::messages::alter_partition_reassignments_response::{
@@ -31,7 +32,7 @@ use crate::handlers::lookup::{missing_topic, not_hosted};
 use crate::handlers::outcome::nullable_text;
 
 /// Client id of the balancer, which distinguishes its reassignments from an operator's.
-pub const BALANCER_CLIENT_ID: &str = "drave-balancer";
+pub(crate) const BALANCER_CLIENT_ID: &str = "drave-balancer";
 /// First version with `allow_replication_factor_change`. Earlier versions always allow a change.
 const ALLOW_FACTOR_CHANGE_SINCE: i16 = 1;
 
@@ -44,10 +45,23 @@ pub(crate) async fn alter(
     context: Context,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
-    let drained = request.unknown_tagged_fields.get(&drain::TAG);
-    if let Some(drained) = drained.and_then(|field| drain::decode(field)) {
-        return drain(&broker, drained, request.timeout_ms).await;
-    }
+    let options = request
+        .unknown_tagged_fields
+        .get(&reassignment_options::TAG);
+    let plan = match options.map(|field| ReassignmentOptions::decode(field)) {
+        None => None,
+        Some(Some(ReassignmentOptions::Planned(author, replicas))) => Some((author, replicas)),
+        Some(Some(ReassignmentOptions::Drain(drained))) => {
+            return drain(&broker, drained, request.timeout_ms).await;
+        }
+        Some(None) => {
+            let message = "this broker does not support the options of the reassignment request: \
+                           upgrade the broker";
+            return AlterPartitionReassignmentsResponse::default()
+                .with_error_code(ResponseError::InvalidRequest.code())
+                .with_error_message(nullable_text(message));
+        }
+    };
     let changes_factor =
         context.version < ALLOW_FACTOR_CHANGE_SINCE || request.allow_replication_factor_change;
     let topics = distinct_by(request.topics, |topic| topic.name.clone());
@@ -60,13 +74,19 @@ pub(crate) async fn alter(
         let partitions = distinct_by(topic.partitions, |partition| partition.partition_index);
         let partitions = partitions.into_iter().map(|partition| {
             let index = partition.partition_index;
-            match known.and_then(|topic| place(topic, index)) {
-                Some(place) => {
-                    moves.push(requested(place, partition, changes_factor));
-                    (index, None)
-                }
-                None => (index, Some(missing_topic(&broker, not_hosted()))),
+            let Some((topic, place)) = known.and_then(|it| Some((it, place(it, index)?))) else {
+                return (index, Some(missing_topic(&broker, not_hosted())));
+            };
+            let mut expected = None;
+            if let Some((author, replicas)) = &plan {
+                let Some(replicas) = replicas.get(&(topic.id.as_u128(), index)).cloned() else {
+                    return (index, Some(outdated_plan("the topic has another id")));
+                };
+                let author = *author;
+                expected = Some(Expected { replicas, author });
             }
+            moves.push((requested(place, partition, changes_factor), expected));
+            (index, None)
         });
         named.push((topic.name, partitions.collect()));
     }
@@ -107,9 +127,10 @@ pub(crate) async fn alter(
 }
 
 /// The brokers that host the partitions before the reassignments. Cancellations are ignored.
-fn sources(image: &Image, moves: &[RequestedMove]) -> BTreeSet<u32> {
+fn sources(image: &Image, moves: &[ConditionalMove]) -> BTreeSet<u32> {
     let reassigned = moves
         .iter()
+        .map(|(moved, _)| moved)
         .filter(|it| it.brokers.is_some() && matches!(it.place, Place::Partition { .. }));
     let placements = reassigned.filter_map(|it| image.placement(it.place));
     let replicas = placements.flat_map(|placed| &placed.replicas);
@@ -166,7 +187,7 @@ fn requested(place: Place, wanted: ReassignablePartition, changes_factor: bool) 
 /// Starts the reassignments through the controller. Returns one outcome for each, in order.
 async fn begin(
     broker: &Broker,
-    moves: Vec<RequestedMove>,
+    moves: Vec<ConditionalMove>,
     timeout_ms: i32,
 ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
     let count = moves.len();
@@ -206,7 +227,8 @@ pub(crate) async fn list(
             let topics = distinct_by(topics, |topic| topic.name.clone()).into_iter();
             let of = topics.filter_map(|named| {
                 let topic = image.topic(&named.name)?;
-                ongoing(topic, |index| named.partition_indexes.contains(&index))
+                let asked: BTreeSet<i32> = named.partition_indexes.into_iter().collect();
+                ongoing(topic, |index| asked.contains(&index))
             });
             of.collect()
         }

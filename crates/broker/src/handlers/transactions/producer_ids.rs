@@ -50,6 +50,7 @@ async fn init_transactional(
     let init = InitProducer {
         timeout_ms,
         expected: expected(request)?,
+        recovered_at_ms: broker.metadata.image().recovered_at_ms(),
     };
     broker.transactions.init_producer(id, init).await
 }

@@ -1,10 +1,14 @@
 //! Finds single points of failure, for `/health`, `drave cluster health` and
 //! `drave cluster status`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 use drave_protocol::internal_groups::InternalGroups;
+use drave_raft::HostPort;
 
+use super::plan::majority_rack;
+use crate::controller::placement::brokers_of;
 use crate::controller::voter_selection::voters_wanted;
 use crate::state::feature_level::ARRIVALS;
 use crate::state::image::{Image, Placement};
@@ -43,8 +47,87 @@ impl Metadata {
         }
         let voters = check_voters(&image, &self.voters());
         let coordinators = check_coordinators(&image);
-        voters.into_iter().chain(coordinators).collect()
+        let racks = check_racks(&image, &self.voters());
+        voters
+            .into_iter()
+            .chain(coordinators)
+            .chain(racks)
+            .collect()
     }
+
+    /// Describes each client address of this broker that another live broker advertises too.
+    pub fn shared_addresses(&self) -> Vec<String> {
+        let (image, here) = (self.image(), self.raft.replica().broker);
+        let others = image.advertised_brokers();
+        let others = others.filter(|other| other.replica.broker != here);
+        // An additional listener on a loopback address serves only its own machine.
+        let is_local =
+            |it: &HostPort| it.host == "localhost" || it.ip().is_some_and(|ip| ip.is_loopback());
+        let shared = others.filter_map(|other| {
+            let mut own = self.endpoints().iter().map(|it| &it.address);
+            let address = own.find(|own| {
+                (&own.host, own.port) == (&other.host, other.port)
+                    || (!is_local(own) && other.endpoints.iter().any(|it| it.address == **own))
+            })?;
+            Some(describe_shared_address(
+                &[here, other.replica.broker],
+                address,
+            ))
+        });
+        shared.collect()
+    }
+}
+
+/// Describes brokers that advertise the same address, with the remedy.
+pub fn describe_shared_address(brokers: &[u32], address: &dyn Display) -> String {
+    format!(
+        "{} advertise the same address {address}, so clients reach only one of them (give each \
+         broker its own `advertise`)",
+        name_brokers(brokers)
+    )
+}
+
+/// Reports a rack whose failure would stop the controller or coordinators. A cluster in a single
+/// rack is not expected to survive the failure of that rack.
+fn check_racks(image: &Image, voters: &[u32]) -> Vec<String> {
+    let rack = |broker: u32| image.brokers.get(&broker)?.rack.as_deref();
+    let open = image.brokers.keys().filter(|it| !image.is_cordoned(**it));
+    let mut racks: Vec<Option<&str>> = open.map(|broker| rack(*broker)).collect();
+    racks.sort_unstable();
+    // A broker without a rack counts as a rack of its own.
+    racks.dedup_by(|one, other| one.is_some() && one == other);
+    let remedy = |with_enough_racks| match racks.len() {
+        0 | 1 => None,
+        2 => Some("add a broker in a third rack"),
+        _ => Some(with_enough_racks),
+    };
+    let of_voters = if image.voters_follow() {
+        "the voters change automatically once every broker has been up for a while"
+    } else {
+        "see `drave cluster add-voter`"
+    };
+    let voters = majority_rack(voters, rack).zip(remedy(of_voters));
+    let voters = voters.map(|(rack, remedy)| {
+        format!(
+            "rack {rack} holds a majority of the voters: if it fails, the cluster has no \
+             controller ({remedy})"
+        )
+    });
+    let mut groups: BTreeMap<&str, usize> = BTreeMap::new();
+    for placed in image.coordinators.iter() {
+        let brokers = brokers_of(placed.origin().unwrap_or(&placed.replicas));
+        if let Some(rack) = majority_rack(&brokers, rack) {
+            *groups.entry(rack).or_default() += 1;
+        }
+    }
+    let groups = groups.into_iter().filter_map(|(rack, count)| {
+        let remedy = remedy("see `drave topic reassign __consumer_offsets --brokers`")?;
+        Some(format!(
+            "rack {rack} holds a majority of the replicas of {count} coordinator groups: if it \
+             fails, their consumer groups and transactions are unavailable ({remedy})"
+        ))
+    });
+    voters.into_iter().chain(groups).collect()
 }
 
 /// Brokers that may get replicas.
@@ -104,7 +187,6 @@ fn check_coordinators(image: &Image) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::sync::Arc;
 
     use super::*;
@@ -153,6 +235,26 @@ mod tests {
     }
 
     #[test]
+    fn a_rack_with_a_majority_is_reported_unless_it_is_the_only_rack() {
+        let check = |racks: &[&str], voters: &[u32]| {
+            let mut image = image(racks.len() as u32, &[&[1, 2, 3], &[1, 3, 4]]);
+            for (broker, rack) in (1..).zip(racks) {
+                let known = image.brokers.get_mut(&broker).expect("a broker");
+                Arc::make_mut(known).rack = Some((*rack).to_owned()).filter(|it| !it.is_empty());
+            }
+            check_racks(&image, voters).join("|")
+        };
+        let both = check(&["a", "a", "b", "c"], &[1, 2, 3]);
+        assert!(both.starts_with("rack a holds a majority of the voters"));
+        assert!(both.contains("|rack a holds a majority of the replicas of 1 coordinator"));
+        assert!(!check(&["a", "a", "b", "c"], &[1, 3, 4]).contains("voters"));
+        assert!(check(&["a", "b", "b", "a"], &[1, 2, 3]).contains("a third rack"));
+        for racks in [["a"; 4], [""; 4], ["a", "b", "c", "b"]] {
+            assert_eq!(check(&racks, &[1, 2, 3]), "", "{racks:?}");
+        }
+    }
+
+    #[test]
     fn coordinators_are_a_single_point_of_failure_until_their_reassignment_completes() {
         let mut image = image(3, &[&[1], &[1, 2, 3]]);
         let warning = |image: &Image| check_coordinators(image).unwrap_or_default();
@@ -162,6 +264,7 @@ mod tests {
         first.replicas = [1, 2, 3].map(|broker| replica(broker, 1)).to_vec();
         first.moving = Some(Move {
             since: 1,
+            is_rebalance: false,
             leaving: vec![],
             origin: Some(vec![replica(1, 1), replica(2, 1)]),
         });

@@ -147,6 +147,19 @@ fn golden() -> Vec<(Command, &'static str)> {
             "010d0200100102030405060708090a0b0c0d0e0f100101010307010200",
         ),
         (
+            Command::MoveReplicasIf(vec![(
+                PlacementChange {
+                    place: Place::Coordinator(2),
+                    replicas: None,
+                },
+                Some(Expected {
+                    replicas: vec![4, 5],
+                    author: crate::state::expected::Author::Balancer,
+                }),
+            )]),
+            "011c 01 010200 01 020405 03",
+        ),
+        (
             Command::EndMove {
                 place: Place::Coordinator(2),
                 since: 9,

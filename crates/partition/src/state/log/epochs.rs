@@ -71,6 +71,12 @@ impl Epochs {
             .map_or(-1, |position| self.starts[position].epoch)
     }
 
+    /// The offset at which the first epoch from `epoch` on began; `None` until one has begun.
+    pub(super) fn start_from(&self, epoch: i32) -> Option<Offset> {
+        let at = self.starts.partition_point(|start| start.epoch < epoch);
+        self.starts.get(at).map(|start| start.offset)
+    }
+
     /// Returns the largest epoch not above `epoch` and its end offset, as in Kafka's
     /// OffsetForLeaderEpoch; (-1, -1) if unknown.
     ///

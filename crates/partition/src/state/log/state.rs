@@ -110,6 +110,13 @@ impl LogState {
         self.epochs.end_of(epoch, self.next_offset)
     }
 
+    /// The offset of the first record of `term` or a later term; `None` until one has begun.
+    pub fn start_of_term(&self, term: u64) -> Option<i64> {
+        self.epochs
+            .start_from(epoch_of(term))
+            .map(|offset| offset.0)
+    }
+
     /// Called for every applied entry, including Raft's internal ones. Returns whether the entry
     /// starts a leader epoch.
     pub fn observe(&mut self, entry: Applied) -> bool {

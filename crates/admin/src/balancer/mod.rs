@@ -3,54 +3,55 @@
 //!
 //! Every broker runs the task, but it is active only on the controller. It uses the same requests
 //! as `drave cluster balance`, with the broker's own principal. State that must survive a
-//! controller failover is in the metadata (`drave_metadata::state::intent`).
+//! controller failover is in the metadata (`drave_metadata::state::intent`). Every change names the
+//! state that it was planned from, so it cannot undo what an operator has done since.
 
 mod triggers;
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;
-use drave_admin::operate::balance::{
-    Change, Goal, Initiator, Outcome, cancel_stuck, execute, make_plan,
-};
-use drave_auth::authorizer::broker_principal;
-use drave_broker::broker::Broker;
-use drave_broker::envelope::{self, OlderBrokers, Sender};
-use drave_broker::handlers::admin::reassignments::BALANCER_CLIENT_ID;
 use drave_client::Cluster;
 use drave_config::Config;
+use drave_metadata::Metadata;
 use drave_metadata::placement::majority;
-use drave_metadata::state::command::{Command, Reply};
+use drave_metadata::state::command::{Command, ConfigResource, Reply};
 use drave_metadata::state::feature_level::ARRIVALS;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::topic_configs::effective_config;
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
 use self::triggers::{Trigger, Triggers};
+use crate::operate::balance::{Change, Goal, Initiator, Outcome, cancel_stuck, execute, make_plan};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Cooldown after replicas have left a disk: their space is freed in the background.
 const RELIEF_COOLDOWN: Duration = Duration::from_secs(600);
 
-/// Runs until it is aborted.
-pub(crate) async fn run(broker: Arc<Broker>) {
-    let sender = Sender {
-        principal: broker_principal(broker.config.node_id),
-        address: Ipv4Addr::LOCALHOST.into(),
-        client_id: BALANCER_CLIENT_ID,
-    };
-    let cluster = envelope::cluster_for(&broker, sender, &OlderBrokers::default());
+/// Returns the balancer of the broker with this `config`, which runs until it is dropped. `cluster`
+/// sends requests with the broker's own principal.
+pub fn task(
+    metadata: Arc<Metadata>,
+    config: Arc<Config>,
+    cluster: Cluster,
+) -> BoxFuture<'static, ()> {
+    // Boxed, so that the balancer is compiled in this crate and not in the caller's.
+    Box::pin(run(metadata, config, cluster))
+}
+
+async fn run(metadata: Arc<Metadata>, config: Arc<Config>, cluster: Cluster) {
     let mut balancer = Balancer {
-        broker: &broker,
+        metadata: &metadata,
+        config: &config,
         triggers: Triggers::default(),
         observed_at: Instant::now(),
     };
     let mut known = None;
-    let mut images = broker.metadata.watch();
+    let mut images = metadata.watch();
     loop {
         let (mut new, next_check) = (Vec::new(), Instant::now() + CHECK_INTERVAL);
         // A broker may join right after the cluster was formed.
@@ -61,7 +62,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             let image = images.borrow_and_update().clone();
             let registered = new_brokers(&mut known, &image);
             // Registrations that are replayed after a restart are not new.
-            if broker.metadata.has_caught_up() {
+            if metadata.has_caught_up() {
                 new.extend(registered);
             }
         }
@@ -84,49 +85,57 @@ fn new_brokers(known: &mut Option<BTreeSet<u32>>, image: &Image) -> Vec<u32> {
 }
 
 struct Balancer<'a> {
-    broker: &'a Broker,
+    metadata: &'a Metadata,
+    config: &'a Config,
     triggers: Triggers,
     observed_at: Instant,
 }
 
 impl Balancer<'_> {
     fn is_controller(&self) -> bool {
-        self.broker.metadata.controller() == Some(self.broker.config.node_id)
+        self.metadata.controller() == Some(self.config.node_id)
     }
 
     /// The configuration in force, if this broker may reassign replicas.
     fn config_if_active(&self, image: &Image) -> Option<Config> {
         let may_reassign = self.is_controller() && image.feature_level >= ARRIVALS;
-        let config = may_reassign.then(|| effective_config(image, &self.broker.config));
+        let config = may_reassign.then(|| effective_config(image, self.config));
         config.filter(|config| config.balancer_enable)
     }
 
-    fn observe(&mut self, image: &Image) {
+    fn observe(&mut self, image: &Image, config: &Config) {
         self.observed_at = Instant::now();
-        let disks = self.broker.metadata.capacity.disks.load_full();
+        let disks = self.metadata.capacity.disks.load_full();
         self.triggers.observe(image, &disks, self.observed_at);
         self.publish_shortages();
+        self.publish_lost(self.triggers.lost(config, self.observed_at));
+    }
+
+    /// The controller replaces these brokers in the internal groups.
+    fn publish_lost(&self, lost: BTreeSet<u32>) {
+        self.metadata.capacity.lost_brokers.store(Arc::new(lost));
     }
 
     fn publish_shortages(&self) {
         let shortages = Arc::new(self.triggers.shortages());
-        self.broker.metadata.capacity.shortages.store(shortages);
+        self.metadata.capacity.shortages.store(shortages);
     }
 
     /// Acts on every trigger that is due, the most urgent first.
     async fn check(&mut self, cluster: &Cluster, new: &[u32]) -> anyhow::Result<()> {
-        let image = self.broker.metadata.image();
+        let image = self.metadata.image();
         if self.is_controller() && image.feature_level >= ARRIVALS {
             self.update_intent(&image, new).await?;
         }
         loop {
-            let image = self.broker.metadata.image();
+            let image = self.metadata.image();
             let Some(config) = self.config_if_active(&image) else {
                 self.triggers = Triggers::default();
                 self.publish_shortages();
+                self.publish_lost(BTreeSet::new());
                 return Ok(());
             };
-            self.observe(&image);
+            self.observe(&image, &config);
             let Some(trigger) = self.triggers.fire(&config, Instant::now()) else {
                 return Ok(());
             };
@@ -145,18 +154,20 @@ impl Balancer<'_> {
         for id in brokers {
             match image.fill(id) {
                 None if new.contains(&id) && !image.is_cordoned(id) => {
-                    self.set_fill(id, Some(true)).await?
+                    self.set_fill(image, id, Some(true)).await?
                 }
-                Some(false) if !image.is_emptied(id) => self.set_fill(id, None).await?,
+                Some(false) if !image.is_emptied(id) => self.set_fill(image, id, None).await?,
                 _ => {}
             }
         }
         Ok(())
     }
 
-    async fn set_fill(&self, broker: u32, fill: Option<bool>) -> anyhow::Result<()> {
-        let command = Command::set_fill(broker, fill);
-        if let Reply::Refused(refusal) = self.broker.metadata.submit(command).await? {
+    /// Fails if the broker's configs have changed since `image`.
+    async fn set_fill(&self, image: &Image, broker: u32, fill: Option<bool>) -> anyhow::Result<()> {
+        let resource = ConfigResource::Broker(broker.to_string());
+        let command = image.if_unchanged(resource, Command::set_fill(broker, fill));
+        if let Reply::Refused(refusal) = self.metadata.submit_as_controller(command).await? {
             bail!("cannot set balancer.fill of broker {broker}: {refusal}");
         }
         Ok(())
@@ -179,6 +190,11 @@ impl Balancer<'_> {
         }
         let goal = match trigger {
             Trigger::Receiving(_) => return Ok(Outcome::Done),
+            Trigger::Lost(id) if !self.metadata.image().is_assigned_partitions(id) => {
+                self.triggers.set_shortage(trigger, None);
+                self.publish_shortages();
+                return Ok(Outcome::Done);
+            }
             Trigger::Lost(_) => Goal::Repair(lost),
             Trigger::Overloaded(broker) => Goal::Relieve(broker),
             Trigger::Joined(_) => Goal::Rebalance,
@@ -195,22 +211,24 @@ impl Balancer<'_> {
             if let Goal::Repair(lost) = &goal {
                 // Lost brokers are recorded first, so that they get replicas again when they
                 // return.
+                let image = self.metadata.image();
                 for broker in lost {
-                    if !self.broker.metadata.image().is_cordoned(*broker) {
-                        self.set_fill(*broker, Some(true)).await?;
+                    if !image.is_cordoned(*broker) && image.is_assigned_partitions(*broker) {
+                        self.set_fill(&image, *broker, Some(true)).await?;
                     }
                 }
             }
             outcome = self.reassign(cluster, trigger, &plan.changes).await?;
         }
+        let image = self.metadata.image();
         match trigger {
             _ if outcome != Outcome::Done => {}
             Trigger::Overloaded(_) if !plan.changes.is_empty() => {
                 let until = Instant::now() + RELIEF_COOLDOWN;
                 self.triggers.postpone(trigger, until);
             }
-            Trigger::Joined(id) if has_received_share(&self.broker.metadata.image(), id) => {
-                self.set_fill(id, None).await?;
+            Trigger::Joined(id) if has_received_share(&image, id) => {
+                self.set_fill(&image, id, None).await?;
             }
             _ => {}
         }
@@ -230,7 +248,7 @@ impl Balancer<'_> {
             bytes,
             "rebalancing the brokers; `drave cluster balance --pause` pauses the balancer"
         );
-        let outcome = execute(cluster, changes, |running| {
+        let outcome = execute(cluster, changes, Initiator::Balancer, |running| {
             self.may_continue(trigger, running)
         });
         let outcome = outcome.await?;
@@ -245,12 +263,12 @@ impl Balancer<'_> {
 
     /// Whether the reassignments can finish and are still needed, and no trigger is more urgent.
     fn may_continue(&mut self, trigger: Trigger, running: &[&Change]) -> bool {
-        let image = self.broker.metadata.image();
+        let image = self.metadata.image();
         let Some(config) = self.config_if_active(&image) else {
             return false;
         };
         if self.observed_at.elapsed() >= CHECK_INTERVAL {
-            self.observe(&image);
+            self.observe(&image, &config);
         }
         let is_repair = matches!(trigger, Trigger::Lost(_));
         if !is_repair && self.triggers.has_new_loss(&config, Instant::now()) {
@@ -261,7 +279,10 @@ impl Balancer<'_> {
         running.iter().all(|change| {
             let before = &change.replicas_before;
             let up = before.iter().filter(|id| is_up(**id as u32)).count();
-            up >= majority(before.len()) && change.added().all(accepts)
+            let topic = image.topics.get(&change.topic);
+            let placed = topic.and_then(|it| it.partitions.get(change.partition as usize));
+            let has_leader = placed.is_some_and(|placed| self.metadata.has_leader(placed));
+            (up >= majority(before.len()) || has_leader) && change.added().all(accepts)
         })
     }
 }

@@ -19,7 +19,7 @@ const COOLDOWN: Duration = Duration::from_secs(60);
 pub(super) enum Trigger {
     /// A reassignment adds a replica to the broker, and may not be able to finish.
     Receiving(u32),
-    /// The broker is down and hosts replicas.
+    /// The broker is down.
     Lost(u32),
     /// The broker's disk is above `balancer.disk.max.load`.
     Overloaded(u32),
@@ -58,7 +58,7 @@ pub(super) fn find(image: &Image, disks: &Disks) -> BTreeSet<Trigger> {
     }
     for (&id, broker) in &image.brokers {
         if broker.fenced {
-            found.extend(hosts.contains(&id).then_some(Trigger::Lost(id)));
+            found.insert(Trigger::Lost(id));
             continue;
         }
         if hosts.contains(&id) && disks.get(&id).is_some_and(|disk| disk.is_overloaded()) {
@@ -227,7 +227,7 @@ pub(super) mod tests {
         assert_eq!(at(300, &image), [Trigger::Joined(3)]);
         assert_eq!(at(359, &image), []);
         let both = [Trigger::Lost(2), Trigger::Joined(3)];
-        assert_eq!(at(900, &image), both);
+        assert_eq!(at(900, &image), [both[0], Trigger::Lost(4), both[1]]);
         assert_eq!(at(901, &image), []);
         let up = image.brokers[&1].clone();
         image.brokers.insert(4, up);

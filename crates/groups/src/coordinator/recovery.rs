@@ -1,0 +1,138 @@
+//! Reconciles a coordinator with partitions and coordinators that have lost the end of their logs.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use kafka_protocol::ResponseError;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+use uuid::Uuid;
+
+use super::Coordinator;
+use crate::command::{CommitOptions, PartitionCommit, TopicCommit};
+use crate::offsets::GroupOffsets;
+use crate::transactions::Producer;
+
+/// The offset at which a partition continued after `drave recover`. Persisted, and sent between
+/// brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveredEnd {
+    /// Topic id.
+    pub topic: Uuid,
+    /// Partition index.
+    pub partition: i32,
+    /// The offset of the first record after the recovery.
+    pub offset: i64,
+    /// A time before the first new record, in ms since 1970. A later commit may refer to new
+    /// records.
+    pub found_at_ms: i64,
+}
+
+type Ends = BTreeMap<(Uuid, i32), Vec<RecoveredEnd>>;
+
+impl Coordinator {
+    /// Lowers every committed offset that refers to lost records to the end of its partition.
+    pub async fn rewind_offsets(&self, ends: &[RecoveredEnd]) -> Result<(), ResponseError> {
+        self.confirm_leadership().await?;
+        let mut by_partition = Ends::new();
+        for end in ends {
+            let key = (end.topic, end.partition);
+            by_partition.entry(key).or_default().push(*end);
+        }
+        let groups: Vec<String> = (self.state().groups.iter())
+            .filter(|(_, group)| !rewound(&group.offsets, &by_partition).is_empty())
+            .map(|(id, _)| id.clone())
+            .collect();
+        let mut writes = Vec::new();
+        for group in &groups {
+            let mut locked = self.lock(group)?;
+            let topics = (self.state().groups.get(group))
+                .map_or_else(Vec::new, |it| rewound(&it.offsets, &by_partition));
+            if !topics.is_empty() {
+                let partitions: usize = topics.iter().map(|it| it.partitions.len()).sum();
+                warn!(
+                    group,
+                    partitions, "rewinding committed offsets of lost records"
+                );
+                writes.push(self.write_offsets(&mut locked, topics, CommitOptions::default())?);
+            }
+        }
+        let outcomes = join_all(writes.into_iter().map(|write| self.outcome(write))).await;
+        outcomes.into_iter().try_for_each(|it| it.map(drop))
+    }
+
+    /// Lists the transactions with pending offsets, if this replica leads: the group, the producer,
+    /// and the revision at which the transaction was verified.
+    pub fn transactions_with_offsets(&self) -> Vec<(String, Producer, u64)> {
+        if self.serving().is_err() {
+            return Vec::new();
+        }
+        self.state().transactions_with_offsets()
+    }
+}
+
+/// Returns the commit that rewinds a group's offsets.
+fn rewound(offsets: &GroupOffsets, ends: &Ends) -> Vec<TopicCommit> {
+    let topics = offsets.topics.iter().filter_map(|(id, topic)| {
+        let partitions = topic
+            .partitions
+            .iter()
+            .filter_map(|(partition, committed)| {
+                let ends = ends.get(&(*id, *partition))?.iter();
+                let later = ends.filter(|end| committed.stamp <= end.found_at_ms);
+                let offset = later.map(|end| end.offset).min()?;
+                (offset < committed.offset).then(|| PartitionCommit {
+                    partition: *partition,
+                    offset,
+                    leader_epoch: -1,
+                    metadata: committed.metadata.clone(),
+                })
+            });
+        let partitions: Vec<PartitionCommit> = partitions.collect();
+        (!partitions.is_empty()).then(|| TopicCommit {
+            id: *id,
+            name: topic.name.clone(),
+            metadata_index: topic.metadata_index,
+            partitions,
+        })
+    });
+    topics.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_older_commit_beyond_the_recovered_end_is_rewound() {
+        let topic = Uuid::from_u128(5);
+        let end = RecoveredEnd {
+            topic,
+            partition: 0,
+            offset: 80,
+            found_at_ms: 1_000,
+        };
+        let ends = Ends::from([((topic, 0), vec![end])]);
+        let rewound_to = |partition, offset, stamp| {
+            let commit = TopicCommit {
+                id: topic,
+                name: "orders".into(),
+                metadata_index: 1,
+                partitions: vec![PartitionCommit {
+                    partition,
+                    offset,
+                    leader_epoch: 3,
+                    metadata: String::new(),
+                }],
+            };
+            let mut offsets = GroupOffsets::default();
+            offsets.commit(vec![commit], stamp, None);
+            let topics = rewound(&offsets, &ends);
+            topics.first().map(|it| it.partitions[0].offset)
+        };
+        assert_eq!(rewound_to(0, 81, 1_000), Some(80));
+        assert_eq!(rewound_to(0, 80, 1_000), None);
+        assert_eq!(rewound_to(0, 81, 1_001), None, "a commit of new records");
+        assert_eq!(rewound_to(1, 81, 1_000), None, "another partition");
+    }
+}

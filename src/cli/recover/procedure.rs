@@ -1,0 +1,187 @@
+//! `drave recover` and `drave recover restore`: computes the plan, checks that it is safe to apply
+//! on this broker, and prompts for confirmation.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use drave_cli::output::print_line;
+use drave_metadata::name_brokers;
+
+use super::apply::{self, INTERRUPTED};
+use super::plan::{self, Input, Plan, Scope};
+use super::report::{self, Report};
+use super::running::{Peers, Running};
+use super::{BrokerArgs, confirm, explain, open};
+
+/// Arguments of `drave recover`.
+#[derive(Args)]
+pub(super) struct QuorumLossArgs {
+    /// Files with the output of `drave recover report`, one for each broker [default: only this
+    /// broker's data, and what running brokers report]
+    #[arg(value_name = "REPORT", required_unless_present = "lost")]
+    reports: Vec<PathBuf>,
+    /// Brokers whose disks are permanently lost, and that have no report
+    #[arg(long, value_delimiter = ',', value_name = "ID,…")]
+    lost: Vec<u32>,
+    /// Skip the confirmation
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    broker: BrokerArgs,
+}
+
+/// Arguments of `drave recover restore`.
+#[derive(Args)]
+pub(super) struct RestoreArgs {
+    /// Files with the output of `drave recover report`, one for each broker
+    #[arg(required = true, value_name = "REPORT")]
+    reports: Vec<PathBuf>,
+    /// Brokers whose disks and backups are lost; start them with empty data directories
+    #[arg(long, value_delimiter = ',', value_name = "ID,…")]
+    without: Vec<u32>,
+    /// If copies have diverged, keep this broker's copy instead of the one with more data
+    #[arg(long, value_name = "ID")]
+    prefer: Option<u32>,
+    /// Skip the confirmation
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    broker: BrokerArgs,
+}
+
+pub(super) fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
+    let reports = read_reports(&args.reports)?;
+    let (directory, store) = open(&args.broker.config()?)?;
+    let plan = plan::choose(Input {
+        scope: Scope::Restore,
+        reports: &reports,
+        running: &BTreeMap::new(),
+        lost: &args.without,
+        prefer: args.prefer,
+    })?;
+    check_complete(&plan, "--without")?;
+    apply::check_unchanged(&report::read(&directory, &store)?, &reports, &plan)?;
+    explain::restore(&plan)?;
+    confirm(args.yes)?;
+    apply::run(&directory, &store, Scope::Restore, &plan, &reports)?;
+    print_line(&format!(
+        "done: start broker {} after this command has completed on every broker",
+        directory.broker_id()
+    ))
+}
+
+pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
+    let mut reports = read_reports(&args.reports)?;
+    let config = args.broker.config()?;
+    let (directory, store) = open(&config)?;
+    let (here, now) = (config.node_id, report::read(&directory, &store)?);
+    if reports.is_empty() {
+        reports.push(now.clone());
+    }
+    let choose = |running: &BTreeMap<u32, Running>| {
+        plan::choose(Input {
+            scope: Scope::QuorumLoss,
+            reports: &reports,
+            running,
+            lost: &args.lost,
+            prefer: None,
+        })
+    };
+    // The first plan shows which groups the running brokers must describe.
+    let peers = Peers::of(&config, &directory)?;
+    let mut running = peers.query(&[])?;
+    let mut plan = choose(&running)?;
+    if !running.is_empty() {
+        let planned = plan.groups.iter().map(|it| it.group);
+        let open = plan.elsewhere.keys().chain(plan.without_copy.keys());
+        let open = open.chain(&plan.presumed).copied();
+        running = peers.query(&planned.chain(open).collect::<Vec<u64>>())?;
+        plan = choose(&running)?;
+    }
+    if !args.reports.is_empty() {
+        check_complete(&plan, "--lost")?;
+    }
+    apply::check_unchanged(&now, &reports, &plan)?;
+    check_leaderless(&plan, here, &running)?;
+    if !plan.unknown_brokers.is_empty() && (plan.groups.is_empty() || !plan.missing.is_empty()) {
+        let unknown_brokers = name_brokers(&plan.unknown_brokers);
+        bail!("nothing was changed: the cluster has no {unknown_brokers}; check --lost");
+    }
+    let is_interrupted = directory.pending_decision().as_deref() == Some(INTERRUPTED);
+    if plan.groups.is_empty() && !is_interrupted {
+        return nothing_to_change(&plan, args.lost.contains(&here).then_some(here));
+    }
+    explain::quorum_loss(&plan, !args.reports.is_empty())?;
+    confirm(args.yes)?;
+    apply::run(&directory, &store, Scope::QuorumLoss, &plan, &reports)?;
+    print_line(if args.reports.is_empty() && plan.elsewhere.is_empty() {
+        "done: start the broker"
+    } else {
+        "done: start the broker after this command has completed on every surviving broker"
+    })
+}
+
+fn read_reports(paths: &[PathBuf]) -> anyhow::Result<Vec<Report>> {
+    let reports = paths.iter().map(|path| {
+        let name = || path.display().to_string();
+        let bytes = fs::read(path).with_context(name)?;
+        Report::parse(&bytes).with_context(name)
+    });
+    reports.collect()
+}
+
+/// Checks that every broker is accounted for: a missing copy might have a longer log.
+fn check_complete(plan: &Plan, flag: &str) -> anyhow::Result<()> {
+    match plan.missing.first() {
+        None => Ok(()),
+        Some(broker) => bail!(
+            "the report of broker {broker} is missing: pass the report, or {flag} {broker} if the \
+             broker's disk is lost"
+        ),
+    }
+}
+
+/// Refuses to make this broker the voter of a group that has a leader. That happens if another
+/// broker has run since its report was written.
+fn check_leaderless(
+    plan: &Plan,
+    here: u32,
+    running: &BTreeMap<u32, Running>,
+) -> anyhow::Result<()> {
+    for group in plan.groups.iter().filter(|it| it.keeper.broker == here) {
+        if let Some((broker, _)) = running
+            .iter()
+            .find(|it| it.1.with_leader.contains(&group.group))
+        {
+            bail!(
+                "nothing was changed: broker {broker} knows a leader of {}, so the reports are \
+                 outdated; start broker {here}, or stop all brokers and write new reports",
+                group.kept.name,
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Fails unless every group can elect a leader, or can be recovered on another broker.
+/// `listed` is this broker if `--lost` has it.
+fn nothing_to_change(plan: &Plan, listed: Option<u32>) -> anyhow::Result<()> {
+    if let Some(here) = listed {
+        bail!(
+            "--lost includes this broker ({here}): run the command on a surviving broker, and list \
+             only the brokers whose disks are lost"
+        );
+    }
+    let remaining = explain::remaining(plan).join("\n");
+    ensure!(
+        plan.waiting.is_empty() && plan.without_copy.is_empty(),
+        "nothing was changed, and some groups cannot elect a leader.\n{remaining}"
+    );
+    print_line(&match remaining.as_str() {
+        "" => "no group needs the lost brokers to elect a leader: there is nothing to do".into(),
+        remaining => format!("there is nothing to do on this broker.\n{remaining}"),
+    })
+}

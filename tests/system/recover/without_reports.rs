@@ -1,0 +1,133 @@
+//! `drave recover --lost` on one broker at a time, without the reports of the other brokers.
+
+use super::{create, destroy, recover, text, wait_healthy, wait_held, write};
+use crate::cluster::Cluster;
+use crate::cluster::kafka::{Kafka, eventually};
+use crate::security::{fails, succeeds};
+
+const TOPICS: [(&str, &[i32]); 3] = [
+    ("on-4", &[1, 2, 4]),
+    ("on-5", &[1, 2, 5]),
+    ("both", &[1, 2, 3, 4, 5]),
+];
+
+/// Five brokers whose coordinators survive the loss of brokers 1, 2 and 3.
+fn five_brokers() -> Cluster {
+    let cluster = Cluster::start_with(5, &["--coordinator-groups=2"]);
+    let kafka = cluster.kafka();
+    succeeds(&cluster.cli(1, "topic reassign __consumer_offsets --replicas 3,4,5"));
+    for (topic, replicas) in TOPICS {
+        create(&kafka, topic, &[replicas.to_vec()]);
+        write(&kafka, topic, 0, "before");
+        (replicas.iter()).for_each(|id| wait_held(&cluster, *id, topic, 0, 1));
+    }
+    cluster
+}
+
+fn last_value(kafka: &Kafka, topic: &str) -> Vec<u8> {
+    kafka.read_all(topic, 0).last().unwrap().value.to_vec()
+}
+
+/// Such a broker responds to no client.
+fn restart_without_quorum(cluster: &mut Cluster, id: i32) {
+    let starts = |cluster: &Cluster| {
+        let log = std::fs::read_to_string(cluster.node(id).log()).unwrap();
+        log.matches("listening for clients").count()
+    };
+    let before = starts(cluster);
+    cluster.node_mut(id).start();
+    eventually("the broker to open its replicas", || {
+        (starts(cluster) > before).then_some(())
+    });
+}
+
+#[test]
+fn two_survivors_form_one_cluster_with_the_longer_log() {
+    recover_two_survivors(false);
+}
+
+#[test]
+fn a_survivor_that_is_started_too_early_does_not_outrank_the_longer_log() {
+    recover_two_survivors(true);
+}
+
+fn recover_two_survivors(starts_early: bool) {
+    let mut cluster = five_brokers();
+    let kafka = cluster.kafka();
+    assert!(cluster.node_mut(4).terminate().success());
+    write(&kafka, "both", 0, "only on 5");
+    wait_held(&cluster, 5, "both", 0, 2);
+    destroy(&mut cluster, &[1, 2, 3]);
+    assert!(cluster.node_mut(5).terminate().success());
+    for (id, other) in [(4, "broker 5"), (5, "broker 4")] {
+        let printed = succeeds(&recover(cluster.node(id), &["--lost=1,2,3", "--yes"]));
+        assert!(printed.contains(&format!("may be on {other}")), "{printed}");
+        if starts_early && id == 4 {
+            restart_without_quorum(&mut cluster, 4);
+        }
+    }
+    let stopped = (1..=5).rev().filter(|id| !(starts_early && *id == 4));
+    stopped.for_each(|id| cluster.node_mut(id).start());
+    wait_healthy(&cluster);
+    let values = TOPICS.map(|(topic, _)| last_value(&kafka, topic));
+    assert_eq!(values, [&b"before"[..], b"before", b"only on 5"]);
+}
+
+#[test]
+fn a_later_recovery_on_a_second_survivor_forks_no_running_group() {
+    let mut cluster = five_brokers();
+    let kafka = cluster.kafka();
+    assert!(cluster.node_mut(5).terminate().success());
+    write(&kafka, "both", 0, "only on 4");
+    create(&kafka, "only-known-to-4", &[vec![4]]);
+    write(&kafka, "only-known-to-4", 0, "record");
+    wait_held(&cluster, 4, "both", 0, 2);
+    destroy(&mut cluster, &[1, 2, 3]);
+    assert!(cluster.node_mut(4).terminate().success());
+    restart_without_quorum(&mut cluster, 5);
+    succeeds(&recover(cluster.node(4), &["--lost=1,2,3", "--yes"]));
+    cluster.node_mut(4).start();
+    eventually("a controller", || {
+        let metadata = Kafka::new(&cluster.address(4)).metadata(&[]).ok()?;
+        (*metadata.controller_id == 4).then_some(())
+    });
+    (1..=3).for_each(|id| cluster.node_mut(id).start());
+    eventually("five voters", || {
+        (cluster.voters(4).len() == 5).then_some(())
+    });
+
+    assert!(cluster.node_mut(5).terminate().success());
+    let printed = succeeds(&recover(cluster.node(5), &["--lost=1,2,3", "--yes"]));
+    let is_planned = |name: &str| printed.lines().any(|line| line.starts_with(name));
+    assert!(
+        is_planned("on-5-0") && !is_planned("the metadata"),
+        "{printed}"
+    );
+    cluster.node_mut(5).start();
+    wait_healthy(&cluster);
+    let values = TOPICS.map(|(topic, _)| last_value(&kafka, topic));
+    assert_eq!(values, [&b"before"[..], b"before", b"only on 4"]);
+}
+
+#[test]
+fn a_mistyped_id_fails_and_names_the_brokers_that_are_down() {
+    let mut cluster = Cluster::start();
+    cluster.kafka().create("orders", 3, &[]);
+    destroy(&mut cluster, &[2, 3]);
+    assert!(cluster.node_mut(1).terminate().success());
+    for (lost, expected) in [
+        ("--lost=2,33", "the cluster has no broker 33"),
+        ("--lost=2", "depends on broker 3"),
+    ] {
+        let printed = fails(&recover(cluster.node(1), &[lost, "--yes"]));
+        assert!(printed.contains(expected), "{printed}");
+    }
+    let report = cluster.dir().join("broker-1.json");
+    std::fs::write(&report, super::report(cluster.node(1), &[])).unwrap();
+    let incomplete = recover(cluster.node(1), &["--lost=2", report.to_str().unwrap()]);
+    let printed = text(&incomplete);
+    assert!(
+        printed.contains("the report of broker 3 is missing"),
+        "{printed}"
+    );
+}
