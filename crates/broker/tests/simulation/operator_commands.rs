@@ -331,7 +331,7 @@ fn operator_commands_stay_done_beside_the_balancer() {
 #[cfg(feature = "planted-bugs")]
 fn the_scenario_finds_a_plan_that_ignores_its_premises() {
     let (test, violation) = ("operator_commands_stay_done", "a command was undone");
-    let seeds = [("SIM_SEEDS", "10")];
+    let seeds = [("SIM_SEEDS", "30")];
     assert!(crate::seeds::finds_bug(
         test,
         "ignore-premises",

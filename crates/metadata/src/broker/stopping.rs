@@ -35,16 +35,18 @@ impl Stopping {
 
 impl Metadata {
     /// Waits until all live brokers know that this broker is fenced. Call it after the transfer of
-    /// the leaderships. It does nothing unless another broker is the controller.
+    /// the leaderships. It does nothing unless another broker is or can become the controller.
     pub async fn fence_before_exit(&self) {
         let broker = self.raft.replica().broker;
-        let own = self.raft.peers().into_iter().find(|it| it.broker == broker);
-        let (Some(own), Some(controller)) = (own, self.controller()) else {
+        let (peers, voters) = (self.raft.peers(), self.voters());
+        let alive = peers.iter().filter(|it| it.alive);
+        let can_elect = alive.filter(|it| voters.contains(&it.broker)).count() * 2 > voters.len();
+        // The successor of this broker may not have been elected yet.
+        let has_other_controller = self.controller().map_or(can_elect, |it| it != broker);
+        let own = peers.iter().find(|it| it.broker == broker);
+        let Some(own) = own.filter(|_| has_other_controller) else {
             return;
         };
-        if controller == broker {
-            return;
-        }
         let fence = Request::Submit(Command::FenceBroker {
             broker,
             incarnation: own.incarnation,
