@@ -5,6 +5,10 @@
 //! partitions in the data directory. This task finds the offset at which each of them continued,
 //! and has every coordinator lower the older commits to it. Each step is stored, so a restart
 //! resumes the work, and `/health` reports the partitions that are left.
+//!
+//! The list also has the [`lost_coordinators`].
+
+mod lost_coordinators;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +19,7 @@ use anyhow::Context;
 use drave_groups::coordinator::RecoveredEnd;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_metadata::state::feature_level::RECOVERY_SERVICES;
+use drave_metadata::state::image::PARTITION_GROUP_MIN;
 use drave_raft::{COMMAND_TAG_MIN, FormatError, GroupId, restoration};
 use drave_storage::{DataDirectory, SharedStore};
 use futures_util::future::join_all;
@@ -31,7 +36,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of partitions in one request.
 const PARTITIONS_MAX: usize = 10_000;
 
-/// A partition whose committed offsets are not reconciled yet. Persisted as JSON.
+/// A partition whose committed offsets are not reconciled yet, or a coordinator that has no copy.
+/// Persisted as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveredPartition {
     group: u64,
@@ -49,6 +55,10 @@ impl RecoveredPartition {
             term,
             end: None,
         }
+    }
+
+    fn is_coordinator(&self) -> bool {
+        self.group < PARTITION_GROUP_MIN
     }
 }
 
@@ -102,10 +112,16 @@ pub async fn start(
         coordinator.rewind_offsets(&request.ends).await.is_ok()
     };
     peer_calls::serve(&broker.raft, broker, rewind);
+    lost_coordinators::serve(broker);
     let read = directory.clone();
     let left = spawn_blocking(move || load(&read)).await??;
-    (broker.unreconciled_partitions).store(left.len(), Ordering::Relaxed);
+    publish(broker, &left);
     Ok(tokio::spawn(run(broker.clone(), directory, left)))
+}
+
+fn publish(broker: &Broker, left: &[RecoveredPartition]) {
+    let partitions = left.iter().filter(|it| !it.is_coordinator()).count();
+    (broker.unreconciled_partitions).store(partitions, Ordering::Relaxed);
 }
 
 async fn run(
@@ -117,6 +133,11 @@ async fn run(
     while !stored.is_empty() {
         sleep(POLL).await;
         if broker.metadata.has_caught_up() {
+            for lost in stored.iter().filter(|it| it.is_coordinator()) {
+                if lost_coordinators::restart(&broker, lost.group, lost.term).await {
+                    left.retain(|it| it != lost);
+                }
+            }
             let (broker, mut found) = (broker.clone(), left.clone());
             let find = move || {
                 find_ends(&broker, &mut found);
@@ -135,7 +156,7 @@ async fn run(
                 continue;
             }
             stored.clone_from(&left);
-            (broker.unreconciled_partitions).store(left.len(), Ordering::Relaxed);
+            publish(&broker, &left);
         }
         let ends: Vec<RecoveredEnd> = left.iter().filter_map(|it| it.end).collect();
         if !ends.is_empty() && rewind_everywhere(&broker, &ends).await {
@@ -153,7 +174,8 @@ async fn run(
 /// that this broker no longer hosts, those that a mirror fills again, and those whose log no longer
 /// has the point of the recovery. Blocks.
 fn find_ends(broker: &Broker, left: &mut Vec<RecoveredPartition>) {
-    if left.iter().all(|it| it.end.is_some()) {
+    let is_skipped = |it: &RecoveredPartition| it.end.is_some() || it.is_coordinator();
+    if left.iter().all(is_skipped) {
         return;
     }
     let (image, registry) = (broker.metadata.image(), broker.partitions.registry());
@@ -165,7 +187,7 @@ fn find_ends(broker: &Broker, left: &mut Vec<RecoveredPartition>) {
     });
     let hosted: BTreeMap<u64, (uuid::Uuid, i32)> = hosted.collect();
     left.retain_mut(|recovered| {
-        if recovered.end.is_some() {
+        if is_skipped(recovered) {
             return true;
         }
         let Some(&(topic, partition)) = hosted.get(&recovered.group) else {

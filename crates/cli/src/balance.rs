@@ -49,8 +49,9 @@ pub(crate) async fn run(args: BalanceArgs) -> anyhow::Result<()> {
         };
         return print_done(args.output, message, json!({ "by_itself": args.resume }));
     }
-    let make =
-        async |cluster: &Cluster| make_plan(cluster, &Goal::Rebalance, Initiator::Operator).await;
+    let make = async |cluster: &Cluster| {
+        make_plan(cluster, &Goal::Rebalance, Initiator::Operator, |_, _| false).await
+    };
     let mut plan = args.connect.run(make).await?;
     let is_json = args.output.output == Output::Json;
     if args.dry_run && (is_json || !plan.changes.is_empty()) {

@@ -150,6 +150,8 @@ pub struct Groups {
     coordinators: RwLock<BTreeMap<usize, Opened>>,
     /// Every broker of the cluster can read checkpoints in parts, one for each group.
     may_store_parts: Arc<AtomicBool>,
+    /// Held while replicas are opened or closed.
+    opening: tokio::sync::Mutex<()>,
 }
 
 struct Opened {
@@ -172,6 +174,7 @@ impl Groups {
             config,
             coordinators: RwLock::default(),
             may_store_parts: Arc::default(),
+            opening: tokio::sync::Mutex::default(),
         });
         let task = tokio::spawn(replica_lifecycle::follow_placement(groups.clone()));
         (groups, task)

@@ -9,7 +9,7 @@ use drave_base::limits::COORDINATOR_CHECKPOINT_BYTES;
 use drave_metadata::broker::freshness::has_caught_up;
 use drave_metadata::state::feature_level::FeatureLevel;
 use drave_metadata::state::image::Image;
-use drave_raft::{COMMIT_NOTICE_WAIT, DataAfterClose, GroupSpec, StoredLog};
+use drave_raft::{COMMIT_NOTICE_WAIT, DataAfterClose, GroupId, GroupSpec, StoredLog};
 use drave_storage::Unpoisoned;
 use tokio::task::JoinSet;
 use tracing::{error, info};
@@ -26,9 +26,31 @@ const CHECKPOINT_PARTS: FeatureLevel = FeatureLevel(2);
 const OPEN_RETRY: Duration = Duration::from_secs(1);
 
 impl Groups {
+    /// Whether this broker has a replica of the coordinator, and its log is empty.
+    pub async fn has_empty_replica(&self, group: GroupId) -> bool {
+        let image = self.image();
+        let placed = image.coordinators.iter().find(|it| it.group == group.0);
+        match placed.and_then(|it| it.replica_on(self.raft.replica())) {
+            Some(replica) => self.raft.stored_log(group, replica).await == StoredLog::Empty,
+            None => false,
+        }
+    }
+
+    /// Makes an empty replica the only voter of its coordinator, with terms above `term`. The
+    /// caller must know that no other replica has a log. Returns whether it has succeeded.
+    pub async fn restart_empty(&self, group: GroupId, term: u64) -> bool {
+        let _opening = self.opening.lock().await;
+        if !self.has_empty_replica(group).await {
+            return false;
+        }
+        (self.coordinators.write().unpoisoned()).retain(|at, _| raft_group(*at) != group);
+        self.raft.close_group(group, DataAfterClose::Kept).await;
+        self.open_placed(&self.image(), Some((group, term))).await
+    }
+
     /// Opens the coordinators that are placed on this broker. Returns `false` if one cannot be
-    /// opened yet.
-    async fn open_placed(&self, image: &Image) -> bool {
+    /// opened yet. `restart` has the arguments of [`Groups::restart_empty`].
+    async fn open_placed(&self, image: &Image, restart: Option<(GroupId, u64)>) -> bool {
         let here = self.raft.replica();
         let mut all_open = true;
         for (position, placement) in image.coordinators.iter().enumerate() {
@@ -49,11 +71,15 @@ impl Groups {
                 continue;
             }
             let (machine, view) = CoordinatorMachine::new(self.may_store_parts.clone());
+            let (voters, first_term) = match restart {
+                Some((group, term)) if group == raft_group(position) => (vec![replica], term),
+                _ => (placement.first_voters(replica), 0),
+            };
             let spec = GroupSpec {
                 group: raft_group(position),
                 replica,
-                voters: placement.first_voters(replica),
-                first_term: 0,
+                voters,
+                first_term,
                 checkpoint_bytes: COORDINATOR_CHECKPOINT_BYTES,
                 purge_behind_checkpoints: Some(1),
                 commit_notice_wait: COMMIT_NOTICE_WAIT,
@@ -150,8 +176,11 @@ pub(crate) async fn follow_placement(groups: Arc<Groups>) {
         if image.feature_level >= CHECKPOINT_PARTS {
             groups.may_store_parts.store(true, Ordering::Relaxed);
         }
+        let opening = groups.opening.lock().await;
         groups.close_moved(&image).await;
-        if !groups.open_placed(&image).await {
+        let all_open = groups.open_placed(&image, None).await;
+        drop(opening);
+        if !all_open {
             tokio::time::sleep(OPEN_RETRY).await;
             continue;
         }

@@ -189,6 +189,7 @@ impl Metadata {
         broker::broker_discovery::serve(&metadata);
         broker::redundancy::serve(&metadata);
         broker::in_sync::serve(&metadata);
+        broker::recovered_groups::serve(&metadata);
         let never_blocks = store.never_blocks();
         let opening = broker::bootstrap::open(&metadata, store, published).await?;
         let tasks = vec![
@@ -254,8 +255,7 @@ impl Metadata {
             .map(|leadership| leadership.leader.broker)
     }
 
-    /// Whether this broker knows a live leader of a partition or coordinator. After
-    /// `drave recover`, a group can have one although most of its assigned replicas are down.
+    /// Whether this broker knows a live leader of a partition or coordinator.
     pub fn has_leader(&self, placement: &Placement) -> bool {
         self.raft.leadership(GroupId(placement.group)).is_some()
     }

@@ -105,6 +105,10 @@ pub enum Service {
     RewindOffsets = 64,
     /// Queries a coordinator for the transactions that are open in a partition or group.
     TransactionStatus = 65,
+    /// Restarts a coordinator of which no copy has survived.
+    RestartCoordinator = 66,
+    /// Queries a leader for the groups in which it has a quorum.
+    CheckQuorums = 67,
 }
 
 /// An inter-broker request. Its field and variant order is the wire format: never reorder them.

@@ -91,7 +91,9 @@ pub(super) fn run(
         .filter(|it| it.keeper.broker == node.broker);
     let partitions = kept.filter(|it| it.group >= PARTITION_GROUP_MIN);
     let partitions = partitions.map(|it| RecoveredPartition::new(it.group, it.next_term));
-    recovery::add(directory, partitions.collect())?;
+    let deferred = plan.deferred.iter();
+    let deferred = deferred.map(|(group, term)| RecoveredPartition::new(*group, *term));
+    recovery::add(directory, partitions.chain(deferred).collect())?;
     // The kept metadata may assign these group ids to new topics before this broker has started.
     let mut unknown = plan.unknown.clone();
     for group in &plan.groups {

@@ -106,6 +106,13 @@ fn print_losses(plan: &Plan) -> anyhow::Result<()> {
             "\nThe kept metadata does not include {groups}, whose data will be deleted: {names}"
         ))?;
     }
+    if !plan.deferred.is_empty() {
+        print_line(&format!(
+            "\nNo copy is left of {}. Each restarts without committed offsets when all its brokers \
+             have returned with new disks.",
+            count(plan.deferred.len(), "coordinator group"),
+        ))?;
+    }
     let remaining = remaining(plan).into_iter();
     remaining
         .map(|line| format!("\n{line}"))
@@ -136,7 +143,7 @@ pub(super) fn remaining(plan: &Plan) -> Vec<String> {
         let names: Vec<&str> = plan.without_copy.values().map(String::as_str).collect();
         lines.push(format!(
             "No copy is left of {}: {}. See \"Groups without a copy\" in docs/MAINTENANCE.md.",
-            count(names.len(), "group"),
+            count(names.len(), "partition"),
             names.join(", "),
         ));
     }

@@ -5,8 +5,8 @@
 //! makes it the only voter. A replica is identified by its data directory, so a broker that has
 //! returned with a new disk does not count for the replicas that it has lost.
 //!
-//! A command without the other brokers' reports may not know their copies. Those replicas then
-//! become voters too, and Raft elects the best of them once each has run the command.
+//! A command without the other brokers' reports may not know their copies. One such replica
+//! then becomes a voter too, and Raft elects the better copy once both have run the command.
 
 #[cfg(test)]
 mod simulation;
@@ -74,8 +74,10 @@ pub(super) struct Plan {
     pub(super) losses: Vec<(String, Loss)>,
     /// Ids and names of logs that are not in the kept metadata. They are deleted.
     pub(super) unknown: BTreeMap<u64, String>,
-    /// The groups that have no copy and do not restart empty, by id.
+    /// The partitions that have no copy and do not restart empty, by group id.
     pub(super) without_copy: BTreeMap<u64, String>,
+    /// The coordinators that restart empty when their brokers return, each with its first term.
+    pub(super) deferred: BTreeMap<u64, u64>,
     /// The groups that the command must recover on other brokers, by id.
     pub(super) elsewhere: BTreeMap<u64, BTreeSet<u32>>,
     /// The groups of which no copy is known, but most of whose assigned replicas exist.
@@ -86,6 +88,15 @@ pub(super) struct Plan {
     pub(super) missing: BTreeSet<u32>,
     /// The ids in [`Input::lost`] that the cluster does not know.
     pub(super) unknown_brokers: Vec<u32>,
+}
+
+impl Plan {
+    /// Returns a group for which the plan needs the reports of other brokers. Two new voters elect
+    /// the better copy, but a majority of more voters may not include the best one.
+    pub(super) fn undecided(&self) -> Option<&GroupPlan> {
+        let has_many = |it: &&GroupPlan| it.new_voters.as_ref().is_some_and(|all| all.len() > 2);
+        self.groups.iter().find(has_many)
+    }
 }
 
 /// Computes the plan.
@@ -342,7 +353,7 @@ impl<'a> Planner<'a> {
         }
         let undescribed = self.undescribed(&group, best);
         let Some(keeper) = self.keeper(&group, best, &undescribed, known, plan) else {
-            if plan.without_copy.contains_key(&id) {
+            if plan.without_copy.contains_key(&id) || plan.deferred.contains_key(&id) {
                 self.list_losses(&all, &empty(id, known), known, plan);
             }
             return;
@@ -447,7 +458,9 @@ impl<'a> Planner<'a> {
                 let brokers = group.holders.iter().map(|holder| holder.broker);
                 let present = brokers.filter(|it| self.node(*it).is_some() && may_restart(it));
                 let keeper = present.min_by_key(|broker| !is_stopped(broker));
-                if keeper.is_none() {
+                if keeper.is_none() && group.id < PARTITION_GROUP_MIN {
+                    plan.deferred.insert(group.id, self.term_max + TERMS_AHEAD);
+                } else if keeper.is_none() {
                     plan.without_copy.insert(group.id, known.name.clone());
                 }
                 keeper

@@ -97,7 +97,10 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
     if !running.is_empty() {
         let planned = plan.groups.iter().map(|it| it.group);
         let open = plan.elsewhere.keys().chain(plan.without_copy.keys());
-        let open = open.chain(&plan.presumed).copied();
+        let open = open
+            .chain(&plan.presumed)
+            .chain(plan.deferred.keys())
+            .copied();
         running = peers.query(&planned.chain(open).collect::<Vec<u64>>())?;
         plan = choose(&running)?;
     }
@@ -110,8 +113,22 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
         let unknown_brokers = name_brokers(&plan.unknown_brokers);
         bail!("nothing was changed: the cluster has no {unknown_brokers}; check --lost");
     }
+    if let Some(group) = plan.undecided() {
+        let brokers: Vec<u32> = group
+            .new_voters
+            .iter()
+            .flatten()
+            .map(|it| it.broker)
+            .collect();
+        bail!(
+            "nothing was changed: the best copy of {} may be on any of {}; stop all brokers, and \
+             pass the output of `drave recover report` from each",
+            group.kept.name,
+            name_brokers(&brokers),
+        );
+    }
     let is_interrupted = directory.pending_decision().as_deref() == Some(INTERRUPTED);
-    if plan.groups.is_empty() && !is_interrupted {
+    if plan.groups.is_empty() && plan.deferred.is_empty() && !is_interrupted {
         return nothing_to_change(&plan, args.lost.contains(&here).then_some(here));
     }
     explain::quorum_loss(&plan, !args.reports.is_empty())?;

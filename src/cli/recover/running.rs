@@ -59,7 +59,11 @@ impl PeerRequest for Describe {
 /// Registers the service that `drave recover` calls.
 pub(crate) fn serve(broker: &Arc<Broker>) {
     let describe = |broker: Arc<Broker>, _, Describe(groups)| async move {
-        let has_leader = |group: &u64| broker.raft.leadership(GroupId(*group)).is_some();
+        // A leader keeps its role when it loses its quorum.
+        let has_leader = |group: &u64| match broker.raft.leadership(GroupId(*group)) {
+            Some(known) if known.leader.broker != broker.config.node_id => true,
+            _ => broker.metadata.leads_with_quorum(GroupId(*group)),
+        };
         let (with_leader, others): (Vec<u64>, Vec<u64>) = groups.into_iter().partition(has_leader);
         let store = broker.store.clone();
         let copies = tokio::task::spawn_blocking(move || {

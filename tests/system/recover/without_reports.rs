@@ -2,6 +2,7 @@
 
 use super::{create, destroy, recover, text, wait_healthy, wait_held, write};
 use crate::cluster::Cluster;
+use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, eventually};
 use crate::security::{fails, succeeds};
 
@@ -71,6 +72,66 @@ fn recover_two_survivors(starts_early: bool) {
     wait_healthy(&cluster);
     let values = TOPICS.map(|(topic, _)| last_value(&kafka, topic));
     assert_eq!(values, [&b"before"[..], b"before", b"only on 5"]);
+}
+
+#[test]
+fn a_coordinator_without_a_copy_restarts_only_if_all_its_brokers_have_new_disks() {
+    let mut cluster = five_brokers();
+    let kafka = cluster.kafka();
+    succeeds(&cluster.cli(1, "topic reassign __consumer_offsets --replicas 1,2,3"));
+    wait_healthy(&cluster);
+    destroy(&mut cluster, &[1, 2]);
+    cluster.node_mut(3).kill();
+    for id in [4, 5] {
+        assert!(cluster.node_mut(id).terminate().success());
+    }
+    for id in [4, 5] {
+        let printed = succeeds(&recover(cluster.node(id), &["--lost=1,2,3", "--yes"]));
+        assert!(
+            printed.contains("left of 2 coordinator groups"),
+            "{printed}"
+        );
+    }
+    [4, 5, 1, 2]
+        .into_iter()
+        .for_each(|id| cluster.node_mut(id).start());
+    write(&kafka, "both", 0, "after");
+    write(&kafka, "on-4", 0, "after");
+    let metadata = kafka.metadata(&["__consumer_offsets"]).unwrap();
+    let mut coordinators = metadata.topics[0].partitions.iter();
+    assert!(
+        coordinators.all(|it| *it.leader_id < 0),
+        "broker 3 may have a copy"
+    );
+
+    destroy(&mut cluster, &[3]);
+    cluster.node_mut(3).start();
+    wait_healthy(&cluster);
+    commit(&kafka, "both", "readers", 1, "");
+    assert_eq!(committed(&kafka, "both", "readers").0, 1);
+}
+
+#[test]
+fn a_running_leader_without_a_quorum_is_not_taken_for_a_working_group() {
+    let mut cluster = five_brokers();
+    let kafka = cluster.kafka();
+    succeeds(&cluster.cli(1, "topic reassign both --replicas 5,1,2,3,4"));
+    succeeds(&cluster.cli(1, "topic elect both"));
+    write(&kafka, "both", 0, "second");
+    wait_held(&cluster, 4, "both", 0, 2);
+    destroy(&mut cluster, &[1, 2, 3]);
+    cluster.node_mut(4).kill();
+    eventually("broker 5 to miss the other brokers", || {
+        let log = std::fs::read_to_string(cluster.node(5).log()).unwrap();
+        (1..=4)
+            .all(|id| log.contains(&format!("peer is down broker={id}")))
+            .then_some(())
+    });
+    let printed = succeeds(&recover(cluster.node(4), &["--lost=1,2,3", "--yes"]));
+    assert!(
+        printed.lines().any(|it| it.starts_with("both-0")),
+        "{printed}"
+    );
 }
 
 #[test]

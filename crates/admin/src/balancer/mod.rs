@@ -49,6 +49,7 @@ async fn run(metadata: Arc<Metadata>, config: Arc<Config>, cluster: Cluster) {
         config: &config,
         triggers: Triggers::default(),
         observed_at: Instant::now(),
+        recovered: BTreeSet::new(),
     };
     let mut known = None;
     let mut images = metadata.watch();
@@ -89,6 +90,8 @@ struct Balancer<'a> {
     config: &'a Config,
     triggers: Triggers,
     observed_at: Instant,
+    /// The result of [`Metadata::recovered_groups`] for the current plan.
+    recovered: BTreeSet<u64>,
 }
 
 impl Balancer<'_> {
@@ -199,7 +202,13 @@ impl Balancer<'_> {
             Trigger::Overloaded(broker) => Goal::Relieve(broker),
             Trigger::Joined(_) => Goal::Rebalance,
         };
-        let plan = make_plan(cluster, &goal, Initiator::Balancer).await?;
+        let image = self.metadata.image();
+        self.recovered = self
+            .metadata
+            .recovered_groups(image.placements().collect())
+            .await;
+        let is_recovered = |topic: &str, index| self.is_recovered(&image, topic, index);
+        let plan = make_plan(cluster, &goal, Initiator::Balancer, is_recovered).await?;
         // It is harmless if a new broker is too small for an equal share.
         let shortage = plan.shortage.filter(|_| !matches!(goal, Goal::Rebalance));
         if self.triggers.set_shortage(trigger, shortage.clone()) {
@@ -279,11 +288,14 @@ impl Balancer<'_> {
         running.iter().all(|change| {
             let before = &change.replicas_before;
             let up = before.iter().filter(|id| is_up(**id as u32)).count();
-            let topic = image.topics.get(&change.topic);
-            let placed = topic.and_then(|it| it.partitions.get(change.partition as usize));
-            let has_leader = placed.is_some_and(|placed| self.metadata.has_leader(placed));
-            (up >= majority(before.len()) || has_leader) && change.added().all(accepts)
+            let is_recovered = self.is_recovered(&image, &change.topic, change.partition);
+            (up >= majority(before.len()) || is_recovered) && change.added().all(accepts)
         })
+    }
+
+    fn is_recovered(&self, image: &Image, topic: &str, index: i32) -> bool {
+        let placed = (image.topics.get(topic)).and_then(|it| it.partitions.get(index as usize));
+        placed.is_some_and(|it| self.recovered.contains(&it.group) && self.metadata.has_leader(it))
     }
 }
 

@@ -16,6 +16,7 @@ pub(crate) mod producer_ids;
 pub mod progress;
 pub(crate) mod propagation;
 pub(crate) mod reconcile;
+pub(crate) mod recovered_groups;
 mod recovery;
 pub mod redundancy;
 pub(crate) mod registration;

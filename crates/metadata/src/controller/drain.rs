@@ -1,6 +1,6 @@
 //! Plans the reassignments that drain a broker. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drave_base::limits::PARTITIONS_PER_COMMAND_MAX;
 use drave_raft::{GroupId, PeerStatus};
@@ -26,7 +26,7 @@ pub(super) fn plan_drain(
     reports: &Reports,
     broker: u32,
     peers: &[PeerStatus],
-    has_leader: impl Fn(&Placement) -> bool,
+    recovered: &BTreeSet<u64>,
 ) -> Result<Vec<RequestedMove>, Refusal> {
     if !image.brokers.contains_key(&broker) {
         let message = format!("broker {broker} is not registered");
@@ -45,8 +45,8 @@ pub(super) fn plan_drain(
     for (_, placed) in &hosted {
         let voters = brokers_of(placed.origin().unwrap_or(&placed.replicas));
         let (up, all) = (count_up(&voters), voters.len());
-        // A recovered group has a leader although most of its assigned replicas are lost.
-        if up < majority(all) && !has_leader(placed) {
+        // A recovered group has a quorum although most of its assigned replicas are lost.
+        if up < majority(all) && !recovered.contains(&placed.group) {
             return refuse(format!(
                 "{} can't be reassigned while only {up} of its {all} replicas are up: start the \
                  other brokers, delete the topic, or see `drave recover`",
@@ -192,7 +192,14 @@ mod tests {
             ..Image::default()
         };
         image.topics.insert("t".to_owned(), Arc::new(topic));
-        plan_drain(&image, &Reports::new(), 1, &[peer(1), peer(2)], |_| true).unwrap()
+        plan_drain(
+            &image,
+            &Reports::new(),
+            1,
+            &[peer(1), peer(2)],
+            &BTreeSet::new(),
+        )
+        .unwrap()
     }
 
     #[test]

@@ -97,12 +97,19 @@ async fn follow_with_replicas(
     group: &Group<MetadataMachine>,
     seen: &mut Seen,
 ) {
+    let image = metadata.image();
+    let placements = plan::internal_groups(&image).into_iter().map(|(_, it)| it);
+    let recovered = metadata.recovered_groups(placements.collect()).await;
     let mut plan = || {
         let (image, hosts) = (metadata.image(), seen.hosts(metadata));
         let factor = metadata.settings.internal_replicas(hosts.len());
         let mut groups = plan::internal_groups(&image);
-        // A group without a leader could not complete a reassignment.
-        groups.retain(|(_, placed)| image.feature_level >= ARRIVALS && metadata.has_leader(placed));
+        // A group without a quorum could not complete a reassignment.
+        groups.retain(|(_, placed)| {
+            let has_quorum =
+                metadata.has_assigned_majority(placed) || recovered.contains(&placed.group);
+            image.feature_level >= ARRIVALS && has_quorum && metadata.has_leader(placed)
+        });
         planned_from(&image, plan::plan_replicas(&groups, &hosts, factor))
     };
     if plan().is_empty() {

@@ -22,7 +22,6 @@ use crate::controller::upgrade;
 use crate::peer_calls;
 use crate::state::command::{Command, Planned, Refusal, Reply, RequestId};
 use crate::state::feature_level::{MOVES, PLANNED_MOVES};
-use crate::state::image::Placement;
 use crate::state::machine::MetadataMachine;
 
 /// How long placement waits for the brokers of a new cluster. Below [`ATTEMPT_TIMEOUT`].
@@ -245,8 +244,9 @@ async fn drain(
         // A live broker did not report its disk. The caller retries.
         return Response::NotLeader;
     };
-    let has_leader = |placed: &Placement| metadata.has_leader(placed);
-    let moves = match plan_drain(&image, &reports, broker, &metadata.raft.peers(), has_leader) {
+    let hosted = image.placements().filter(|placed| placed.is_on(broker));
+    let recovered = metadata.recovered_groups(hosted.collect()).await;
+    let moves = match plan_drain(&image, &reports, broker, &metadata.raft.peers(), &recovered) {
         Ok(moves) => planning::planned_from(&image, moves),
         Err(refusal) => {
             let reply = Reply::Refused(refusal);

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::state::acls::Acl;
-use crate::state::expected::Expected;
 use crate::state::feature_level::FeatureLevel;
+use crate::state::image::Expected;
 use crate::state::image::{BrokerRegistration, Endpoint, Place, PlacementChange};
 use crate::state::mirror_changes::{MirrorChange, MirrorError};
 use crate::state::remote::RemoteChange;

@@ -8,25 +8,16 @@
 use drave_base::planted_bugs::IGNORE_PREMISES;
 pub use drave_protocol::reassignment_options::Author;
 use kafka_protocol::ResponseError;
-use serde::{Deserialize, Serialize};
 
 use crate::state::command::Refusal;
 use crate::state::feature_level::PLANNED_MOVES;
+pub use crate::state::image::Expected;
 use crate::state::image::{Image, Placement, PlacementChange};
 
 /// The error of a reassignment whose plan is outdated. Clients do not retry it.
 pub const OUTDATED_PLAN: ResponseError = ResponseError::InvalidUpdateVersion;
 /// The config that pauses the balancer.
 pub const BALANCER_ENABLE: &str = "balancer.enable";
-
-/// The premises of a planned reassignment or cancellation. Persisted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Expected {
-    /// The brokers of the partition, or the target brokers of its reassignment, in order.
-    pub replicas: Vec<u32>,
-    /// The planner.
-    pub author: Author,
-}
 
 impl Expected {
     /// Whether the change belongs to a rebalance, which gives way to all other reassignments.

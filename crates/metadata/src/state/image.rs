@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drave_config::protocol::{ClientListener, SecurityProtocol};
+use drave_protocol::reassignment_options::Author;
 use drave_raft::{GroupId, HostPort, ReplicaId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -406,6 +407,15 @@ pub struct PlacementChange {
     pub place: Place,
     /// The target replicas, preferred leader first; `None` cancels the reassignment.
     pub replicas: Option<Vec<ReplicaId>>,
+}
+
+/// The premises of a planned reassignment or cancellation. Persisted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expected {
+    /// The brokers of the partition, or the target brokers of its reassignment, in order.
+    pub replicas: Vec<u32>,
+    /// The planner.
+    pub author: Author,
 }
 
 /// Returns the replica id for the data directory that the broker has currently registered.

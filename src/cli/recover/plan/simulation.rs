@@ -233,7 +233,9 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<(), &'static str> {
             .map(|it| [it.quorums.concat(), it.learners.clone()].concat());
         last.is_some_and(|all| before.iter().all(|other| all.contains(&other.id)))
     };
-    let has_reports = rng.random_bool(0.5) || !before.iter().all(is_known);
+    let is_refused = |own: &[Report]| recover(own, &lost, &[]).undecided().is_some();
+    let needs_reports = !before.iter().all(is_known) || reports.chunks(1).any(is_refused);
+    let has_reports = rng.random_bool(0.5) || needs_reports;
     let (mut after, mut is_listed) = (before.clone(), false);
     for (at, node) in after.iter_mut().enumerate() {
         let mut lost = lost.clone();

@@ -129,13 +129,22 @@ pub enum Outcome {
     Outdated,
 }
 
-/// Plans reassignments. Partitions that are already being reassigned are left alone.
+/// Plans reassignments. Partitions that are already being reassigned are left alone. So are
+/// those without a live majority of their replicas, unless `is_recovered` accepts their topic and
+/// index.
 pub async fn make_plan(
     cluster: &Cluster,
     goal: &Goal,
     initiator: Initiator,
+    is_recovered: impl Fn(&str, i32) -> bool,
 ) -> anyhow::Result<Plan> {
-    let survey = Survey::take(cluster, initiator).await?;
+    let mut survey = Survey::take(cluster, initiator).await?;
+    for (name, partition) in std::mem::take(&mut survey.without_majority) {
+        if is_recovered(&name.0, name.1) {
+            survey.partitions.push(partition);
+            survey.names.push(name);
+        }
+    }
     if let (Goal::Rebalance, Some(broker)) = (goal, survey.silent_broker) {
         // Without the broker's disk usage the plan would be empty, which suggests a balanced
         // cluster.

@@ -33,6 +33,8 @@ pub(super) struct Survey {
     pub partitions: Vec<Partition>,
     /// The names of `partitions`, in the same order.
     pub names: Vec<PartitionName>,
+    /// Partitions that can be reassigned only if they were recovered.
+    pub without_majority: Vec<(PartitionName, Partition)>,
     /// The id of each topic, by name.
     pub topic_ids: BTreeMap<String, u128>,
     /// The target replicas of the reassignments in flight.
@@ -79,6 +81,7 @@ impl Survey {
             planner: Planner::new(brokers),
             partitions: Vec::new(),
             names: Vec::new(),
+            without_majority: Vec::new(),
             topic_ids: BTreeMap::new(),
             targets: BTreeMap::new(),
             in_flight: BTreeMap::new(),
@@ -111,12 +114,12 @@ impl Survey {
                 let replicas: Vec<i32> = partition.replica_nodes.iter().map(|id| **id).collect();
                 let replicas = broker_ids(&replicas);
                 self.planner.count(&replicas, bytes);
-                // Without a majority, a reassignment completes only in a recovered partition, which
-                // has a leader.
-                let has_majority = partition.offline_replicas.len() * 2 < replicas.len();
-                if has_majority || *partition.leader_id >= 0 {
+                if partition.offline_replicas.len() * 2 < replicas.len() {
                     self.partitions.push(Partition::new(replicas, bytes));
                     self.names.push(name);
+                } else {
+                    self.without_majority
+                        .push((name, Partition::new(replicas, bytes)));
                 }
             }
         }
