@@ -204,7 +204,11 @@ fn find_ends(broker: &Broker, left: &mut Vec<RecoveredPartition>) {
             return true;
         };
         let found_at_ms = match first_write(&broker.store, recovered) {
-            Ok(FirstWrite::Purged) => return false,
+            Ok(FirstWrite::Purged) => {
+                warn!(%topic, partition, "cannot rewind committed offsets, because the log has been purged; \
+                     check the lag of the groups");
+                return false;
+            }
             Ok(FirstWrite::At(stamp)) => stamp,
             Ok(FirstWrite::None) => now_ms,
             Err(_) => return true,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::Args;
 use drave_admin::inspect::overview::visible_overview;
+use drave_admin::inspect::visibility::Hidden;
 use drave_admin::operate::timeout_ms;
 use drave_client::{Cluster, check, str_bytes};
 use drave_protocol::reassignment_options::{self, ReassignmentOptions};
@@ -108,11 +109,14 @@ pub(crate) async fn begin(cluster: &Cluster, broker: i32) -> anyhow::Result<()> 
 
 /// Fails after `drave cluster drain --cancel`, which another drain request would undo.
 async fn check_cordoned(cluster: &Cluster, broker: i32) -> anyhow::Result<()> {
-    let (overview, id) = (visible_overview(cluster).await?, u32::try_from(broker)?);
+    let mut overview = visible_overview(cluster).await?;
     // Without a controller, the overview has no default replication factor and no cordons.
-    let is_known = overview.default_replicas.is_some();
+    while overview.default_replicas.is_none() && overview.hidden != Some(Hidden::Cluster) {
+        sleep(POLL).await;
+        overview = visible_overview(cluster).await?;
+    }
     ensure!(
-        !is_known || overview.cordoned.contains(&id),
+        overview.default_replicas.is_none() || overview.cordoned.contains(&u32::try_from(broker)?),
         "the drain was cancelled: broker {broker} is no longer cordoned"
     );
     Ok(())

@@ -37,13 +37,15 @@ pub(super) fn restore(plan: &Plan) -> anyhow::Result<()> {
 }
 
 pub(super) fn quorum_loss(plan: &Plan, has_reports: bool) -> anyhow::Result<()> {
-    print_recovered(plan)?;
-    print_line(&format!(
-        "\n{} will continue from the copies above. All later records are lost, including \
-         acknowledged records. Committed offsets beyond an END OFFSET are rewound to it. An open \
-         transaction is aborted, unless its coordinator knows that it was committed.",
-        count(plan.groups.len(), "group"),
-    ))?;
+    if !plan.groups.is_empty() {
+        print_recovered(plan)?;
+        print_line(&format!(
+            "\n{} will continue from the copies above. All later records are lost, including \
+             acknowledged records. Committed offsets beyond an END OFFSET are rewound to it. An \
+             open transaction is aborted, unless its coordinator knows that it was committed.",
+            count(plan.groups.len(), "group"),
+        ))?;
+    }
     print_losses(plan)?;
     if has_reports {
         print_line(&format!("\n{SAME_REPORTS}"))?;
@@ -109,7 +111,7 @@ fn print_losses(plan: &Plan) -> anyhow::Result<()> {
     if !plan.deferred.is_empty() {
         print_line(&format!(
             "\nNo copy is left of {}. Each restarts without committed offsets when all its brokers \
-             have returned with new disks.",
+             have returned with new disks, under their own ids.",
             count(plan.deferred.len(), "coordinator group"),
         ))?;
     }

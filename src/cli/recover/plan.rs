@@ -320,7 +320,7 @@ impl<'a> Planner<'a> {
     ) {
         let Input { scope, running, .. } = self.input;
         for (broker, running) in running.iter().filter(|it| !self.stopped.contains_key(it.0)) {
-            if running.with_leader.contains(&id) {
+            if running.with_leader.contains_key(&id) {
                 return;
             }
             all.extend(running.copies.get(&id).map(|copy| (*broker, copy)));

@@ -128,7 +128,9 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
         );
     }
     let is_interrupted = directory.pending_decision().as_deref() == Some(INTERRUPTED);
-    if plan.groups.is_empty() && plan.deferred.is_empty() && !is_interrupted {
+    let is_rest_working = plan.waiting.is_empty() && plan.without_copy.is_empty();
+    let is_needed = !plan.deferred.is_empty() && is_rest_working && !args.lost.contains(&here);
+    if plan.groups.is_empty() && !is_needed && !is_interrupted {
         return nothing_to_change(&plan, args.lost.contains(&here).then_some(here));
     }
     explain::quorum_loss(&plan, !args.reports.is_empty())?;
@@ -171,7 +173,7 @@ fn check_leaderless(
     for group in plan.groups.iter().filter(|it| it.keeper.broker == here) {
         if let Some((broker, _)) = running
             .iter()
-            .find(|it| it.1.with_leader.contains(&group.group))
+            .find(|it| it.1.with_leader.contains_key(&group.group))
         {
             bail!(
                 "nothing was changed: broker {broker} knows a leader of {}, so the reports are \

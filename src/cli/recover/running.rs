@@ -28,8 +28,8 @@ pub(super) struct Running {
     pub(super) node: Option<ReplicaId>,
     /// The groups that the broker has described.
     pub(super) described: BTreeSet<u64>,
-    /// Those of them for which it knows a live leader.
-    pub(super) with_leader: BTreeSet<u64>,
+    /// Those of them for which it knows a live leader, with the broker of that leader.
+    pub(super) with_leader: BTreeMap<u64, u32>,
     /// Its copies of the others, by group id.
     pub(super) copies: BTreeMap<u64, ReplicaReport>,
 }
@@ -42,7 +42,7 @@ struct Describe(Vec<u64>);
 #[derive(Serialize, Deserialize)]
 struct Described {
     node: ReplicaId,
-    with_leader: Vec<u64>,
+    with_leader: BTreeMap<u64, u32>,
     copies: Vec<ReplicaReport>,
 }
 
@@ -60,11 +60,14 @@ impl PeerRequest for Describe {
 pub(crate) fn serve(broker: &Arc<Broker>) {
     let describe = |broker: Arc<Broker>, _, Describe(groups)| async move {
         // A leader keeps its role when it loses its quorum.
-        let has_leader = |group: &u64| match broker.raft.leadership(GroupId(*group)) {
-            Some(known) if known.leader.broker != broker.config.node_id => true,
-            _ => broker.metadata.leads_with_quorum(GroupId(*group)),
+        let leader = |id: &u64| {
+            let leader = broker.raft.leadership(GroupId(*id))?.leader.broker;
+            let is_remote = leader != broker.config.node_id;
+            (is_remote || broker.metadata.leads_with_quorum(GroupId(*id))).then_some((*id, leader))
         };
-        let (with_leader, others): (Vec<u64>, Vec<u64>) = groups.into_iter().partition(has_leader);
+        let with_leader: BTreeMap<u64, u32> = groups.iter().filter_map(leader).collect();
+        let mut others = groups;
+        others.retain(|group| !with_leader.contains_key(group));
         let store = broker.store.clone();
         let copies = tokio::task::spawn_blocking(move || {
             let copies = others
@@ -118,8 +121,28 @@ impl Peers {
                     ));
                 }
             }
-            Ok(calls.join_all().await.into_iter().flatten().collect())
+            let mut running = calls.join_all().await.into_iter().flatten().collect();
+            discard_denied_leaders(&mut running);
+            Ok(running)
         })
+    }
+}
+
+/// Only a leader knows whether it has a quorum, so its own response overrides those of others.
+fn discard_denied_leaders(running: &mut BTreeMap<u32, Running>) {
+    let denied = running.iter().flat_map(|(broker, it)| {
+        let groups = it
+            .described
+            .iter()
+            .filter(|group| !it.with_leader.contains_key(group));
+        groups.map(|group| (*group, *broker))
+    });
+    let denied: BTreeSet<(u64, u32)> = denied.collect();
+    for it in running.values_mut() {
+        let is_denied = |group: &u64, leader: &mut u32| denied.contains(&(*group, *leader));
+        for (group, _) in it.with_leader.extract_if(.., is_denied) {
+            it.described.remove(&group);
+        }
     }
 }
 
@@ -154,4 +177,26 @@ async fn query(guest: Guest, peer: (u32, HostPort), groups: Vec<u64>) -> Option<
         running.copies.extend(copies.map(|copy| (copy.group, copy)));
     }
     Some((peer.0, running))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_without_a_quorum_overrides_the_brokers_that_know_it() {
+        let knowing = |leaders: &[(u64, u32)]| Running {
+            described: [7, 8, 9].into(),
+            with_leader: leaders.iter().copied().collect(),
+            ..Running::default()
+        };
+        let mut running = [
+            (4, knowing(&[(7, 5), (8, 5), (9, 6)])),
+            (5, knowing(&[(8, 5)])),
+        ]
+        .into();
+        discard_denied_leaders(&mut running);
+        assert_eq!(running[&4].with_leader, [(8, 5), (9, 6)].into());
+        assert_eq!(running[&4].described, [8, 9].into());
+    }
 }

@@ -119,12 +119,15 @@ fn a_running_leader_without_a_quorum_is_not_taken_for_a_working_group() {
     succeeds(&cluster.cli(1, "topic elect both"));
     write(&kafka, "both", 0, "second");
     wait_held(&cluster, 4, "both", 0, 2);
+    let earlier = std::fs::read_to_string(cluster.node(5).log())
+        .unwrap()
+        .len();
     destroy(&mut cluster, &[1, 2, 3]);
     cluster.node_mut(4).kill();
     eventually("broker 5 to miss the other brokers", || {
         let log = std::fs::read_to_string(cluster.node(5).log()).unwrap();
         (1..=4)
-            .all(|id| log.contains(&format!("peer is down broker={id}")))
+            .all(|id| log[earlier..].contains(&format!("peer is down broker={id}")))
             .then_some(())
     });
     let printed = succeeds(&recover(cluster.node(4), &["--lost=1,2,3", "--yes"]));

@@ -374,7 +374,7 @@ fn a_running_broker_keeps_its_group_from_being_forked() {
     assert!(decision(&ahead).is_none());
     assert_eq!(ahead.elsewhere[&PARTITION], [3].into());
     let led = Running {
-        with_leader: [PARTITION].into(),
+        with_leader: [(PARTITION, 2)].into(),
         ..learner(2)
     };
     assert!(decision(&recover(&five, &[3, 4, 5], &[led])).is_none());
