@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use drave_auth::peers::PeerTls;
 use drave_broker::broker::Broker;
@@ -15,11 +16,15 @@ use drave_raft::{FormatError, GroupId, Guest, GuestError, ReplicaId, Security};
 use drave_storage::DataDirectory;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::report::{self, ReplicaReport};
 
 /// The number of groups in one request. The broker reads the end of each log that has no leader.
 const GROUPS_MAX: usize = 64;
+/// A leader that the command cannot reach counts as running if other brokers report it this long.
+const FAILURE_NOTICED: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(250);
 
 /// The responses of a running broker.
 #[derive(Clone, Debug, Default)]
@@ -110,6 +115,19 @@ impl Peers {
 
     /// Returns the running brokers, each with its description of `groups`. Blocks.
     pub(super) fn query(&self, groups: &[u64]) -> anyhow::Result<BTreeMap<u32, Running>> {
+        let deadline = Instant::now() + FAILURE_NOTICED;
+        loop {
+            let running = self.query_once(groups)?;
+            // A broker may not have noticed yet that a leader has failed.
+            let mut leaders = running.values().flat_map(|it| it.with_leader.values());
+            if leaders.all(|leader| running.contains_key(leader)) || Instant::now() >= deadline {
+                return Ok(running);
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
+    fn query_once(&self, groups: &[u64]) -> anyhow::Result<BTreeMap<u32, Running>> {
         drave_cli::client(async {
             let mut calls = JoinSet::new();
             for (broker, address) in &self.addresses {
