@@ -4,6 +4,10 @@ const kafkajsTransactions = require('./kafkajs_transactions')
 const nameOf = require('./name_of')
 const settled = require('./settled')
 
+// A closed consumer's last Metadata request can wait behind its Fetch request. If it allowed topic
+// creation, it would recreate a topic that a later case has deleted.
+const CONSUMER = { fromBeginning: true, autoCommit: false, allowAutoTopicCreation: false }
+
 class Member {
   received = []
   rebalances = 0
@@ -60,7 +64,7 @@ function adminCases(kafka, name, busy) {
     'delete-records': async () => (await admin.deleteTopicRecords({ topic, partitions: [{ partition: 0, offset: '4' }] })).map(({ lowWatermark }) => lowWatermark),
     'delete-records-beyond': () => admin.deleteTopicRecords({ topic, partitions: [{ partition: 0, offset: '11' }] }),
     'describe-consumer-groups': async () => {
-      const consumer = kafka.consumer({ kafkaJS: { groupId, fromBeginning: true, autoCommit: false } })
+      const consumer = kafka.consumer({ kafkaJS: { groupId, ...CONSUMER } })
       await consumer.connect()
       await consumer.subscribe({ topic })
       let read = 0
@@ -113,7 +117,7 @@ module.exports = bootstrap => {
 
     async join(groupId, topic, protocol, instance) {
       const member = new Member(topic)
-      const settings = { kafkaJS: { groupId, fromBeginning: true, autoCommit: false }, rebalance_cb: (error, partitions) => member.changed(error, partitions) }
+      const settings = { kafkaJS: { groupId, ...CONSUMER }, rebalance_cb: (error, partitions) => member.changed(error, partitions) }
       if (protocol === 'consumer') {
         settings['group.protocol'] = 'consumer'
       } else {
