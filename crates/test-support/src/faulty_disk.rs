@@ -22,10 +22,12 @@ impl FaultyDisk {
     pub fn new(dir: &Path) -> FaultyDisk {
         let [library, binary, bad_sector, hung] =
             ["faults.so", "faulty", "bad", "hung"].map(|it| dir.join(it));
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/src/faulty_disk.c");
+        // Checkouts share this library's build, so it must not contain the path of a checkout.
+        let source = dir.join("faults.c");
+        fs::write(&source, include_str!("faulty_disk.c")).expect("a writable folder");
         let compiled = Command::new("cc")
-            .args(["-shared", "-fPIC", source, "-o"])
-            .arg(&library)
+            .args(["-shared", "-fPIC", "-o"])
+            .args([&library, &source])
             .status();
         assert!(compiled.expect("a C compiler").success());
         let variables = format!("LD_PRELOAD={library:?} BAD_SECTOR={bad_sector:?} HUNG={hung:?}");
