@@ -2,7 +2,6 @@
 //! unless a scenario needs more.
 
 use std::fs::File;
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -17,6 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 
 use super::implementation::{self, BrokerConfig, Implementation};
+use super::ports::Ports;
 use super::{memory, wall_clock};
 use drave_client::Cluster;
 
@@ -24,8 +24,6 @@ use drave_client::Cluster;
 pub(super) const BROKERS: u32 = 3;
 /// Time limit for a graceful stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Free ports needed per broker: clients, peers, Kafka's controller, HTTP.
-const PORTS: usize = 4;
 
 /// Broker processes of one scenario. Dropping this kills them.
 #[derive(Debug)]
@@ -33,6 +31,7 @@ pub(super) struct Brokers {
     implementation: Implementation,
     configs: Vec<BrokerConfig>,
     children: Vec<Option<Child>>,
+    _ports: Ports,
     network: Option<Network>,
     /// One per broker; empty if the scenario injects no disk faults.
     disks: Vec<Disk>,
@@ -88,11 +87,13 @@ impl Brokers {
         if let Some(network) = &network {
             network.set_all(fault_injection.initial_link);
         }
-        let configs = configs(folder, count, network.as_ref())?;
+        let mut ports = Ports::default();
+        let configs = configs(folder, count, network.as_ref(), &mut ports)?;
         let mut brokers = Brokers {
             implementation: implementation.clone(),
             children: configs.iter().map(|_| None).collect(),
             configs,
+            _ports: ports,
             network,
             disks: Vec::new(),
             proxies: Vec::new(),
@@ -310,10 +311,14 @@ impl Brokers {
     pub(super) fn exit_reason(&mut self, id: u32) -> Option<String> {
         let child = self.children[id as usize - 1].as_mut()?;
         let status = child.try_wait().ok()??;
+        self.children[id as usize - 1] = None;
+        Some(format!("{status}: {}", self.last_log_line(id)))
+    }
+
+    fn last_log_line(&self, id: u32) -> String {
         let log = self.log(id);
         let line = log.lines().rev().find(|line| !line.trim().is_empty());
-        self.children[id as usize - 1] = None;
-        Some(format!("{status}: {}", line.unwrap_or("its log is empty")))
+        line.unwrap_or("its log is empty").to_owned()
     }
 
     /// Runs `drave recover restore` on a stopped cluster, so that it can start from its restored
@@ -360,14 +365,19 @@ impl Brokers {
                 if shown.is_ok_and(|shown| shown == count) {
                     break;
                 }
-                if let Some(why) = self.exit_reason(id) {
-                    bail!("broker {id} exited unexpectedly, {why}");
+                for id in self.ids() {
+                    if let Some(why) = self.exit_reason(id) {
+                        bail!("broker {id} exited unexpectedly, {why}");
+                    }
                 }
-                ensure!(
-                    Instant::now() < deadline,
-                    "the metadata of broker {id} does not list all {count} brokers after \
-                     {seconds} s"
-                );
+                if Instant::now() >= deadline {
+                    let line = |id| format!("broker {id}: {}", self.last_log_line(id));
+                    bail!(
+                        "the metadata of broker {id} does not list all {count} brokers after \
+                         {seconds} s; the last log lines are: {}",
+                        Vec::from_iter(self.ids().map(line)).join("; ")
+                    );
+                }
                 sleep(Duration::from_millis(50)).await;
             }
         }
@@ -405,15 +415,8 @@ fn configs(
     folder: &Path,
     count: u32,
     network: Option<&Network>,
+    ports: &mut Ports,
 ) -> anyhow::Result<Vec<BrokerConfig>> {
-    // Listeners stay open until all ports are chosen, so that none is chosen twice.
-    let mut held = Vec::new();
-    let mut port = || -> anyhow::Result<u16> {
-        let listener = TcpListener::bind("127.0.0.1:0")?;
-        let port = listener.local_addr()?.port();
-        held.push(listener);
-        Ok(port)
-    };
     let mut configs = Vec::new();
     for id in 1..=count {
         let folder: PathBuf = folder.join(format!("broker-{id}"));
@@ -424,7 +427,7 @@ fn configs(
                 "127.0.0.1:9095".to_owned(),
             ),
             None => {
-                let [client, peer, http] = free_ports(&mut port)?;
+                let [client, peer, http] = ports.reserve_for_broker()?;
                 let at = |port: u16| format!("127.0.0.1:{port}");
                 (at(client), at(peer), at(http))
             }
@@ -445,17 +448,4 @@ fn configs(
         });
     }
     Ok(configs)
-}
-
-/// Ports for clients, peers and HTTP. The port above the peers' port is free too, for Kafka's
-/// controller.
-fn free_ports(port: &mut impl FnMut() -> anyhow::Result<u16>) -> anyhow::Result<[u16; 3]> {
-    for _ in 0..100 {
-        let (client, peer, http) = (port()?, port()?, port()?);
-        let above = peer.checked_add(1);
-        if above.is_some_and(|above| TcpListener::bind(("127.0.0.1", above)).is_ok()) {
-            return Ok([client, peer, http]);
-        }
-    }
-    bail!("cannot find {PORTS} free ports for a broker")
 }

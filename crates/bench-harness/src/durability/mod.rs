@@ -22,6 +22,7 @@ mod existing_cluster;
 mod implementation;
 pub mod memory;
 mod operation_client;
+mod ports;
 mod producers;
 mod progress;
 mod runner;
