@@ -61,7 +61,7 @@ public final class ConsoleTools {
 
     private String normal(String printed) {
         String constant = printed.replace(name, "NAME").replaceAll("[ \\t]+", " ").replaceAll("127\\.0\\.0\\.1[: ]\\d+(,127\\.0\\.0\\.1:\\d+)*", "HOST")
-            .replaceAll("(?<=[\" ])-\\w[\\w-]{20}(?![\\w.-])|(?<=Id: |Id\": \")--[\\w-]{20}", "ID") // a random id can begin with a dash
+            .replaceAll("(?<![\\w-])-(?=[\\w-]*[A-Z])[\\w-]{21}(?![\\w.-])", "ID") // a random id can begin with a dash; an option has no capital
             .replaceAll("/127\\.0\\.0\\.1", "/HOST").replaceAll("\\b[0-9A-Za-z_-]{22}(?![\\w.])", "ID")
             .replaceAll("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UUID").replaceAll("\\b\\d{13}\\b", "TIME")
             .replaceAll("\\b[1-3](, ?[1-3])+\\b", "BROKERS").replaceAll("(Leader: |HOST \\(|\"broker\":|controller )[1-3]", "$1N")
