@@ -207,6 +207,7 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     tasks.push(tokio::spawn(start_packing(broker.clone())));
     tasks.push(recovery::start(&broker, directory.clone()).await?);
     recover::running::serve(&broker);
+    disk_reports::measure_privileged_bytes(&broker).await;
     let options = drave_kafka_server::Options {
         connections_max: files.clients,
         ..drave_kafka_server::Options::of(&broker.config)

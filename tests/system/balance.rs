@@ -3,6 +3,7 @@
 
 mod capacity;
 mod operator_commands;
+mod reserved_blocks;
 
 use std::process::{Command, Stdio};
 

@@ -64,6 +64,18 @@ fn disk_load_max(broker: &Broker) -> f64 {
     config.balancer_disk_max_load
 }
 
+/// Measures the space that is reserved for privileged users. A broker must call this before it
+/// serves requests, or it would report that space as used.
+pub async fn measure_privileged_bytes(broker: &Broker) {
+    let data = broker.config.data.clone();
+    let measured = tokio::task::spawn_blocking(move || DiskSpace::privileged_bytes(&data));
+    // Errors are ignored here, because the task that measures the free space logs them.
+    if let Ok(Ok(bytes)) = measured.await {
+        let capacity = &broker.metadata.capacity;
+        capacity.privileged_bytes.store(bytes, Ordering::Relaxed);
+    }
+}
+
 fn privileged_bytes(broker: &Broker) -> u64 {
     let capacity = &broker.metadata.capacity;
     capacity.privileged_bytes.load(Ordering::Relaxed)
@@ -121,12 +133,6 @@ async fn run(broker: Arc<Broker>) {
     let mut is_unreadable = BTreeMap::new();
     let mut history = History::default();
     loop {
-        let data = broker.config.data.clone();
-        let measured = tokio::task::spawn_blocking(move || DiskSpace::privileged_bytes(&data));
-        // Errors are ignored here, because the task that measures the free space logs them.
-        if let Ok(Ok(bytes)) = measured.await {
-            capacity.privileged_bytes.store(bytes, Ordering::Relaxed);
-        }
         let (reports, polled) = tokio::join!(
             describe_disks(&broker.raft, false),
             unreadable_tables::poll(&broker.raft)
@@ -148,6 +154,7 @@ async fn run(broker: Arc<Broker>) {
         broker.raft.set_disk_states(states);
         capacity.disks.store(Arc::new(disks));
         sleep(POLL_INTERVAL).await;
+        measure_privileged_bytes(&broker).await;
     }
 }
 
