@@ -40,8 +40,6 @@ pub struct Block {
     pub(crate) entries: Vec<BlockEntry>,
     pub(crate) buffer: Buffer,
     pub(crate) is_partial: bool,
-    /// Whether the reader bypasses the page cache, so that read-ahead is useless.
-    pub(crate) is_direct: bool,
 }
 
 impl Block {

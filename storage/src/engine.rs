@@ -1,11 +1,11 @@
 //! [`Engine`], the [`LogStore`] on disk: one journal and one RocksDB for all groups of a node.
 //!
-//! An engine has six threads: the committer ([`crate::engine::committer`]), the indexer
+//! An engine has five threads: the committer ([`crate::engine::committer`]), the indexer
 //! ([`crate::engine::indexer`]), the housekeeper ([`crate::background::housekeeping`]), the
-//! reclaimer ([`crate::background::reclaim`]), the deleter ([`crate::background::deleter`]) and the
-//! read-ahead thread ([`crate::engine::read_ahead`]). The first five run step functions, which the
-//! simulation runs on one thread. Dropping the engine writes and syncs the queue, and then stops
-//! the threads. Under heavy load, the journal starts more threads for direct writes.
+//! reclaimer ([`crate::background::reclaim`]) and the deleter ([`crate::background::deleter`]). They
+//! run step functions, which the simulation runs on one thread. Dropping the engine writes and
+//! syncs the queue, and then stops the threads. Under heavy load, the journal starts more threads
+//! for direct writes.
 
 mod backlog;
 mod batch;
@@ -17,7 +17,6 @@ pub(crate) mod group_log;
 pub(crate) mod indexer;
 mod log;
 mod preread;
-pub(crate) mod read_ahead;
 mod record_size;
 pub(crate) mod recovery;
 #[cfg(test)]
@@ -45,7 +44,6 @@ use crate::background::{deleter, housekeeping};
 use crate::engine::backlog::Backlog;
 use crate::engine::committer::Committer;
 use crate::engine::indexer::Indexer;
-use crate::engine::read_ahead::ReadAhead;
 use crate::engine::recovery::Refusal;
 use crate::engine::shared::Shared;
 use crate::engine::writer::Writer;
@@ -121,7 +119,6 @@ struct Threads {
     housekeeper: JoinHandle<()>,
     reclaimer: JoinHandle<()>,
     deleter: JoinHandle<()>,
-    read_ahead: JoinHandle<()>,
 }
 
 /// A recovered store whose background jobs have not started yet.
@@ -228,7 +225,6 @@ impl Parts {
             writer: Writer::new(options.queue_bytes_max),
             backlog: Backlog::new(options.queue_bytes_max),
             housekeeper,
-            read_ahead: ReadAhead::default(),
         });
         shared.restore_ballast();
         let reserved = shared.startup_reserve.restore_part();
@@ -258,10 +254,6 @@ impl Parts {
             housekeeper: spawn("store-housekeep", Box::new(housekeeping::run))?,
             reclaimer: spawn("store-reclaim", Box::new(|shared| reclaimer.run(shared)))?,
             deleter: spawn("store-delete", Box::new(deleter::run))?,
-            read_ahead: spawn(
-                "store-readahead",
-                Box::new(|shared| read_ahead::run(&shared.read_ahead, &shared.index)),
-            )?,
         })
     }
 }
@@ -335,8 +327,6 @@ impl Threads {
                 tracing::error!("a storage thread panicked");
             }
         };
-        shared.read_ahead.close();
-        join(self.read_ahead);
         // The housekeeper may be writing to the journal.
         shared.housekeeper.close();
         join(self.housekeeper);

@@ -62,7 +62,6 @@ impl Block {
             entries: entries.collect(),
             buffer: Buffer::Heap(buffer),
             is_partial: false,
-            is_direct: false,
         }
     }
 }
@@ -219,7 +218,7 @@ pub trait Log: Send + Sync + 'static {
     }
 
     /// As [`Log::read_aligned`], into one buffer. `bytes_max` is approximate. The store keeps no
-    /// copy and does not read ahead, so this suits only large reads that are used entirely.
+    /// copy, so this suits only large reads that are used entirely.
     fn read_block(&self, from: u64, to: u64, bytes_max: usize) -> Result<Block, StorageError> {
         Ok(Block::copy_of(&self.read_aligned(from, to, bytes_max)?))
     }

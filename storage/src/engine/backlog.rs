@@ -87,14 +87,12 @@ impl Backlog {
 
     /// Waits until records are due, or until `deadline` if there are none. May return earlier.
     /// Returns `false` if the backlog is empty and closed.
-    pub(super) fn wait(&self, deadline: Option<Instant>) -> bool {
+    pub(super) fn wait(&self, deadline: Instant) -> bool {
         let mut state = self.state.lock().unpoisoned();
         if state.records.is_empty() && !state.closing {
             state.is_idle = true;
-            state = match deadline.map(|at| at.saturating_duration_since(Instant::now())) {
-                Some(timeout) => self.changed.wait_timeout(state, timeout).unpoisoned().0,
-                None => self.changed.wait(state).unpoisoned(),
-            };
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            state = self.changed.wait_timeout(state, timeout).unpoisoned().0;
             state.is_idle = false;
         }
         let can_wait = |it: &mut State| !it.records.is_empty() && !it.is_urgent && !it.closing;

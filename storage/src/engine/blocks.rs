@@ -37,11 +37,6 @@ impl Shared {
             [first, next - 1].map(|index| inner.state.term_at(index)) == [Some(run[0].term); 2]
         });
         let is_valid = has_terms && inner.truncations == truncations && next > range.start;
-        drop(inner);
-        if is_valid && !block.is_direct && self.index.segments.has_device_reads() {
-            let bytes = block.entries.iter().map(|it| it.payload.len()).sum();
-            self.read_ahead.request(group.id, next..on_disk.end, bytes);
-        }
         is_valid.then_some(block)
     }
 }

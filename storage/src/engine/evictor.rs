@@ -60,14 +60,9 @@ impl Evictor {
         self.evict_to(self.bytes_max);
     }
 
-    /// Whether the cache is larger than that of an idle store.
-    pub(crate) fn can_shrink(&self) -> bool {
-        self.bytes > self.bytes_max / IDLE_FRACTION
-    }
-
     /// Ends an [`IDLE_WINDOW`], and shrinks the cache if the store was idle.
     pub(crate) fn end_window(&mut self) {
-        if std::mem::take(&mut self.window_bytes) < IDLE_BYTES && self.can_shrink() {
+        if std::mem::take(&mut self.window_bytes) < IDLE_BYTES {
             self.evict_to(self.bytes_max / IDLE_FRACTION);
             self.appends.shrink_to(2 * self.appends.len());
         }
@@ -118,7 +113,6 @@ mod tests {
             (evictor.bytes, evictor.appends[0].submission),
             (IDLE_BYTES, 3)
         );
-        assert!(!evictor.can_shrink());
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The last stage of a commit: applies durable journal records to the index, in journal order,
 //! while the committer ([`crate::engine::committer`]) writes and syncs the next ones.
+//! The indexer also releases the cached entries and the buffers that an idle store does not need.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -33,9 +34,10 @@ impl Indexer {
         loop {
             if window_start.elapsed() >= IDLE_WINDOW {
                 self.evictor.end_window();
+                shared.index.segments.slabs.shrink();
                 window_start = Instant::now();
             }
-            let deadline = (self.evictor.can_shrink()).then(|| window_start + IDLE_WINDOW);
+            let deadline = window_start + IDLE_WINDOW;
             match self.step(shared) {
                 Ok(has_worked) if has_worked || shared.backlog.wait(deadline) => {}
                 Ok(_) => return,

@@ -17,7 +17,6 @@ use crate::background::failures::Failures;
 use crate::background::housekeeper::Housekeeper;
 use crate::engine::backlog::Backlog;
 use crate::engine::group_log::{GroupLog, Inner};
-use crate::engine::read_ahead::ReadAhead;
 use crate::engine::writer::Writer;
 use crate::error::{EntryError, StorageError};
 use crate::group_id::GroupId;
@@ -67,7 +66,6 @@ pub(crate) struct Shared {
     pub(crate) writer: Writer,
     pub(crate) backlog: Backlog,
     pub(crate) housekeeper: Housekeeper,
-    pub(crate) read_ahead: ReadAhead,
 }
 
 impl Shared {
@@ -451,10 +449,6 @@ impl Shared {
             }
             read?;
             if out.is_full {
-                if self.index.segments.has_device_reads() {
-                    self.read_ahead
-                        .request(group.id, reached..disk_end, bytes_max);
-                }
                 return Ok(out.entries);
             }
             if reached == next {

@@ -55,7 +55,6 @@ impl Reader<'_> {
             entries,
             buffer: read.buffer,
             is_partial: plan.is_partial,
-            is_direct: read.is_direct,
         })
     }
 

@@ -102,8 +102,8 @@ pub(crate) struct Failure {
 
 /// Consecutive pieces of a log.
 #[derive(Default)]
-pub(crate) struct Listing {
-    pub(crate) pieces: Vec<Piece>,
+struct Listing {
+    pieces: Vec<Piece>,
     /// The list ends before a piece that does not fit.
     is_full: bool,
     /// Why the record after the last piece cannot be read.
@@ -111,14 +111,13 @@ pub(crate) struct Listing {
 }
 
 impl Reader<'_> {
-    /// Lists up to `count_max` pieces that hold the entries of `range`. Stops at a missing index,
-    /// or when the pieces would fill `out`.
-    pub(crate) fn list(
+    /// Lists the pieces that hold the entries of `range`. Stops at a missing index, or when the
+    /// pieces would fill `out`.
+    fn list(
         &self,
         group: GroupId,
         range: Range<u64>,
         out: &Collected,
-        count_max: usize,
     ) -> Result<Listing, StorageError> {
         let mut listing = Listing::default();
         let (mut next, mut bytes) = (range.start, out.bytes);
@@ -145,7 +144,7 @@ impl Reader<'_> {
             }
             next = piece.last() + 1;
             listing.pieces.push(piece);
-            if next >= range.end || bytes > out.bytes_max || listing.pieces.len() >= count_max {
+            if next >= range.end || bytes > out.bytes_max {
                 break;
             }
             iterator.next();
@@ -164,7 +163,7 @@ impl Reader<'_> {
         out: &mut Collected,
     ) -> Result<(), StorageError> {
         let (index, reason) = loop {
-            let listing = self.list(group, range.clone(), out, usize::MAX)?;
+            let listing = self.list(group, range.clone(), out)?;
             let Err(failure) = self.read_pieces(&listing.pieces, range.clone(), out) else {
                 out.is_full |= listing.is_full;
                 let next = (listing.pieces.last()).map_or(range.start, |piece| piece.last() + 1);

@@ -12,14 +12,11 @@ use std::time::{Duration, Instant};
 use drave_primitives::Unpoisoned;
 
 use super::read_depth::ReadDepth;
-use crate::limits::{
-    DISK_DEPTH_BYTES_INITIAL, DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX,
-};
+use super::read_speed::ReadSpeed;
+use crate::limits::{DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX};
 
 /// Writes count as active if the last one was at most this long ago.
 const WRITES_PRESENT: Duration = Duration::from_millis(200);
-/// Device reads count as active if the last one was at most this long ago.
-const READS_PRESENT: Duration = Duration::from_secs(1);
 /// An average record size above this shows that writes are queuing up behind the device.
 const WRITE_BOUND_RECORD_BYTES: usize = 256 << 10;
 /// Reads resume after this time, however slow the disk is.
@@ -40,8 +37,9 @@ struct State {
     bytes: usize,
     /// The number of permits granted since startup.
     turns: u64,
-    /// When the last permit was released.
-    read: Option<Instant>,
+    /// The start of the reading time that `speed` has not counted yet.
+    busy_since: Option<Instant>,
+    speed: ReadSpeed,
     depth: ReadDepth,
     /// Moving average of the size of a journal record.
     record_bytes: usize,
@@ -78,15 +76,9 @@ pub(super) struct Turn<'a> {
 }
 
 impl DiskReads {
-    /// Whether a load has read from the device recently.
-    pub(super) fn has_reads(&self) -> bool {
-        (self.state.lock().unpoisoned().read).is_some_and(|read| read.elapsed() < READS_PRESENT)
-    }
-
-    /// Whether the device reads at least 250 MB/s, and large reads do not delay syncs.
+    /// See [`ReadSpeed::is_fast`].
     pub(super) fn is_device_fast(&self) -> bool {
-        let state = self.state.lock().unpoisoned();
-        state.depth.bytes(state.has_writes(Instant::now())) >= DISK_DEPTH_BYTES_INITIAL
+        self.state.lock().unpoisoned().speed.is_fast()
     }
 
     /// Waits for a permit to read from the device. The permit may cover fewer bytes than `wanted`.
@@ -105,10 +97,12 @@ impl DiskReads {
         std::thread::sleep(pause.unwrap_or_default());
         let mut state = self.state.lock().unpoisoned();
         (state.bytes, state.turns) = (state.bytes + bytes, state.turns + 1);
+        let began = Instant::now();
+        state.busy_since.get_or_insert(began);
         Turn {
             reads: self,
             bytes,
-            began: Instant::now(),
+            began,
         }
     }
 
@@ -147,6 +141,14 @@ impl DiskReads {
         self.state.lock().unpoisoned().turns
     }
 
+    /// Simulates a read of `bytes` that keeps the device busy for `took`.
+    #[cfg(test)]
+    pub(super) fn simulate_read(&self, bytes: usize, took: Duration) {
+        let mut turn = self.take(bytes);
+        turn.began -= took;
+        self.state.lock().unpoisoned().busy_since = Some(turn.began);
+    }
+
     /// Bytes written since startup.
     pub(super) fn written_bytes(&self) -> u64 {
         self.state.lock().unpoisoned().written_bytes
@@ -181,9 +183,11 @@ impl Drop for Turn<'_> {
         let now = Instant::now();
         let mut state = self.reads.state.lock().unpoisoned();
         let in_flight = state.bytes;
-        state.read = Some(now);
         state.depth.read(in_flight, now - self.began);
         state.bytes -= self.bytes;
+        let busy_since = state.busy_since.unwrap_or(now);
+        state.speed.read(self.bytes, now - busy_since);
+        state.busy_since = (state.bytes > 0).then_some(now);
         if state.has_writes(now) {
             let free = self.bytes.min(state.free_bytes);
             state.free_bytes -= free;

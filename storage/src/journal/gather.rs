@@ -50,8 +50,6 @@ pub(crate) struct Gathered {
     pub(crate) starts: Vec<usize>,
     /// The position of the reserved bytes.
     pub(crate) reserved: usize,
-    /// Whether direct I/O was chosen for the large ranges that were not cached.
-    pub(crate) is_direct: bool,
 }
 
 impl Gather {
@@ -139,7 +137,6 @@ impl Segments {
             buffer,
             starts: places.map(|(range, at)| starts[*range] + at).collect(),
             reserved: free,
-            is_direct,
         })
     }
 

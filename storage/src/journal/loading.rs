@@ -35,16 +35,6 @@ impl Segments {
             loader.load(range);
         }
     }
-
-    /// Whether a load has read from the device recently. Otherwise read-ahead is useless.
-    pub(crate) fn has_device_reads(&self) -> bool {
-        self.reads.has_reads()
-    }
-
-    /// Frees the unused memory of block reads.
-    pub(crate) fn shrink_slabs(&self) {
-        self.slabs.shrink();
-    }
 }
 
 /// Loads the ranges of one read. The requests of one read permit are in flight together. Dropping

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use super::loading::Loader;
 use super::simulated_device::{DeviceReads, SimulatedDevice};
@@ -140,11 +141,27 @@ fn repeated_reads_of_a_range_switch_from_direct_io_to_the_page_cache() {
 }
 
 #[test]
+fn a_lone_replay_uses_direct_reads_beside_writes_and_after_a_delayed_read() {
+    for is_written in [false, true] {
+        let cold = Cold::with_direct_reads();
+        for place in cold.log(0, 1, 512 * KIB) {
+            if is_written {
+                cold.segments.reads.written(100);
+            } else {
+                (cold.segments.reads).simulate_read(256 << 10, Duration::from_millis(10));
+            }
+            cold.read(&[place]);
+        }
+        assert_eq!(cold.reads().direct_bytes, FILE_BYTES as usize);
+    }
+}
+
+#[test]
 fn a_slow_device_is_read_through_the_page_cache() {
     let cold = Cold::with_direct_reads();
-    let turn = cold.segments.reads.take(1);
-    std::thread::sleep(std::time::Duration::from_millis(10));
-    drop(turn);
+    for _ in 0..200 {
+        (cold.segments.reads).simulate_read(256 << 10, Duration::from_millis(2));
+    }
     cold.read(&[cold.place(0, 512 * KIB)]);
     assert_eq!(cold.reads().direct_bytes, 0);
 }
@@ -164,11 +181,7 @@ fn a_read_of_a_range_that_is_being_loaded_waits_and_bypasses_the_read_throttle()
         while cold.reads().requests == 0 {
             std::thread::yield_now();
         }
-        assert!(
-            ended
-                .recv_timeout(std::time::Duration::from_millis(50))
-                .is_err()
-        );
+        assert!(ended.recv_timeout(Duration::from_millis(50)).is_err());
         cold.segments.payload(range).unwrap();
         drop(claim);
         ended.recv().unwrap();

@@ -55,6 +55,7 @@ mod occupancy;
 mod pack_writer;
 mod payloads;
 mod read_depth;
+mod read_speed;
 mod record;
 mod replay;
 mod segment;

@@ -47,7 +47,7 @@ pub(crate) struct Segments {
     pub(super) claims: Claims,
     pub(super) windows: Windows,
     pub(super) sharing: Sharing,
-    pub(super) slabs: Slabs,
+    pub(crate) slabs: Slabs,
 }
 
 #[derive(Default)]

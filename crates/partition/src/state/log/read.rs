@@ -24,7 +24,7 @@ impl<R: RaftLog> PartitionLog<R> {
     }
 
     /// Like [`PartitionLog::read`], but for a reader that continues after the returned records. A
-    /// large read is cheaper this way, but the store neither caches it nor reads ahead.
+    /// large read is cheaper this way, but the store may not cache it.
     pub fn read_once(&self, range: ReadRange) -> Result<Records, ReadError> {
         if range.is_large() {
             self.read_in_place(range)
