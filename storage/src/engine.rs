@@ -214,6 +214,7 @@ impl Parts {
             packed_bytes: AtomicU64::new(0),
             lagging_read_bytes: AtomicU64::new(0),
             is_packing_paused: AtomicBool::new(false),
+            is_packer_awaited: AtomicBool::new(false),
             failures: Failures::default(),
             corrupt: Mutex::default(),
             sizes,

@@ -75,6 +75,9 @@ pub(crate) const FORGET_OPEN_PACKS: PlantedBug = PlantedBug::named("forget-open-
 /// A regular pass skips a log whose end an early pass has reached.
 pub(crate) const EARLY_PASS_FINISHES_LOG: PlantedBug = PlantedBug::named("early-pass-finishes-log");
 
+/// The packer does not verify the payloads that it takes from the tail cache.
+pub(crate) const PACK_UNVERIFIED_CACHE: PlantedBug = PlantedBug::named("pack-unverified-cache");
+
 /// A block includes a pack whose checksum is wrong.
 pub(crate) const SKIP_BLOCK_CHECKSUM: PlantedBug = PlantedBug::named("skip-block-checksum");
 

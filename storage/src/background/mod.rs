@@ -8,6 +8,7 @@ pub(crate) mod housekeeper;
 pub(crate) mod housekeeping;
 pub(crate) mod idle;
 mod pack_batch;
+mod pack_cached;
 mod pack_schedule;
 mod pack_segment;
 pub(crate) mod packer;

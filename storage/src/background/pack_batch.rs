@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 
+use crate::background::pack_cached::split_cached;
 use crate::background::rewrite::Rewrite;
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
@@ -167,9 +168,13 @@ impl Batch {
         let (reader, group) = (Reader::new(&shared.index), self.rewrite.group.id);
         let first = pieces[0].first().max(self.rewrite.state.first_index());
         let (mut out, mut corrupt) = (Collected::new(usize::MAX), None);
-        if let Err(failure) = reader.read_pieces(pieces, first..u64::MAX, &mut out) {
-            shared.report_corrupt(reader.entry_error(group, failure.index, failure.reason));
-            (corrupt, pieces) = (Some(&pieces[failure.at]), &pieces[..failure.at]);
+        let (on_disk, cached) = split_cached(&self.rewrite.group, pieces, first);
+        match reader.read_pieces(on_disk, first..u64::MAX, &mut out) {
+            Ok(()) => out.entries.extend(cached),
+            Err(failure) => {
+                shared.report_corrupt(reader.entry_error(group, failure.index, failure.reason));
+                (corrupt, pieces) = (Some(&pieces[failure.at]), &pieces[..failure.at]);
+            }
         }
         let [_, .., last] = pieces else {
             return corrupt;

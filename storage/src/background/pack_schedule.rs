@@ -1,5 +1,6 @@
 //! Decides when the packer begins a pass, and how much of the housekeeping thread's time it gets.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::background::packer::Packer;
@@ -59,7 +60,7 @@ impl Packing {
 
     /// Runs the packer for one slice. Returns the pause after which it continues, if it has work.
     pub(super) fn run(&mut self, shared: &Shared) -> Option<Duration> {
-        let is_write_bound = shared.index.segments.is_write_bound();
+        let is_write_bound = yields_to_producers(shared);
         let is_urgent = !is_write_bound && self.behind_at.is_some_and(|at| at <= Instant::now());
         let slice = if is_write_bound {
             SLICE_WRITE_BOUND
@@ -96,6 +97,12 @@ impl Packing {
         let has_work = has_work.unwrap_or(self.packer.is_in_pass());
         has_work.then_some(if is_urgent { SLICE } else { PAUSE })
     }
+}
+
+/// Whether the packer leaves the disk to producers. It does not while the tail cache holds entries
+/// for it: they are a small part of the writes, and would have to be read from disk later.
+fn yields_to_producers(shared: &Shared) -> bool {
+    shared.index.segments.is_write_bound() && !shared.is_packer_awaited.load(Ordering::Relaxed)
 }
 
 /// Whether the journal's dead bytes exceed the free disk space. Packing adds dead bytes, and

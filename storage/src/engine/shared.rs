@@ -53,6 +53,8 @@ pub(crate) struct Shared {
     pub(crate) lagging_read_bytes: AtomicU64,
     /// Whether the packer lacks disk space, so that garbage collection must not wait for it.
     pub(crate) is_packing_paused: AtomicBool,
+    /// See [`crate::engine::evictor::Evictor::awaits_packer`].
+    pub(crate) is_packer_awaited: AtomicBool,
     pub(crate) failures: Failures,
     /// Corrupt entries that a background job has found, until the owner takes them.
     pub(crate) corrupt: Mutex<Vec<StorageError>>,

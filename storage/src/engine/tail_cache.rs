@@ -8,6 +8,8 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
+
 use crate::log::Entry;
 
 /// Submission number of entries that were read from disk; the numbers of writes start at 1.
@@ -146,6 +148,33 @@ impl Tail {
         self.slots = VecDeque::new();
     }
 
+    /// The newest entry that an eviction of `submission` would remove.
+    pub(crate) fn last_of(&self, submission: u64) -> Option<&Entry> {
+        let count = (self.slots).partition_point(|slot| slot.submission <= submission);
+        Some(&self.slots[count.checked_sub(1)?].entry)
+    }
+
+    /// Gives each payload of `submission` with at most `bytes_max` an allocation of its own.
+    pub(crate) fn copy(&mut self, submission: u64, bytes_max: usize) {
+        let from = (self.slots).partition_point(|slot| slot.submission < submission);
+        let slots = self.slots.range_mut(from..);
+        for slot in slots.take_while(|slot| slot.submission == submission) {
+            if slot.entry.payload.len() <= bytes_max {
+                slot.entry.payload = Bytes::copy_from_slice(&slot.entry.payload);
+            }
+        }
+    }
+
+    /// Inverts the first payload byte of an entry, if it is cached.
+    #[cfg(test)]
+    pub(crate) fn flip(&mut self, index: u64) {
+        if let Some(slot) = self.slots.iter_mut().find(|it| it.entry.index == index) {
+            let mut payload = slot.entry.payload.to_vec();
+            payload[0] ^= 0xff;
+            slot.entry.payload = payload.into();
+        }
+    }
+
     /// Moves the entries of `submission` and of earlier submissions to `out`. The caller drops them
     /// after it has released the group.
     pub(crate) fn evict(&mut self, submission: u64, out: &mut Vec<Entry>) {
@@ -171,8 +200,6 @@ impl Tail {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     fn entry(index: u64, len: usize) -> Entry {

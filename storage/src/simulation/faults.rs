@@ -159,6 +159,20 @@ impl World {
         Ok(())
     }
 
+    /// Packs a group while one of its payloads is corrupt in the tail cache, but intact on disk.
+    pub(super) fn pack_from_a_corrupt_cache(&mut self, group: GroupId) -> Result<(), Violation> {
+        self.append(group)?;
+        let (process, next) = (self.process(), self.oracle.log(group).state().next_index());
+        let (log, index) = (
+            process.shared.group(group)?,
+            next.saturating_sub(1 + self.random.below(4)),
+        );
+        log.lock().tail.flip(index);
+        process.pack()?;
+        log.lock().tail.flip(index);
+        Ok(())
+    }
+
     /// Drops a group while a pack segment is open, and packs its new entries.
     pub(super) fn recreate_during_packing(&mut self, group: GroupId) -> Result<(), Violation> {
         self.process().pack()?;
@@ -201,7 +215,8 @@ impl World {
 
     /// Repairs every group. No corruption is tolerated afterwards.
     pub(super) fn repair_all(&mut self) -> Result<(), Violation> {
-        self.process().drain()?;
+        // A repair skips cached entries, because readers do not see their corruption.
+        self.process().evict_all()?;
         GROUPS
             .into_iter()
             .try_for_each(|group| self.repair(group))?;

@@ -4,7 +4,7 @@
 //! One thread interleaves writes, the steps of every background job, crashes, failed syncs, bit
 //! flips and a full disk. The journal is on a simulated device. RocksDB is real, but flushes and
 //! compacts only in a scheduled step. Sizes are scaled to a 2 MiB disk, so a few hundred steps
-//! cross every size threshold. The tail cache evicts every entry as soon as it is written.
+//! cross every size threshold. Most seeds have no tail cache, so that reads reach the device.
 //!
 //! `DRAVE_SEEDS=FIRST..END` selects the seeds.
 
@@ -15,6 +15,7 @@ mod commit_cases;
 mod faults;
 mod housekeeping_cases;
 mod oracle;
+mod pack_cache_cases;
 mod pack_cases;
 mod process;
 mod scale;
@@ -102,6 +103,7 @@ planted! {
     finds_a_repair_that_drops_a_pack: REPAIR_DROPS_PACK,
     finds_an_unverified_block: SKIP_BLOCK_CHECKSUM,
     finds_entries_that_an_early_pass_leaves_unpacked: EARLY_PASS_FINISHES_LOG,
+    finds_a_pack_of_an_unverified_cached_payload: PACK_UNVERIFIED_CACHE,
     finds_an_unsynced_pack: SKIP_PACK_SYNC,
     finds_a_rewrite_of_outdated_entries: IGNORE_REWRITES,
     finds_a_truncation_that_overlooks_a_queued_pack: TRUNCATE_BEFORE_PACK,

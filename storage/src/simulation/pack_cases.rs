@@ -49,7 +49,7 @@ fn pieces(world: &World) -> Vec<Piece> {
     pieces
 }
 
-fn ranges(world: &World) -> Vec<(u64, u64)> {
+pub(super) fn ranges(world: &World) -> Vec<(u64, u64)> {
     let pieces = pieces(world).into_iter();
     pieces.map(|piece| (piece.first(), piece.last())).collect()
 }
@@ -63,7 +63,7 @@ fn packs(world: &World) -> Vec<Pack> {
 }
 
 /// Checks all groups before and after garbage collection and a power cut.
-fn check_thoroughly(mut world: World) {
+pub(super) fn check_thoroughly(mut world: World) {
     world.check_all().unwrap();
     world.process().drain().unwrap();
     world.crash(true);

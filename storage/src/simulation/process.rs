@@ -69,9 +69,10 @@ impl Process {
         path: &Path,
         device: &SimulatedDevice,
         sizes: Sizes,
+        tail_cache_bytes: usize,
     ) -> Result<Arc<Process>, StorageError> {
         let options = EngineOptions {
-            tail_cache_bytes: 0,
+            tail_cache_bytes,
             queue_bytes_max: 48 << 10,
             block_cache_bytes: 1 << 20,
             open_files_max: Some(2_000),
@@ -218,6 +219,14 @@ impl Process {
     /// Commits and indexes all queued writes.
     pub(super) fn drain(&self) -> Result<(), StorageError> {
         while self.step(Job::Commit)? || self.step(Job::Index)? {}
+        Ok(())
+    }
+
+    /// Writes the queue, and empties the tail cache.
+    pub(super) fn evict_all(&self) -> Result<(), StorageError> {
+        self.drain()?;
+        let groups = self.shared.groups.read().unpoisoned();
+        groups.values().for_each(|group| group.lock().tail.clear());
         Ok(())
     }
 

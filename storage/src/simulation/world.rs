@@ -31,12 +31,21 @@ pub(super) struct World {
     pub(super) packs: bool,
     workload: Workload,
     pub(super) sizes: Sizes,
+    pub(super) tail_cache_bytes: usize,
     directory: TempDir,
 }
 
 impl World {
-    /// Starts an engine on an empty disk.
+    /// Starts an engine without a tail cache on an empty disk.
     pub(super) fn new(seed: u64, capacity: u64) -> Result<World, Violation> {
+        World::with_cache(seed, capacity, 0)
+    }
+
+    pub(super) fn with_cache(
+        seed: u64,
+        capacity: u64,
+        tail_cache_bytes: usize,
+    ) -> Result<World, Violation> {
         let mut random = Random(seed);
         let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
         let mut world = World {
@@ -51,6 +60,7 @@ impl World {
                 step_keys: [2_048, 16, 3][(seed % 3) as usize],
                 ..Sizes::of(DISK_BYTES, usize::MAX)
             },
+            tail_cache_bytes,
             directory: directory.unwrap(),
         };
         world.start()?;
@@ -65,7 +75,12 @@ impl World {
             1 | 2 => (false, DISK_BYTES, DISK_BYTES * 7 / 10),
             _ => (false, 64 * DISK_BYTES, 0),
         };
-        let mut world = World::new(seed, capacity)?;
+        let tail_cache_bytes = match seed % 11 {
+            1 | 4 => 24 << 10,
+            3 | 8 => 128 << 10,
+            _ => 0,
+        };
+        let mut world = World::with_cache(seed, capacity, tail_cache_bytes)?;
         world.device.state().foreign_bytes = foreign_bytes;
         world.device.state().punches_holes = !world.random.one_in(4);
         world.device.state().refuses_direct_io = seed % 7 == 6;
@@ -94,7 +109,12 @@ impl World {
     }
 
     pub(super) fn open(&self) -> Result<Arc<Process>, crate::StorageError> {
-        Process::start(self.directory.path(), &self.device, self.sizes)
+        Process::start(
+            self.directory.path(),
+            &self.device,
+            self.sizes,
+            self.tail_cache_bytes,
+        )
     }
 
     pub(super) fn start(&mut self) -> Result<(), Violation> {
@@ -142,6 +162,7 @@ impl World {
             207 => self.pack_after_an_early_pass()?,
             208 => self.recreate_during_packing(group)?,
             209..230 => drop(self.process().step(Job::Pack)?),
+            230..233 if self.tail_cache_bytes > 0 => self.pack_from_a_corrupt_cache(group)?,
             230..238 => self.process().pack()?,
             238..246 => self.write_during_packing(group)?,
             246..249 => self.flip_pack(group)?,
