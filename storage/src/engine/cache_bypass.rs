@@ -1,7 +1,7 @@
 //! [`CacheBypass`]: decides whether large records are written past the page cache.
 //!
 //! The page cache serves readers that lag behind the tail cache, and filling it costs little at a
-//! moderate rate. At a high rate, that copy is most of the committer's work. The journal then uses
+//! low rate. At a higher rate, that copy is most of the committer's work. The journal then uses
 //! direct I/O, unless readers need the page cache.
 
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use crate::limits::LAGGING_READ_BYTES_MIN;
 
 const WINDOW: Duration = Duration::from_secs(1);
 /// Maximum time per [`WINDOW`] for copying records to the page cache before it is bypassed.
-const COPY_TIME_MAX: Duration = Duration::from_millis(50);
+const COPY_TIME_MAX: Duration = Duration::from_millis(10);
 /// The page cache is filled for this long after a reader has lagged.
 const READER_LIFETIME: Duration = Duration::from_secs(10);
 /// After this time, one record goes through the page cache to measure its cost again.
@@ -110,11 +110,11 @@ mod tests {
     #[test]
     fn only_a_high_write_rate_bypasses_the_page_cache() {
         let mut load = Load::new();
-        assert_eq!(load.run(30, 40, 0), 30 * 40);
-        assert!(load.run(2, 500, 0) <= 2 * 51);
-        assert_eq!(load.run(30, 500, 0), 3, "one sample every 10 s");
-        load.run(3, 40, 0);
-        assert_eq!(load.run(30, 40, 0), 30 * 40);
+        assert_eq!(load.run(30, 8, 0), 30 * 8);
+        assert!(load.run(2, 20, 0) <= 2 * 11);
+        assert_eq!(load.run(30, 20, 0), 3, "one sample every 10 s");
+        load.run(3, 8, 0);
+        assert_eq!(load.run(30, 8, 0), 30 * 8);
     }
 
     #[test]
