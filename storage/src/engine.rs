@@ -49,6 +49,7 @@ use crate::engine::shared::Shared;
 use crate::engine::writer::Writer;
 use crate::error::StorageError;
 use crate::files;
+use crate::frame_buffers::FRAME_BUFFERS;
 use crate::group_id::GroupId;
 use crate::index::keys;
 use crate::index::log_ends;
@@ -58,6 +59,7 @@ pub use crate::index::options::EngineOptions;
 use crate::index::reader::{Reader, io_error};
 use crate::index::run_table;
 use crate::journal::{Ballast, Device, DirectWrites, FileSystem, Journal, Segments};
+use crate::limits::{FRAME_BUFFERS_BYTES_MAX, FRAME_BUFFERS_FRACTION};
 use crate::log::{Completion, SharedLog};
 use crate::scrub::cursor::{ScrubCursor, ScrubStep};
 use crate::space::ledger::Ledger;
@@ -261,7 +263,7 @@ impl Parts {
 
 impl Engine {
     /// Opens the store in `path`, and creates it if it does not exist.
-    pub fn open(path: &Path, options: EngineOptions) -> Result<Arc<Engine>, StorageError> {
+    pub fn open(path: &Path, mut options: EngineOptions) -> Result<Arc<Engine>, StorageError> {
         let io = |operation| move |source: io::Error| StorageError::Io { operation, source };
         fs::create_dir_all(path).map_err(io("creating the store's directory"))?;
         let device = Arc::new(FileSystem(path.to_owned()));
@@ -271,6 +273,10 @@ impl Engine {
         };
         let mut sizes = Sizes::of(disk_bytes, options.write_buffer_bytes);
         sizes.segment_bytes = options.segment_bytes.unwrap_or(sizes.segment_bytes);
+        let frame_bytes =
+            FRAME_BUFFERS_BYTES_MAX.min(options.tail_cache_bytes / FRAME_BUFFERS_FRACTION);
+        FRAME_BUFFERS.set_limit(frame_bytes);
+        options.tail_cache_bytes -= frame_bytes;
         let parts = Parts::open(path, device, sizes, &options)?;
         let shared = parts.shared.clone();
         let threads =

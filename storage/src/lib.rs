@@ -18,6 +18,7 @@ mod block;
 mod error;
 mod fatal;
 mod files;
+mod frame_buffers;
 #[cfg(test)]
 mod fuzz_tests;
 mod group_id;
@@ -40,6 +41,7 @@ pub use drave_primitives::{Unpoisoned, abort};
 pub use durations::{DurationCounts, DurationHistogram};
 pub use engine::{Engine, EngineOptions};
 pub use error::StorageError;
+pub use frame_buffers::{FRAME_BUFFERS, FrameBuffer, FrameBuffers};
 pub use group_id::GroupId;
 pub use log::{
     Checkpoint, Completion, Entry, GroupState, Log, RunRecord, SharedLog, TermStart, WouldBlock,

@@ -14,6 +14,12 @@ pub(crate) const TAIL_CACHE_BYTES_DEFAULT: usize = 128 * MIB;
 pub(crate) const HELD_COPIED_BYTES_MAX: usize = 16 * KIB;
 /// One eviction holds at most this many more bytes, so that it delays the indexer only briefly.
 pub(crate) const HELD_STEP_BYTES_MAX: usize = 32 * MIB;
+/// Unused frame buffers get 1/N of the tail cache's size.
+pub(crate) const FRAME_BUFFERS_FRACTION: usize = 8;
+/// Maximum total size of the unused frame buffers.
+pub(crate) const FRAME_BUFFERS_BYTES_MAX: usize = 32 * MIB;
+/// The buffer of a smaller frame is not reused.
+pub(crate) const FRAME_REUSED_BYTES_MIN: usize = 256 * KIB;
 /// Default size of the writer's queue, including written but unsynced bytes.
 pub(crate) const QUEUE_BYTES_MAX_DEFAULT: usize = 256 * MIB;
 /// Default size of one memtable, which holds small payloads and the locations of larger payloads.

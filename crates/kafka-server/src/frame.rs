@@ -3,7 +3,7 @@
 //! Invariants:
 //!
 //! - The length is validated before it is used for an allocation.
-//! - A buffer grows only as bytes arrive.
+//! - A buffer grows only as bytes arrive, unless it is reused within the limit of [`FrameBuffers`].
 //! - Every byte of a frame is charged to the [`Budget`] from before it is read until the [`Frame`]
 //!   is dropped. The charge exceeds the received bytes by at most [`FRAME_CHARGE_BYTES_MAX`].
 //! - A client that sends more slowly than its [`Pace`] is disconnected.
@@ -20,6 +20,7 @@ use drave_base::limits::{
     FRAME_CHARGE_BYTES_MAX, FRAME_CHARGE_BYTES_MIN, FRAME_STEP_BYTES, LOGIN_REQUEST_BYTES_MAX,
     SCRATCH_BUSY_BYTES, SCRATCH_BYTES,
 };
+use drave_storage::{FRAME_BUFFERS, FrameBuffers};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -107,6 +108,7 @@ pub(crate) struct FrameReader<R> {
     /// Bytes read ahead: lengths and small requests, several with one system call.
     scratch: BytesMut,
     scratch_bytes: usize,
+    buffers: &'static FrameBuffers,
     budget: Budget,
     bytes_max: usize,
     pace: Pace,
@@ -125,6 +127,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             reader,
             scratch: BytesMut::new(),
             scratch_bytes: SCRATCH_BYTES,
+            buffers: &FRAME_BUFFERS,
             budget,
             bytes_max,
             pace,
@@ -227,10 +230,12 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         // The client's deadlines start when the budget admits the request.
         let mut progress = Progress::begin(self.pace, bytes);
         // The kernel allocates no memory for pages until they are written.
-        let mut frame = BytesMut::with_capacity(bytes.min(FRAME_STEP_BYTES));
-        frame.put((&mut self.scratch).take(charged));
-        while frame.len() < bytes {
-            if frame.len() == charged {
+        let mut frame = self.buffers.take(bytes, FRAME_STEP_BYTES);
+        frame
+            .space_until(charged)
+            .put((&mut self.scratch).take(charged));
+        while frame.received() < bytes {
+            if frame.received() == charged {
                 let step = charged.clamp(FRAME_CHARGE_BYTES_MIN, FRAME_CHARGE_BYTES_MAX);
                 let step = step.min(bytes - charged);
                 let paused = Instant::now();
@@ -238,16 +243,12 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 progress.postpone(paused.elapsed());
                 charged += step;
             }
-            if frame.len() == frame.capacity() {
-                frame.reserve(frame.len().min(bytes - frame.len()));
-            }
-            let remaining = charged - frame.len();
-            let mut buffer = (&mut frame).limit(remaining);
+            let mut buffer = frame.space_until(charged);
             let read = timeout_at(progress.deadline(), self.reader.read_buf(&mut buffer)).await;
             if read.map_err(|_| FrameError::Slow)?? == 0 {
                 return Err(FrameError::Truncated);
             }
-            progress.arrived(frame.len());
+            progress.arrived(frame.received());
         }
         Ok(Frame {
             bytes: frame.freeze(),
@@ -265,5 +266,31 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             self.scratch_bytes = SCRATCH_BUSY_BYTES;
         }
         Ok(read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn large_requests_reuse_one_buffer() -> Result<(), FrameError> {
+        static BUFFERS: FrameBuffers = FrameBuffers::new(16 << 20);
+        // The first buffer has to grow.
+        let requests = [(1, 3_000_000), (2, 2_999_999), (3, 2_900_000)]
+            .map(|(byte, length)| vec![byte; length]);
+        let framed = |it: &Vec<u8>| [&(it.len() as u32).to_be_bytes()[..], it].concat();
+        let stream = requests.each_ref().map(framed).concat();
+        let budget = Budget::new(4 << 20, usize::MAX);
+        let mut frames = FrameReader::new(&stream[..], budget, 4 << 20, Pace::default());
+        frames.buffers = &BUFFERS;
+        for request in requests {
+            let frame = frames.next(Duration::from_secs(60), || false).await?;
+            assert!(frame.bytes == request);
+            assert_eq!(BUFFERS.bytes(), 0);
+            drop(frame);
+            assert_eq!(BUFFERS.bytes(), 3_000_000);
+        }
+        Ok(())
     }
 }

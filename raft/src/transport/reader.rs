@@ -1,11 +1,12 @@
 //! Splits the byte stream of a connection into frames.
 //!
 //! The connection's reader task owns this state. Small frames are slices of a shared buffer, and a
-//! large frame gets a buffer of exactly its size. A small message that is retained therefore never
+//! large frame gets a buffer of about its size. A small message that is retained therefore never
 //! pins more than [`READ_BUFFER_BYTES`]. Whatever size a peer announces, at most
 //! [`FRAME_PREALLOCATED_BYTES_MAX`] is allocated before the bytes arrive.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use drave_storage::{FRAME_BUFFERS, FrameBuffers};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::frames::{Frame, LENGTH_BYTES, WireError, check_length};
@@ -17,6 +18,7 @@ use crate::limits::{
 pub(crate) struct FrameReader<R> {
     socket: R,
     shared: BytesMut,
+    buffers: &'static FrameBuffers,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
@@ -24,6 +26,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         FrameReader {
             socket,
             shared: BytesMut::new(),
+            buffers: &FRAME_BUFFERS,
         }
     }
 
@@ -62,23 +65,40 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         length: usize,
         on_bytes: &impl Fn(),
     ) -> Result<Bytes, WireError> {
-        let mut frame = BytesMut::with_capacity(
-            length.min(FRAME_PREALLOCATED_BYTES_MAX.max(self.shared.len())),
-        );
-        frame.extend_from_slice(&self.shared);
+        let mut frame = self.buffers.take(length, FRAME_PREALLOCATED_BYTES_MAX);
+        frame.space_until(length).put_slice(&self.shared);
         self.shared.clear();
-        while frame.len() < length {
-            if frame.len() == frame.capacity() {
-                let grown = (frame.len() * 2).min(length);
-                frame.reserve(grown - frame.len());
-            }
-            let free = (frame.capacity() - frame.len()).min(length - frame.len());
-            let read = self.socket.read_buf(&mut (&mut frame).limit(free)).await?;
+        while frame.received() < length {
+            let read = self.socket.read_buf(&mut frame.space_until(length)).await?;
             if read == 0 {
                 return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
             }
             on_bytes();
         }
         Ok(frame.freeze())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn large_frames_reuse_one_buffer() -> Result<(), WireError> {
+        static BUFFERS: FrameBuffers = FrameBuffers::new(16 << 20);
+        // The first buffer has to grow.
+        let frames = [(1, 1_500_000), (2, 1_499_999), (3, 1_400_000)]
+            .map(|(byte, length)| vec![byte; length]);
+        let stream = frames.concat();
+        let mut reader = FrameReader::new(&stream[..]);
+        reader.buffers = &BUFFERS;
+        for expected in frames {
+            let frame = reader.read_large(expected.len(), &|| ()).await?;
+            assert!(frame == expected);
+            assert_eq!(BUFFERS.bytes(), 0);
+            drop(frame);
+            assert_eq!(BUFFERS.bytes(), 1_500_000);
+        }
+        Ok(())
     }
 }

@@ -13,6 +13,7 @@ use crate::engine::shared::Shared;
 use crate::engine::writer::Item;
 use crate::error::StorageError;
 use crate::fatal::{AbortOnPanic, fatal};
+use crate::frame_buffers::FRAME_BUFFERS;
 use crate::index::reader::io_error;
 use crate::log::Write;
 use crate::planted_bugs::last_step;
@@ -36,6 +37,7 @@ impl Indexer {
             if window_start.elapsed() >= IDLE_WINDOW {
                 self.evictor.end_window();
                 shared.index.segments.slabs.shrink();
+                FRAME_BUFFERS.shrink();
                 window_start = Instant::now();
             }
             let deadline = window_start + IDLE_WINDOW;

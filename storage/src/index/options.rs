@@ -17,7 +17,7 @@ use crate::space::sizes::Sizes;
 /// Options of an engine. With the defaults, a broker's memory stays below 300 MB.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
-    /// Bytes of the tail caches of all groups.
+    /// Bytes of the tail caches of all groups, and of the unused [`crate::FRAME_BUFFERS`].
     pub tail_cache_bytes: usize,
     /// Bytes that may be queued before `submit` waits.
     pub queue_bytes_max: usize,
