@@ -2,8 +2,8 @@
 //!
 //! An engine has five threads: the committer ([`crate::engine::committer`]), the indexer
 //! ([`crate::engine::indexer`]), the housekeeper ([`crate::background::housekeeping`]), the
-//! reclaimer ([`crate::background::reclaim`]) and the deleter ([`crate::background::deleter`]). They
-//! run step functions, which the simulation runs on one thread. Dropping the engine writes and
+//! reclaimer ([`crate::background::reclaim`]) and the deleter ([`crate::background::deleter`]).
+//! They run step functions, which the simulation runs on one thread. Dropping the engine writes and
 //! syncs the queue, and then stops the threads. Under heavy load, the journal starts more threads
 //! for direct writes.
 

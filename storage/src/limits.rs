@@ -9,8 +9,8 @@ const MIB: usize = 1 << 20;
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 64;
 /// Default size of the tail cache, which holds written entries of all groups.
 pub(crate) const TAIL_CACHE_BYTES_DEFAULT: usize = 128 * MIB;
-/// An entry up to this size is copied out of its receive buffer when the tail cache holds it for the
-/// packer. A larger entry fills a good part of its buffer.
+/// An entry up to this size is copied out of its receive buffer when the tail cache holds it for
+/// the packer. A larger entry fills a good part of its buffer.
 pub(crate) const HELD_COPIED_BYTES_MAX: usize = 16 * KIB;
 /// One eviction holds at most this many more bytes, so that it delays the indexer only briefly.
 pub(crate) const HELD_STEP_BYTES_MAX: usize = 32 * MIB;
@@ -74,7 +74,7 @@ pub(crate) const INDEX_DELAY_BYTES_MAX: usize = 8 * MIB;
 pub(crate) const DIRECT_WRITE_BYTES_MAX: usize = MIB;
 /// The journal uses no direct writes while at least this many bytes per second miss the tail cache.
 pub(crate) const LAGGING_READ_BYTES_MIN: u64 = MIB as u64;
-/// Read-ahead of sequential reads from disk.
+/// Size of one sequential read from disk.
 pub(crate) const READ_AHEAD_BYTES: usize = MIB;
 /// Lower bound of the adaptive limit on the bytes that are being read from the device.
 pub(crate) const DISK_DEPTH_BYTES_MIN: usize = 256 * KIB;
