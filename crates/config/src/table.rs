@@ -276,7 +276,8 @@ settings! {
     /// Total size of the requests in progress, above which sockets are not read; default: 25% of
     /// memory.max.bytes.
     "request_bytes_in_flight_max" request_bytes_in_flight_max: Option<u64> = None;
-    /// Size of the cache of recent records; default: 1/16 of memory.max.bytes.
+    /// Size of the cache of recent records, of which up to 1/8 holds network buffers for reuse;
+    /// default: 1/16 of memory.max.bytes.
     "tail_cache_bytes" tail_cache_bytes: Option<u64> = None;
     /// Maximum number of incremental fetch sessions; default: one per MiB of memory.max.bytes, and
     /// at least 1,000.
