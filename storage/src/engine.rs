@@ -217,6 +217,7 @@ impl Parts {
             lagging_read_bytes: AtomicU64::new(0),
             is_packing_paused: AtomicBool::new(false),
             is_packer_awaited: AtomicBool::new(false),
+            packer_disk_reads: AtomicU64::new(0),
             failures: Failures::default(),
             corrupt: Mutex::default(),
             sizes,

@@ -9,9 +9,6 @@ const MIB: usize = 1 << 20;
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 64;
 /// Default size of the tail cache, which holds written entries of all groups.
 pub(crate) const TAIL_CACHE_BYTES_DEFAULT: usize = 128 * MIB;
-/// An entry up to this size is copied out of its receive buffer when the tail cache holds it for
-/// the packer. A larger entry fills a good part of its buffer.
-pub(crate) const HELD_COPIED_BYTES_MAX: usize = 16 * KIB;
 /// One eviction holds at most this many more bytes, so that it delays the indexer only briefly.
 pub(crate) const HELD_STEP_BYTES_MAX: usize = 32 * MIB;
 /// Unused frame buffers get 1/N of the tail cache's size.

@@ -1,6 +1,7 @@
 //! The packer's visit of one log: lists its pieces from the cursor on, and encodes the new packs.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -169,6 +170,7 @@ impl Batch {
         let first = pieces[0].first().max(self.rewrite.state.first_index());
         let (mut out, mut corrupt) = (Collected::new(usize::MAX), None);
         let (on_disk, cached) = split_cached(&self.rewrite.group, pieces, first);
+        (shared.packer_disk_reads).fetch_add(on_disk.len() as u64, Ordering::Relaxed);
         match reader.read_pieces(on_disk, first..u64::MAX, &mut out) {
             Ok(()) => out.entries.extend(cached),
             Err(failure) => {

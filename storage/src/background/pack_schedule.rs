@@ -60,13 +60,8 @@ impl Packing {
 
     /// Runs the packer for one slice. Returns the pause after which it continues, if it has work.
     pub(super) fn run(&mut self, shared: &Shared) -> Option<Duration> {
-        let is_write_bound = yields_to_producers(shared);
+        let is_write_bound = shared.index.segments.is_write_bound();
         let is_urgent = !is_write_bound && self.behind_at.is_some_and(|at| at <= Instant::now());
-        let slice = if is_write_bound {
-            SLICE_WRITE_BOUND
-        } else {
-            SLICE
-        };
         let is_paused = self.packer.is_in_pass() && has_too_much_garbage(shared);
         if is_paused && !self.is_paused {
             tracing::warn!(
@@ -80,7 +75,9 @@ impl Packing {
         } else {
             Pressure::None
         };
-        let has_work = repeat(slice, || {
+        let disk_reads = || shared.packer_disk_reads.load(Ordering::Relaxed);
+        let (began, disk_reads_before, mut has_yielded) = (Instant::now(), disk_reads(), false);
+        let has_work = repeat(SLICE, || {
             let pressure = shared.ledger.pressure().max(least);
             let mut progress = self.packer.step(shared, pressure, is_urgent)?;
             if self.packer.has_chunk() {
@@ -89,8 +86,15 @@ impl Packing {
             if let Progress::Waiting(ticket) = progress {
                 shared.writer.wait_written(ticket);
             }
-            Ok(progress != Progress::Idle)
+            let is_awaited = shared.is_packer_awaited.load(Ordering::Relaxed);
+            let slice = slice(
+                is_write_bound,
+                is_awaited && disk_reads() == disk_reads_before,
+            );
+            has_yielded = progress != Progress::Idle && began.elapsed() >= slice;
+            Ok(progress != Progress::Idle && !has_yielded)
         });
+        let has_work = has_work.map(|has_work| has_work || has_yielded);
         // A log that has failed waits for the next pass.
         let is_complete = |_: &bool| !self.packer.has_failed_logs();
         let has_work = shared.failures.check_part("packing", has_work, is_complete);
@@ -99,10 +103,14 @@ impl Packing {
     }
 }
 
-/// Whether the packer leaves the disk to producers. It does not while the tail cache holds entries
-/// for it: they are a small part of the writes, and would have to be read from disk later.
-fn yields_to_producers(shared: &Shared) -> bool {
-    shared.index.segments.is_write_bound() && !shared.is_packer_awaited.load(Ordering::Relaxed)
+/// The packer's time in one round. It leaves a write-bound disk to producers, except while it packs
+/// only entries that the tail cache holds for it. It would have to read those from disk later.
+fn slice(is_write_bound: bool, packs_held_entries: bool) -> Duration {
+    if is_write_bound && !packs_held_entries {
+        SLICE_WRITE_BOUND
+    } else {
+        SLICE
+    }
 }
 
 /// Whether the journal's dead bytes exceed the free disk space. Packing adds dead bytes, and

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::engine::group_log::GroupLog;
-use crate::limits::{HELD_COPIED_BYTES_MAX, HELD_STEP_BYTES_MAX};
+use crate::limits::HELD_STEP_BYTES_MAX;
 use crate::log::Entry;
 
 /// A store is idle if less than [`IDLE_BYTES`] is appended in this time.
@@ -44,6 +44,8 @@ pub(crate) struct Evictor {
     /// The appends that wait for the packer. They are older than `appends`.
     held: VecDeque<WrittenAppend>,
     held_bytes: usize,
+    /// The position in `held` that was last checked for packed entries.
+    checked: usize,
     /// The bytes of both queues.
     bytes: usize,
     bytes_max: usize,
@@ -58,6 +60,7 @@ impl Evictor {
             appends: VecDeque::new(),
             held: VecDeque::new(),
             held_bytes: 0,
+            checked: 0,
             bytes: 0,
             bytes_max,
             window_bytes: 0,
@@ -104,13 +107,17 @@ impl Evictor {
             let is_due = |oldest: &mut WrittenAppend| is_full || !oldest.awaits_packer(small_bytes);
             if let Some(append) = self.held.pop_front_if(is_due) {
                 self.held_bytes -= append.bytes;
+                self.checked = self.checked.saturating_sub(1);
                 self.remove(&append);
+                continue;
+            }
+            if self.release_packed(small_bytes) {
                 continue;
             }
             let append = (self.appends.pop_front()).expect("at most half of the bytes are held");
             if append.awaits_packer(small_bytes) {
                 // The other entries of a shared receive buffer may be evicted much earlier.
-                (append.group.lock().tail).copy(append.submission, HELD_COPIED_BYTES_MAX);
+                (append.group.lock().tail).copy(append.submission);
                 step_bytes += append.bytes;
                 self.held_bytes += append.bytes;
                 self.held.push_back(append);
@@ -118,6 +125,24 @@ impl Evictor {
                 self.remove(&append);
             }
         }
+    }
+
+    /// Checks the next held append, and evicts it if it no longer waits. The oldest one may wait for
+    /// a long time, and must not keep the others in the cache. Returns whether bytes were freed.
+    fn release_packed(&mut self, small_bytes: usize) -> bool {
+        self.checked = (self.checked + 1).checked_rem(self.held.len()).unwrap_or(0);
+        let is_packed = |it: &&mut WrittenAppend| it.bytes > 0 && !it.awaits_packer(small_bytes);
+        let Some(append) = self.held.get_mut(self.checked).filter(is_packed) else {
+            return false;
+        };
+        let released = WrittenAppend {
+            group: append.group.clone(),
+            bytes: std::mem::take(&mut append.bytes),
+            ..*append
+        };
+        self.held_bytes -= released.bytes;
+        self.remove(&released);
+        true
     }
 
     /// Also evicts the held entries of the same group, because a tail has no gaps. Their bytes are
@@ -231,6 +256,25 @@ mod tests {
         cache.append(1, 40..41, LARGE);
         assert_eq!(cache.first_indexes(), [None, Some(33)]);
         assert!(!cache.0.awaits_packer());
+    }
+
+    #[test]
+    fn packed_entries_leave_the_cache_although_an_older_entry_is_held() {
+        let mut cache = Cache::new();
+        cache.append(0, 0..1, SMALL);
+        cache.append(1, 0..5, SMALL);
+        let large = |cache: &mut Cache, submission| {
+            cache.0.written(GroupLog::for_tests(3), submission, LARGE);
+            cache.0.evict(LARGE);
+        };
+        (0..20).for_each(|submission| large(&mut cache, submission));
+        assert_eq!(cache.0.held_bytes, 6 * SMALL);
+        cache.1[1].lock().packer_index = 5;
+        (20..40).for_each(|submission| large(&mut cache, submission));
+        assert_eq!(
+            (cache.first_indexes(), cache.0.held_bytes),
+            ([Some(0), None], SMALL)
+        );
     }
 
     #[test]

@@ -49,6 +49,8 @@ pub(crate) struct Shared {
     pub(crate) moved_bytes: AtomicU64,
     /// Bytes that the packer has written.
     pub(crate) packed_bytes: AtomicU64,
+    /// Pieces that the packer has not found in the tail cache.
+    pub(crate) packer_disk_reads: AtomicU64,
     /// Bytes that the readers of the logs have not found in the tail cache.
     pub(crate) lagging_read_bytes: AtomicU64,
     /// Whether the packer lacks disk space, so that garbage collection must not wait for it.

@@ -4,7 +4,7 @@
 //! log is cached when its group is opened, because thousands of idle groups are opened at once.
 //!
 //! A cached entry keeps its original `Bytes`, which may pin a larger receive buffer. Only the
-//! entry's own weight counts against the limit.
+//! entry's own weight counts against the limit. An entry that is held for the packer is copied.
 
 use std::collections::VecDeque;
 
@@ -154,14 +154,12 @@ impl Tail {
         Some(&self.slots[count.checked_sub(1)?].entry)
     }
 
-    /// Gives each payload of `submission` with at most `bytes_max` an allocation of its own.
-    pub(crate) fn copy(&mut self, submission: u64, bytes_max: usize) {
+    /// Gives each payload of `submission` an allocation of its own.
+    pub(crate) fn copy(&mut self, submission: u64) {
         let from = (self.slots).partition_point(|slot| slot.submission < submission);
         let slots = self.slots.range_mut(from..);
         for slot in slots.take_while(|slot| slot.submission == submission) {
-            if slot.entry.payload.len() <= bytes_max {
-                slot.entry.payload = Bytes::copy_from_slice(&slot.entry.payload);
-            }
+            slot.entry.payload = Bytes::copy_from_slice(&slot.entry.payload);
         }
     }
 

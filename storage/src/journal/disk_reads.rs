@@ -13,7 +13,9 @@ use drave_primitives::Unpoisoned;
 
 use super::read_depth::ReadDepth;
 use super::read_speed::ReadSpeed;
-use crate::limits::{DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX};
+use crate::limits::{
+    DIRECT_READ_BYTES_MIN, DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX,
+};
 
 /// Writes count as active if the last one was at most this long ago.
 const WRITES_PRESENT: Duration = Duration::from_millis(200);
@@ -37,7 +39,9 @@ struct State {
     bytes: usize,
     /// The number of permits granted since startup.
     turns: u64,
-    /// The start of the reading time that `speed` has not counted yet.
+    /// The number of permits with large requests. A small read shows only the device's latency.
+    large_turns: usize,
+    /// The start of the time with large reads that `speed` has not counted yet.
     busy_since: Option<Instant>,
     speed: ReadSpeed,
     depth: ReadDepth,
@@ -72,6 +76,8 @@ impl State {
 pub(super) struct Turn<'a> {
     reads: &'a DiskReads,
     bytes: usize,
+    /// The part of `bytes` that large requests have.
+    large_bytes: usize,
     began: Instant,
 }
 
@@ -96,14 +102,16 @@ impl DiskReads {
         drop(state);
         std::thread::sleep(pause.unwrap_or_default());
         let mut state = self.state.lock().unpoisoned();
-        (state.bytes, state.turns) = (state.bytes + bytes, state.turns + 1);
-        let began = Instant::now();
-        state.busy_since.get_or_insert(began);
-        Turn {
+        state.turns += 1;
+        let mut turn = Turn {
             reads: self,
-            bytes,
-            began,
-        }
+            bytes: 0,
+            large_bytes: 0,
+            began: Instant::now(),
+        };
+        turn.add(&mut state, wanted, bytes);
+        drop(state);
+        turn
     }
 
     /// Records a write of `bytes`.
@@ -172,9 +180,18 @@ impl Turn<'_> {
         let _next = self.reads.next.try_lock().ok()?;
         let mut state = self.reads.state.lock().unpoisoned();
         let bytes = state.grant(wanted)?;
-        state.bytes += bytes;
-        self.bytes += bytes;
+        self.add(&mut state, wanted, bytes);
         Some(bytes)
+    }
+
+    fn add(&mut self, state: &mut State, wanted: usize, granted: usize) {
+        state.bytes += granted;
+        self.bytes += granted;
+        if wanted >= DIRECT_READ_BYTES_MIN {
+            state.large_turns += usize::from(self.large_bytes == 0);
+            state.busy_since.get_or_insert_with(Instant::now);
+            self.large_bytes += granted;
+        }
     }
 }
 
@@ -185,9 +202,12 @@ impl Drop for Turn<'_> {
         let in_flight = state.bytes;
         state.depth.read(in_flight, now - self.began);
         state.bytes -= self.bytes;
-        let busy_since = state.busy_since.unwrap_or(now);
-        state.speed.read(self.bytes, now - busy_since);
-        state.busy_since = (state.bytes > 0).then_some(now);
+        if self.large_bytes > 0 {
+            let busy = now.saturating_duration_since(state.busy_since.unwrap_or(now));
+            state.speed.read(self.large_bytes, busy);
+            state.large_turns -= 1;
+            state.busy_since = (state.large_turns > 0).then_some(now);
+        }
         if state.has_writes(now) {
             let free = self.bytes.min(state.free_bytes);
             state.free_bytes -= free;
@@ -208,6 +228,20 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn small_reads_do_not_make_a_slow_device_look_fast() {
+        let reads = DiskReads::default();
+        for _ in 0..(64 << 20) / DIRECT_READ_BYTES_MIN {
+            let large = reads.take(DIRECT_READ_BYTES_MIN);
+            let began = large.began - Duration::from_millis(8);
+            reads.state.lock().unpoisoned().busy_since = Some(began);
+            let mut small = reads.take(1 << 10);
+            small.extend(1 << 10);
+            drop((small, large));
+        }
+        assert!(!reads.is_device_fast());
+    }
 
     #[test]
     fn reads_that_hang_concurrently_cause_only_one_pause() {

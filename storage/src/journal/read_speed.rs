@@ -5,8 +5,6 @@
 
 use std::time::Duration;
 
-use crate::limits::DIRECT_READ_BYTES_MIN;
-
 const FAST_BYTES_PER_SECOND: f64 = 250e6;
 /// The throughput is measured over this many bytes.
 const SAMPLE_BYTES: usize = 4 << 20;
@@ -25,12 +23,8 @@ impl ReadSpeed {
         self.slow_samples < SLOW_SAMPLES
     }
 
-    /// Notes a completed read. `busy` is the time with any read in flight since the last call.
-    /// Ignores a small read, whose duration shows only the device's latency.
+    /// Notes a large read. `busy` is the time with any such read in flight since the last call.
     pub(super) fn read(&mut self, bytes: usize, busy: Duration) {
-        if bytes < DIRECT_READ_BYTES_MIN {
-            return;
-        }
         self.sample = (self.sample.0 + bytes, self.sample.1 + busy);
         if self.sample.0 >= SAMPLE_BYTES {
             let (bytes, busy) = std::mem::take(&mut self.sample);
