@@ -43,9 +43,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_device_is_slow_only_while_all_recent_samples_of_large_reads_are_slow() {
+    fn a_device_is_slow_only_while_all_recent_samples_are_slow() {
         let (mut speed, slow) = (ReadSpeed::default(), Duration::from_millis(17));
-        (0..1_000).for_each(|_| speed.read(DIRECT_READ_BYTES_MIN - 1, slow));
         for _ in 0..SLOW_SAMPLES {
             assert!(speed.is_fast());
             speed.read(SAMPLE_BYTES, slow);
