@@ -47,20 +47,32 @@ type topic struct {
 	records atomic.Int64
 }
 
-// createTopic creates a topic with three replicas, or with one replica on each partition's broker
-// if that is given. It returns when all leaders answer.
-func (s *side) createTopic(partitions int, onBroker ...int32) (*topic, error) {
-	t := &topic{side: s, name: fmt.Sprintf("bench-%d", topicCount.Add(1)), partitions: partitions}
-	wanted := kmsg.CreateTopicsRequestTopic{Topic: t.name, NumPartitions: int32(partitions), ReplicationFactor: brokers}
-	if onBroker != nil {
-		wanted.NumPartitions, wanted.ReplicationFactor = -1, -1
-		for i := range int32(partitions) {
-			wanted.ReplicaAssignment = append(wanted.ReplicaAssignment,
-				kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: i, Replicas: onBroker})
-		}
+// createTopic creates a topic with three replicas. It returns when all leaders answer.
+func (s *side) createTopic(partitions int, configs ...kmsg.CreateTopicsRequestTopicConfig) (*topic, error) {
+	return s.create(partitions, kmsg.CreateTopicsRequestTopic{NumPartitions: int32(partitions), ReplicationFactor: brokers, Configs: configs})
+}
+
+// createAssignedTopic is createTopic with the given replicas. The first is the preferred leader.
+func (s *side) createAssignedTopic(partitions int, replicas func(partition int) []int32) (*topic, error) {
+	wanted := kmsg.CreateTopicsRequestTopic{NumPartitions: -1, ReplicationFactor: -1}
+	for i := range partitions {
+		wanted.ReplicaAssignment = append(wanted.ReplicaAssignment,
+			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(i), Replicas: replicas(i)})
 	}
+	return s.create(partitions, wanted)
+}
+
+func onlyOn(broker int32) func(int) []int32 { return func(int) []int32 { return []int32{broker} } }
+
+func topicConfig(name string, value int) kmsg.CreateTopicsRequestTopicConfig {
+	return kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: new(fmt.Sprint(value))}
+}
+
+func (s *side) create(partitions int, wanted kmsg.CreateTopicsRequestTopic) (*topic, error) {
+	t := &topic{side: s, name: fmt.Sprintf("bench-%d", topicCount.Add(1)), partitions: partitions}
+	wanted.Topic = t.name
 	if s.system == kafkaFsync {
-		wanted.Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "flush.messages", Value: new("1")}}
+		wanted.Configs = append(wanted.Configs, topicConfig("flush.messages", 1))
 	}
 	ids, err := s.createTopics(wanted)
 	if err != nil {
@@ -233,6 +245,35 @@ func (c *consumer) poll(valueBytes int) error {
 	}
 	c.read.Add(int64(fetches.NumRecords()))
 	return nil
+}
+
+// follow starts consumers that each read all records. caughtUp waits until they have done so.
+func (t *topic) follow(count, valueBytes int) (caughtUp func() error, err error) {
+	var consumers []*consumer
+	for range count {
+		c, err := t.newConsumer()
+		if err != nil {
+			return nil, err
+		}
+		consumers = append(consumers, c)
+		go func() {
+			var err error
+			for err == nil {
+				err = c.poll(valueBytes)
+			}
+			t.cancel(err)
+		}()
+	}
+	return func() error {
+		return eventually(t.ctx, func() error {
+			for _, c := range consumers {
+				if c.read.Load() != t.records.Load() {
+					return fmt.Errorf("a consumer read %d of %d records", c.read.Load(), t.records.Load())
+				}
+			}
+			return nil
+		})
+	}, nil
 }
 
 // readAll reads the producer's topic with a new client, and returns the time from its first fetch.

@@ -45,8 +45,14 @@ func (b *bench) newCluster(name string) (*cluster, error) {
 	return c, err
 }
 
+// A setup describes how drave's brokers run.
+type setup struct {
+	flags          []string
+	underCallgrind bool
+}
+
 // startDrave starts a cluster from the binary of the system drave or before.
-func (b *bench) startDrave(ctx context.Context, system string, flags ...string) (*cluster, error) {
+func (b *bench) startDrave(ctx context.Context, system string, with setup) (*cluster, error) {
 	c, err := b.newCluster(system)
 	if err != nil {
 		return nil, err
@@ -65,12 +71,23 @@ func (b *bench) startDrave(ctx context.Context, system string, flags ...string) 
 			"--listen=" + c.addresses[i],
 			fmt.Sprintf("--peer-listen=%s:%d", b.peerHost, first+3*i+1),
 			fmt.Sprintf("--http-listen=127.0.0.1:%d", first+3*i+2),
-			"--peers=" + strings.Join(peers, ",")}, flags...))
+			"--peers=" + strings.Join(peers, ",")}, with.flags...))
+	}
+	if with.underCallgrind {
+		vdso, err := compilePreload(c.dir, "vdso")
+		if err != nil {
+			return nil, err
+		}
+		c.env = append(c.env, "LD_PRELOAD="+vdso)
+		for i := range c.commands {
+			c.commands[i] = append(callgrind(c.dir, i+1), c.commands[i]...)
+		}
 	}
 	c.pids = make([]int, brokers)
 	for i := 0; i < brokers && err == nil; i++ {
 		err = c.startBroker(i)
 	}
+	logf("  starting %s: processes %s", system, c.pidList())
 	return c.connect(ctx, err)
 }
 
@@ -106,6 +123,7 @@ func (b *bench) startKafka(ctx context.Context) (*cluster, error) {
 		return nil, err
 	}
 	c.addresses = []string{"127.0.0.1:19092", "127.0.0.1:29092", "127.0.0.1:39092"}
+	logf("  starting Kafka")
 	up := exec.Command(b.kafkaScript(), "up", c.dir)
 	up.Env, up.Stderr = append(c.env, "PEER_HOST="+b.peerHost), os.Stderr
 	up.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not end it before it has listed the brokers.
@@ -128,7 +146,7 @@ func (c *cluster) connect(ctx context.Context, err error) (*cluster, error) {
 	if err == nil {
 		c.admin = kadm.NewClient(c.client)
 		c.admin.SetTimeoutMillis(120_000)
-		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 		defer cancel()
 		err = eventually(ctx, func() error {
 			// kadm's BrokerMetadata would return the first response again, from the client's cache.

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
@@ -24,25 +23,64 @@ func rounds(key string, common sample, values ...float64) (samples []sample) {
 	return samples
 }
 
-func seven(value float64) []float64 { return slices.Repeat([]float64{value}, 7) }
+func always(value float64) []float64 { return slices.Repeat([]float64{value}, pairsMin) }
+
+// except replaces the first values.
+func except(values []float64, first ...float64) []float64 {
+	return append(first, values[len(first):]...)
+}
+
+// upTo returns 1 to n, multiplied by a factor.
+func upTo(n int, factor float64) (values []float64) {
+	for i := range n {
+		values = append(values, factor*float64(i+1))
+	}
+	return values
+}
 
 func TestMediansAndPercentiles(t *testing.T) {
-	if got := summarize([]float64{9, 1, 4, 2}); got != (summary{4, 3, 1, 9}) {
+	if got := summarize([]float64{9, 1, 4, 2}); got != (summary{count: 4, median: 3}) {
 		t.Error(got)
 	}
-	var values []float64
-	for i := range 200 {
-		values = append(values, float64(i+1))
-	}
+	values := upTo(200, 1)
 	if got := []float64{percentile(values, 50), percentile(values, 99), percentile(values[:1], 99)}; !slices.Equal(got, []float64{100, 198, 1}) {
 		t.Error(got)
 	}
 }
 
+func TestTheIntervalOfTheMedianHasTheRanksOfTheSignTest(t *testing.T) {
+	// Each rank is the two-sided 5% critical value of the sign test, plus 1.
+	for n, rank := range map[int]int{1: 0, 5: 0, 6: 1, 8: 1, 9: 2, 12: 3, 14: 3, 15: 4, 16: 4, 17: 5, 20: 6, 25: 8, 30: 10, 50: 18, 100: 40, 1000: 469} {
+		if got := intervalRank(n); got != rank {
+			t.Errorf("%d values: rank %d instead of %d", n, got, rank)
+		}
+	}
+	if got := summarize([]float64{15, 3, 8, 1e9, 12, 5, 4, 7, 0, 6, 11, 9, 2, 10, 13}); got != (summary{15, 8, 4, 12}) {
+		t.Error(got)
+	}
+}
+
+func TestFixedRequestsHaveOneLeaderAndWriteToAllPartitionsEqually(t *testing.T) {
+	for _, sh := range []shape{{3, 3, 1, 1}, {3, 21, 7, 1}, {3, 900, 20, 1}, countedShape} {
+		writes := make([]int, sh.partitions)
+		for request := range 2 * sh.partitions / sh.batches {
+			partitions := sh.partitionsOf(request)
+			for _, it := range partitions {
+				if writes[it]++; sh.leader(it) != sh.leader(partitions[0]) {
+					t.Errorf("%v: %v have several leaders", sh, partitions)
+				}
+			}
+		}
+		if slices.Min(writes) != 2 || slices.Max(writes) != 2 {
+			t.Error(sh, writes)
+		}
+	}
+}
+
 func TestRatiosArePaired(t *testing.T) {
 	// The ranges of the two systems overlap, but drave is twice as fast in each pair.
-	s, v := compare(rate, rounds(rate.key, nil, 2, 4, 6, 8, 10, 12, 14), rounds(rate.key, nil, 1, 2, 3, 4, 5, 6, 7))
-	if s != (summary{7, 2, 2, 2}) || v != win {
+	s, v := compare(rate, rounds(rate.key, nil, upTo(15, 2)...), rounds(rate.key, nil, upTo(15, 1)...))
+	if s != (summary{15, 2, 2, 2}) || v != win {
 		t.Error(s, v)
 	}
 }
@@ -55,20 +93,21 @@ func TestVerdicts(t *testing.T) {
 		theirLoad    sample
 		wanted       verdict
 	}{
-		"higher throughput":       {rate, seven(11), seven(10), nil, win},
-		"lower throughput":        {rate, seven(9), seven(10), nil, loss},
-		"lower cost":              {cores, seven(9), seven(10), nil, win},
-		"higher cost":             {cores, seven(11), seven(10), nil, loss},
-		"one pair disagrees":      {rate, []float64{20, 20, 20, 9, 20, 20, 20}, seven(10), nil, tie},
-		"the range ends at 1":     {rate, []float64{20, 20, 20, 10, 20, 20, 20}, seven(10), nil, tie},
-		"both are zero":           {deviceReads, seven(0), seven(0), nil, tie},
-		"only the other is zero":  {deviceReads, seven(1), seven(0), nil, loss},
-		"six pairs":               {rate, seven(20)[:6], seven(10)[:6], nil, tooFewPairs},
-		"the other has failed":    {rate, seven(20), nil, nil, unmeasured},
-		"latency with spare CPU":  {p99, seven(1), seven(10), sample{"machine_cpu": 89}, win},
-		"latency at full CPU":     {p99, seven(1), seven(10), busy, saturated},
-		"latency below the rate":  {p99, seven(1), seven(10), behind, saturated},
-		"throughput at full load": {rate, seven(20), seven(10), busy, win},
+		"higher throughput":       {rate, always(11), always(10), nil, win},
+		"lower throughput":        {rate, always(9), always(10), nil, loss},
+		"lower cost":              {cores, always(9), always(10), nil, win},
+		"higher cost":             {cores, always(11), always(10), nil, loss},
+		"three pairs disagree":    {rate, except(always(20), 9, 1, 9), always(10), nil, win},
+		"four pairs disagree":     {rate, except(always(20), 9, 9, 9, 9), always(10), nil, tie},
+		"the interval ends at 1":  {rate, except(always(20), 10, 10, 10, 10), always(10), nil, tie},
+		"both are zero":           {deviceReads, always(0), always(0), nil, tie},
+		"only the other is zero":  {deviceReads, always(1), always(0), nil, loss},
+		"14 pairs":                {rate, always(20)[:14], always(10)[:14], nil, tooFewPairs},
+		"the other has failed":    {rate, always(20), nil, nil, unmeasured},
+		"latency with spare CPU":  {p99, always(1), always(10), sample{"machine_cpu": 89}, win},
+		"latency at full CPU":     {p99, always(1), always(10), busy, saturated},
+		"latency below the rate":  {p99, always(1), always(10), behind, saturated},
+		"throughput at full load": {rate, always(20), always(10), busy, win},
 	} {
 		if _, got := compare(it.metric, rounds(it.metric.key, nil, it.ours...), rounds(it.metric.key, it.theirLoad, it.theirs...)); got != it.wanted {
 			t.Errorf("%s: verdict %d instead of %d", name, got, it.wanted)
@@ -83,7 +122,7 @@ func TestTheOrderSwapsInEachRound(t *testing.T) {
 }
 
 func TestWarmUpContinuesWhileTheCostFalls(t *testing.T) {
-	if isSteady(seven(5)) || isSteady([]float64{20, 18, 16, 15, 14, 13, 12, 11}) || !isSteady([]float64{50, 10, 11, 10, 9, 10, 30, 10, 9}) {
+	if isSteady(always(5)[:7]) || isSteady([]float64{20, 18, 16, 15, 14, 13, 12, 11}) || !isSteady([]float64{50, 10, 11, 10, 9, 10, 30, 10, 9}) {
 		t.Fail()
 	}
 }
@@ -144,12 +183,12 @@ func TestAFailedSystemLeavesTheRowAndTheOthersContinue(t *testing.T) {
 }
 
 func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
-	saved := results{Rows: map[string]*rowResult{
+	saved := results{Method: methodVersion, Rows: map[string]*rowResult{
 		"write-1k": {
-			Samples: map[string][]sample{drave: rounds("mb_s", sample{"cpu_s_gb": 3}, seven(80)...), kafka: rounds("mb_s", sample{"cpu_s_gb": 10}, seven(100)...)},
+			Samples: map[string][]sample{drave: rounds("mb_s", sample{"cpu_s_gb": 3}, always(80)...), kafka: rounds("mb_s", sample{"cpu_s_gb": 10}, always(100)...)},
 			Errors:  map[string]string{kafkaFsync: "broker 2 has exited"},
 		},
-		"latency": {Samples: map[string][]sample{drave: rounds("p50_ms", nil, seven(5)...), kafka: rounds("p50_ms", sample{"machine_cpu": 99}, seven(300)...)}},
+		"latency": {Samples: map[string][]sample{drave: rounds("p50_ms", nil, always(5)...), kafka: rounds("p50_ms", sample{"machine_cpu": 99}, always(300)...)}},
 	}}
 	dir := t.TempDir()
 	readme, page := filepath.Join(dir, "README.md"), filepath.Join(dir, "docs/PERFORMANCE.md")
@@ -184,9 +223,19 @@ func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
 
 func TestThePublishedPagesMatchThePublishedResults(t *testing.T) {
 	r, err := loadResults("../../" + publishedResults)
-	isPublished := !errors.Is(err, fs.ErrNotExist)
-	if !isPublished {
-		r = &results{}
+	if errors.Is(err, errOtherMethod) {
+		// These results cannot be rendered again, but the page must still describe the same run.
+		text, _ := os.ReadFile("../../docs/PERFORMANCE.md")
+		wanted := append([]string{r.Versions[drave], r.Disk}, r.Commands...)
+		for name := range r.Rows {
+			wanted = append(wanted, "`"+name+"`;")
+		}
+		for _, it := range wanted {
+			if !strings.Contains(string(text), it) {
+				t.Errorf("docs/PERFORMANCE.md lacks %q", it)
+			}
+		}
+		return
 	} else if err != nil {
 		t.Fatal(err)
 	}
@@ -195,7 +244,7 @@ func TestThePublishedPagesMatchThePublishedResults(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, wanted := range pages {
-		if text, _ := os.ReadFile(path); isPublished && string(text) != wanted {
+		if text, _ := os.ReadFile(path); string(text) != wanted {
 			t.Errorf("%s is outdated: run benches/compare/run --render --publish", path)
 		}
 	}

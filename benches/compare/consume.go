@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -61,7 +62,7 @@ func (p *producer) read(consumers int) (sample, error) {
 	}
 	group.Wait()
 	s, bytes := m.sample(), p.storedBytes()*float64(consumers)
-	s["mb_s"] = bytes / 1e6 / summarize(durations).high
+	s["mb_s"] = bytes / 1e6 / slices.Max(durations)
 	s["cpu_s_gb"] = m.cpuSeconds() / (bytes / 1e9)
 	s["read_per_byte"] = (p.deviceReadBytes() - m.read) / p.storedBytes()
 	return s, errors.Join(failures...)
@@ -133,7 +134,7 @@ func settledSmallBatches(s *side) (round, error) {
 
 // emptyFetches prepares a fetch session for many empty partitions of one broker.
 func emptyFetches(s *side) (round, error) {
-	t, err := s.createTopic(s.scaled(3000), 1)
+	t, err := s.createAssignedTopic(s.scaled(3000), onlyOn(1))
 	if err != nil {
 		return nil, err
 	}

@@ -5,7 +5,7 @@ package main
 
 import (
 	"bufio"
-	_ "embed"
+	"embed"
 	"errors"
 	"fmt"
 	"net"
@@ -21,17 +21,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-//go:embed preload/slow_sync.c
-var slowSyncSource string
+//go:embed preload/*.c
+var preloadSources embed.FS
 
 // syncControl is the memory that slow_sync.c shares with the benchmark.
 type syncControl struct{ delayNs, syncs atomic.Int64 }
 
-func compileSlowSync(dir string) (string, error) {
-	library := filepath.Join(dir, "slow_sync.so")
+// compilePreload builds a library from the directory preload, and returns its path.
+func compilePreload(dir, name string) (string, error) {
+	source, err := preloadSources.Open("preload/" + name + ".c")
+	if err != nil {
+		return "", err
+	}
+	defer source.Close()
+	library := filepath.Join(dir, name+".so")
 	cc := exec.Command("cc", "-O1", "-Wall", "-shared", "-fPIC", "-o", library, "-xc", "-")
-	cc.Stdin, cc.Stderr = strings.NewReader(slowSyncSource), os.Stderr
-	return library, cc.Run()
+	cc.Stdin, cc.Stderr = source, os.Stderr
+	if err := cc.Run(); err != nil {
+		return "", fmt.Errorf("compiling %s.c: %w", name, err)
+	}
+	return library, nil
 }
 
 func mapSyncControl(path string) (*syncControl, error) {

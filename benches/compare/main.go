@@ -21,8 +21,8 @@ import (
 )
 
 type options struct {
-	drave, before, rows, resultsPath, data                 string
-	withoutKafka, publish, resume, render                  bool
+	drave, before, rows, resultsPath, data, profiles       string
+	withoutKafka, publish, resume, render, perf            bool
 	pairs                                                  int
 	scale                                                  float64
 	roundTime, settleTime, warmUpMin, warmUpMax, timeLimit time.Duration
@@ -41,8 +41,8 @@ func parseOptions() (o options) {
 	flag.StringVar(&o.before, "before", "", "`path` of an earlier drave binary, to measure as a third system")
 	flag.BoolVar(&o.withoutKafka, "without-kafka", false, "do not start Kafka")
 	flag.StringVar(&o.rows, "rows", "default", "`names` of rows, separated by commas, in the order in which they run; also default and all")
-	flag.IntVar(&o.pairs, "pairs", pairsMin, "measured rounds of each system; fewer than 7 give no verdicts")
-	flag.DurationVar(&o.roundTime, "round", 2*time.Second, "duration of a round")
+	flag.IntVar(&o.pairs, "pairs", pairsMin, "measured rounds of each system; fewer than 15 give no verdicts")
+	flag.DurationVar(&o.roundTime, "round", time.Second, "duration of a round")
 	flag.DurationVar(&o.settleTime, "settle", 50*time.Second, "idle time for background work, in the rows with one round")
 	flag.DurationVar(&o.warmUpMin, "warm-up", 100*time.Second, "shortest warm-up of Kafka")
 	flag.DurationVar(&o.warmUpMax, "warm-up-max", 5*time.Minute, "longest warm-up of Kafka, even if its CPU time per record is not steady")
@@ -50,6 +50,8 @@ func parseOptions() (o options) {
 	flag.Float64Var(&o.scale, "scale", 1, "factor for data sizes and large partition counts, to test the benchmark itself")
 	flag.StringVar(&o.data, "data", os.TempDir(), "`directory` for the brokers' data; needs 50 GB on a disk")
 	flag.StringVar(&o.resultsPath, "results", "", "`path` of the raw results (default target/bench.json, or "+publishedResults+" with --publish)")
+	flag.StringVar(&o.profiles, "profiles", "", "`directory` for the files of callgrind and perf (default target/profiles)")
+	flag.BoolVar(&o.perf, "perf", false, "record a profile of drave's brokers in each row, with perf")
 	flag.BoolVar(&o.publish, "publish", false, "write the results into docs/PERFORMANCE.md and README.md")
 	flag.BoolVar(&o.resume, "resume", false, "keep the complete rows of the saved results, and measure the others")
 	flag.BoolVar(&o.render, "render", false, "only print or publish the saved results")
@@ -72,7 +74,7 @@ func main() {
 		err = runDelayer(delay)
 	} else {
 		b := bench{options: parseOptions(), repository: os.Getenv("REPOSITORY"), peerHost: "127.0.0.1",
-			nextPort: 24000, clusters: map[string]*cluster{}}
+			nextPort: 27000, clusters: map[string]*cluster{}}
 		err = b.run()
 	}
 	if err != nil {
@@ -116,6 +118,9 @@ func (b *bench) run() error {
 	if b.resultsPath == "" {
 		b.resultsPath = filepath.Join(b.repository, map[bool]string{true: publishedResults, false: "target/bench.json"}[b.publish])
 	}
+	if b.profiles == "" {
+		b.profiles = filepath.Join(b.repository, "target/profiles")
+	}
 	selected, err := selectRows(b.rows)
 	switch {
 	case err != nil:
@@ -126,6 +131,8 @@ func (b *bench) run() error {
 		return errors.New("--pairs, --scale and --round must be positive")
 	case b.publish && b.scale != 1:
 		return errors.New("--publish needs --scale 1, because the pages state the sizes")
+	case b.publish && b.perf:
+		return errors.New("--publish excludes --perf, which slows the brokers down")
 	case b.render:
 		if b.results, err = loadResults(b.resultsPath); err == nil {
 			fmt.Print(b.results.page())
@@ -156,8 +163,8 @@ func (b *bench) run() error {
 			_ = os.RemoveAll(b.dir)
 		}
 	}()
-	if b.slowSync, err = compileSlowSync(b.dir); err != nil {
-		return fmt.Errorf("compiling slow_sync.c: %w", err)
+	if b.slowSync, err = compilePreload(b.dir, "slow_sync"); err != nil {
+		return err
 	}
 	if err := b.openResults(selected); err != nil {
 		return err
@@ -246,8 +253,8 @@ func (b *bench) openResults(selected []row) error {
 	}
 	r, err := loadResults(b.resultsPath)
 	if !b.resume || errors.Is(err, fs.ErrNotExist) {
-		r = &results{Versions: map[string]string{}, Machine: describeMachine(), Rows: map[string]*rowResult{}}
-		r.Disk, err = describeDisk(b.dir, int(b.scale*1e9))
+		r = &results{Method: methodVersion, Versions: map[string]string{}, Machine: describeMachine(), Rows: map[string]*rowResult{}}
+		r.Disk, err = describeDisk(b.dir, map[bool]int{true: 1e9, false: poolBytes}[b.publish])
 	}
 	if err != nil {
 		return err
@@ -276,7 +283,7 @@ func commandLine() string {
 	words := []string{"benches/compare/run"}
 	flag.Visit(func(it *flag.Flag) {
 		value := "=" + it.Value.String()
-		if slices.Contains([]string{"drave", "before", "data", "results"}, it.Name) {
+		if slices.Contains([]string{"drave", "before", "data", "results", "profiles"}, it.Name) {
 			value = "=PATH"
 		}
 		words = append(words, "--"+it.Name+strings.TrimSuffix(value, "=true"))

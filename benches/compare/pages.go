@@ -65,10 +65,10 @@ func ratio(value float64) string {
 }
 
 func ratios(s summary) string {
-	switch s.count {
-	case 0:
+	switch {
+	case s.count == 0:
 		return ""
-	case 1:
+	case intervalRank(s.count) == 0:
 		return ratio(s.median) + "×"
 	}
 	return fmt.Sprintf("%s× (%s–%s)", ratio(s.median), ratio(s.low), ratio(s.high))
@@ -122,7 +122,7 @@ func paragraph(text string) string {
 
 // readme shows every headline metric of the selected rows, whatever its verdict.
 func (r *results) readme() string {
-	lines := [][]string{{"Three brokers on one machine, `acks=all`", "drave", "Kafka", "drave / Kafka (range)", "Better"}}
+	lines := [][]string{{"Three brokers on one machine, `acks=all`", "drave", "Kafka", "drave / Kafka (95% interval)", "Better"}}
 	for _, row := range rows {
 		result := r.Rows[row.name]
 		for i, m := range row.metrics {
@@ -172,7 +172,7 @@ func (r *results) page() string {
 func (r *rowResult) section(row row) string {
 	others, header := r.others(row), []string{"Metric", "drave"}
 	for _, other := range others {
-		header = append(header, systemNames[other], "Ratio (range): better")
+		header = append(header, systemNames[other], "Ratio (95% interval): better")
 	}
 	lines := [][]string{header}
 	for _, m := range row.metrics {

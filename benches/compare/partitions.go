@@ -137,7 +137,7 @@ func topicCreation(s *side) (round, error) {
 			}
 			idle, m := s.idleCores(s.ctx, 2*s.roundTime), s.meter()
 			for n := range int32(created) {
-				if _, err := s.createTopic(1, n%brokers+1); err != nil {
+				if _, err := s.createAssignedTopic(1, onlyOn(n%brokers+1)); err != nil {
 					return nil, err
 				}
 			}

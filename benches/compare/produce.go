@@ -4,7 +4,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -135,35 +134,14 @@ func fixedRate(l load, perSecond float64, consumerCount int) prepare {
 		if err != nil {
 			return nil, err
 		}
-		var consumers []*consumer
-		for range consumerCount {
-			c, err := p.newConsumer()
-			if err != nil {
-				return nil, err
-			}
-			consumers = append(consumers, c)
-			go func() {
-				var err error
-				for err == nil {
-					err = c.poll(l.valueBytes)
-				}
-				s.cancel(err)
-			}()
-		}
+		caughtUp, err := p.follow(consumerCount, l.valueBytes)
 		return func() (sample, error) {
 			measured, err := p.paced(perSecond, s.roundTime)
 			if err != nil {
 				return nil, err
 			}
-			return measured, eventually(s.ctx, func() error {
-				for _, c := range consumers {
-					if c.read.Load() != p.records.Load() {
-						return fmt.Errorf("a consumer read %d of %d records", c.read.Load(), p.records.Load())
-					}
-				}
-				return nil
-			})
-		}, nil
+			return measured, caughtUp()
+		}, err
 	}
 }
 

@@ -4,11 +4,19 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 )
 
+// Raise this number when a change makes saved results unfit for the present titles and statistics.
+const methodVersion = 2
+
+var errOtherMethod = errors.New("the results were measured with another version of the method, so only a new run can replace them")
+
 type results struct {
+	Method int `json:"method"`
 	// Descriptions of the systems, of which a resumed run must have the same.
 	Versions map[string]string `json:"versions"`
 	Machine  string            `json:"machine"`
@@ -43,7 +51,10 @@ func loadResults(path string) (*results, error) {
 		return nil, err
 	}
 	var r results
-	return &r, json.Unmarshal(text, &r)
+	if err = json.Unmarshal(text, &r); err == nil && r.Method != methodVersion {
+		err = fmt.Errorf("%s: %w", path, errOtherMethod)
+	}
+	return &r, err
 }
 
 func (r *results) save(path string) error {

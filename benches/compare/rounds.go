@@ -65,9 +65,8 @@ func (b *bench) clusterOf(ctx context.Context, system string) (c *cluster, err e
 	case c != nil:
 		c.stop()
 	}
-	logf("  starting %s", system)
 	if system != kafka {
-		c, err = b.startDrave(ctx, system, memoryFlag)
+		c, err = b.startDrave(ctx, system, setup{flags: []string{memoryFlag}})
 	} else if c, err = b.startKafka(ctx); err == nil {
 		if err = b.warmUp(ctx, c); err != nil {
 			c.stop()
@@ -126,9 +125,9 @@ func (b *bench) measure(ctx context.Context, r row) *rowResult {
 	for _, system := range b.systemsOf(r) {
 		var c *cluster
 		var err error
-		if r.flags == nil {
+		if r.setup == nil {
 			c, err = b.clusterOf(ctx, system)
-		} else if c, err = b.startDrave(ctx, system, r.flags...); err == nil {
+		} else if c, err = b.startDrave(ctx, system, *r.setup); err == nil {
 			defer c.stop()
 		}
 		if err != nil {
@@ -145,7 +144,7 @@ func (b *bench) measure(ctx context.Context, r row) *rowResult {
 		} else {
 			result.Samples[s.system] = s.samples
 		}
-		if r.flags != nil {
+		if r.setup != nil {
 			s.topics = nil
 		}
 	}
@@ -178,6 +177,11 @@ func (b *bench) alternate(ctx context.Context, r row, sides []*side) {
 	for number := first; number < end; number++ {
 		for _, i := range order(len(sides), number) {
 			s := sides[i]
+			if b.perf && number == 0 && s.commands != nil {
+				stop, err := s.startPerf(r.name)
+				defer stop()
+				s.attempt(limit, func() error { return err })
+			}
 			s.attempt(limit, func() error {
 				s.roundNumber = number
 				s.syncs.delayNs.Store(int64(r.syncDelay))

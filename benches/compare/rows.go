@@ -3,6 +3,7 @@
 package main
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -39,8 +40,8 @@ type row struct {
 	isSingle bool
 	// Runs only when it is named.
 	isOptional bool
-	// If set, the row has new clusters with these flags.
-	flags []string
+	// If set, the row has new clusters of its own.
+	setup *setup
 }
 
 type direction int
@@ -78,15 +79,17 @@ func more(key, label string) metric { return metric{key: key, label: label, bett
 func less(key, label string) metric { return metric{key: key, label: label, better: lower} }
 
 var (
-	rate        = more("mb_s", "MB/s")
-	cpuPerGB    = less("cpu_s_gb", "CPU-s/GB")
-	cpuPerItem  = less("cpu_us_record", "CPU µs per record")
-	cores       = less("cores", "CPU cores")
-	p50         = metric{key: "p50_ms", label: "p50, ms", better: lower, isLatency: true}
-	p99         = metric{key: "p99_ms", label: "p99, ms", better: lower, isLatency: true}
-	serialShare = less("serial_share", "Busiest serial thread, % of CPU").aim(6, "")
-	deviceReads = less("read_per_byte", "Device bytes read per byte")
-	machineCPU  = metric{key: "machine_cpu", label: "Machine CPU, %"}
+	rate          = more("mb_s", "MB/s")
+	cpuPerGB      = less("cpu_s_gb", "CPU-s/GB")
+	cpuPerItem    = less("cpu_us_record", "CPU µs per record")
+	cores         = less("cores", "CPU cores")
+	p50           = metric{key: "p50_ms", label: "p50, ms", better: lower, isLatency: true}
+	p99           = metric{key: "p99_ms", label: "p99, ms", better: lower, isLatency: true}
+	serialShare   = less("serial_share", "Busiest serial thread, % of CPU").aim(6, "")
+	deviceReads   = less("read_per_byte", "Device bytes read per byte")
+	cpuPerRequest = less("cpu_ms_request", "CPU ms per request")
+	memory        = less("memory_gb", "Peak resident memory, GB")
+	machineCPU    = metric{key: "machine_cpu", label: "Machine CPU, %"}
 )
 
 const (
@@ -97,6 +100,17 @@ const (
 	farRoundTrip = 70 * time.Millisecond
 )
 
+// fixedRow returns a row with a fixed request shape.
+func fixedRow(name string, partitions, batches int, requestsPerSecond float64, cpu metric) row {
+	return row{
+		name: name, title: fmt.Sprintf("Fixed requests: %d × 1 KiB, %d partitions", batches, partitions),
+		method: fmt.Sprintf("%.0f Produce requests per second, one at a time. Batches per request: %d, each with one record. "+
+			"Each of 3 consumers reads every record.", requestsPerSecond, batches),
+		systems: []string{drave, before, kafka}, prepare: fixedLoad(shape{brokers, partitions, batches, requestsPerSecond}),
+		metrics: []metric{cpu, less("response_ms", "Median response time, ms"), {key: "syncs_request", label: "Syncs per request"}, memory, machineCPU},
+	}
+}
+
 // In the order of a run: first the README's rows, and then the other rows with targets.
 var rows = []row{
 	{
@@ -105,6 +119,20 @@ var rows = []row{
 		metrics: []metric{rate.inReadme("Produce 1 KiB records, MB/s").aim(1.3, kafka),
 			cpuPerGB.inReadme("Produce 1 KiB records, CPU-s/GB").aim(0.35, kafka),
 			less("memory_gb", "Resident memory, GB").inReadme("Memory of three brokers, GB"), serialShare, machineCPU},
+	},
+	fixedRow("fixed-1", 3, 1, 200, cpuPerRequest),
+	fixedRow("fixed-7", 21, 7, 100, cpuPerRequest),
+	fixedRow("fixed-20", 60, 20, 50, cpuPerRequest),
+	fixedRow("fixed-900", 900, 20, 50, cpuPerRequest),
+	{
+		name: "instructions", title: "Instructions per entry",
+		method: "New clusters run under callgrind, without packing. After 100 unmeasured requests, one broker receives 400 Produce requests, " +
+			"20 per second and one at a time. Each has 4 batches with one 1 KiB record, and each batch is a Raft entry. There are no consumers. " +
+			"The count is the sum of three brokers, without the kernel, less the instructions of an equally long idle time.",
+		systems: []string{drave, before}, prepare: countInstructions, isSingle: true,
+		setup: &setup{flags: []string{memoryFlag, "--peer-dead-after-ms=20000", "--pack-interval-ms=0"}, underCallgrind: true},
+		metrics: []metric{less("instructions", "Instructions per entry"), {key: "idle_instructions", label: "Subtracted as idle, per entry"},
+			{key: "of_offered_rate", label: "% of the request rate"}},
 	},
 	{
 		name: "latency", title: "Produce latency at 2,000 records/s",
@@ -216,14 +244,14 @@ var rows = []row{
 		name: "first-write", title: "First write to a parked partition",
 		method: "A new cluster has `replica.park.after.ms=1000`. After 3 s without writes, each of 20 partitions receives one record, " +
 			"and then a second one (`ProducerLinger(0)`).",
-		systems: []string{drave}, prepare: firstWrite, flags: []string{memoryFlag, "--replica-park-after-ms=1000"},
+		systems: []string{drave}, prepare: firstWrite, setup: &setup{flags: []string{memoryFlag, "--replica-park-after-ms=1000"}},
 		metrics: []metric{less("running_ms", "Second write, median, ms"), less("wake_ms", "Added to the first write, ms").aim(10, "")},
 	},
 	{
 		name: "idle-memory", title: "Memory of an idle replica that was busy",
 		method: "New clusters write 2,000 small batches to each of 200 partitions, and are idle for the time of `--settle`. They repeat " +
 			"that with a second topic. The figure is the growth of anonymous memory in the second pass, which includes any growth of caches.",
-		systems: []string{drave, before}, prepare: idleMemory, isSingle: true, isOptional: true, flags: []string{memoryFlag},
+		systems: []string{drave, before}, prepare: idleMemory, isSingle: true, isOptional: true, setup: &setup{flags: []string{memoryFlag}},
 		metrics: []metric{less("replica_kib", "KiB per replica").aim(20, "")},
 	},
 	{
@@ -231,14 +259,14 @@ var rows = []row{
 		method: "A new cluster with the default memory budget has 100 topics of 1,000 partitions, and one topic receives records. Failover lasts from " +
 			"`kill -9` of a broker until each active partition has acknowledged a record (`MetadataMinAge` and `RetryBackoffFn` of 100 ms). " +
 			"The restart lasts until that broker reports the active replicas as in sync. Meanwhile, each active partition receives a record per second.",
-		systems: []string{drave}, prepare: manyPartitions, isSingle: true, isOptional: true, flags: []string{"--partitions-max=200000"},
+		systems: []string{drave}, prepare: manyPartitions, isSingle: true, isOptional: true, setup: &setup{flags: []string{"--partitions-max=200000"}},
 		metrics: []metric{less("create_s", "Creation, s"), less("broker_gb", "Resident memory per broker, GB").aim(4, ""),
 			less("idle_cores", "Idle CPU cores per broker").aim(0.1, ""), less("failover_s", "Failover, s").aim(5, ""), less("restart_s", "Restart, s").aim(60, "")},
 	},
 	{
 		name: "topic-creation", title: "Create a topic in a small and in a large cluster",
 		method:  "New clusters create 40 topics with one replica, one at a time. The CPU time excludes the idle usage.",
-		systems: []string{drave, before}, prepare: topicCreation, isSingle: true, isOptional: true, flags: []string{memoryFlag},
+		systems: []string{drave, before}, prepare: topicCreation, isSingle: true, isOptional: true, setup: &setup{flags: []string{memoryFlag}},
 		metrics: []metric{less("small_cpu_ms", "CPU ms per topic, beside 100 topics"), less("large_cpu_ms", "CPU ms per topic, beside 10,000 topics")},
 	},
 }

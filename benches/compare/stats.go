@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// With seven pairs, two equal systems get a verdict other than a tie in 1 of 64 comparisons.
-const pairsMin = 7
+// With 15 pairs, three outliers on each side do not widen the interval.
+const pairsMin = 15
 
 // percentile returns the nearest-rank percentile of sorted values.
 func percentile(sorted []float64, percent int) float64 {
@@ -17,6 +17,7 @@ func percentile(sorted []float64, percent int) float64 {
 
 func median(values []float64) float64 { return summarize(values).median }
 
+// A summary has the median of some values, and its 95% confidence interval if they have one.
 type summary struct {
 	count             int
 	median, low, high float64
@@ -27,7 +28,23 @@ func summarize(values []float64) summary {
 	if n == 0 {
 		return summary{}
 	}
-	return summary{n, (sorted[(n-1)/2] + sorted[n/2]) / 2, sorted[0], sorted[n-1]}
+	s := summary{count: n, median: (sorted[(n-1)/2] + sorted[n/2]) / 2}
+	if rank := intervalRank(n); rank > 0 {
+		s.low, s.high = sorted[rank-1], sorted[n-rank]
+	}
+	return s
+}
+
+// intervalRank returns the largest k for which the k-th smallest and the k-th largest of n values
+// enclose the true median with a probability of at least 95%, or 0 if there is none. Whatever their
+// distribution, the number of independent values below the median is binomial with p = 1/2.
+func intervalRank(n int) (k int) {
+	for logExactly, atMost := -float64(n)*math.Ln2, 0.0; ; k++ {
+		if atMost += math.Exp(logExactly); atMost > 0.025 {
+			return k
+		}
+		logExactly += math.Log(float64(n-k) / float64(k+1))
+	}
 }
 
 // column returns one figure of all rounds.

@@ -132,6 +132,9 @@ func (c *cluster) meter() meter {
 	if c.commands != nil {
 		m.threads = c.threads()
 	}
+	for _, pid := range c.pids {
+		_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0) // Resets VmHWM.
+	}
 	m.machineBusy, m.machineTime = machineTicks()
 	m.cpu, m.start = c.cpuSeconds(), time.Now()
 	return m
@@ -146,7 +149,7 @@ func (m meter) sample() sample {
 	s := sample{
 		"cores":       cpu / elapsed,
 		"machine_cpu": 100 * (busy - m.machineBusy) / max(1, total-m.machineTime),
-		"memory_gb":   m.c.residentBytes() / 1e9,
+		"memory_gb":   1024 * m.c.sum("status", "VmHWM:") / 1e9,
 		"syncs":       float64(m.c.syncs.syncs.Load() - m.syncs),
 	}
 	if m.threads != nil {
