@@ -45,6 +45,8 @@ type topic struct {
 	partitions int
 	// The number of acknowledged records.
 	records atomic.Int64
+	// The batches that the brokers have accepted from producers, and the Produce requests.
+	batches, requests atomic.Int64
 }
 
 // createTopic creates a topic with three replicas. It returns when all leaders answer.
@@ -119,6 +121,7 @@ type load struct {
 	// Unique keys, which spread consecutive records over all partitions.
 	hasKeys bool
 	options []kgo.Opt
+	configs []kmsg.CreateTopicsRequestTopicConfig
 }
 
 type producer struct {
@@ -127,18 +130,21 @@ type producer struct {
 	client  *kgo.Client
 	sent    int
 	failure atomic.Pointer[error]
-	// The number of batches that the brokers have accepted.
-	batches atomic.Int64
 }
 
 // newProducer creates a topic and a connected producer for it.
 func (s *side) newProducer(l load) (*producer, error) {
-	t, err := s.createTopic(l.partitions)
+	t, err := s.createTopic(l.partitions, l.configs...)
 	if err != nil {
 		return nil, err
 	}
-	p := &producer{topic: t, load: l}
-	p.client, err = s.newClient(append([]kgo.Opt{kgo.DefaultProduceTopic(t.name), kgo.WithHooks(p)}, l.options...)...)
+	return t.addProducer(l)
+}
+
+func (t *topic) addProducer(l load) (p *producer, err error) {
+	// Producers that started at the same key would write to the same partitions at the same time.
+	p = &producer{topic: t, load: l, sent: int(t.records.Load()) << 32}
+	p.client, err = t.newClient(append([]kgo.Opt{kgo.DefaultProduceTopic(t.name), kgo.WithHooks(p)}, l.options...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +153,11 @@ func (s *side) newProducer(l load) (*producer, error) {
 
 // newClient creates a client that is closed at the end of the row.
 func (s *side) newClient(options ...kgo.Opt) (*kgo.Client, error) {
-	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(s.addresses...))...)
+	options = append(options, kgo.SeedBrokers(s.addresses...))
+	if s.tls != nil {
+		options = append(options, kgo.SeedBrokers(s.tlsAddresses...), kgo.DialTLSConfig(s.tls))
+	}
+	client, err := kgo.NewClient(options...)
 	if err == nil {
 		// Only closing the client ends a Produce call that waits for records in flight.
 		context.AfterFunc(s.ctx, client.Close)
@@ -157,6 +167,12 @@ func (s *side) newClient(options ...kgo.Opt) (*kgo.Client, error) {
 
 func (p *producer) OnProduceBatchWritten(_ kgo.BrokerMetadata, _ string, _ int32, _ kgo.ProduceBatchMetrics) {
 	p.batches.Add(1)
+}
+
+func (p *producer) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if key == int16(kmsg.Produce) {
+		p.requests.Add(1)
+	}
 }
 
 func (p *producer) acknowledged(_ *kgo.Record, err error) {
@@ -205,7 +221,7 @@ func (p *producer) sendAll(records int) error {
 	return p.sendWhile(func(sent int) bool { return sent < records })
 }
 
-// A consumer reads all partitions of a topic from the start, without a group.
+// A consumer reads all partitions of a topic, without a group.
 type consumer struct {
 	*topic
 	client     *kgo.Client
@@ -214,11 +230,13 @@ type consumer struct {
 	firstFetch atomic.Pointer[time.Time]
 }
 
-func (t *topic) newConsumer() (c *consumer, err error) {
-	c = &consumer{topic: t, next: make([]int64, t.partitions)}
+func (t *topic) newConsumer() (*consumer, error) { return t.newConsumerAt(make([]int64, t.partitions)) }
+
+func (t *topic) newConsumerAt(next []int64) (c *consumer, err error) {
+	c = &consumer{topic: t, next: next}
 	offsets := map[int32]kgo.Offset{}
 	for i := range int32(t.partitions) {
-		offsets[i] = kgo.NewOffset().At(0)
+		offsets[i] = kgo.NewOffset().At(next[i])
 	}
 	c.client, err = t.newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{t.name: offsets}), kgo.WithHooks(c))
 	return c, err
@@ -276,22 +294,28 @@ func (t *topic) follow(count, valueBytes int) (caughtUp func() error, err error)
 	}, nil
 }
 
+// readAndClose reads at least this many records, and returns the time from the first fetch.
+func (c *consumer) readAndClose(records int64, valueBytes int) (time.Duration, error) {
+	defer c.client.Close()
+	for c.read.Load() < records {
+		if err := c.poll(valueBytes); err != nil {
+			return 0, err
+		}
+	}
+	return time.Since(*c.firstFetch.Load()), nil
+}
+
 // readAll reads the producer's topic with a new client, and returns the time from its first fetch.
 func (p *producer) readAll() (time.Duration, error) {
 	c, err := p.newConsumer()
 	if err != nil {
 		return 0, err
 	}
-	defer c.client.Close()
-	for c.read.Load() < p.records.Load() {
-		if err := c.poll(p.load.valueBytes); err != nil {
-			return 0, err
-		}
+	duration, err := c.readAndClose(p.records.Load(), p.load.valueBytes)
+	if err == nil && c.read.Load() != p.records.Load() {
+		err = fmt.Errorf("read %d records, but %d were written", c.read.Load(), p.records.Load())
 	}
-	if c.read.Load() != p.records.Load() {
-		return 0, fmt.Errorf("read %d records, but %d were written", c.read.Load(), p.records.Load())
-	}
-	return time.Since(*c.firstFetch.Load()), nil
+	return duration, err
 }
 
 func (p *producer) storedBytes() float64 {

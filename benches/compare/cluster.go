@@ -21,9 +21,10 @@ import (
 const brokers = 3
 
 type cluster struct {
-	dir       string
-	addresses []string
-	pids      []int
+	dir          string
+	addresses    []string
+	tlsAddresses []string
+	pids         []int
 	// The command line of each drave broker.
 	commands [][]string
 	env      []string
@@ -58,19 +59,23 @@ func (b *bench) startDrave(ctx context.Context, system string, with setup) (*clu
 		return nil, err
 	}
 	first := b.nextPort
-	b.nextPort += 3 * brokers
+	const portsPerBroker = 4
+	b.nextPort += portsPerBroker * brokers
 	var peers []string
 	for i := range brokers {
-		c.addresses = append(c.addresses, fmt.Sprintf("127.0.0.1:%d", first+3*i))
-		peers = append(peers, fmt.Sprintf("%d@%s:%d", i+1, b.peerHost, first+3*i+1))
+		c.addresses = append(c.addresses, fmt.Sprintf("127.0.0.1:%d", first+portsPerBroker*i))
+		c.tlsAddresses = append(c.tlsAddresses, fmt.Sprintf("127.0.0.1:%d", first+portsPerBroker*i+3))
+		peers = append(peers, fmt.Sprintf("%d@%s:%d", i+1, b.peerHost, first+portsPerBroker*i+1))
 	}
 	for i := range brokers {
 		c.commands = append(c.commands, append([]string{b.binary(system), "server",
 			fmt.Sprintf("--node-id=%d", i+1),
 			fmt.Sprintf("--data=%s/data%d", c.dir, i+1),
-			"--listen=" + c.addresses[i],
-			fmt.Sprintf("--peer-listen=%s:%d", b.peerHost, first+3*i+1),
-			fmt.Sprintf("--http-listen=127.0.0.1:%d", first+3*i+2),
+			fmt.Sprintf("--listeners=PLAINTEXT://%s,SSL://%s", c.addresses[i], c.tlsAddresses[i]),
+			"--ssl-keystore-location=" + b.keystore(),
+			"--group-initial-rebalance-delay-ms=0",
+			fmt.Sprintf("--peer-listen=%s:%d", b.peerHost, first+portsPerBroker*i+1),
+			fmt.Sprintf("--http-listen=127.0.0.1:%d", first+portsPerBroker*i+2),
 			"--peers=" + strings.Join(peers, ",")}, with.flags...))
 	}
 	if with.underCallgrind {
@@ -123,9 +128,10 @@ func (b *bench) startKafka(ctx context.Context) (*cluster, error) {
 		return nil, err
 	}
 	c.addresses = []string{"127.0.0.1:19092", "127.0.0.1:29092", "127.0.0.1:39092"}
+	c.tlsAddresses = []string{"127.0.0.1:19095", "127.0.0.1:29095", "127.0.0.1:39095"}
 	logf("  starting Kafka")
 	up := exec.Command(b.kafkaScript(), "up", c.dir)
-	up.Env, up.Stderr = append(c.env, "PEER_HOST="+b.peerHost), os.Stderr
+	up.Env, up.Stderr = append(c.env, "PEER_HOST="+b.peerHost, "KEYSTORE="+b.keystore(), "RETENTION_CHECK_MS=1000"), os.Stderr
 	up.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not end it before it has listed the brokers.
 	err = up.Run()
 	pids, _ := os.ReadFile(filepath.Join(c.dir, "pids"))

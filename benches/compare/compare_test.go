@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -148,6 +149,33 @@ func TestPoolsAreNotSerialThreads(t *testing.T) {
 	}
 }
 
+func TestTheSummariesOfKafkasToolsAreParsed(t *testing.T) {
+	produced, err := parseProducerTest("9 records sent, 2.0 records/sec (0.00 MB/sec), 5.0 ms avg latency, 9.0 ms max latency.\n" +
+		"50 records sent, 15625.0 records/sec (15.26 MB/sec), 6.50 ms avg latency, 95.00 ms max latency, 6 ms 50th, 80 ms 95th, 90 ms 99th, 94 ms 99.9th.\n")
+	if !maps.Equal(produced, sample{"records": 50, "mb_s": 16, "p99_ms": 90}) {
+		t.Error(produced, err)
+	}
+	const header = "start.time, data.consumed.in.nMsg, nMsg.sec, fetch.nMsg.sec\n"
+	if consumed, err := parseConsumerTest(header + "2026-01-01 00:00:00:000, 50, 7.0, 15625.0\n"); !maps.Equal(consumed, sample{"records": 50, "mb_s": 16}) {
+		t.Error(consumed, err)
+	}
+	for _, parse := range []func(string) (sample, error){parseProducerTest, parseConsumerTest} {
+		if s, err := parse(header); err == nil {
+			t.Error(s)
+		}
+	}
+}
+
+func TestResultsOfAnotherMethodAreRefused(t *testing.T) {
+	path := t.TempDir() + "/results.json"
+	if err := (&results{Method: methodVersion - 1}).save(path); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := loadResults(path); !errors.Is(err, errOtherMethod) {
+		t.Error(err)
+	}
+}
+
 func TestNumbers(t *testing.T) {
 	for value, wanted := range map[float64]string{0: "0", 0.0123: "0.012", 0.5: "0.500", 9.999: "10.0", 12.34: "12.3", 999.7: "1,000",
 		-123456: "-123,456", 1234567: "1,234,567", math.Inf(1): "∞"} {
@@ -174,7 +202,7 @@ func TestAFailedSystemLeavesTheRowAndTheOthersContinue(t *testing.T) {
 		sides = append(sides, b.newSide(t.Context(), system, &cluster{syncs: &syncControl{}}))
 	}
 	b.alternate(t.Context(), r, sides)
-	if wanted := []string{drave, before, drave, before, before, drave, drave}; !slices.Equal(calls, wanted) {
+	if wanted := []string{before, drave, drave, before, before, drave, drave}; !slices.Equal(calls, wanted) {
 		t.Error(calls)
 	}
 	if !slices.Equal(column(sides[0].samples, "round"), []float64{0, 1, 2}) || sides[0].ctx.Err() != nil || context.Cause(sides[1].ctx) == nil {
@@ -188,7 +216,11 @@ func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
 			Samples: map[string][]sample{drave: rounds("mb_s", sample{"cpu_s_gb": 3}, always(80)...), kafka: rounds("mb_s", sample{"cpu_s_gb": 10}, always(100)...)},
 			Errors:  map[string]string{kafkaFsync: "broker 2 has exited"},
 		},
-		"latency": {Samples: map[string][]sample{drave: rounds("p50_ms", nil, always(5)...), kafka: rounds("p50_ms", sample{"machine_cpu": 99}, always(300)...)}},
+		"replay-fresh": {Samples: map[string][]sample{
+			drave: rounds("mb_s", sample{"read_per_byte": 0.01}, always(50)...), kafka: rounds("mb_s", sample{"read_per_byte": 1.1}, always(100)...)}},
+		"retention": {Samples: map[string][]sample{drave: rounds("mb_s", nil, except(always(9), 11, 11, 11, 11)...), kafka: rounds("mb_s", nil, always(10)...)}},
+		"tls":       {Samples: map[string][]sample{drave: rounds("mb_s", nil, always(9)...), kafka: rounds("mb_s", nil, always(10)...)}},
+		"latency":   {Samples: map[string][]sample{drave: rounds("p50_ms", nil, always(5)...), kafka: rounds("p50_ms", sample{"machine_cpu": 99}, always(300)...)}},
 	}}
 	dir := t.TempDir()
 	readme, page := filepath.Join(dir, "README.md"), filepath.Join(dir, "docs/PERFORMANCE.md")
@@ -210,7 +242,8 @@ func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
 	for path, lines := range map[string][]string{
 		readme: {"MB/s | 80.0 | 100 | 0.80× (0.80–0.80) | Kafka |", "with fsync | 80.0 | not measured |  | not measured |",
 			"| 5.00 | 300 (saturated) |  | saturated, not compared |"},
-		page: {"| 0.80× (0.80–0.80) | at least 1.3× Kafka | **missed** |", "| at most 0.35× Kafka | met |", "| at most 20 | not measured |",
+		page: {"| 0.50× (0.50–0.50) (from memory) | at least 0.6× Kafka | **missed** |", "| at most 0.4× Kafka | met |", "| at most 110,000 | not measured |",
+			"| 50.0 (from memory) | 100 (from disk) |", "| 0.90× (0.90–1.10) | not behind Kafka | met (tie) |", "| 0.90× (0.90–0.90) | not behind Kafka | **missed** |",
 			"Kafka with fsync was not measured: broker 2 has exited."},
 	} {
 		for _, line := range append(lines, "head\n"+beginMarker, endMarker+"tail\n") {

@@ -34,9 +34,13 @@ func (s *side) filled(l load, bytes float64) (*producer, error) {
 }
 
 // displaceCache writes more than the 64 MiB of recent records that drave keeps in its own memory.
-func (s *side) displaceCache() error {
-	_, err := s.filled(largeBatches, 80<<20)
-	return err
+func (s *side) displaceCache() (err error) {
+	if s.displacer == nil {
+		if s.displacer, err = s.newProducer(largeBatches); err != nil {
+			return err
+		}
+	}
+	return s.displacer.fill(80 << 20)
 }
 
 // withData prepares a load whose rounds read one topic of large batches.
@@ -85,6 +89,30 @@ func coldThenAgain(p *producer) (sample, error) {
 		s["again_"+key] = again[key]
 	}
 	return s, err
+}
+
+// drainBacklog reads the topic from disk, up to its present end, while its producer continues.
+func drainBacklog(p *producer) (sample, error) {
+	if err := evict(p.cluster.dir); err != nil {
+		return nil, err
+	}
+	var bytes float64
+	var duration time.Duration
+	backlog, drained := p.records.Load(), make(chan error, 1)
+	time.AfterFunc(leadIn, func() {
+		c, err := p.newConsumer()
+		if err == nil {
+			duration, err = c.readAndClose(backlog, p.load.valueBytes)
+			bytes = float64(c.read.Load()) * float64(p.load.valueBytes)
+		}
+		drained <- err
+	})
+	s, err := p.pacedWhile(10_000, func(int) bool { return len(drained) == 0 })
+	if err = errors.Join(err, <-drained); err != nil {
+		return nil, err
+	}
+	s["mb_s"] = bytes / 1e6 / duration.Seconds()
+	return s, nil
 }
 
 // freshSmallBatches writes a new topic in each round, and reads it before drave has packed it.

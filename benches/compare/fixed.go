@@ -43,7 +43,7 @@ type fixedProducer struct {
 	shape      shape
 	producerID int64
 	epoch      int16
-	requests   int
+	sent       int
 	sequences  []int32
 }
 
@@ -99,15 +99,15 @@ func encodeBatch(producerID int64, epoch int16, sequence int32, value []byte) []
 
 // produce sends the next request, and waits for its response.
 func (p *fixedProducer) produce() error {
-	partitions := p.shape.partitionsOf(p.requests)
+	partitions := p.shape.partitionsOf(p.sent)
 	topic := kmsg.ProduceRequestTopic{Topic: p.name, TopicID: p.id}
 	for i, partition := range partitions {
-		at := (p.requests*p.shape.batches + i) * fixedValueBytes % poolBytes
+		at := (p.sent*p.shape.batches + i) * fixedValueBytes % poolBytes
 		topic.Partitions = append(topic.Partitions, kmsg.ProduceRequestTopicPartition{Partition: int32(partition),
 			Records: encodeBatch(p.producerID, p.epoch, p.sequences[partition], randomBytes()[at:at+fixedValueBytes])})
 		p.sequences[partition]++
 	}
-	p.requests++
+	p.sent++
 	request := kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 30_000, Topics: []kmsg.ProduceRequestTopic{topic}}
 	response, err := request.RequestWith(p.ctx, p.client.Broker(int(p.shape.leader(partitions[0]))))
 	if err != nil {

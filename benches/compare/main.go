@@ -39,13 +39,13 @@ type bench struct {
 func parseOptions() (o options) {
 	flag.StringVar(&o.drave, "drave", "", "`path` of the drave binary")
 	flag.StringVar(&o.before, "before", "", "`path` of an earlier drave binary, to measure as a third system")
-	flag.BoolVar(&o.withoutKafka, "without-kafka", false, "do not start Kafka")
-	flag.StringVar(&o.rows, "rows", "default", "`names` of rows, separated by commas, in the order in which they run; also default and all")
+	flag.BoolVar(&o.withoutKafka, "without-kafka", false, "do not start Kafka; the binary of --before takes its place")
+	flag.StringVar(&o.rows, "rows", "default", "`names` of rows, separated by commas, in the order in which they run; also default, targets and all")
 	flag.IntVar(&o.pairs, "pairs", pairsMin, "measured rounds of each system; fewer than 15 give no verdicts")
 	flag.DurationVar(&o.roundTime, "round", time.Second, "duration of a round")
 	flag.DurationVar(&o.settleTime, "settle", 50*time.Second, "idle time for background work, in the rows with one round")
 	flag.DurationVar(&o.warmUpMin, "warm-up", 100*time.Second, "shortest warm-up of Kafka")
-	flag.DurationVar(&o.warmUpMax, "warm-up-max", 5*time.Minute, "longest warm-up of Kafka, even if its CPU time per record is not steady")
+	flag.DurationVar(&o.warmUpMax, "warm-up-max", 150*time.Second, "longest warm-up of Kafka, even if its CPU time per record is not steady")
 	flag.DurationVar(&o.timeLimit, "time-limit", 24*time.Hour, "time after which the remaining rows are not measured")
 	flag.Float64Var(&o.scale, "scale", 1, "factor for data sizes and large partition counts, to test the benchmark itself")
 	flag.StringVar(&o.data, "data", os.TempDir(), "`directory` for the brokers' data; needs 50 GB on a disk")
@@ -57,9 +57,9 @@ func parseOptions() (o options) {
 	flag.BoolVar(&o.render, "render", false, "only print or publish the saved results")
 	flag.Usage = func() {
 		flag.PrintDefaults()
-		logf("\nRows (* runs only when named, or with all):")
+		logf("\nRows (+ is one of the targets; * runs only when named, or with all):")
 		for _, r := range rows {
-			logf("  %-17s%s", r.name+map[bool]string{true: "*"}[r.isOptional], r.title)
+			logf("  %-20s%s", r.name+map[bool]string{true: "+"}[r.hasTargets()]+map[bool]string{true: "*"}[r.isOptional], r.title)
 		}
 	}
 	flag.Parse()
@@ -87,7 +87,7 @@ func selectRows(names string) (selected []row, err error) {
 	for name := range strings.SplitSeq(names, ",") {
 		isKnown := false
 		for _, r := range rows {
-			if name == r.name || name == "all" || name == "default" && !r.isOptional {
+			if name == r.name || name == "all" || name == "default" && !r.isOptional || name == "targets" && r.hasTargets() {
 				isKnown = true
 				if !slices.ContainsFunc(selected, func(it row) bool { return it.name == r.name }) {
 					selected = append(selected, r)
@@ -101,8 +101,13 @@ func selectRows(names string) (selected []row, err error) {
 	return selected, nil
 }
 
+// systemsOf returns the systems of a row. Without Kafka, the earlier binary takes its place.
 func (b *bench) systemsOf(r row) []string {
-	return slices.DeleteFunc(slices.Clone(r.systems), func(it string) bool {
+	systems := slices.Clone(r.systems)
+	if b.withoutKafka && slices.Contains(systems, kafka) && !slices.Contains(systems, before) {
+		systems = append(systems, before)
+	}
+	return slices.DeleteFunc(systems, func(it string) bool {
 		return it == before && b.before == "" || (it == kafka || it == kafkaFsync) && b.withoutKafka
 	})
 }
@@ -166,6 +171,9 @@ func (b *bench) run() error {
 	if b.slowSync, err = compilePreload(b.dir, "slow_sync"); err != nil {
 		return err
 	}
+	if err := b.createCertificates(); err != nil {
+		return err
+	}
 	if err := b.openResults(selected); err != nil {
 		return err
 	}
@@ -209,7 +217,7 @@ func (b *bench) enterNetwork(selected []row) error {
 		b.peerHost = privatePeerHost
 		return setUpNetwork()
 	}
-	if slices.ContainsFunc(selected, func(r row) bool { return slices.Contains(b.systemsOf(r), kafka) }) {
+	if slices.ContainsFunc(selected, func(r row) bool { return r.usesKafkaTools || slices.Contains(b.systemsOf(r), kafka) }) {
 		install := exec.Command(b.kafkaScript(), "install")
 		install.Stderr = os.Stderr
 		if err := install.Run(); err != nil {

@@ -90,12 +90,26 @@ func (r *rowResult) value(system string, m metric) string {
 	case m.isLatency && isSaturated(r.Samples[system]):
 		return number(median(values)) + " (saturated)"
 	}
-	return number(median(values))
+	return number(median(values)) + r.source(system, m)
+}
+
+// source tells from the brokers' device reads whether memory or the disk served a replay.
+func (r *rowResult) source(system string, m metric) string {
+	reads := summarize(column(r.Samples[system], deviceReads.key))
+	switch {
+	case !m.namesSource || reads.count == 0:
+		return ""
+	case reads.median < 0.1:
+		return " (from memory)"
+	case reads.median < 0.9:
+		return " (from memory and disk)"
+	}
+	return " (from disk)"
 }
 
 // others returns the systems that drave was to be compared with.
-func (r *rowResult) others(row row) []string {
-	return slices.DeleteFunc(slices.Clone(row.systems[1:]), func(it string) bool { return r.Samples[it] == nil && r.Errors[it] == "" })
+func (r *rowResult) others() []string {
+	return slices.DeleteFunc([]string{before, kafka, kafkaFsync, kcat}, func(it string) bool { return r.Samples[it] == nil && r.Errors[it] == "" })
 }
 
 // table formats a Markdown table whose first line is the header.
@@ -129,7 +143,7 @@ func (r *results) readme() string {
 			if result == nil || m.headline == "" {
 				continue
 			}
-			for _, other := range result.others(row) {
+			for _, other := range result.others() {
 				label := m.headline
 				if other == kafkaFsync && i == 0 {
 					label = "The same, Kafka with fsync"
@@ -170,7 +184,7 @@ func (r *results) page() string {
 }
 
 func (r *rowResult) section(row row) string {
-	others, header := r.others(row), []string{"Metric", "drave"}
+	others, header := r.others(), []string{"Metric", "drave"}
 	for _, other := range others {
 		header = append(header, systemNames[other], "Ratio (95% interval): better")
 	}
@@ -199,7 +213,7 @@ func (r *rowResult) section(row row) string {
 	if slices.ContainsFunc(row.metrics, func(m metric) bool { return m.key == serialShare.key }) {
 		text += threadShares(r.Samples[drave])
 	}
-	for _, system := range row.systems {
+	for _, system := range append([]string{drave}, others...) {
 		if err := r.Errors[system]; err != "" {
 			text += paragraph(fmt.Sprintf("%s was %s: %s.", systemNames[system], notMeasured, err))
 		}
@@ -241,31 +255,44 @@ func (r *results) targets() string {
 		}
 		for _, m := range row.metrics {
 			for _, t := range m.targets {
-				figure := func(system string) (summary, string) {
-					if t.versus == "" {
-						s := summarize(column(result.Samples[system], m.key))
-						return s, number(s.median)
-					}
-					s, _ := compare(m, result.Samples[system], result.Samples[t.versus])
-					return s, ratios(s)
+				wanted := map[direction]string{higher: "at least ", lower: "at most "}[m.better]
+				switch {
+				case t.allowsTie:
+					wanted = "not behind " + systemNames[t.versus]
+				case t.versus == "":
+					wanted += number(t.limit)
+				default:
+					wanted += fmt.Sprint(t.limit, "× ", systemNames[t.versus])
 				}
-				wanted := fmt.Sprint(map[direction]string{higher: "at least ", lower: "at most "}[m.better], t.limit)
-				if t.versus != "" {
-					wanted += "× " + systemNames[t.versus]
+				earlier := ""
+				if t.versus != before {
+					earlier, _ = result.assess(before, m, t)
 				}
-				cells := []string{row.title, m.label, "", "", wanted, notMeasured}
-				if s, text := figure(before); s.count > 0 && t.versus != before {
-					cells[2] = text
-				}
-				if s, text := figure(drave); s.count > 0 {
-					cells[3], cells[5] = text, "**missed**"
-					if s.median == t.limit || (s.median > t.limit) == (m.better == higher) {
-						cells[5] = "met"
-					}
-				}
-				lines = append(lines, cells)
+				figure, outcome := result.assess(drave, m, t)
+				lines = append(lines, []string{row.title, m.label, earlier, figure, wanted, outcome})
 			}
 		}
 	}
 	return "### Targets\n\n" + table(lines)
+}
+
+// assess returns the figure of a system that a target limits, and whether it meets the target.
+func (r *rowResult) assess(system string, m metric, t target) (figure, outcome string) {
+	s, v := compare(m, r.Samples[system], r.Samples[t.versus])
+	if figure = ratios(s); t.versus == "" {
+		s = summarize(column(r.Samples[system], m.key))
+		figure = number(s.median)
+	}
+	figure += r.source(system, m)
+	switch {
+	case s.count == 0:
+		return "", notMeasured
+	case t.allowsTie && v == tooFewPairs:
+		return figure, v.describe(t.versus)
+	case t.allowsTie && v == tie:
+		return figure, "met (tie)"
+	case s.median == t.limit || (s.median > t.limit) == (m.better == higher):
+		return figure, "met"
+	}
+	return figure, "**missed**"
 }

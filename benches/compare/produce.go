@@ -3,12 +3,15 @@
 package main
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -33,11 +36,18 @@ func withProducer(l load, measure func(*producer) (sample, error)) prepare {
 func throughput(p *producer) (sample, error) { return p.burst(p.roundTime) }
 
 // burst sends at full speed. The time includes the last acknowledgement, and the CPU time also
-// includes followers that catch up afterwards.
-func (p *producer) burst(duration time.Duration) (sample, error) {
+// includes followers that catch up afterwards. Other producers of the topic can take part.
+func (p *producer) burst(duration time.Duration, others ...*producer) (sample, error) {
 	before, batches, m := p.storedBytes(), p.batches.Load(), p.meter()
-	err := p.sendWhile(func(sent int) bool { return sent%16 != 0 || time.Since(m.start) < duration })
-	if err != nil {
+	var group sync.WaitGroup
+	failures := make([]error, len(others)+1)
+	for i, it := range append([]*producer{p}, others...) {
+		group.Go(func() {
+			failures[i] = it.sendWhile(func(sent int) bool { return sent%16 != 0 || time.Since(m.start) < duration })
+		})
+	}
+	group.Wait()
+	if err := cmp.Or(failures...); err != nil {
 		return nil, err
 	}
 	bytes, seconds := p.storedBytes()-before, time.Since(m.start).Seconds()
@@ -48,6 +58,48 @@ func (p *producer) burst(duration time.Duration) (sample, error) {
 	s["cpu_us_record"] = 1e6 * m.cpuSeconds() / (bytes / float64(p.load.valueBytes))
 	s["batch_bytes"] = bytes / float64(p.batches.Load()-batches)
 	return s, p.checkEndOffsets()
+}
+
+// manyProducers prepares producers with keys, which each write to all partitions at full speed.
+func manyProducers(s *side) (round, error) {
+	l := load{partitions: 288, valueBytes: 1024, hasKeys: true,
+		options: []kgo.Opt{kgo.ProducerLinger(time.Millisecond), kgo.ProducerBatchMaxBytes(16384), kgo.MaxBufferedRecords(1000)}}
+	p, err := s.newProducer(l)
+	others := make([]*producer, 29)
+	for i := 0; i < len(others) && err == nil; i++ {
+		others[i], err = p.addProducer(l)
+	}
+	return func() (sample, error) { return p.burst(s.roundTime, others...) }, err
+}
+
+// atRetentionLimit prepares a full topic, in which each write makes the brokers delete as much.
+func atRetentionLimit(s *side) (round, error) {
+	segmentBytes := max(1<<20, s.scaled(16<<20)) // Kafka's minimum is 1 MiB.
+	limitBytes, l := 4*segmentBytes, kibRecords
+	l.configs = append(l.configs, topicConfig("retention.bytes", limitBytes), topicConfig("segment.bytes", segmentBytes))
+	p, err := s.newProducer(l)
+	if err != nil {
+		return nil, err
+	}
+	// Kafka deletes whole segments, so it keeps up to one more than the limit.
+	recordsMax := int64(l.partitions * (limitBytes + segmentBytes) / l.valueBytes)
+	checkRetained := func() error {
+		offsets, err := p.admin.ListStartOffsets(p.ctx, p.name)
+		retained := p.records.Load()
+		offsets.Each(func(it kadm.ListedOffset) { retained -= it.Offset })
+		if err = errors.Join(err, offsets.Error()); err == nil && retained > recordsMax {
+			err = fmt.Errorf("%d records are retained, but the limit allows %d", retained, recordsMax)
+		}
+		return err
+	}
+	return func() (sample, error) {
+		// Both systems check the limit once per second.
+		measured, err := p.burst(s.roundTime * 3 / 2)
+		if err != nil {
+			return nil, err
+		}
+		return measured, eventually(s.ctx, checkRetained)
+	}, p.sendAll(int(recordsMax))
 }
 
 // slowSyncs compares the throughput with and without a delay of each sync.
@@ -86,18 +138,25 @@ func windowUse(roundTrip time.Duration) func(*producer) (sample, error) {
 	}
 }
 
-// paced sends at a fixed rate. A record's latency counts from the time at which it was due, so a
-// stall cannot hide the records that it delays.
+// The time for which a paced producer sends before it measures.
+const leadIn = 200 * time.Millisecond
+
 func (p *producer) paced(perSecond float64, duration time.Duration) (sample, error) {
-	const leadIn = 200 * time.Millisecond
-	unmeasured, measured := int(perSecond*leadIn.Seconds()), max(1, int(perSecond*duration.Seconds()))
-	latencies := make([]float64, 0, measured)
+	return p.pacedWhile(perSecond, func(measured int) bool { return measured < int(perSecond*duration.Seconds()) })
+}
+
+// pacedWhile sends at a fixed rate. A record's latency counts from the time at which it was due, so
+// a stall cannot hide the records that it delays. more is given the number of measured records.
+func (p *producer) pacedWhile(perSecond float64, more func(measured int) bool) (sample, error) {
+	unmeasured := int(perSecond * leadIn.Seconds())
+	latencies := make([]float64, 0, int(perSecond*p.roundTime.Seconds()))
+	records, batches, requests := p.records.Load(), p.batches.Load(), p.requests.Load()
 	var lock sync.Mutex
 	var isBehind bool
 	// A meter takes too long to create between two records, so only its CPU clock is read again.
 	m := p.meter()
 	start, cpu := time.Now(), 0.0
-	for i := 0; i < unmeasured+measured && !isBehind && p.failure.Load() == nil; i++ {
+	for i := 0; (i <= unmeasured || more(i-unmeasured)) && !isBehind && p.failure.Load() == nil; i++ {
 		due := start.Add(time.Duration(float64(i) / perSecond * float64(time.Second)))
 		sleepUntil(due)
 		if i == unmeasured {
@@ -124,6 +183,9 @@ func (p *producer) paced(perSecond float64, duration time.Duration) (sample, err
 	s["p50_ms"], s["p99_ms"] = percentile(latencies, 50), percentile(latencies, 99)
 	s["cores"], s["cpu_us_record"] = cpu/seconds, 1e6*cpu/float64(len(latencies))
 	s["of_offered_rate"] = 100 * float64(len(latencies)) / seconds / perSecond
+	records = p.records.Load() - records
+	s["batches_record"] = float64(p.batches.Load()-batches) / float64(records)
+	s["requests_record"] = float64(p.requests.Load()-requests) / float64(records)
 	return s, p.checkEndOffsets()
 }
 

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"maps"
@@ -26,6 +27,9 @@ type side struct {
 	round       round
 	roundNumber int
 	samples     []sample
+	// If set, producers and consumers use the TLS listeners.
+	tls       *tls.Config
+	displacer *producer
 }
 
 func (b *bench) newSide(ctx context.Context, system string, c *cluster) *side {
@@ -34,7 +38,7 @@ func (b *bench) newSide(ctx context.Context, system string, c *cluster) *side {
 	return s
 }
 
-// scaled multiplies a number of partitions by --scale.
+// scaled multiplies a count or a size by --scale.
 func (b *bench) scaled(count int) int { return max(brokers, int(b.scale*float64(count))) }
 
 // attempt runs a step unless the side has failed. An error or a timeout fails the side.
@@ -154,8 +158,8 @@ func (b *bench) measure(ctx context.Context, r row) *rowResult {
 }
 
 func (b *bench) alternate(ctx context.Context, r row, sides []*side) {
-	// Round -1 is not measured: it opens connections, and lets the JVM compile this load's code.
-	first, end, limit := -1, b.pairs, time.Minute+10*b.roundTime
+	// Negative rounds are not measured: they open connections, and let the JVM compile this load's code.
+	first, end, limit := -1-int(b.scale*float64(r.extraWarmUps)), b.pairs, time.Minute+10*b.roundTime
 	if r.isSingle {
 		first, end, limit = 0, 1, 30*time.Minute
 	}

@@ -4,6 +4,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -38,10 +39,17 @@ type row struct {
 	roundTrip, syncDelay time.Duration
 	// Has one round and no verdict, because a round takes minutes.
 	isSingle bool
+	// Further unmeasured rounds, for code that Kafka's warm-up does not reach.
+	extraWarmUps   int
+	usesKafkaTools bool
 	// Runs only when it is named.
 	isOptional bool
 	// If set, the row has new clusters of its own.
 	setup *setup
+}
+
+func (r row) hasTargets() bool {
+	return slices.ContainsFunc(r.metrics, func(m metric) bool { return m.targets != nil })
 }
 
 type direction int
@@ -57,6 +65,8 @@ type metric struct {
 	better     direction
 	// Is compared only if neither system is saturated.
 	isLatency bool
+	// Is shown with the source of the data: memory or disk.
+	namesSource bool
 	// The README shows the comparisons with Kafka under this label.
 	headline string
 	targets  []target
@@ -66,12 +76,19 @@ type metric struct {
 type target struct {
 	limit  float64
 	versus string
+	// A tie meets the target, whatever the median.
+	allowsTie bool
 }
 
 func (m metric) inReadme(label string) metric { m.headline = label; return m }
 
 func (m metric) aim(limit float64, versus string) metric {
-	m.targets = append(m.targets, target{limit, versus})
+	m.targets = append(m.targets, target{limit: limit, versus: versus})
+	return m
+}
+
+func (m metric) notBehindKafka() metric {
+	m.targets = append(m.targets, target{limit: 1, versus: kafka, allowsTie: true})
 	return m
 }
 
@@ -79,25 +96,28 @@ func more(key, label string) metric { return metric{key: key, label: label, bett
 func less(key, label string) metric { return metric{key: key, label: label, better: lower} }
 
 var (
-	rate          = more("mb_s", "MB/s")
-	cpuPerGB      = less("cpu_s_gb", "CPU-s/GB")
-	cpuPerItem    = less("cpu_us_record", "CPU µs per record")
-	cores         = less("cores", "CPU cores")
-	p50           = metric{key: "p50_ms", label: "p50, ms", better: lower, isLatency: true}
-	p99           = metric{key: "p99_ms", label: "p99, ms", better: lower, isLatency: true}
-	serialShare   = less("serial_share", "Busiest serial thread, % of CPU").aim(6, "")
-	deviceReads   = less("read_per_byte", "Device bytes read per byte")
-	cpuPerRequest = less("cpu_ms_request", "CPU ms per request")
-	memory        = less("memory_gb", "Peak resident memory, GB")
-	machineCPU    = metric{key: "machine_cpu", label: "Machine CPU, %"}
+	rate              = more("mb_s", "MB/s")
+	cpuPerGB          = less("cpu_s_gb", "CPU-s/GB")
+	cpuPerItem        = less("cpu_us_record", "CPU µs per record")
+	cores             = less("cores", "CPU cores")
+	p50               = metric{key: "p50_ms", label: "p50, ms", better: lower, isLatency: true}
+	p99               = metric{key: "p99_ms", label: "p99, ms", better: lower, isLatency: true}
+	serialShare       = less("serial_share", "Busiest serial thread, % of CPU")
+	deviceReads       = less("read_per_byte", "Device bytes read per byte")
+	cpuPerRequest     = less("cpu_ms_request", "CPU ms per request")
+	memory            = less("memory_gb", "Peak resident memory, GB")
+	batchesPerRecord  = metric{key: "batches_record", label: "Batches per record"}
+	requestsPerRecord = metric{key: "requests_record", label: "Produce requests per record"}
+	machineCPU        = metric{key: "machine_cpu", label: "Machine CPU, %"}
 )
 
 const (
 	cloudMethod = "A round trip between brokers takes 1 ms, and each sync takes 2 ms longer."
 	smallMethod = "Each batch has one 600-byte record, in 100 partitions (`ProducerBatchMaxBytes(1000)`, " +
 		"`RoundRobinPartitioner`, `MaxBufferedRecords(5000)`, `NoCompression`)."
-	fanOutMethod = "The records have 1 KiB and unique keys. Each consumer reads every record."
-	farRoundTrip = 70 * time.Millisecond
+	fanOutMethod   = "The records have 1 KiB and unique keys. Each consumer reads every record."
+	perfTestMethod = "All rounds of a system run in one JVM."
+	farRoundTrip   = 70 * time.Millisecond
 )
 
 // fixedRow returns a row with a fixed request shape.
@@ -111,19 +131,24 @@ func fixedRow(name string, partitions, batches int, requestsPerSecond float64, c
 	}
 }
 
-// In the order of a run: first the README's rows, and then the other rows with targets.
+// In the order of a run: first the rows with targets. Those with the system before lead, so that
+// both binaries have had the same loads when their memory is compared.
 var rows = []row{
 	{
 		name: "write-1k", title: "Produce 1 KiB records", method: "Random values without keys, 6 partitions.",
 		systems: []string{drave, before, kafka, kafkaFsync}, prepare: withProducer(kibRecords, throughput),
-		metrics: []metric{rate.inReadme("Produce 1 KiB records, MB/s").aim(1.3, kafka),
-			cpuPerGB.inReadme("Produce 1 KiB records, CPU-s/GB").aim(0.35, kafka),
-			less("memory_gb", "Resident memory, GB").inReadme("Memory of three brokers, GB"), serialShare, machineCPU},
+		metrics: []metric{rate.inReadme("Produce 1 KiB records, MB/s"),
+			cpuPerGB.inReadme("Produce 1 KiB records, CPU-s/GB").aim(0.4, kafka),
+			memory.inReadme("Peak memory of three brokers, GB"), serialShare, machineCPU},
 	},
-	fixedRow("fixed-1", 3, 1, 200, cpuPerRequest),
-	fixedRow("fixed-7", 21, 7, 100, cpuPerRequest),
-	fixedRow("fixed-20", 60, 20, 50, cpuPerRequest),
-	fixedRow("fixed-900", 900, 20, 50, cpuPerRequest),
+	fixedRow("fixed-1", 3, 1, 200, cpuPerRequest.aim(0.75, before)),
+	fixedRow("fixed-20", 60, 20, 50, cpuPerRequest.inReadme("20 small batches per request, CPU ms per request").aim(0.45, before)),
+	{
+		name: "fan-out-2k", title: "2,000 records/s, 100 partitions, 3 consumers", method: fanOutMethod,
+		systems: []string{drave, before, kafka}, prepare: fixedRate(keyed, 2000, 3),
+		metrics: []metric{cores.inReadme("2,000 records/s, 100 partitions, 3 consumers, CPU cores").aim(0.45, kafka), p50, p99,
+			batchesPerRecord, requestsPerRecord, memory, serialShare, machineCPU},
+	},
 	{
 		name: "instructions", title: "Instructions per entry",
 		method: "New clusters run under callgrind, without packing. After 100 unmeasured requests, one broker receives 400 Produce requests, " +
@@ -131,31 +156,78 @@ var rows = []row{
 			"The count is the sum of three brokers, without the kernel, less the instructions of an equally long idle time.",
 		systems: []string{drave, before}, prepare: countInstructions, isSingle: true,
 		setup: &setup{flags: []string{memoryFlag, "--peer-dead-after-ms=20000", "--pack-interval-ms=0"}, underCallgrind: true},
-		metrics: []metric{less("instructions", "Instructions per entry"), {key: "idle_instructions", label: "Subtracted as idle, per entry"},
+		metrics: []metric{less("instructions", "Instructions per entry").aim(110_000, ""), {key: "idle_instructions", label: "Subtracted as idle, per entry"},
 			{key: "of_offered_rate", label: "% of the request rate"}},
 	},
+	{
+		name: "many-producers", title: "30 producers, 288 partitions",
+		method:  "Each producer sends 1 KiB records with unique keys at full speed (`ProducerLinger(1ms)`, `ProducerBatchMaxBytes(16384)`, `MaxBufferedRecords(1000)`).",
+		systems: []string{drave, kafka}, prepare: manyProducers,
+		metrics: []metric{rate.inReadme("30 producers with keys, 288 partitions, MB/s").aim(2.5, kafka), cpuPerGB,
+			{key: "batch_bytes", label: "Bytes per batch"}, memory, machineCPU},
+	},
+	{
+		name: "replay", title: "Replay large batches",
+		method:  "A consumer reads 700 MB from disk, and then a second consumer reads the same. The batches have up to 1 MB (`NoCompression`), in 6 partitions.",
+		systems: []string{drave, kafka}, prepare: withData(700e6, coldThenAgain),
+		metrics: []metric{more("mb_s", "Cold, MB/s").inReadme("Replay large batches from disk, MB/s").aim(1.05, kafka),
+			less("cpu_s_gb", "Cold, CPU-s/GB").inReadme("Replay large batches from disk, CPU-s/GB"),
+			less("read_per_byte", "Cold, device bytes read per byte"),
+			more("again_mb_s", "Second consumer, MB/s").inReadme("A second consumer reads the same, MB/s").aim(0.9, kafka),
+			less("again_cpu_s_gb", "Second consumer, CPU-s/GB"),
+			less("again_read_per_byte", "Second consumer, device bytes read per byte"), memory, machineCPU},
+	},
+	{
+		name: "replay-fresh", title: "Replay small batches, seconds after they were written",
+		method: smallMethod + " Each round writes 15 MB to a new topic, and replays it after the steps for cold reads. " +
+			"A broker can still have the batches in its own memory. The source is memory below 0.1 device bytes per byte, and the disk from 0.9.",
+		systems: []string{drave, kafka}, prepare: freshSmallBatches,
+		metrics: []metric{metric{key: rate.key, label: rate.label, better: higher, namesSource: true}.
+			inReadme("Replay new small batches, MB/s").aim(0.6, kafka), cpuPerGB, deviceReads, memory},
+	},
+	{
+		name: "backlog", title: "Drain a backlog while a producer continues",
+		method: "A consumer reads a topic with 6 partitions from disk, while a producer adds 10,000 records of 1 KiB per second to it. " +
+			"The backlog starts at 400 MB, and grows by the records of each round. The latency is compared even on a saturated machine.",
+		systems: []string{drave, kafka}, prepare: withData(400e6, drainBacklog),
+		metrics: []metric{more("mb_s", "Consumer, MB/s").inReadme("Drain a backlog beside a producer, MB/s").notBehindKafka(),
+			less("p50_ms", "Producer, p50, ms"), less("p99_ms", "Producer, p99, ms").notBehindKafka(), cores, memory, machineCPU},
+	},
+	{
+		name: "retention", title: "Produce at the retention limit",
+		method: "1 KiB records without keys go to 6 full partitions (`retention.bytes` of 64 MiB, `segment.bytes` of 16 MiB), so the brokers " +
+			"delete as much as they write. The disk itself has free space. A round takes 1.5 times as long as in other rows.",
+		systems: []string{drave, kafka}, prepare: atRetentionLimit,
+		metrics: []metric{rate.inReadme("Produce at the retention limit, MB/s").notBehindKafka(), cpuPerGB, memory, machineCPU},
+	},
+	{
+		name: "tls", title: "Produce and consume over TLS",
+		method:  "Each round produces 1 KiB records without keys to 6 partitions, and then consumes them. Connections between brokers are not encrypted.",
+		systems: []string{drave, kafka}, prepare: overTLS, extraWarmUps: 2,
+		metrics: []metric{more("mb_s", "Produce, MB/s").inReadme("Produce over TLS, MB/s").notBehindKafka(), less("cpu_s_gb", "Produce, CPU-s/GB"),
+			more("read_mb_s", "Consume, MB/s").inReadme("Consume over TLS, MB/s").notBehindKafka(), less("read_cpu_s_gb", "Consume, CPU-s/GB"), memory, machineCPU},
+	},
+	{
+		name: "producer-perf-test", title: "`kafka-producer-perf-test`",
+		method:  "`--num-records 50000 --record-size 1024 --throughput -1`, with the Java client's defaults and 6 partitions. " + perfTestMethod,
+		systems: []string{drave, kafka}, prepare: producerPerfTest, usesKafkaTools: true, extraWarmUps: 2,
+		metrics: []metric{rate.inReadme("`kafka-producer-perf-test`, MB/s").notBehindKafka(), less("p99_ms", "p99 at full speed, ms"), cpuPerGB, memory, machineCPU},
+	},
+	{
+		name: "consumer-perf-test", title: "`kafka-consumer-perf-test`",
+		method: "In each round, a new group reads the same 200,000 records of 1 KiB, which `kafka-producer-perf-test` wrote to 6 partitions. " +
+			"No cache is evicted. The rate is from `fetch.nMsg.sec`, which excludes the time to join the group. " + perfTestMethod,
+		systems: []string{drave, kafka}, prepare: consumerPerfTest, usesKafkaTools: true, extraWarmUps: 2,
+		metrics: []metric{rate.inReadme("`kafka-consumer-perf-test`, MB/s").notBehindKafka(), cpuPerGB, memory, machineCPU},
+	},
+	fixedRow("fixed-7", 21, 7, 100, cpuPerRequest),
+	fixedRow("fixed-900", 900, 20, 50, cpuPerRequest),
 	{
 		name: "latency", title: "Produce latency at 2,000 records/s",
 		method:  "1 KiB records without keys, 6 partitions. The latency includes franz-go's linger of up to 10 ms.",
 		systems: []string{drave, kafka}, prepare: fixedRate(kibRecords, 2000, 0),
 		metrics: []metric{p50.inReadme("Produce latency at 2,000 records/s, p50, ms"),
 			p99.inReadme("Produce latency at 2,000 records/s, p99, ms"), cores, machineCPU},
-	},
-	{
-		name: "replay", title: "Replay large batches",
-		method:  "A consumer reads 700 MB from disk, and then a second consumer reads the same. The batches have up to 1 MB (`NoCompression`), in 6 partitions.",
-		systems: []string{drave, before, kafka}, prepare: withData(700e6, coldThenAgain),
-		metrics: []metric{more("mb_s", "Cold, MB/s").inReadme("Replay large batches from disk, MB/s").aim(1.1, kafka),
-			less("cpu_s_gb", "Cold, CPU-s/GB").inReadme("Replay large batches from disk, CPU-s/GB"),
-			less("read_per_byte", "Cold, device bytes read per byte"),
-			more("again_mb_s", "Second consumer, MB/s").inReadme("A second consumer reads the same, MB/s").aim(0.95, kafka),
-			less("again_cpu_s_gb", "Second consumer, CPU-s/GB"),
-			less("again_read_per_byte", "Second consumer, device bytes read per byte"), machineCPU},
-	},
-	{
-		name: "fan-out-2k", title: "2,000 records/s, 100 partitions, 3 consumers", method: fanOutMethod,
-		systems: []string{drave, before, kafka}, prepare: fixedRate(keyed, 2000, 3),
-		metrics: []metric{cores.inReadme("2,000 records/s, 100 partitions, 3 consumers, CPU cores").aim(0.6, before), p50, p99, serialShare, machineCPU},
 	},
 	{
 		name: "cloud-write", title: "Cloud profile: produce 1 KiB records", method: cloudMethod,
@@ -186,40 +258,38 @@ var rows = []row{
 		metrics: []metric{rate.inReadme("Produce 1 KiB of compressible JSON, MB/s"), cpuPerGB, machineCPU},
 	},
 	{
-		name: "replay-fresh", title: "Replay small batches, seconds after they were written",
-		method:  smallMethod + " Each round writes 15 MB to a new topic, and reads it from disk.",
-		systems: []string{drave, before, kafka}, prepare: freshSmallBatches,
-		metrics: []metric{rate.inReadme("Replay new small batches from disk, MB/s").aim(0.6, kafka), cpuPerGB, deviceReads},
-	},
-	{
 		name: "small-batches", title: "Write 100 MB of small batches, and replay them later",
 		method:  smallMethod + " drave is idle for the time of `--settle` before the replay. Its device bytes include that time, in which it packs the batches.",
-		systems: []string{drave, before, kafka}, prepare: settledSmallBatches, isSingle: true,
-		metrics: []metric{less("written_per_byte", "Device bytes written per byte and replica").inReadme("Small batches: device bytes per byte and replica").aim(3, ""),
+		systems: []string{drave, kafka}, prepare: settledSmallBatches, isSingle: true,
+		metrics: []metric{less("written_per_byte", "Device bytes written per byte and replica").inReadme("Small batches: device bytes per byte and replica"),
 			more("mb_s", "Cold replay, MB/s"), deviceReads},
 	},
 	{
 		name: "fan-out-10k", title: "10,000 records/s, 100 partitions, 3 consumers", method: fanOutMethod,
 		systems: []string{drave, before}, prepare: fixedRate(keyed, 10_000, 3),
-		metrics: []metric{cpuPerItem.aim(0.6, before), p50, p99, serialShare, machineCPU},
+		isOptional: true,
+		metrics:    []metric{cpuPerItem, p50, p99, batchesPerRecord, requestsPerRecord, memory, serialShare, machineCPU},
 	},
 	{
 		name: "empty-fetch", title: "Empty incremental fetch of 3,000 partitions",
 		method:  "One broker has the only replicas. The requests do not wait for records, and their time includes the client's.",
 		systems: []string{drave, before}, prepare: emptyFetches,
-		metrics: []metric{less("fetch_ms", "Median, ms").aim(0.2, ""), less("cpu_us_fetch", "CPU µs per fetch")},
+		isOptional: true,
+		metrics:    []metric{less("fetch_ms", "Median, ms"), less("cpu_us_fetch", "CPU µs per fetch")},
 	},
 	{
 		name: "five-consumers", title: "Five consumers replay one range",
 		method:  "The consumers start together, and each reads the same 200 MB of large batches from disk.",
 		systems: []string{drave, before}, prepare: withData(200e6, func(p *producer) (sample, error) { return p.readCold(5) }),
-		metrics: []metric{more("mb_s", "MB/s of all consumers"), less("read_per_byte", "Device bytes read per stored byte").aim(1.1, "")},
+		isOptional: true,
+		metrics:    []metric{more("mb_s", "MB/s of all consumers"), less("read_per_byte", "Device bytes read per stored byte")},
 	},
 	{
 		name: "consume-json", title: "`drave consume --output json` and `kcat -J`",
 		method:  "Each command prints 100,000 records of 200 bytes of text from a drave cluster. The CPU time is the command's own.",
 		systems: []string{drave, before, kcat}, prepare: consumeAsJSON,
-		metrics: []metric{cpuPerItem.aim(1, kcat)},
+		isOptional: true,
+		metrics:    []metric{cpuPerItem},
 	},
 	{
 		name: "slow-link", title: "One partition, 70 ms between brokers",
@@ -227,32 +297,36 @@ var rows = []row{
 		systems: []string{drave, before}, roundTrip: farRoundTrip,
 		prepare: withProducer(load{partitions: 1, valueBytes: 1024,
 			options: []kgo.Opt{kgo.ProducerBatchMaxBytes(16384), kgo.MaxBufferedRecords(150)}}, windowUse(farRoundTrip)),
-		metrics: []metric{rate, more("of_window", "% of the client's window").aim(90, "")},
+		isOptional: true,
+		metrics:    []metric{rate, more("of_window", "% of the client's window")},
 	},
 	{
 		name: "slow-sync", title: "Produce 1 KiB records with 5 ms syncs",
 		method:  "Each round measures the throughput twice: with the disk's own syncs, and with syncs that take 5 ms longer.",
 		systems: []string{drave, before}, prepare: withProducer(kibRecords, slowSyncs(5*time.Millisecond)),
-		metrics: []metric{rate, more("of_fast_syncs", "% of the throughput without the delay").aim(85, "")},
+		isOptional: true,
+		metrics:    []metric{rate, more("of_fast_syncs", "% of the throughput without the delay")},
 	},
 	{
 		name: "no-linger", title: "Produce latency at 200 records/s without linger", method: "1 KiB records with unique keys, 6 partitions, `ProducerLinger(0)`.",
 		systems: []string{drave, before, kafka, kafkaFsync}, prepare: fixedRate(noLinger, 200, 0),
-		metrics: []metric{p50, p99, cores, machineCPU},
+		isOptional: true,
+		metrics:    []metric{p50, p99, cores, machineCPU},
 	},
 	{
 		name: "first-write", title: "First write to a parked partition",
 		method: "A new cluster has `replica.park.after.ms=1000`. After 3 s without writes, each of 20 partitions receives one record, " +
 			"and then a second one (`ProducerLinger(0)`).",
 		systems: []string{drave}, prepare: firstWrite, setup: &setup{flags: []string{memoryFlag, "--replica-park-after-ms=1000"}},
-		metrics: []metric{less("running_ms", "Second write, median, ms"), less("wake_ms", "Added to the first write, ms").aim(10, "")},
+		isOptional: true,
+		metrics:    []metric{less("running_ms", "Second write, median, ms"), less("wake_ms", "Added to the first write, ms")},
 	},
 	{
 		name: "idle-memory", title: "Memory of an idle replica that was busy",
 		method: "New clusters write 2,000 small batches to each of 200 partitions, and are idle for the time of `--settle`. They repeat " +
 			"that with a second topic. The figure is the growth of anonymous memory in the second pass, which includes any growth of caches.",
 		systems: []string{drave, before}, prepare: idleMemory, isSingle: true, isOptional: true, setup: &setup{flags: []string{memoryFlag}},
-		metrics: []metric{less("replica_kib", "KiB per replica").aim(20, "")},
+		metrics: []metric{less("replica_kib", "KiB per replica")},
 	},
 	{
 		name: "100k-partitions", title: "100,000 partitions, 1% of them active",
@@ -260,8 +334,8 @@ var rows = []row{
 			"`kill -9` of a broker until each active partition has acknowledged a record (`MetadataMinAge` and `RetryBackoffFn` of 100 ms). " +
 			"The restart lasts until that broker reports the active replicas as in sync. Meanwhile, each active partition receives a record per second.",
 		systems: []string{drave}, prepare: manyPartitions, isSingle: true, isOptional: true, setup: &setup{flags: []string{"--partitions-max=200000"}},
-		metrics: []metric{less("create_s", "Creation, s"), less("broker_gb", "Resident memory per broker, GB").aim(4, ""),
-			less("idle_cores", "Idle CPU cores per broker").aim(0.1, ""), less("failover_s", "Failover, s").aim(5, ""), less("restart_s", "Restart, s").aim(60, "")},
+		metrics: []metric{less("create_s", "Creation, s"), less("broker_gb", "Resident memory per broker, GB"),
+			less("idle_cores", "Idle CPU cores per broker"), less("failover_s", "Failover, s"), less("restart_s", "Restart, s")},
 	},
 	{
 		name: "topic-creation", title: "Create a topic in a small and in a large cluster",

@@ -63,7 +63,7 @@ func order(systems, round int) []int {
 	for i := range indexes {
 		indexes[i] = i
 	}
-	if round%2 == 1 {
+	if round%2 != 0 {
 		slices.Reverse(indexes)
 	}
 	return indexes
