@@ -28,6 +28,10 @@ use crate::requests::Partitions;
 use crate::state::machine::PartitionMachine;
 use crate::state::view::PartitionView;
 
+/// How long a follower may wait to learn of a commit. No acknowledgement depends on it. Partitions
+/// with fewer writes pay for two commit notices per entry.
+const LAZY_COMMIT_NOTICE_WAIT: Duration = Duration::from_secs(2);
+
 /// Log bytes between two checkpoints of a partition; smaller in a simulation, whose logs are short.
 const CHECKPOINT_BYTES: u64 = scaled!(16 << 20, 6 << 10);
 
@@ -344,6 +348,12 @@ impl Manager {
             return;
         };
         let (raft, appenders) = (Arc::clone(&self.raft), Arc::clone(&self.appenders));
+        // A follower starts to serve consumers only when it knows the recent commits.
+        let commit_notice_wait = if self.partitions.has_follower_fetch() {
+            COMMIT_NOTICE_WAIT
+        } else {
+            LAZY_COMMIT_NOTICE_WAIT
+        };
         self.work.spawn(async move {
             let _permit = permit;
             let view = Arc::new(PartitionView::default());
@@ -354,7 +364,7 @@ impl Manager {
                 first_term: placed.first_term,
                 checkpoint_bytes: CHECKPOINT_BYTES,
                 purge_behind_checkpoints: None,
-                commit_notice_wait: COMMIT_NOTICE_WAIT,
+                commit_notice_wait,
             };
             let machine = PartitionMachine::new(Arc::clone(&view));
             let opened = if is_certain {
