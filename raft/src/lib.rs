@@ -46,7 +46,7 @@ pub use machine::state_machine::{Applied, COMMAND_TAG_MIN, Command, Parts, State
 pub use node::clock::Clock;
 pub use node::disk_states::DiskState;
 pub use node::errors::{OpenError, StartError};
-pub use node::lifecycle::{COMMIT_NOTICE_WAIT, DataAfterClose, GroupSpec};
+pub use node::lifecycle::{DataAfterClose, GroupSpec};
 pub use node::parking::ParkingPolicy;
 pub use node::raft_node::{CallError, NodeConfig, RaftNode};
 pub use node::state::Service;
@@ -56,6 +56,7 @@ pub use replica::leader_term::LeaderTerm;
 pub use replica::proposal::{PendingProposal, Proposed};
 pub use replica::synced::Synced;
 pub use replication::divergence::{Divergence, HistoryComparison};
+pub use replication::notices::COMMIT_NOTICE_WAIT;
 pub use retries::{Retries, StuckTask};
 pub use transport::secured::{Duplex, PeerIdentity, Secured, Security, hang_up};
 pub use transport::sockets::{TcpListener as PeerListener, TcpStream as PeerStream};

@@ -35,6 +35,10 @@ pub(crate) async fn handle(broker: &Broker, request: Request) -> Response {
     let Some(replica) = partitions.partition(&request.topic, request.partition) else {
         return without_replica(broker, &request).await;
     };
+    if request.scan.is_none() {
+        // The client waits until the followers have applied what the leader has applied.
+        replica.announce_commit().await;
+    }
     let can_add_replicas = broker.metadata.image().feature_level >= ARRIVALS;
     let is_disk_full = partitions.disk.refusal().is_some();
     let responded = partitions.run_blocking(move || {

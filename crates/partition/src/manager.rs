@@ -28,8 +28,8 @@ use crate::requests::Partitions;
 use crate::state::machine::PartitionMachine;
 use crate::state::view::PartitionView;
 
-/// How long a follower may wait to learn of a commit. No acknowledgement depends on it. Partitions
-/// with fewer writes pay for two commit notices per entry.
+/// How long a follower may wait to learn that small batches are committed. No acknowledgement
+/// depends on it. Partitions with fewer writes pay for two commit notices per entry.
 const LAZY_COMMIT_NOTICE_WAIT: Duration = Duration::from_secs(2);
 
 /// Log bytes between two checkpoints of a partition; smaller in a simulation, whose logs are short.

@@ -38,10 +38,6 @@ use crate::replication::streams::Streams;
 use crate::runtime::Tasks;
 use crate::types::ReplicaId;
 
-/// [`GroupSpec::commit_notice_wait`] of groups that only their leader serves: a commit notice costs
-/// as much as a small entry, and under load the next entry carries the same commit index.
-pub const COMMIT_NOTICE_WAIT: Duration = Duration::from_millis(200);
-
 /// Settings of one replica of a group.
 #[derive(Clone, Debug)]
 pub struct GroupSpec {
@@ -62,7 +58,8 @@ pub struct GroupSpec {
     /// it. With `None`, only [`crate::Replica::purge_before`] purges the log.
     pub purge_behind_checkpoints: Option<u32>,
     /// Maximum delay before a follower learns of a commit that no new entry carries; see
-    /// [`COMMIT_NOTICE_WAIT`] and [`crate::Replica::set_serving_followers`].
+    /// [`crate::Replica::set_serving_followers`]. A delay above [`crate::COMMIT_NOTICE_WAIT`] applies
+    /// only to small commands with the tag [`crate::COMMAND_TAG_MIN`].
     pub commit_notice_wait: Duration,
 }
 

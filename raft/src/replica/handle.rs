@@ -279,6 +279,13 @@ impl Replica {
         self.inner.network.serving_followers.set(brokers);
     }
 
+    /// Makes a leader send its commit index to the followers now, instead of after a delay.
+    pub async fn announce_commit(&self) {
+        if self.ready_term().is_some() {
+            self.inner.raft.resend_commit().await;
+        }
+    }
+
     /// Sets the placement of the group, the preferred leader first: the order in which replicas
     /// stand for election. It does not change the voters.
     pub fn set_placement(&self, replicas: Vec<ReplicaId>) {

@@ -6,17 +6,29 @@
 //! much as a small entry. A notice therefore waits briefly, and the next append on the stream
 //! replaces it. Notices to a follower that serves reads do not wait.
 //!
+//! Only ordinary small commands get a wait above [`COMMIT_NOTICE_WAIT`]. A large entry could leave
+//! the follower's tail cache before it is applied, and background jobs wait for other commands.
+//!
 //! Deadlines are rounded to ticks that all groups share, so that the remaining notices of a node
 //! travel together.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
+use openraft::LogIdOptionExt;
 use tokio::time::{Instant, sleep_until};
 
+use crate::log::entry::LogEntry;
+use crate::machine::state_machine::COMMAND_TAG_MIN;
 use crate::replication::messages::Append;
+
+/// [`crate::GroupSpec::commit_notice_wait`] of groups that only their leader serves: a commit notice
+/// costs as much as a small entry, and under load the next entry carries the same commit index.
+pub const COMMIT_NOTICE_WAIT: Duration = Duration::from_millis(200);
+/// An append of this size is large.
+const LARGE_APPEND_BYTES: usize = 64 << 10;
 
 /// The brokers whose replicas of a group serve reads, as one bit per broker id modulo 64. A
 /// collision only costs additional notices.
@@ -48,6 +60,35 @@ fn deadline(epoch: Instant, now: Instant, wait: Duration) -> Instant {
     now + wait - Duration::from_nanos(past_tick_ns as u64)
 }
 
+/// Tracks whether a follower lacks the commit of an entry that must not wait long for it.
+#[derive(Default)]
+struct Urgency {
+    /// The index after the last append that was large, or had other entries than ordinary commands.
+    urgent_end: u64,
+    /// The index after the last entry whose commit was sent.
+    committed_end: u64,
+}
+
+impl Urgency {
+    fn note_sent(&mut self, append: &Append) {
+        let entries = || append.entries.iter().map(LogEntry::stored);
+        let is_urgent = entries().any(|entry| entry.tag != COMMAND_TAG_MIN)
+            || entries().map(|entry| entry.weight()).sum::<usize>() >= LARGE_APPEND_BYTES;
+        if let Some(last) = entries().next_back().filter(|_| is_urgent) {
+            self.urgent_end = last.index + 1;
+        }
+        self.committed_end = append.leader_commit.next_index();
+    }
+
+    fn limit(&self, wait: Duration) -> Duration {
+        if self.urgent_end > self.committed_end {
+            wait.min(COMMIT_NOTICE_WAIT)
+        } else {
+            wait
+        }
+    }
+}
+
 /// Forwards appends in order. An empty append is sent within `wait` or at the end of the stream,
 /// unless the next append replaces it. This is safe because openraft's acknowledgements are
 /// cumulative. `epoch` is the same for all streams of a node.
@@ -62,7 +103,7 @@ pub(crate) fn coalesced(
     let mut next: Option<Append> = None;
     // Moving a timer to a later time takes no lock, unlike starting and cancelling one.
     let mut timer = Box::pin(sleep_until(epoch));
-    stream::poll_fn(move |context| {
+    let mut poll_next = move |context: &mut Context<'_>, urgency: &Urgency| {
         loop {
             let polled = match next.take() {
                 Some(next) => Poll::Ready(Some(next)),
@@ -79,7 +120,7 @@ pub(crate) fn coalesced(
                 next = Some(append);
                 return Poll::Ready(earlier);
             }
-            let wait = wait();
+            let wait = urgency.limit(wait());
             if !append.entries.is_empty() || wait.is_zero() {
                 return Poll::Ready(Some(append));
             }
@@ -88,6 +129,11 @@ pub(crate) fn coalesced(
             }
             held = Some(append);
         }
+    };
+    let mut urgency = Urgency::default();
+    stream::poll_fn(move |context| {
+        let append = ready!(poll_next(context, &urgency));
+        Poll::Ready(append.inspect(|it| urgency.note_sent(it)))
     })
 }
 
@@ -99,7 +145,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::log::entry::{LogEntry, entry_id};
+    use crate::log::entry::entry_id;
     use crate::replication::messages::RaftVote;
     use crate::types::ReplicaId;
 
@@ -107,14 +153,18 @@ mod tests {
 
     /// An append of `entries` after the entry at `previous`, with the commit index `commit`.
     fn append(previous: u64, entries: u64, commit: u64) -> Append {
+        append_of((COMMAND_TAG_MIN, 0), previous, entries, commit)
+    }
+
+    fn append_of((tag, bytes): (u8, usize), previous: u64, entries: u64, commit: u64) -> Append {
         let entry = |index| {
             LogEntry::from(Entry {
                 index,
                 term: 1,
-                tag: 16,
+                tag,
                 stamp: 0,
                 checksum: 0,
-                payload: Bytes::new(),
+                payload: Bytes::from(vec![0; bytes]),
             })
         };
         Append {
@@ -177,6 +227,28 @@ mod tests {
                 .collect()
                 .await;
         assert_eq!(passed, [(5, 0, 5), (3, 1, 5)]);
+    }
+
+    #[tokio::test]
+    async fn only_the_commit_of_small_ordinary_commands_waits_long() {
+        let (small, large) = ((COMMAND_TAG_MIN, 1_000), (COMMAND_TAG_MIN, 64 << 10));
+        let other = (COMMAND_TAG_MIN + 1, 0);
+        // The second append carries the commit of the first one only if its commit index is 5.
+        for (first, commit, second, is_late) in [
+            (small, 4, small, true),
+            (small, 5, large, false),
+            (small, 5, other, false),
+            (large, 4, small, false),
+            (large, 5, small, true),
+        ] {
+            let entries = [append_of(first, 4, 1, 4), append_of(second, 5, 1, commit)];
+            let appends = stream::iter(entries.into_iter().chain([append(6, 0, 6)]));
+            let hour = || Duration::from_secs(3_600);
+            let passed = coalesced(appends.chain(stream::pending()), Instant::now(), hour);
+            let patience = COMMIT_NOTICE_WAIT * if is_late { 2 } else { 100 };
+            let sent = tokio::time::timeout(patience, passed.take(3).count()).await;
+            assert_eq!(sent.is_err(), is_late, "{first:?} {commit} {second:?}");
+        }
     }
 
     #[test]

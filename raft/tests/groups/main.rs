@@ -91,6 +91,32 @@ async fn a_follower_that_opens_an_idle_group_late_learns_its_commit_index() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_announces_a_commit_on_request_without_waiting_for_its_notice() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.commit_notice_wait = Duration::from_secs(3_600);
+    for at in 0..3 {
+        cluster.open(at, 7, None).await;
+    }
+    let expected = ["one", "two"].map(String::from);
+    for payload in &expected {
+        cluster.write(7, payload).await;
+    }
+    let (_, leader) = cluster.leader(7).await;
+    let announce = async {
+        loop {
+            leader.announce_commit().await;
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let applied = async {
+        for at in 0..3 {
+            cluster.expect(at, &expected).await;
+        }
+    };
+    tokio::select! { () = announce => {}, () = applied => {} }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_lacks_purged_entries_receives_a_snapshot() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {

@@ -85,9 +85,9 @@ impl Evictor {
         self.evict_to(self.bytes_max, small_bytes);
     }
 
-    /// Whether entries are held, and the packer can still reach them before they are evicted.
+    /// Whether many entries are held, and the packer can still reach them before they are evicted.
     pub(crate) fn awaits_packer(&self) -> bool {
-        (1..self.bytes_max / 2 * 7 / 8).contains(&self.held_bytes)
+        (self.bytes_max / 16..self.bytes_max / 2 * 7 / 8).contains(&self.held_bytes)
     }
 
     /// Ends an [`IDLE_WINDOW`], and shrinks the cache if the store was idle.
@@ -292,6 +292,15 @@ mod tests {
         assert!(buffer.is_unique());
         let held = cache.1[0].lock().tail.last_of(1).cloned();
         assert_eq!(held.map(|it| it.payload), Some(buffer.slice(..36)));
+    }
+
+    #[test]
+    fn a_few_held_bytes_do_not_hurry_the_packer() {
+        let mut cache = Cache::new();
+        cache.append(0, 0..1, SMALL - 1);
+        cache.append(1, 0..20, LARGE);
+        assert_eq!(cache.first_indexes()[0], Some(0));
+        assert!(!cache.0.awaits_packer());
     }
 
     #[test]

@@ -16,9 +16,9 @@ use crate::cluster::{self, Cluster};
 pub(super) const TOPIC: &str = "promised";
 const RECORDS: i64 = 1_000;
 pub(super) const EACH: i64 = 50;
-/// Time for a replica to persist its commit index, which it does once a second in the background.
-/// The other replicas could truncate entries after the persisted index.
-const COMMIT_INDEX_PERSISTED: Duration = Duration::from_secs(4);
+/// Time for a follower to get the commit notice (2 s) and to persist its commit index (1 s). The
+/// other replicas could truncate entries after the persisted index.
+const COMMIT_INDEX_PERSISTED: Duration = Duration::from_secs(6);
 
 fn value(offset: i64) -> String {
     format!("record {offset}")

@@ -18,8 +18,8 @@ const TOPIC: &str = "snapshotted";
 const PARTITIONS: i32 = 4;
 /// Records between two snapshots, for each partition.
 const EACH: usize = 30;
-/// Time for a replica to persist its commit index, which it does once a second.
-const COMMIT_INDEX_PERSISTED: Duration = Duration::from_secs(4);
+/// Time for a follower to get the commit notice (2 s) and to persist its commit index (1 s).
+const COMMIT_INDEX_PERSISTED: Duration = Duration::from_secs(6);
 /// Large enough for the logs to reach periodic checkpoints.
 const PADDING: usize = 20_000;
 

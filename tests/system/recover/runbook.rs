@@ -56,8 +56,10 @@ fn run(brokers: i32, lost: &[i32], survivor: Survivor) {
             );
             write(&kafka, "late", 0, "only here");
         }
-        for (partition, replicas) in (0..).zip(&placements) {
+        for (partition, _) in (0..).zip(&placements) {
             write(&kafka, TOPIC, partition, value);
+        }
+        for (partition, replicas) in (0..).zip(&placements) {
             for id in replicas.iter().filter(|id| cluster.node(**id).is_running()) {
                 wait_held(&cluster, *id, TOPIC, partition, records);
             }

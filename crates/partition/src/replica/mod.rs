@@ -138,6 +138,11 @@ impl Partition {
         self.group.is_parked()
     }
 
+    /// Makes a leader send its commit index to the followers now, instead of after a delay.
+    pub async fn announce_commit(&self) {
+        self.group.announce_commit().await;
+    }
+
     /// Raft entries in the log that are not applied yet.
     pub fn pending_entries(&self) -> u64 {
         self.group.pending_entries()

@@ -35,7 +35,8 @@ pub(crate) fn is_batches(tag: u8, payload: &[u8]) -> bool {
         || (tag == END_IMPORT_TAG && !payload.is_empty())
 }
 
-const _: () = assert!(APPEND_TAG >= COMMAND_TAG_MIN);
+// Only the commit notices of this tag are lazy: see `drave_raft::GroupSpec::commit_notice_wait`.
+const _: () = assert!(APPEND_TAG == COMMAND_TAG_MIN);
 
 /// Version of all payloads except plain record batches.
 const VERSION: u8 = 1;
