@@ -145,9 +145,10 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::log::entry::entry_id;
+    use crate::log::entry::{LogEntry, entry_id};
     use crate::replication::messages::RaftVote;
     use crate::types::ReplicaId;
+    use crate::{COMMAND_TAG_MIN, COMMIT_NOTICE_WAIT};
 
     const WAIT: Duration = Duration::from_millis(200);
 
