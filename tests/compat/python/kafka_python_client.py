@@ -97,6 +97,10 @@ def produce(bootstrap, topic, compression, records):
 class Member(ConsumerRebalanceListener):
     """A member of a group that reads a topic."""
 
+    # The client discards a join that completes between two polls, and starts another rebalance.
+    # Members that take turns can repeat that indefinitely.
+    needs_concurrent_polls = True
+
     def __init__(self, bootstrap, group, topic, protocol="classic", instance=None):
         if protocol == "consumer":
             raise members.Lacking

@@ -2,6 +2,7 @@
 import contextlib
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 PARTITIONS = 4
 
@@ -10,17 +11,25 @@ class Lacking(Exception):
     """The client has no such feature."""
 
 
+def poll_and_commit(member):
+    records = member.poll()
+    member.read = getattr(member, "read", []) + [value for _, _, _, value in records]
+    if records:
+        member.commit({partition: offset + 1 for partition, offset, _, _ in records})
+
+
 def poll_until(is_settled, *members, seconds=60):
-    """Polls each member in turn and commits what it has read."""
+    """Polls each member and commits what it has read. Members take turns, unless their client needs concurrent polls."""
     deadline = time.monotonic() + seconds
     while not is_settled():
         if time.monotonic() > deadline:
             raise TimeoutError("the group does not settle")
-        for member in members:
-            records = member.poll()
-            member.read = getattr(member, "read", []) + [value for _, _, _, value in records]
-            if records:
-                member.commit({partition: offset + 1 for partition, offset, _, _ in records})
+        if getattr(members[0], "needs_concurrent_polls", False):
+            with ThreadPoolExecutor() as pool:
+                list(pool.map(poll_and_commit, members))
+        else:
+            for member in members:
+                poll_and_commit(member)
 
 
 def calm(member):
