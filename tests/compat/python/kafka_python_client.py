@@ -97,10 +97,6 @@ def produce(bootstrap, topic, compression, records):
 class Member(ConsumerRebalanceListener):
     """A member of a group that reads a topic."""
 
-    # The client discards a join that completes between two polls, and starts another rebalance.
-    # Members that take turns can repeat that indefinitely.
-    needs_concurrent_polls = True
-
     def __init__(self, bootstrap, group, topic, protocol="classic", instance=None):
         if protocol == "consumer":
             raise members.Lacking
@@ -108,6 +104,9 @@ class Member(ConsumerRebalanceListener):
         if instance:
             settings["group_instance_id"] = instance
         self.topic = topic
+        # The client discards a join that completes between two polls, and starts another rebalance.
+        # Cooperative members that take turns can repeat that indefinitely.
+        self.needs_concurrent_polls = protocol == "cooperative"
         self.is_polled = False
         self.revoked = self.rebalances = 0
         self.client = KafkaConsumer(bootstrap_servers=bootstrap.split(","), group_id=group, auto_offset_reset="earliest",
