@@ -1,5 +1,6 @@
 //! Tests with brokers on loopback that have valid, invalid or no certificates.
 
+use std::cell::RefCell;
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -198,47 +199,56 @@ async fn tls_and_plaintext_brokers_interoperate_until_plaintext_is_refused() {
     }
 }
 
+/// Relays the next connection until it ends, and appends its traffic to `captured`.
+async fn relay(
+    proxy: &TcpListener,
+    target: SocketAddr,
+    captured: &RefCell<Vec<u8>>,
+) -> std::io::Result<()> {
+    let (mut near, _) = proxy.accept().await?;
+    let mut far = TcpStream::connect(target).await?;
+    loop {
+        let (mut request, mut reply) = (Vec::new(), Vec::new());
+        let read = tokio::select! {
+            read = near.read_buf(&mut request) => read?,
+            read = far.read_buf(&mut reply) => read?,
+        };
+        if read == 0 {
+            return Ok(());
+        }
+        captured.borrow_mut().extend(request.iter().chain(&reply));
+        far.write_all(&request).await?;
+        near.write_all(&reply).await?;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn inter_broker_traffic_is_encrypted() {
     let keys = Keys::new();
     let ((one, at_one), (two, at_two)) = (bind().await, bind().await);
-    let (relay, at_relay) = bind().await;
-    // Broker 1 connects to broker 2 through a proxy that records the traffic.
-    let captured = tokio::spawn(async move {
-        let (mut near, _) = relay.accept().await.unwrap();
-        let mut far = TcpStream::connect(at_two).await.unwrap();
-        let mut captured = Vec::new();
-        let mut bytes = [0; 4096];
-        while captured.len() < 4096 {
-            tokio::select! {
-                read = near.read(&mut bytes) => {
-                    let read = read.unwrap();
-                    captured.extend_from_slice(&bytes[..read]);
-                    far.write_all(&bytes[..read]).await.unwrap();
-                }
-                read = async { let mut bytes = vec![0; 4096]; let read = far.read(&mut bytes).await.unwrap(); bytes.truncate(read); bytes } => {
-                    captured.extend_from_slice(&read);
-                    near.write_all(&read).await.unwrap();
-                }
-            }
+    let (proxy, at_proxy) = bind().await;
+    // A broker dials the address from its peer's last handshake. Broker 2 therefore also has the
+    // proxy as its own address, or broker 1 could bypass the proxy.
+    let peers = [(1, at_one), (2, at_proxy)];
+    let one = start(1, one, &peers, tls(&keys.good(1))).await;
+    let two = start(2, two, &peers, tls(&keys.good(2))).await;
+    let captured = RefCell::default();
+    let relaying = async {
+        loop {
+            relay(&proxy, at_two, &captured).await.ok();
         }
-        captured
-    });
-    let one = start(1, one, &[(1, at_one), (2, at_relay)], tls(&keys.good(1))).await;
-    let two = start(2, two, &[(1, at_one), (2, at_two)], tls(&keys.good(2))).await;
-    let both_up = async {
-        while ![&one, &two]
-            .iter()
-            .all(|node| node.peers().iter().filter(|peer| peer.alive).count() == 2)
-        {
+    };
+    let is_up = |node: &RaftNode| node.peers().iter().filter(|peer| peer.alive).count() == 2;
+    let connected = async {
+        while !(is_up(&one) && is_up(&two) && captured.borrow().len() >= 4096) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(SOON, both_up).await.expect("the brokers connect");
-    let captured = timeout(SOON, captured)
-        .await
-        .expect("captured traffic")
-        .unwrap();
+    tokio::select! {
+        () = relaying => {}
+        connected = timeout(SOON, connected) => connected.expect("the brokers connect"),
+    }
+    let captured = captured.into_inner();
     assert_eq!(captured[0], 0x16, "the first byte is a TLS handshake");
     assert!(!captured.windows(8).any(|bytes| bytes == b"dravpeer"));
 }
