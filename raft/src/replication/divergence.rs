@@ -11,6 +11,10 @@
 //! Terms alone do not distinguish two logs. A restored cluster continues from the term in its
 //! backup, and may reuse a term that had another leader in the lost history. The last committed
 //! command is therefore compared too.
+//!
+//! A second leader in the replica's current term is a divergence even if the committed entries are
+//! equal. openraft would reject that leader for the whole term, and their other entries of the term
+//! could differ under the same log id.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

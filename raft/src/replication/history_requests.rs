@@ -44,7 +44,8 @@ pub(crate) async fn is_shared(group: &ReplicaInner, leader: ReplicaId, vote: &Ra
         return false;
     }
     let starts = history.starts();
-    let is_former = group.raft.vote().leader_id.term > vote.leader_id.term;
+    let own = group.raft.vote();
+    let is_former = own.leader_id.term > vote.leader_id.term;
     if history.is_compared() || is_former {
         // openraft rejects a former leader, which may lack entries that later leaders have
         // committed.
@@ -63,6 +64,13 @@ pub(crate) async fn is_shared(group: &ReplicaInner, leader: ReplicaId, vote: &Ra
             report(group, leader, from, committed.end);
             return false;
         }
+    }
+    let is_rival = own.committed
+        && own.leader_id.term == vote.leader_id.term
+        && own.leader_id.voted_for != vote.leader_id.voted_for;
+    if is_rival && !planted_bugs::FORGET_VOTE.is_planted() {
+        report(group, leader, committed.end, committed.end);
+        return false;
     }
     history.set_compared(starts);
     true

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod corruption;
+mod divergence;
 mod parking;
 mod purges;
 mod transfers;
