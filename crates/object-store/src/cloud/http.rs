@@ -26,7 +26,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::failure::Failure;
-use super::listing::mask_odd_keys;
+use super::listing;
 use crate::StoreError;
 use crate::limits::{PAGE_BYTES_MAX, descriptors_max};
 use crate::threads::Threads;
@@ -265,8 +265,9 @@ impl HttpConnector for Http {
 impl HttpService for Http {
     /// The library neither retries nor logs an error of the kind `Unknown`.
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        match self.send_for_library(request).await {
-            Ok(body) => Ok(HttpResponse::new(mask_odd_keys(body).into())),
+        let body = self.send_for_library(request).await;
+        match body.and_then(|it| Ok(listing::prepare(it)?)) {
+            Ok(body) => Ok(HttpResponse::new(body.into())),
             Err(failure) => Err(HttpError::new(HttpErrorKind::Unknown, failure)),
         }
     }

@@ -226,6 +226,41 @@ async fn a_listing_continues_after_a_failed_page() {
 }
 
 #[tokio::test]
+async fn a_truncated_listing_without_a_token_is_an_error() {
+    for (scheme, credentials, root, token) in [
+        ("s3", S3_KEYS, "ListBucketResult", "NextContinuationToken"),
+        (
+            "gs",
+            GOOGLE_KEY,
+            "ListBucketResult",
+            "NextContinuationToken",
+        ),
+        ("az", AZURE_SAS, "EnumerationResults", "NextMarker"),
+    ] {
+        let page = |is_truncated: bool, rest: &str| {
+            let flag = format!("<IsTruncated>{is_truncated}</IsTruncated>");
+            response(200, "", &format!("<{root}><Blobs/>{flag}{rest}</{root}>"))
+        };
+        let cut_off = response(200, "", &format!("<{root}><Blobs/>"));
+        for (first, is_complete) in [
+            (page(true, &format!("<{token}>more</{token}>")), true),
+            (page(false, ""), true),
+            (page(true, ""), false),
+            (page(true, &format!("<{token}/>")), false),
+            (page(true, &format!("<{token}> </{token}>")), false),
+            (cut_off, false),
+        ] {
+            let (last, sent) = (page(false, ""), first.clone());
+            let mock =
+                Mock::start(move |it| if it.contains("=more") { &last } else { &sent }.clone());
+            let mock = mock.await;
+            let listed = keys(&mock.open(scheme, credentials).unwrap(), "data").await;
+            assert_eq!(listed.is_ok(), is_complete, "{scheme} {first}: {listed:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn connections_are_limited_and_reused() {
     let mock = Mock::scripted(&[response(200, "", "a")]).await;
     let (store, limit) = (mock.s3(), descriptors_max(usize::MAX));
