@@ -69,6 +69,14 @@ pub const COMMIT_LATE_UPLOAD: PlantedBug = PlantedBug::named("commit-late-upload
 pub const REPACK_KEEPS_STAMPS: PlantedBug = PlantedBug::named("repack-keeps-stamps");
 /// The collector deletes a sparse object when it requests the repack.
 pub const DELETE_BEFORE_REPACK: PlantedBug = PlantedBug::named("delete-before-repack");
+/// A backup takes the new log of a resynced partition for a continuation of the old log.
+pub const IGNORE_RESYNC: PlantedBug = PlantedBug::named("ignore-resync");
+/// A backup reads all group offsets while transaction commits are paused.
+pub const READ_OFFSETS_IN_PAUSE: PlantedBug = PlantedBug::named("read-offsets-in-pause");
+/// A snapshot of group offsets includes the commits that follow it.
+pub const LEAK_INTO_SNAPSHOT: PlantedBug = PlantedBug::named("leak-into-snapshot");
+/// Retention deletes records that a backup has pinned for its consistent point.
+pub const EXPIRE_PINNED: PlantedBug = PlantedBug::named("expire-pinned");
 /// A backup takes its consistent snapshot of offsets without pausing transaction commits.
 pub const SKIP_COMMIT_PAUSE: PlantedBug = PlantedBug::named("skip-commit-pause");
 /// The newest catalog is selected from the bucket listing alone.
@@ -144,6 +152,10 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         COMMIT_LATE_UPLOAD,
         REPACK_KEEPS_STAMPS,
         DELETE_BEFORE_REPACK,
+        IGNORE_RESYNC,
+        READ_OFFSETS_IN_PAUSE,
+        LEAK_INTO_SNAPSHOT,
+        EXPIRE_PINNED,
         SKIP_COMMIT_PAUSE,
         TRUST_LISTING,
     ];

@@ -18,8 +18,9 @@ pub(crate) fn disk_stall(broker: &Broker) -> Option<String> {
     ))
 }
 
-/// Describes a slow disk, broken links, an unreadable table, lost remote objects, an unfinished
-/// recovery, hanging transactions and stuck tasks, in one sentence each.
+/// Describes a slow disk, broken links, an unreadable table, lost remote objects, an overdue
+/// consistent point, an unfinished recovery, hanging transactions and stuck tasks, in one sentence
+/// each.
 pub(crate) fn persistent(broker: &Broker) -> Vec<String> {
     let (id, image) = (broker.config.node_id, broker.metadata.image());
     let table = broker.unreadable_table.lock().unpoisoned().clone();
@@ -42,6 +43,7 @@ pub(crate) fn persistent(broker: &Broker) -> Vec<String> {
         .chain(links.map(|(peer, fault)| describe_link(id, peer, fault)))
         .chain(table)
         .chain(broker.remote.has_lost_objects().then(|| lost.to_owned()))
+        .chain(broker.remote.overdue_point())
         .chain(recovery)
         .chain(broker.transactions.faults())
         .chain(stuck.map(|task| describe(&task, &image)));

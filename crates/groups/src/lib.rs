@@ -28,6 +28,7 @@ pub(crate) mod machine;
 mod machine_tests;
 mod membership;
 pub mod offset_expiry;
+pub mod offset_snapshot;
 pub mod offsets;
 mod open_transactions;
 mod part_key;

@@ -20,6 +20,7 @@ use super::command::{
     EndPendingOffsets, ExpireOffsets, ExpireUnsubscribed, GroupCommand, StoreGroup,
     StoreTransaction,
 };
+use super::offset_snapshot::OffsetSnapshot;
 use super::open_transactions::OpenTransactions;
 use super::stored_group::{self, GroupState};
 use super::tracked_map::TrackedMap;
@@ -35,6 +36,8 @@ pub(crate) struct State {
     pub groups: TrackedMap<GroupState>,
     pub transactions: StoredTransactions,
     open_transactions: OpenTransactions,
+    /// Set and cleared by a reader. It has no effect on the replicated state.
+    pub snapshot: Option<OffsetSnapshot>,
     /// Estimated memory of `groups`.
     bytes: usize,
 }
@@ -105,6 +108,7 @@ impl StateMachine for CoordinatorMachine {
         let mut state = self.write();
         state.open_transactions.replace(restored.open_transactions);
         state.groups.replace(restored.groups);
+        state.snapshot = None;
         state.transactions.restore(restored.transactions, false);
         state.count_bytes();
         Ok(())
@@ -153,6 +157,7 @@ impl StateMachine for CoordinatorMachine {
         let mut state = self.write();
         state.open_transactions = restored.open_transactions;
         state.groups = restored.groups;
+        state.snapshot = None;
         state.transactions.restore(restored.transactions, true);
         state.count_bytes();
         Ok(())
@@ -228,6 +233,10 @@ impl State {
     }
 
     fn apply(&mut self, command: GroupCommand, stamp: i64) -> Outcome {
+        self.snapshot.take_if(|it| it.expires_at_ms < stamp);
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.observe(&self.groups, &command);
+        }
         match command {
             GroupCommand::CommitOffsets(commit) => {
                 self.commit(commit, CommitOptions::default(), stamp)

@@ -60,6 +60,16 @@ impl PendingOffsets {
         offsets.any(|offset| offset.producer_id == producer_id)
     }
 
+    /// The partitions in which a producer has a pending offset.
+    pub(crate) fn partitions_of(&self, producer_id: i64) -> impl Iterator<Item = (Uuid, i32)> {
+        self.topics.iter().flat_map(move |(id, topic)| {
+            let partitions = topic.partitions.iter();
+            partitions
+                .filter(move |(_, pending)| pending.iter().any(|it| it.producer_id == producer_id))
+                .map(|(partition, _)| (*id, *partition))
+        })
+    }
+
     /// Iterates over the topic ids, each with the highest metadata index at which the topic
     /// existed.
     pub fn topics(&self) -> impl Iterator<Item = (&Uuid, u64)> {

@@ -54,11 +54,9 @@ pub enum RemoteError {
         "{0} has no cluster.json: check that the URL is right, and that all brokers reach the same bucket"
     )]
     Unmarked(String),
-    /// The backup has no consistent point, because no attempt to read one has succeeded.
-    #[error(
-        "the backup has no consistent point: bring all partitions online, or raise remote.backup.commit.pause.max.ms"
-    )]
-    NoPoint,
+    /// The consistent point is old or missing. The text names the cause, but not the bucket.
+    #[error("{0}")]
+    PointOverdue(String),
     /// The bucket is ahead of the cluster's metadata.
     #[error(
         "the bucket has catalog {0}, which this cluster has not written: a copy of the cluster uses the bucket, or the cluster was rolled back"

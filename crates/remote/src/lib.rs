@@ -46,7 +46,7 @@ use drave_auth::audit::recorder::Recorder;
 use drave_config::Config;
 use drave_groups::Groups;
 use drave_metadata::state::command::Command;
-use drave_metadata::state::feature_level::REMOTE_STORAGE;
+use drave_metadata::state::feature_level::{CONSISTENT_BACKUPS, REMOTE_STORAGE};
 use drave_metadata::state::image::METADATA_GROUP;
 use drave_metadata::state::remote::RemoteChange;
 use drave_metadata::{Metadata, done_or_refusal};
@@ -212,6 +212,15 @@ impl Remote {
     /// The term in which this broker is the controller.
     fn controller_term(&self) -> Option<u64> {
         self.raft.group(METADATA_GROUP)?.ready_term()
+    }
+
+    /// `remote.backup.history.ms`, or 0 if the backup cannot have a history.
+    fn history_ms(&self) -> i64 {
+        let (config, level) = (self.bucket.settings(), self.metadata.image().feature_level);
+        if !config.remote_backup_enable || level < CONSISTENT_BACKUPS {
+            return 0;
+        }
+        (config.remote_backup_history_ms.try_into()).unwrap_or(i64::MAX)
     }
 
     async fn change(&self, change: RemoteChange) -> Result<(), RemoteError> {

@@ -52,6 +52,8 @@ impl Activity {
 
 struct Problem {
     message: String,
+    /// Whether the error is [`RemoteError::PointOverdue`].
+    is_overdue_point: bool,
     logged_at: Option<Instant>,
     expires_at: Option<Instant>,
 }
@@ -70,10 +72,17 @@ impl Problems {
             .collect()
     }
 
+    /// What holds back the backup's consistent point, if it is overdue.
+    pub(crate) fn overdue_point(&self) -> Option<String> {
+        let all = self.0.lock().unpoisoned();
+        let problem = all.get(&Activity::Backup).filter(|it| it.is_overdue_point);
+        problem.map(|it| it.message.clone())
+    }
+
     /// Records the outcome of a broker-wide activity.
     pub(crate) fn report<T>(&self, activity: Activity, outcome: &Result<T, RemoteError>) {
         if let Err(error) = outcome {
-            self.add(activity, error.to_string(), None);
+            self.add(activity, "", error, None);
         } else if self.0.lock().unpoisoned().remove(&activity).is_some() {
             info!(activity = activity.name(), "remote storage no longer fails");
         }
@@ -86,16 +95,23 @@ impl Problems {
         replica: &drave_partition::Partition,
         error: &RemoteError,
     ) {
-        let message = format!("{}-{}: {error}", replica.topic, replica.index);
-        self.add(activity, message, Some(Instant::now() + PERIOD));
+        let prefix = format!("{}-{}: ", replica.topic, replica.index);
+        self.add(activity, &prefix, error, Some(Instant::now() + PERIOD));
     }
 
     /// Records the failure of an activity that may not be repeated.
     pub(crate) fn report_once(&self, activity: Activity, error: &RemoteError) {
-        self.add(activity, error.to_string(), Some(Instant::now() + PERIOD));
+        self.add(activity, "", error, Some(Instant::now() + PERIOD));
     }
 
-    fn add(&self, activity: Activity, message: String, expires_at: Option<Instant>) {
+    fn add(
+        &self,
+        activity: Activity,
+        prefix: &str,
+        error: &RemoteError,
+        expires_at: Option<Instant>,
+    ) {
+        let message = format!("{prefix}{error}");
         let mut all = self.0.lock().unpoisoned();
         let mut logged_at = all.get(&activity).and_then(|it| it.logged_at);
         if logged_at.is_none_or(|at| at.elapsed() >= PERIOD) {
@@ -110,6 +126,7 @@ impl Problems {
             activity,
             Problem {
                 message,
+                is_overdue_point: matches!(error, RemoteError::PointOverdue(_)),
                 logged_at,
                 expires_at,
             },

@@ -258,6 +258,8 @@ impl Check {
             }
         }
         if offset > manifest.start_offset {
+            let pin = &self.replica.backup_pin;
+            pin.wait_to_expire(offset, || self.is_disk_low).await;
             let decision = self.replica.decide(Trim { offset }, &self.image);
             let trim = self
                 .remote

@@ -240,6 +240,12 @@ impl Remote {
         problems.iter().any(|it| it.0 == Activity::Integrity)
     }
 
+    /// What holds back the backup's consistent point, if this broker is the controller and the
+    /// point is overdue.
+    pub fn overdue_point(&self) -> Option<String> {
+        self.bucket.problems.overdue_point()
+    }
+
     /// The entries for the `degraded` list of `/health`. That endpoint needs no authentication, so
     /// the entries omit the error messages, which reveal the bucket and its server.
     pub fn degraded(&self) -> Vec<String> {

@@ -3,9 +3,11 @@
 mod bucket;
 mod faults;
 mod fixture;
+mod history;
 pub(crate) mod levels;
 mod maintenance;
 mod operations;
+mod point;
 mod reads;
 mod replicas;
 mod restore;

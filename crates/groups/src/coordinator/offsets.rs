@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drave_metadata::state::feature_level::GROUP_DETAILS;
+use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
@@ -15,8 +16,12 @@ use crate::group::Group;
 use crate::group_type::GroupType;
 use crate::machine::Outcome;
 use crate::membership::{Committer, Identity};
+use crate::offset_snapshot::{self, OffsetSnapshot, Page, Position};
 use crate::offsets::CommittedOffset;
 use crate::stored_group::GroupState;
+
+/// The lifetime of a snapshot whose reader has failed.
+const SNAPSHOT_MS: i64 = 600_000;
 
 /// A committed offset, for metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,30 +110,30 @@ impl Coordinator {
     }
 
     /// Returns up to `count` offsets after the key `after`, ordered by group, topic and partition.
-    pub fn offsets_after(
-        &self,
-        after: Option<(String, Uuid, i32)>,
-        count: usize,
-    ) -> Vec<((String, Uuid, i32), i64, String)> {
-        let after = after.unwrap_or((String::new(), Uuid::nil(), -1));
-        let mut page = Vec::new();
-        for (group, known) in self.state().groups.range(after.0.clone()..) {
-            for (topic, offsets) in &known.offsets.topics {
-                for (partition, at) in &offsets.partitions {
-                    if page.len() == count {
-                        return page;
-                    }
-                    if (group, *topic, *partition) > (&after.0, after.1, after.2) {
-                        page.push((
-                            (group.clone(), *topic, *partition),
-                            at.offset,
-                            at.metadata.clone(),
-                        ));
-                    }
-                }
-            }
+    pub fn offsets_after(&self, after: Option<Position>, count: usize) -> Page {
+        offset_snapshot::page(&self.state().groups, None, after, count)
+    }
+
+    /// Takes a snapshot of the committed offsets in constant time. It replaces any earlier one.
+    pub fn snapshot_offsets(&self, id: Uuid) {
+        let snapshot = OffsetSnapshot::new(id, self.clock.now_ms() + SNAPSHOT_MS);
+        let earlier = self.view.write().unpoisoned().snapshot.replace(snapshot);
+        drop(earlier);
+    }
+
+    /// Like [`Coordinator::offsets_after`], but reads a snapshot, which the final, empty page
+    /// releases. Returns `None` if this replica does not have the snapshot.
+    pub fn snapshot_after(&self, id: Uuid, after: Option<Position>, count: usize) -> Option<Page> {
+        let page = {
+            let state = self.state();
+            let snapshot = state.snapshot.as_ref().filter(|it| it.id == id)?;
+            offset_snapshot::page(&state.groups, Some(snapshot), after, count)
+        };
+        if page.is_empty() {
+            let released = (self.view.write().unpoisoned().snapshot).take_if(|it| it.id == id);
+            drop(released);
         }
-        page
+        Some(page)
     }
 
     pub(super) fn write_offsets(

@@ -145,6 +145,11 @@ impl<A> Decision<A> {
         }
     }
 
+    /// The action, which must not be carried out yet.
+    pub fn action(&self) -> &A {
+        &self.action
+    }
+
     /// Adds premises.
     pub fn with_premises(mut self, premises: impl IntoIterator<Item = Premise>) -> Decision<A> {
         self.premises.extend(premises);

@@ -23,7 +23,7 @@
 //! | 10 | tiered storage, backup and restore |
 //! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups; repacking and repair of remote objects; tickets, initial partition counts and disabled lock renewal in share groups; durable stops, resyncs, armed promotions, ACL owners and named secrets of mirrors; catalogs of version 2; the gaps of a restore |
 //! | 12 | conditional append; the schema registry, schema validation and the mirroring of schemas |
-//! | 13 | planned reassignments that name their premises |
+//! | 13 | planned reassignments that name their premises; catalogs of version 4; snapshots of group offsets |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -89,6 +89,10 @@ pub const MIRRORS: FeatureLevel = FeatureLevel(9);
 pub const MIRROR_COPIES: FeatureLevel = FeatureLevel(11);
 /// From this level on catalogs have version 2, and a restore records its gaps.
 pub const CONSISTENT_BACKUPS: FeatureLevel = FeatureLevel(11);
+/// From this level on catalogs have version 4, which identifies the log of each partition.
+pub const LOG_IDENTITIES: FeatureLevel = FeatureLevel(13);
+/// From this level on, a backup reads the group offsets from snapshots, while commits continue.
+pub const OFFSET_SNAPSHOTS: FeatureLevel = FeatureLevel(13);
 /// From this level on brokers use remote storage.
 pub const REMOTE_STORAGE: FeatureLevel = FeatureLevel(10);
 /// From this level on, a retried request is applied once, and commands can be conditional.

@@ -33,7 +33,7 @@ pub enum Cause {
     /// The object with this key is missing or corrupt. Any other affected objects in the gap are
     /// not listed.
     Object(String),
-    /// Retention or DeleteRecords has deleted the records.
+    /// Retention or DeleteRecords has deleted the records, or their log has been replaced.
     Deleted,
     /// Compaction has run after the chosen time.
     Compacted,
@@ -56,7 +56,9 @@ impl fmt::Display for Gap {
         }
         f.write_str(match &self.cause {
             Cause::Object(key) => return write!(f, "object {key} is missing or corrupt"),
-            Cause::Deleted => "deleted by retention or DeleteRecords",
+            Cause::Deleted => {
+                "deleted by retention or DeleteRecords, or the log was replaced after the chosen time"
+            }
             Cause::Compacted => "compaction may have removed values after the chosen time",
             Cause::Unordered => "records from before the chosen time are mixed with later ones",
             Cause::NotUploaded => "the backup had not uploaded them",

@@ -1,8 +1,11 @@
 //! Reads a *cut*: the group offsets and log ends at a time when no transaction is committing.
 //!
 //! 1. All coordinators pause new commits, and complete the earlier ones.
-//! 2. The controller reads the offsets, and then the log ends. The leaders pin their records.
+//! 2. The coordinators take snapshots of their offsets. The controller then reads the log ends, and
+//!    the leaders pin their records.
 //! 3. The coordinators resume, and confirm that nothing has committed.
+//! 4. The controller reads the snapshots, and the leaders unpin the records that all groups have
+//!    consumed. Below feature level 13, it reads the offsets in step 2 instead.
 //!
 //! A transaction thus has all its commit markers and offsets in the cut, or none. So has every
 //! transaction whose output it has read. Produce requests never wait. The cut becomes the
@@ -12,17 +15,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_base::planted_bugs;
+use drave_base::planted_bugs::{READ_OFFSETS_IN_PAUSE, SKIP_COMMIT_PAUSE};
 use drave_groups::coordinator::commit_pause::Quiescence;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::feature_level::OFFSET_SNAPSHOTS;
 use drave_metadata::state::image::{Image, Topic};
 use drave_raft::{FormatError, GroupId, Selection};
 use futures_util::future::{join_all, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 use tracing::debug;
+use uuid::Uuid;
 
-use super::offsets::{CALL_TIMEOUT, Offsets, by_leader};
+use super::obstacle::Obstacle;
+use super::offsets::{CALL_TIMEOUT, Offsets, by_leader, take_snapshot};
 use crate::Remote;
 use crate::catalog::{Catalog, Point};
 
@@ -51,6 +57,8 @@ enum Ends {
     Pin(BTreeMap<u64, i64>, Duration),
     /// Releases all pins of the broker.
     Release,
+    /// Narrows the pins to these offsets. Requires feature level 13.
+    Narrow(BTreeMap<u64, i64>),
 }
 
 /// The leader epoch and the point of each partition, by Raft group.
@@ -82,18 +90,17 @@ impl Commits {
         GroupId(*id)
     }
 
-    async fn send(self, remote: &Remote, wait: Duration) -> Result<(Quiescence, bool), ()> {
-        let broker = remote
-            .raft
-            .leadership(self.group())
-            .ok_or(())?
-            .leader
-            .broker;
-        peer_calls::call(&remote.raft, broker, &self, wait)
-            .await
-            .ok()
-            .flatten()
-            .ok_or(())
+    async fn send(self, remote: &Remote, wait: Duration) -> Result<(Quiescence, bool), Obstacle> {
+        let group = self.group();
+        let leadership = remote.raft.leadership(group);
+        let broker = leadership.ok_or(Obstacle::Offline(group.0))?.leader.broker;
+        let response = peer_calls::call(&remote.raft, broker, &self, wait).await;
+        response
+            .map_err(|_| Obstacle::Offline(group.0))?
+            .ok_or(match self {
+                Commits::Pause(..) => Obstacle::Committing(group.0),
+                Commits::Resume(..) => Obstacle::Resumed(group.0),
+            })
     }
 
     async fn handle(self, remote: Arc<Remote>) -> Option<(Quiescence, bool)> {
@@ -112,9 +119,20 @@ impl Commits {
 impl Ends {
     fn handle(self, remote: &Remote) -> Points {
         let led = remote.partitions.registry().led(&Selection::All);
-        let Ends::Pin(committed, limit) = self else {
-            led.iter().for_each(|(_, it)| it.backup_pin.release());
-            return Points::new();
+        let (committed, limit) = match self {
+            Ends::Pin(committed, limit) => (committed, limit),
+            Ends::Release => {
+                led.iter().for_each(|(_, it)| it.backup_pin.release());
+                return Points::new();
+            }
+            Ends::Narrow(committed) => {
+                for (_, replica) in &led {
+                    if let Some(offset) = committed.get(&replica.group().0) {
+                        replica.backup_pin.narrow(*offset);
+                    }
+                }
+                return Points::new();
+            }
         };
         let points = led.iter().filter_map(|(_, replica)| {
             let (group, epoch) = (replica.group().0, replica.serving_epoch()?);
@@ -152,95 +170,172 @@ pub(super) struct Round<'a> {
 }
 
 impl Round<'_> {
-    pub(super) async fn read_offsets(&self) -> Offsets {
-        Offsets::read(self.remote, self.image, self.topics, self.at_ms).await
+    /// Reads the offsets. With a `pause`, also tries to read a cut: delays commits for up to that
+    /// time, and pins records until [`Round::release`] or for `pin`.
+    pub(super) async fn read(
+        &self,
+        pause: Option<Duration>,
+        pin: Duration,
+    ) -> (Offsets, Option<Result<Cut, Obstacle>>) {
+        let mut offsets = Offsets::read_shares(self.remote, self.topics, self.at_ms).await;
+        let cut = match pause {
+            Some(pause) => Some(self.read_cut(&mut offsets, pause, pin).await),
+            None => None,
+        };
+        if !matches!(cut, Some(Ok(_))) {
+            offsets.read_committed(self.remote, self.image, None).await;
+        }
+        (offsets, cut)
     }
 
-    /// Delays commits for up to `pause`, and pins records until [`Round::release`] or for `pin`.
-    pub(super) async fn read_cut(&self, pause: Duration, pin: Duration) -> Option<(Offsets, Cut)> {
-        let (remote, coordinators) = (self.remote, &self.image.coordinators);
-        let partitions = self.topics.iter().flat_map(|it| &it.partitions);
-        let groups = Vec::from_iter(partitions.chain(coordinators.iter()).map(|it| it.group));
-        if groups
-            .iter()
-            .any(|it| remote.raft.leadership(GroupId(*it)).is_none())
-        {
-            return None;
+    async fn read_cut(
+        &self,
+        offsets: &mut Offsets,
+        pause: Duration,
+        pin: Duration,
+    ) -> Result<Cut, Obstacle> {
+        let (remote, image) = (self.remote, self.image);
+        let mut coordinators = image.coordinators.iter().map(|it| it.group);
+        let leaderless = coordinators.find(|it| remote.raft.leadership(GroupId(*it)).is_none());
+        if let Some(group) = offsets.missing(image).or(leaderless) {
+            return Err(Obstacle::Offline(group));
         }
-        if planted_bugs::SKIP_COMMIT_PAUSE.is_planted() {
-            return self.read_paused(true, pin).await;
+        let snapshot = (image.feature_level >= OFFSET_SNAPSHOTS
+            && !READ_OFFSETS_IN_PAUSE.is_planted())
+        .then(Uuid::new_v4);
+        let mut cut = if SKIP_COMMIT_PAUSE.is_planted() {
+            self.read_paused(offsets, snapshot, true, pin).await?
+        } else {
+            self.read_in_pause(offsets, snapshot, pause, pin).await?
+        };
+        if snapshot.is_some() {
+            self.read_committed(offsets, snapshot).await?;
+            let least = offsets.unprocessed(self.topics, self.previous);
+            for (group, (_, point)) in &mut cut.points {
+                let committed = least.get(group).copied().unwrap_or(i64::MAX);
+                point.unconsumed_offset = point.unconsumed_offset.max(committed);
+            }
+            if cut.has_transactional_ids {
+                self.call_leaders(&least, i64::MAX, Ends::Narrow).await;
+            }
         }
-        let (started, wait) = (Instant::now(), pause.max(CALL_TIMEOUT));
-        let pauses = coordinators
-            .iter()
-            .map(|it| Commits::Pause(it.group, pause).send(remote, wait));
-        let (paused, mut read) = (try_join_all(pauses).await.unwrap_or_default(), None);
-        if !paused.is_empty() {
-            read = self.read_paused(paused.iter().any(|it| it.1), pin).await;
+        for topic in self.topics {
+            for (index, placement) in (0..).zip(&topic.partitions) {
+                let point = cut.points.get_mut(&placement.group);
+                let (_, point) = point.ok_or(Obstacle::Offline(placement.group))?;
+                (point.offsets, point.share_offsets) = offsets.of(topic.id, index, placement.group);
+            }
         }
-        let resumes = coordinators.iter().enumerate().map(|(position, it)| {
-            Commits::Resume(it.group, paused.get(position).map(|it| it.0))
-                .send(remote, CALL_TIMEOUT)
-        });
-        let elapsed = started.elapsed();
-        let is_valid = join_all(resumes).await.iter().all(Result::is_ok);
-        debug!(
-            ?elapsed,
-            is_valid, "paused transaction commits for a backup"
-        );
-        let read = read.filter(|_| is_valid)?;
         // A transaction in the cut may have written to a partition that this round has not read.
-        remote.metadata.catch_up(CALL_TIMEOUT).await.ok()?;
+        let caught_up = remote.metadata.catch_up(CALL_TIMEOUT).await;
+        caught_up.map_err(|_| Obstacle::Unconfirmed)?;
         let image = remote.metadata.image();
         let topics = image
             .topics
             .values()
             .filter(|it| !image.remote.is_restoring(&it.name, it.id));
-        let is_complete = topics
+        let unread = topics
             .flat_map(|it| &it.partitions)
-            .all(|it| read.1.points.contains_key(&it.group));
-        is_complete.then_some(read)
+            .find(|it| !cut.points.contains_key(&it.group));
+        unread.map_or(Ok(cut), |it| Err(Obstacle::Changed(it.group)))
+    }
+
+    async fn read_in_pause(
+        &self,
+        offsets: &mut Offsets,
+        snapshot: Option<Uuid>,
+        pause: Duration,
+        pin: Duration,
+    ) -> Result<Cut, Obstacle> {
+        let (remote, coordinators) = (self.remote, &self.image.coordinators);
+        let (started, wait) = (Instant::now(), pause.max(CALL_TIMEOUT));
+        let pauses = coordinators
+            .iter()
+            .map(|it| Commits::Pause(it.group, pause).send(remote, wait));
+        let (cut, paused) = match try_join_all(pauses).await {
+            Ok(paused) => {
+                let has_ids = paused.iter().any(|it| it.1);
+                (
+                    self.read_paused(offsets, snapshot, has_ids, pin).await,
+                    paused,
+                )
+            }
+            Err(obstacle) => (Err(obstacle), Vec::new()),
+        };
+        let resumes = coordinators.iter().enumerate().map(|(position, it)| {
+            Commits::Resume(it.group, paused.get(position).map(|it| it.0))
+                .send(remote, CALL_TIMEOUT)
+        });
+        let elapsed = started.elapsed();
+        let failure = join_all(resumes).await.into_iter().find_map(Result::err);
+        debug!(
+            ?elapsed,
+            ?failure,
+            "paused transaction commits for a backup"
+        );
+        cut.and_then(|cut| failure.map_or(Ok(cut), Err))
     }
 
     async fn read_paused(
         &self,
+        offsets: &mut Offsets,
+        snapshot: Option<Uuid>,
         has_transactional_ids: bool,
         pin: Duration,
-    ) -> Option<(Offsets, Cut)> {
-        let offsets = Some(self.read_offsets().await).filter(|it| it.is_complete)?;
-        if planted_bugs::SKIP_COMMIT_PAUSE.is_planted() {
+    ) -> Result<Cut, Obstacle> {
+        // Until a snapshot is read, all records count as unconsumed.
+        let (least, default) = if let Some(id) = snapshot {
+            let taken = take_snapshot(self.remote, self.image, id).await;
+            taken.map_err(Obstacle::Offline)?;
+            (BTreeMap::new(), 0)
+        } else {
+            self.read_committed(offsets, None).await?;
+            (offsets.unprocessed(self.topics, self.previous), i64::MAX)
+        };
+        if SKIP_COMMIT_PAUSE.is_planted() {
             // Waits long enough for a commit to occur with any simulation seed.
             tokio::time::sleep(3 * crate::TICK).await;
         }
-        let least = offsets.unprocessed(self.topics, self.previous);
         let pin = if has_transactional_ids {
             pin
         } else {
             Duration::ZERO
         };
-        let calls = by_leader(self.remote, self.topics)
-            .into_iter()
-            .map(|(broker, groups)| {
-                let committed = groups
-                    .iter()
-                    .map(|it| (*it, least.get(it).copied().unwrap_or(i64::MAX)));
-                self.call(broker, Ends::Pin(committed.collect(), pin))
-            });
-        let mut points: Points = join_all(calls).await.into_iter().flatten().collect();
-        for topic in self.topics {
-            for (index, placement) in (0..).zip(&topic.partitions) {
-                let (_, point) = points.get_mut(&placement.group)?;
-                (point.offsets, point.share_offsets) = offsets.of(topic.id, index, placement.group);
-            }
+        Ok(Cut {
+            at_ms: self.at_ms,
+            has_transactional_ids,
+            points: self
+                .call_leaders(&least, default, |it| Ends::Pin(it, pin))
+                .await,
+        })
+    }
+
+    async fn read_committed(
+        &self,
+        offsets: &mut Offsets,
+        snapshot: Option<Uuid>,
+    ) -> Result<(), Obstacle> {
+        offsets
+            .read_committed(self.remote, self.image, snapshot)
+            .await;
+        offsets
+            .missing(self.image)
+            .map_or(Ok(()), |it| Err(Obstacle::Offline(it)))
+    }
+
+    /// Sends each leader a request with an offset for each of its partitions.
+    async fn call_leaders(
+        &self,
+        offsets: &BTreeMap<u64, i64>,
+        default: i64,
+        request: impl Fn(BTreeMap<u64, i64>) -> Ends,
+    ) -> Points {
+        let mut calls = Vec::new();
+        for (broker, groups) in by_leader(self.remote, self.topics) {
+            let offset = |group| (group, offsets.get(&group).copied().unwrap_or(default));
+            calls.push(self.call(broker, request(groups.into_iter().map(offset).collect())));
         }
-        Some((
-            offsets,
-            Cut {
-                at_ms: self.at_ms,
-                has_transactional_ids,
-                points,
-            },
-        ))
+        join_all(calls).await.into_iter().flatten().collect()
     }
 
     /// Releases the pins. They also expire, so this does not wait for an unresponsive broker.

@@ -14,6 +14,7 @@
 pub(crate) mod cut;
 mod entries;
 pub(crate) mod leaders;
+mod obstacle;
 pub(crate) mod offsets;
 mod points;
 mod purges;
@@ -38,8 +39,9 @@ use tracing::{debug, warn};
 use uuid::Uuid;
 
 use self::cut::{Cut, Round};
-use self::entries::{Times, has_lost_records, keep_predecessors, partition_entries};
+use self::entries::{Entries, Times, has_replaced_log, keep_predecessors};
 use self::leaders::Report;
+use self::obstacle::{Delay, Obstacle};
 use self::offsets::Offsets;
 use crate::bucket::{catalog_before, newest_catalog, read_catalog, read_latest, write_json};
 use crate::catalog::encoding::Base;
@@ -59,8 +61,6 @@ const WAIT_MAX: Duration = Duration::from_secs(15);
 /// Interval, in rounds, at which the base catalog is read back and verified. The other rounds check
 /// only its size.
 const BASE_READ_ROUNDS: u64 = 16;
-/// A backup that lacks a consistent point for this long is reported as a problem.
-const POINT_WAIT: Duration = Duration::from_secs(60);
 /// How long a pin outlasts the wait for uploads, to allow for the round's other requests.
 const PIN_MARGIN: Duration = Duration::from_secs(5);
 
@@ -68,6 +68,8 @@ pub(crate) struct Published {
     pub catalog: Arc<Catalog>,
     /// The partitions whose entries are from an earlier catalog.
     pub unreported: usize,
+    /// Why the round has not advanced the consistent point to its own time.
+    obstacle: Option<String>,
 }
 
 #[derive(Default)]
@@ -98,20 +100,15 @@ impl Publisher {
     pub(crate) async fn run(&self) {
         let bucket = &self.remote.bucket;
         let mut incomplete: u32 = 0;
-        let mut lacks_point_since = None;
+        let mut delay = Delay::default();
         loop {
             let (started, has_backup) = (Instant::now(), bucket.settings().remote_backup_enable);
             let outcome = self.publish().await;
-            let lacks_point = outcome.as_ref().is_ok_and(|it| {
-                it.catalog.transactions == Transactions::Unknown
-                    && it.catalog.complete_at_ms().is_some()
-                    && self.commit_pause(&self.remote.metadata.image()).is_some()
-            });
-            lacks_point_since = lacks_point.then(|| lacks_point_since.unwrap_or(started));
-            if lacks_point_since.is_some_and(|it: Instant| it.elapsed() > POINT_WAIT) {
-                bucket
-                    .problems
-                    .report(Activity::Backup, &Err::<(), _>(RemoteError::NoPoint));
+            let overdue = (outcome.as_ref().ok())
+                .and_then(|it| delay.check(&it.catalog, it.obstacle.as_deref(), Instant::now()));
+            if let Some(warning) = &overdue {
+                let error = RemoteError::PointOverdue(warning.clone());
+                bucket.problems.report::<()>(Activity::Backup, &Err(error));
             } else {
                 bucket.problems.report(Activity::Backup, &outcome);
             }
@@ -221,13 +218,12 @@ impl Publisher {
             previous,
             at_ms: now_ms,
         };
-        let unreported = if has_backup {
+        let (unreported, obstacle) = if has_backup {
             self.add_backup(&mut catalog, &round, &mut known).await
         } else {
             (known.pending, known.pending_cut) = (None, None);
-            self.add_topics(&mut catalog, &round, None, &mut known.schemas)
-                .await
-                .1
+            let added = self.add_topics(&mut catalog, &round, None, &mut known.schemas);
+            (added.await.1, None)
         };
         if let Some(previous) = previous {
             self.keep_deleted(&mut catalog, &image, previous);
@@ -236,7 +232,7 @@ impl Publisher {
         let level = image.feature_level;
         let encoded = remote.compute(move || {
             let object = if level >= CONSISTENT_BACKUPS {
-                catalog.encode(base)
+                catalog.encode(level, base)
             } else {
                 (catalog.encode_v1(), None)
             };
@@ -260,6 +256,7 @@ impl Publisher {
         Ok(Published {
             catalog,
             unreported,
+            obstacle: obstacle.map(|it| it.describe(&self.remote.metadata.image())),
         })
     }
 
@@ -279,22 +276,16 @@ impl Publisher {
         WAIT_MAX.min(self.interval() / 4)
     }
 
-    /// Adds the cluster's state, topics and offsets. Returns the number of unreported partitions.
+    /// Adds the cluster's state, topics and offsets. Returns the number of unreported partitions,
+    /// and what holds back the consistent point.
     async fn add_backup(
         &self,
         catalog: &mut Catalog,
         round: &Round<'_>,
         known: &mut Previous,
-    ) -> usize {
+    ) -> (usize, Option<Obstacle>) {
         let pause = self.commit_pause(round.image);
-        let (offsets, cut) = if let Some(pause) = pause
-            && let Some((offsets, cut)) =
-                round.read_cut(pause, self.flush_wait() + PIN_MARGIN).await
-        {
-            (offsets, Some(cut))
-        } else {
-            (round.read_offsets().await, None)
-        };
+        let (offsets, cut) = round.read(pause, self.flush_wait() + PIN_MARGIN).await;
         let known_at_ms = round.previous.map_or(0, Catalog::offsets_at_ms);
         catalog.cluster = Some(state::capture(round.image, known_at_ms));
         let (reports, unreported) = self
@@ -307,7 +298,7 @@ impl Publisher {
                 known.pending.get_or_insert(offsets);
             }
         }
-        if pause.is_some() {
+        if let Some(cut) = cut {
             round.release().await;
             let ids = round.topics.iter().flat_map(|topic| {
                 (0..)
@@ -318,9 +309,11 @@ impl Publisher {
                 ids: ids.collect(),
                 reports: &reports,
             };
-            partitions.choose(catalog, round.previous, cut, &mut known.pending_cut);
+            let (cut, failure) = cut.map_or_else(|it| (None, Some(it)), |it| (Some(it), None));
+            let unfit = partitions.choose(catalog, round.previous, cut, &mut known.pending_cut);
+            return (unreported, failure.or(unfit));
         }
-        unreported
+        (unreported, None)
     }
 
     /// Makes the leaders upload their records if there are `offsets` to back up, and collects their
@@ -378,23 +371,16 @@ impl Publisher {
         let reports = self.collect_reports(catalog, round, offsets, lag).await;
         let config = self.remote.bucket.settings();
         let defaults = Arc::new(state::topic_defaults(image, &config));
-        let has_history = has_backup && image.feature_level >= CONSISTENT_BACKUPS;
         let times = Times {
             begun_ms: now_ms,
             reported_ms: self.remote.partitions.now_ms(),
-            history_ms: if has_history {
-                config
-                    .remote_backup_history_ms
-                    .try_into()
-                    .unwrap_or(i64::MAX)
-            } else {
-                0
-            },
+            history_ms: self.remote.history_ms(),
         };
+        let entries = Entries::new(image, &reports, previous, &defaults, times);
         for topic in topics {
             let known = previous.and_then(|it| it.topics.get(&topic.id));
             let is_kept = has_backup || is_tiered(&topic.configs);
-            if let Some(known) = known.filter(|it| is_kept && has_lost_records(topic, it, &reports))
+            if let Some(known) = known.filter(|it| is_kept && has_replaced_log(topic, it, &reports))
             {
                 warn!(
                     topic = topic.name,
@@ -412,7 +398,7 @@ impl Publisher {
                     .first()
                     .map_or(1, |it| it.replicas.len() as u16),
                 deleted_at_ms: None,
-                partitions: partition_entries(image, topic, &reports, previous, &times),
+                partitions: entries.of(topic),
                 defaults: defaults.clone(),
                 is_tiered: TopicSettings::of(topic, image, &config).remote.is_enabled(),
                 predecessor: None,
@@ -429,7 +415,8 @@ impl Publisher {
     }
 
     /// Adds the deleted topics that have not expired. Restoring a topic restarts its retention
-    /// period, and an adoption restarts the period of all deleted topics.
+    /// period, and an adoption restarts the period of all deleted topics. An entry whose name is in
+    /// use is also kept for as long as it is part of that topic's history.
     fn keep_deleted(&self, catalog: &mut Catalog, image: &Image, previous: &Catalog) {
         let (now_ms, settings) = (catalog.taken_at_ms, self.remote.bucket.settings());
         let state = self.remote.metadata.image().remote.clone();
@@ -439,6 +426,7 @@ impl Publisher {
             .flat_map(|it| it.topics.values());
         let restored: BTreeSet<Uuid> = restored.map(|it| it.source_id).collect();
         let is_adopted = previous.cluster_id != catalog.cluster_id;
+        let history_ms = self.remote.history_ms();
         for (id, topic) in &previous.topics {
             let is_in_use = restored.contains(id);
             let at_ms = topic
@@ -449,6 +437,15 @@ impl Publisher {
                 at_ms.saturating_add_unsigned(settings.remote_deleted_topic_retention_ms);
             if !image.topic_names.contains_key(id) && (is_in_use || now_ms < expires_at_ms) {
                 catalog.topics.insert(*id, topic.deleted_at(at_ms));
+            } else if !image.topic_names.contains_key(id)
+                && image.topics.contains_key(&topic.name)
+                && now_ms < at_ms.saturating_add(history_ms)
+            {
+                let mut entry = topic.deleted_at(at_ms);
+                for it in &mut entry.partitions {
+                    it.history.expire(now_ms, history_ms);
+                }
+                catalog.topics.insert(*id, entry);
             }
         }
         if catalog.cluster.is_some() {

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use drave_base::scaled;
 use drave_groups::command::TopicCommit;
+use drave_groups::offset_snapshot::{self, Position};
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_metadata::state::image::{Image, Topic};
 use drave_raft::{FormatError, GroupId, Selection};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -23,8 +24,6 @@ pub(crate) const PAGE_OFFSETS: usize = scaled!(512, 8);
 pub(crate) const PAGE_PARTITIONS: usize = scaled!(128, 4);
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A group id, a topic id and a partition index.
-type Position = (String, Uuid, i32);
 /// The start offsets of share groups, by the Raft group of their partition.
 type Shares = Vec<(u64, Vec<(String, i64)>)>;
 
@@ -39,11 +38,15 @@ pub(crate) enum Request {
     Store(String, TopicCommit),
     /// Creates a share group, unless its id is in use.
     CreateShareGroup(String),
+    /// Takes the snapshot with this id of a coordinator's offsets. Requires feature level 13.
+    Snapshot(u64, Uuid),
+    /// Like `Committed`, but reads that snapshot.
+    SnapshotPage(u64, Uuid, Option<Position>),
 }
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Page {
-    committed: Vec<(Position, i64, String)>,
+    committed: offset_snapshot::Page,
     shares: Shares,
 }
 
@@ -78,12 +81,24 @@ impl Request {
 
     async fn handle(self, remote: &Remote) -> Result<Page, ResponseError> {
         let (groups, mut page) = (&remote.groups, Page::default());
+        let coordinator = |id| {
+            let found = groups.coordinators().into_iter().find(|it| it.id().0 == id);
+            found.ok_or(ResponseError::NotCoordinator)
+        };
         match self {
             Request::Committed(id, after) => {
-                let coordinator = groups.coordinators().into_iter().find(|it| it.id().0 == id);
-                let coordinator = coordinator.ok_or(ResponseError::NotCoordinator)?;
+                let coordinator = coordinator(id)?;
                 coordinator.confirm_leadership().await?;
                 page.committed = coordinator.offsets_after(after, PAGE_OFFSETS);
+            }
+            Request::Snapshot(id, snapshot) => {
+                let coordinator = coordinator(id)?;
+                coordinator.confirm_leadership().await?;
+                coordinator.snapshot_offsets(snapshot);
+            }
+            Request::SnapshotPage(id, snapshot, after) => {
+                let read = coordinator(id)?.snapshot_after(snapshot, after, PAGE_OFFSETS);
+                page.committed = read.ok_or(ResponseError::NotCoordinator)?;
             }
             Request::Shares(ids) => {
                 let ids = Selection::Only(ids.into_iter().map(GroupId).collect());
@@ -142,38 +157,56 @@ pub(super) struct Offsets {
     coordinators: usize,
     /// The indexes of the coordinators that have not responded.
     unavailable: BTreeSet<usize>,
-    pub is_complete: bool,
+    /// The Raft group of a partition whose leader has not responded.
+    missing_shares: Option<u64>,
     /// The beginning of the round, in ms since 1970.
     pub at_ms: i64,
 }
 
 impl Offsets {
-    pub(super) async fn read(
+    /// Reads the start offsets of the share groups. No transaction changes them.
+    pub(super) async fn read_shares(
         remote: &Remote,
-        image: &Image,
         topics: &[&Arc<Topic>],
         at_ms: i64,
     ) -> Offsets {
-        let committed = join_all(
-            image
-                .coordinators
-                .iter()
-                .map(|it| read_committed(remote, it.group)),
-        );
         let leaders = by_leader(remote, topics).into_iter();
         let shares = join_all(leaders.map(|(broker, groups)| read_shares(remote, broker, groups)));
-        let (committed, shares) = futures_util::future::join(committed, shares).await;
-        let mut all = Offsets {
-            shares: shares.into_iter().flatten().collect(),
-            coordinators: committed.len(),
+        let shares = BTreeMap::from_iter(shares.await.into_iter().flatten());
+        let mut groups = topics
+            .iter()
+            .flat_map(|it| &it.partitions)
+            .map(|it| it.group);
+        Offsets {
+            missing_shares: groups.find(|it| !shares.contains_key(it)),
+            shares,
             at_ms,
             ..Offsets::default()
-        };
-        for (position, offsets) in committed.into_iter().enumerate() {
-            all.unavailable
-                .extend(offsets.is_none().then_some(position));
+        }
+    }
+
+    /// Replaces the offsets of the consumer groups with the current ones, or those of a snapshot.
+    pub(super) async fn read_committed(
+        &mut self,
+        remote: &Remote,
+        image: &Image,
+        snapshot: Option<Uuid>,
+    ) {
+        let groups = Vec::from_iter(image.coordinators.iter().map(|it| it.group));
+        let pages = join_all(
+            groups
+                .iter()
+                .map(|it| read_committed(remote, *it, snapshot)),
+        )
+        .await;
+        (self.committed, self.unavailable, self.coordinators) =
+            (BTreeMap::new(), BTreeSet::new(), groups.len());
+        for (position, offsets) in pages.into_iter().enumerate() {
+            if offsets.is_none() {
+                self.unavailable.insert(position);
+            }
             for ((group, topic, partition), offset, metadata) in offsets.unwrap_or_default() {
-                all.committed
+                self.committed
                     .entry((topic, partition))
                     .or_default()
                     .push(GroupOffset {
@@ -183,9 +216,15 @@ impl Offsets {
                     });
             }
         }
-        let partitions: usize = topics.iter().map(|it| it.partitions.len()).sum();
-        all.is_complete = all.unavailable.is_empty() && all.shares.len() == partitions;
-        all
+    }
+
+    /// The Raft group of a partition or coordinator whose offsets are missing.
+    pub(super) fn missing(&self, image: &Image) -> Option<u64> {
+        let coordinator = self
+            .unavailable
+            .first()
+            .map(|it| image.coordinators[*it].group);
+        self.missing_shares.or(coordinator)
     }
 
     /// The offsets of a partition's consumer groups and share groups.
@@ -237,7 +276,8 @@ impl Offsets {
                 self.update(topic, entry);
             }
         }
-        if let Some(cluster) = catalog.cluster.as_mut().filter(|_| self.is_complete) {
+        let is_complete = self.unavailable.is_empty() && self.missing_shares.is_none();
+        if let Some(cluster) = catalog.cluster.as_mut().filter(|_| is_complete) {
             cluster.offsets_at_ms = self.at_ms;
         }
     }
@@ -262,11 +302,35 @@ impl Offsets {
     }
 }
 
-async fn read_committed(remote: &Remote, id: u64) -> Option<Vec<(Position, i64, String)>> {
+/// Makes each coordinator take a snapshot. The error is the Raft group of one that has not.
+pub(super) async fn take_snapshot(remote: &Remote, image: &Image, id: Uuid) -> Result<(), u64> {
+    let take = |group| async move {
+        let broker = remote
+            .raft
+            .leadership(GroupId(group))
+            .ok_or(group)?
+            .leader
+            .broker;
+        let taken = Request::Snapshot(group, id).send(remote, broker).await;
+        taken.map_err(|_| group)
+    };
+    let calls = Vec::from_iter(image.coordinators.iter().map(|it| take(it.group)));
+    try_join_all(calls).await.map(drop)
+}
+
+async fn read_committed(
+    remote: &Remote,
+    id: u64,
+    snapshot: Option<Uuid>,
+) -> Option<offset_snapshot::Page> {
     let broker = remote.raft.leadership(GroupId(id))?.leader.broker;
-    let mut all: Vec<(Position, i64, String)> = Vec::new();
+    let mut all = offset_snapshot::Page::new();
     loop {
-        let request = Request::Committed(id, all.last().map(|it| it.0.clone()));
+        let after = all.last().map(|it| it.0.clone());
+        let request = match snapshot {
+            Some(snapshot) => Request::SnapshotPage(id, snapshot, after),
+            None => Request::Committed(id, after),
+        };
         let page = request.send(remote, broker).await.ok()?.committed;
         if page.is_empty() {
             return Some(all);

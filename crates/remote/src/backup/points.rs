@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::cut::Cut;
 use super::leaders::{Markers, Report};
+use super::obstacle::Obstacle;
 use crate::catalog::{Catalog, PartitionBackup, Point, Transactions, round_of};
 
 /// The partitions of a round.
@@ -63,34 +64,38 @@ fn include_imports(entry: &mut PartitionBackup, markers: Markers) {
 
 impl Partitions<'_> {
     /// Sets the consistent point of a catalog whose entries have no points yet. `pending` is the
-    /// oldest cut that the uploads have not reached.
+    /// oldest cut that the uploads have not reached. Returns why `cut` is not the point.
     pub(super) fn choose(
         &self,
         catalog: &mut Catalog,
         previous: Option<&Catalog>,
         cut: Option<Cut>,
         pending: &mut Option<Cut>,
-    ) {
+    ) -> Option<Obstacle> {
         let previous = previous.filter(|it| it.cluster_id == catalog.cluster_id);
         let was_used = previous.is_none_or(|it| it.transactions != Transactions::Unused);
         let is_used = cut.as_ref().map_or(was_used, |it| it.has_transactional_ids)
             || self.reports.values().any(|it| it.markers.end > 0);
         if !is_used {
             (catalog.transactions, *pending) = (Transactions::Unused, None);
-            return;
+            return None;
         }
-        let mut reached = None;
+        let unconfirmed = cut.as_ref().and_then(|it| self.unconfirmed(it));
+        let (mut reached, mut obstacle) = (None, None);
         for cut in pending
             .take()
             .into_iter()
-            .chain(cut.filter(|it| self.confirm(it)))
+            .chain(cut.filter(|_| unconfirmed.is_none()))
         {
-            match self.fit(catalog, &cut) {
+            let (fit, group) = self.fit(catalog, &cut);
+            obstacle = self.obstacle(&cut, fit, group);
+            match fit {
                 Fit::Restorable => (reached, *pending) = (Some(cut), None),
                 Fit::Behind if pending.is_none() => *pending = Some(cut),
                 _ => {}
             }
         }
+        let obstacle = unconfirmed.or(obstacle);
         let chosen = reached.map(|mut cut| {
             let points = self.ids.iter().map(|id| cut.points.remove(&id.2));
             (
@@ -102,7 +107,7 @@ impl Partitions<'_> {
         });
         let Some((at_ms, points)) = chosen.or_else(|| self.inherit(previous?)) else {
             catalog.transactions = Transactions::Unknown;
-            return;
+            return obstacle;
         };
         catalog.transactions = Transactions::ConsistentAt(at_ms);
         for ((topic, index, group), point) in self.ids.iter().zip(points) {
@@ -115,29 +120,58 @@ impl Partitions<'_> {
                 include_imports(&mut topic.partitions[*index], report.markers);
             }
         }
+        obstacle
     }
 
-    /// Whether each leader epoch in the cut matches the epoch that a quorum has since confirmed.
-    fn confirm(&self, cut: &Cut) -> bool {
-        (cut.points.iter())
-            .all(|(group, (epoch, _))| self.reports.get(group).is_some_and(|it| it.epoch == *epoch))
+    /// Finds a leader epoch in the cut that differs from the one that a quorum has since confirmed.
+    fn unconfirmed(&self, cut: &Cut) -> Option<Obstacle> {
+        (cut.points.iter()).find_map(|(group, (epoch, _))| match self.reports.get(group) {
+            Some(it) => (it.epoch != *epoch).then_some(Obstacle::Changed(*group)),
+            None => Some(Obstacle::Offline(*group)),
+        })
     }
 
-    fn fit(&self, catalog: &Catalog, cut: &Cut) -> Fit {
-        let absent = before_creation();
-        let fits = self.ids.iter().map(|(_, _, group)| {
+    /// Returns the worst fit, with the Raft group of its partition.
+    fn fit(&self, catalog: &Catalog, cut: &Cut) -> (Fit, u64) {
+        let (absent, caught_up_at_ms) = (before_creation(), catalog.caught_up_at_ms());
+        let fits = self.ids.iter().map(|(topic, index, group)| {
             let point = cut.points.get(group).map_or(&absent, |it| &it.1);
-            (self.reports.get(group)).map_or(Fit::Behind, |it| fit(point, &it.manifest, it.markers))
+            let report = self.reports.get(group);
+            let fit = report.map_or(Fit::Behind, |it| fit(point, &it.manifest, it.markers));
+            // Any partition can have input of the cut's transactions. Overdue ones are ignored.
+            let at_ms = catalog.topics[topic].partitions[*index].complete_at_ms;
+            let lacks_input = (caught_up_at_ms..cut.at_ms).contains(&at_ms);
+            (
+                if lacks_input {
+                    fit.max(Fit::Behind)
+                } else {
+                    fit
+                },
+                *group,
+            )
         });
-        let has_input = cut.at_ms <= catalog.caught_up_at_ms();
-        fits.fold(
-            if has_input {
-                Fit::Restorable
-            } else {
-                Fit::Behind
-            },
-            Fit::max,
-        )
+        fits.max().unwrap_or((Fit::Restorable, 0))
+    }
+
+    fn obstacle(&self, cut: &Cut, fit: Fit, group: u64) -> Option<Obstacle> {
+        let point = cut.points.get(&group).map(|it| &it.1);
+        Some(match (fit, self.reports.get(&group), point) {
+            (Fit::Restorable, ..) => return None,
+            (_, None, _) => Obstacle::Offline(group),
+            (Fit::Behind, ..) => Obstacle::Behind(group),
+            (_, Some(it), Some(point)) if it.manifest.start_offset > point.unconsumed_offset => {
+                // Of several groups before the log start offset, the last one is still consuming.
+                let behind = point
+                    .offsets
+                    .iter()
+                    .filter(|it| it.offset <= point.unconsumed_offset);
+                Obstacle::Deleted(
+                    group,
+                    behind.max_by_key(|it| it.offset).map(|it| it.group.clone()),
+                )
+            }
+            (Fit::Overtaken, ..) => Obstacle::Compacted(group),
+        })
     }
 
     /// Reuses the consistent point of the `previous` catalog. A partition whose manifest has
@@ -152,10 +186,18 @@ impl Partitions<'_> {
                 .topics
                 .get(topic)
                 .and_then(|it| it.partitions.get(*index));
-            let before = known.map_or_else(Arc::default, |it| it.manifest.clone());
+            let mut before = known.map_or_else(Arc::default, |it| it.manifest.clone());
             let mut point = known
                 .and_then(|it| it.point.clone())
                 .unwrap_or_else(before_creation);
+            if known.is_some_and(|it| it.is_of_other_log(*group)) {
+                before = Arc::default();
+                point = Point {
+                    offsets: point.offsets,
+                    share_offsets: point.share_offsets,
+                    ..before_creation()
+                };
+            }
             if let Some(Report {
                 manifest, markers, ..
             }) = self.reports.get(group)
@@ -182,6 +224,7 @@ mod tests {
     use std::ops::Range;
 
     use super::*;
+    use crate::catalog::GroupOffset;
     use crate::catalog::Transactions::{ConsistentAt, Unknown, Unused};
     use crate::catalog::samples::{NOW_MS, catalog, manifest};
 
@@ -200,9 +243,15 @@ mod tests {
 
     /// A cut whose time is its log end offset, with a group at offset 5.
     fn cut(end_offset: i64) -> Cut {
+        let offset = |(group, offset): (&str, i64)| GroupOffset {
+            group: group.to_owned(),
+            offset,
+            metadata: String::new(),
+        };
         let point = Point {
             end_offset,
             unconsumed_offset: 5,
+            offsets: [("gone", 1), ("fast", 9), ("slow", 5)].map(offset).into(),
             ..Point::default()
         };
         Cut {
@@ -216,6 +265,7 @@ mod tests {
     struct Backup {
         catalog: Option<Catalog>,
         pending: Option<Cut>,
+        obstacle: Option<Obstacle>,
     }
 
     impl Backup {
@@ -227,7 +277,8 @@ mod tests {
                 ids: vec![(Uuid::nil(), 0, 7)],
                 reports: &[(7, report)].into(),
             };
-            partitions.choose(&mut next, self.catalog.as_ref(), cut, &mut self.pending);
+            self.obstacle =
+                partitions.choose(&mut next, self.catalog.as_ref(), cut, &mut self.pending);
             self.catalog.insert(next).transactions
         }
 
@@ -275,7 +326,7 @@ mod tests {
                 ids: vec![(Uuid::nil(), 0, 7)],
                 reports,
             };
-            assert_eq!(partitions.fit(&catalog, &cut(NOW_MS)), expected);
+            assert_eq!(partitions.fit(&catalog, &cut(NOW_MS)), (expected, 7));
         }
     }
 
@@ -311,6 +362,40 @@ mod tests {
         ] {
             assert_eq!(Backup::default().round(Some(cut(10)), report), Unknown);
         }
+    }
+
+    #[test]
+    fn the_cause_of_an_old_point_is_named() {
+        let mut compacted = report(0..30, 30);
+        Arc::make_mut(&mut compacted.manifest).stable.synced.round = 1;
+        let deposed = Report {
+            epoch: 2,
+            ..report(0..20, 20)
+        };
+        for (report, expected) in [
+            (report(5..20, 20), None),
+            (
+                report(6..20, 20),
+                Some(Obstacle::Deleted(7, Some("slow".to_owned()))),
+            ),
+            (report(0..10, 20), Some(Obstacle::Behind(7))),
+            (compacted, Some(Obstacle::Compacted(7))),
+            (deposed, Some(Obstacle::Changed(7))),
+        ] {
+            let mut backup = Backup::default();
+            backup.round(Some(cut(20)), report);
+            assert_eq!(backup.obstacle, expected);
+        }
+    }
+
+    #[test]
+    fn an_inherited_point_has_no_records_of_a_replaced_log() {
+        let mut backup = Backup::default();
+        backup.round(Some(cut(10)), report(0..10, 10));
+        let topics = &mut backup.catalog.as_mut().unwrap().topics;
+        topics.get_mut(&Uuid::nil()).unwrap().partitions[0].group = 6;
+        assert_eq!(backup.round(None, report(6..30, 0)), ConsistentAt(10));
+        assert_eq!(backup.restored().manifests().count(), 1);
     }
 
     #[test]

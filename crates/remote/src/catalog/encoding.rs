@@ -9,13 +9,14 @@ use std::io::{self, Read, Write};
 use bytes::Bytes;
 use drave_base::limits::{REMOTE_CATALOG_BASE_BYTES_MIN, REMOTE_CATALOG_BYTES_MAX};
 use drave_base::scaled;
+use drave_metadata::state::feature_level::{FeatureLevel, LOG_IDENTITIES};
 use drave_metadata::state::remote::CatalogId;
 use drave_partition::tiers::manifest::Manifest;
 use drave_raft::{FormatError, codec};
 use uuid::Uuid;
 
 use super::history::History;
-use super::{Catalog, PartitionBackup, Point, Transactions};
+use super::{Catalog, PartitionBackup, Point, Transactions, round_of};
 use crate::error::RemoteError;
 use crate::format::{Key, VERSION};
 
@@ -24,6 +25,8 @@ const DELTA_MAGIC: &[u8] = b"DRAVE-P";
 const EXTENDED_VERSION: u8 = 2;
 /// The same record as version 2, for a catalog that may lack schemas. Requires feature level 12.
 const LACKING_SCHEMAS_VERSION: u8 = 3;
+/// Requires feature level 13.
+const IDENTIFIED_VERSION: u8 = 4;
 /// Maximum number of deltas per base.
 const DELTAS_MAX: u64 = scaled!(120, 3);
 /// A placeholder for the catalog's timestamp, so that an idle partition's encoding never changes.
@@ -32,6 +35,9 @@ const WINDOW_LOG_MAX: u32 = REMOTE_CATALOG_BYTES_MAX.ilog2() + 1;
 
 /// The record of version 2. The list has an item for each partition.
 type Extended = (Catalog, Transactions, Vec<(Option<Point>, History)>);
+/// The record of version 4: [`Catalog::may_lack_schemas`], and each partition's
+/// [`PartitionBackup::group`] and [`History::replaced_at_ms`].
+type Identified = (Extended, bool, Vec<(u64, i64)>);
 
 /// A full catalog in the bucket.
 #[derive(Clone)]
@@ -59,8 +65,12 @@ impl Catalog {
 
     /// Returns the object, and the base for the next catalog. The base is replaced once the total
     /// cost of its deltas reaches the cost of a new base.
-    pub(crate) fn encode(&mut self, base: Option<Base>) -> (Bytes, Option<Base>) {
-        let (id, record) = (self.id, self.record());
+    pub(crate) fn encode(
+        &mut self,
+        level: FeatureLevel,
+        base: Option<Base>,
+    ) -> (Bytes, Option<Base>) {
+        let (id, record) = (self.id, self.record(level));
         if let Some(mut base) = base.filter(|it| is_near(it.id, id)) {
             let CatalogId { sequence, nonce } = base.id;
             let header = [DELTA_MAGIC, &sequence.to_be_bytes(), nonce.as_bytes()].concat();
@@ -85,20 +95,26 @@ impl Catalog {
         )
     }
 
-    fn record(&self) -> Bytes {
-        let (mut plain, mut added) = (self.clone(), Vec::new());
+    fn record(&self, level: FeatureLevel) -> Bytes {
+        let (mut plain, mut added, mut logs) = (self.clone(), Vec::new(), Vec::new());
         for it in plain.partitions_mut() {
             if it.complete_at_ms == self.taken_at_ms {
                 it.complete_at_ms = CURRENT_MS;
             }
+            logs.push((it.group, it.history.replaced_at_ms));
             added.push((it.point.take(), std::mem::take(&mut it.history)));
+        }
+        let extended = (plain, self.transactions, added);
+        if level >= LOG_IDENTITIES {
+            let record = (extended, self.may_lack_schemas, logs);
+            return codec::encode::<Identified>(IDENTIFIED_VERSION, &record);
         }
         let version = if self.may_lack_schemas {
             LACKING_SCHEMAS_VERSION
         } else {
             EXTENDED_VERSION
         };
-        codec::encode::<Extended>(version, &(plain, self.transactions, added))
+        codec::encode::<Extended>(version, &extended)
     }
 
     /// Whether the catalog `id` must stay in the bucket, given that `self` is the newest catalog
@@ -151,16 +167,21 @@ fn is_near(base: CatalogId, id: CatalogId) -> bool {
 
 fn parse(record: &[u8]) -> Result<Catalog, FormatError> {
     let version = codec::version_of(record)?;
-    let (mut catalog, transactions, added): Extended = match version {
-        VERSION => (
-            codec::decode(VERSION, record)?,
-            Transactions::Unknown,
-            Vec::new(),
-        ),
-        LACKING_SCHEMAS_VERSION => codec::decode(version, record)?,
-        _ => codec::decode(EXTENDED_VERSION, record)?,
+    let (extended, may_lack_schemas, logs): Identified = match version {
+        VERSION => {
+            let catalog = codec::decode(VERSION, record)?;
+            (
+                (catalog, Transactions::Unknown, Vec::new()),
+                false,
+                Vec::new(),
+            )
+        }
+        EXTENDED_VERSION => (codec::decode(version, record)?, false, Vec::new()),
+        LACKING_SCHEMAS_VERSION => (codec::decode(version, record)?, true, Vec::new()),
+        _ => codec::decode(IDENTIFIED_VERSION, record)?,
     };
-    let (now_ms, mut added) = (catalog.taken_at_ms, added.into_iter());
+    let (mut catalog, transactions, added) = extended;
+    let (now_ms, mut added, mut logs) = (catalog.taken_at_ms, added.into_iter(), logs.into_iter());
     for it in catalog.partitions_mut() {
         if it.complete_at_ms == CURRENT_MS {
             it.complete_at_ms = now_ms;
@@ -168,10 +189,15 @@ fn parse(record: &[u8]) -> Result<Catalog, FormatError> {
         (it.point, it.history) = added
             .next()
             .unwrap_or((None, History::unknown_before(now_ms)));
+        (it.group, it.history.replaced_at_ms) = logs.next().unwrap_or_default();
+        // Earlier versions can have a time of compaction for a log that was never compacted.
+        if version < IDENTIFIED_VERSION && round_of(&it.manifest) == 0 {
+            it.history.compacted_at_ms = 0;
+        }
     }
     Ok(Catalog {
         transactions,
-        may_lack_schemas: version == LACKING_SCHEMAS_VERSION,
+        may_lack_schemas,
         ..catalog
     })
 }
@@ -252,10 +278,10 @@ mod tests {
     #[test]
     fn a_delta_of_10_000_partitions_has_a_size_proportional_to_its_changes() {
         let mut catalog = catalog(10_000, 0..80);
-        let (full, base) = catalog.encode(None);
+        let (full, base) = catalog.encode(LOG_IDENTITIES, None);
         for (changed, fraction) in [(0, 1_000), (100, 50)] {
             advance(&mut catalog, changed);
-            let (delta, _) = catalog.encode(base.clone());
+            let (delta, _) = catalog.encode(LOG_IDENTITIES, base.clone());
             println!("{changed} changed: {} of {} bytes", delta.len(), full.len());
             assert!(delta.len() < full.len() / fraction);
             let decoded = Catalog::decode(catalog.id, &delta, &full).unwrap();
@@ -267,7 +293,7 @@ mod tests {
     #[test]
     fn a_base_catalog_is_kept_until_it_is_too_old_or_its_deltas_too_large() {
         let mut catalog = catalog(200, 0..80);
-        let (first, (_, base)) = (catalog.id, catalog.encode(None));
+        let (first, (_, base)) = (catalog.id, catalog.encode(LOG_IDENTITIES, None));
         for (age, changed, is_kept) in [
             (DELTAS_MAX, 0, true),
             (DELTAS_MAX + 1, 0, false),
@@ -275,7 +301,7 @@ mod tests {
         ] {
             advance(&mut catalog, changed);
             catalog.id.sequence = first.sequence + age;
-            let (object, _) = catalog.encode(base.clone());
+            let (object, _) = catalog.encode(LOG_IDENTITIES, base.clone());
             assert_eq!(Catalog::base_of(&object), is_kept.then_some(first));
             assert_eq!(catalog.needs(first, None), is_kept);
             assert_eq!(catalog.needs(first, Some(catalog.id)), age <= DELTAS_MAX);
@@ -283,28 +309,59 @@ mod tests {
     }
 
     #[test]
-    fn only_a_catalog_that_may_lack_schemas_has_version_3() {
+    fn the_feature_level_and_the_schemas_decide_the_version() {
         let mut catalog = catalog(1, 0..80);
-        for (may_lack_schemas, version) in [(false, 2), (true, 3)] {
+        let it = catalog.partitions_mut().next().unwrap();
+        (
+            it.group,
+            it.history.replaced_at_ms,
+            it.history.compacted_at_ms,
+        ) = (7, 8, 9);
+        for (level, may_lack_schemas, version, log) in [
+            (12, false, 2, (0, 0, 0)),
+            (12, true, 3, (0, 0, 0)),
+            (13, false, 4, (7, 8, 9)),
+            (13, true, 4, (7, 8, 9)),
+        ] {
             catalog.may_lack_schemas = may_lack_schemas;
-            assert_eq!(codec::version_of(&catalog.record()).unwrap(), version);
-            let (object, _) = catalog.encode(None);
-            let decoded = Catalog::decode(catalog.id, &object, &[]).unwrap();
+            let level = FeatureLevel(level);
+            assert_eq!(codec::version_of(&catalog.record(level)).unwrap(), version);
+            let (object, _) = catalog.encode(level, None);
+            let mut decoded = Catalog::decode(catalog.id, &object, &[]).unwrap();
             assert_eq!(decoded.may_lack_schemas, may_lack_schemas);
+            let it = decoded.partitions_mut().next().unwrap();
+            assert_eq!(
+                (
+                    it.group,
+                    it.history.replaced_at_ms,
+                    it.history.compacted_at_ms
+                ),
+                log
+            );
         }
+    }
+
+    #[test]
+    fn version_4_appends_the_logs_to_the_record_of_version_2() {
+        let mut catalog = catalog(2, 0..80);
+        let it = catalog.partitions_mut().next().unwrap();
+        (it.group, it.history.replaced_at_ms) = (7, 8);
+        let older = catalog.record(FeatureLevel(12));
+        let expected = [&[4], &older[1..], &[0, 2, 7, 16, 0, 0]].concat();
+        assert_eq!(catalog.record(LOG_IDENTITIES), expected);
     }
 
     #[test]
     fn a_delta_with_a_truncated_or_wrong_base_is_corrupt() {
         let (mut right, mut other) = (catalog(200, 0..80), catalog(200, 0..80));
-        let (full, base) = right.encode(None);
+        let (full, base) = right.encode(LOG_IDENTITIES, None);
         advance(&mut right, 1);
-        let (delta, _) = right.encode(base);
+        let (delta, _) = right.encode(LOG_IDENTITIES, base);
         for base in [
             Bytes::new(),
             full.slice(..99),
             delta.clone(),
-            other.encode(None).0,
+            other.encode(LOG_IDENTITIES, None).0,
         ] {
             assert!(Catalog::decode(right.id, &delta, &base).is_err_and(|it| it.is_corruption()));
         }

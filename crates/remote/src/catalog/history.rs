@@ -2,7 +2,8 @@
 //! no I/O.
 //!
 //! Each catalog inherits the history of its predecessor, so the newest catalog alone decides which
-//! objects are in use.
+//! objects are in use. A history belongs to one log. When another log takes the partition's place,
+//! the earlier log and its history stay in the catalog as a deleted topic of the same name.
 
 use std::sync::Arc;
 
@@ -21,6 +22,10 @@ pub struct History {
     pub(crate) compacted_at_ms: i64,
     /// The deletions, oldest first. Each ends at the start offset of the next one, or of the log.
     pub(crate) deletions: Vec<Deletion>,
+    /// When the controller noticed that this log had replaced another one, in ms since 1970, or 0.
+    /// The log says nothing about the partition's records at an earlier time.
+    #[serde(skip)]
+    pub(crate) replaced_at_ms: i64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,7 +41,15 @@ impl History {
         History {
             forgotten_at_ms: now_ms,
             compacted_at_ms: now_ms,
-            deletions: Vec::new(),
+            ..History::default()
+        }
+    }
+
+    /// The history of a log that has just replaced another one.
+    pub(crate) fn replaced_at(now_ms: i64) -> History {
+        History {
+            replaced_at_ms: now_ms,
+            ..History::default()
         }
     }
 
@@ -49,10 +62,7 @@ impl History {
         now_ms: i64,
         history_ms: i64,
     ) {
-        if start < previous.start_offset {
-            // The log was rolled back.
-            *self = History::unknown_before(now_ms);
-        } else if start > previous.start_offset {
+        if start > previous.start_offset {
             let (part, slot_ms) = (part_before(previous, start), (history_ms / SLOTS).max(1));
             let last = self.deletions.last_mut();
             let last = last.filter(|it| it.at_ms / slot_ms == now_ms / slot_ms);
@@ -63,6 +73,11 @@ impl History {
                 });
             }
         }
+        self.expire(now_ms, history_ms);
+    }
+
+    /// Forgets the deletions that are older than `history_ms`.
+    pub(crate) fn expire(&mut self, now_ms: i64, history_ms: i64) {
         let is_expired = |it: &&Deletion| it.at_ms.saturating_add(history_ms) <= now_ms;
         let expired = self.deletions.iter().take_while(is_expired).count();
         let times = self.deletions.drain(..expired).map(|it| it.at_ms);

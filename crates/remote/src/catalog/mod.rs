@@ -10,6 +10,7 @@ pub(crate) mod samples;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use drave_base::planted_bugs::IGNORE_RESYNC;
 use drave_metadata::state::acls::Acl;
 use drave_metadata::state::remote::CatalogId;
 use drave_partition::tiers::manifest::Manifest;
@@ -155,6 +156,9 @@ pub struct PartitionBackup {
     /// The deleted records before the log start offset.
     #[serde(skip)]
     pub history: History,
+    /// The Raft group of the log, or 0 until its leader has reported.
+    #[serde(skip)]
+    pub group: u64,
 }
 
 /// The last round of compaction that can have removed records from the stable chain.
@@ -166,6 +170,11 @@ pub(crate) fn round_of(manifest: &Manifest) -> u64 {
 }
 
 impl PartitionBackup {
+    /// Whether the entry has the log of another Raft group than `group`.
+    pub(crate) fn is_of_other_log(&self, group: u64) -> bool {
+        ![0, group].contains(&self.group) && !IGNORE_RESYNC.is_planted()
+    }
+
     /// All manifests whose objects must stay in the bucket. The current manifest is last.
     pub fn manifests(&self) -> impl DoubleEndedIterator<Item = &Arc<Manifest>> {
         let history = self.history.deletions.iter().map(|it| &it.manifest);
@@ -182,6 +191,12 @@ impl TopicBackup {
                 .iter()
                 .any(|it| it.history.since(ms).next().is_some())
         })
+    }
+
+    /// The entry has all records of the topic that were acknowledged before this time.
+    pub(crate) fn complete_at_ms(&self) -> i64 {
+        let times = self.partitions.iter().map(|it| it.complete_at_ms);
+        times.min().unwrap_or(0)
     }
 
     pub(crate) fn deleted_at(&self, at_ms: i64) -> TopicBackup {

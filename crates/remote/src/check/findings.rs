@@ -44,7 +44,10 @@ pub(super) async fn describe(
             .get(&visit.scope.topic)
             .filter(|it| it.id == topic_id);
         let remedy = match topic.and_then(|it| it.partitions.get(partition)) {
-            Some(placement) => remedy(fault, &offsets, tiers.get(&placement.group)),
+            Some(placement) => {
+                let has_history = remote.history_ms() > 0;
+                remedy(fault, &offsets, tiers.get(&placement.group), has_history)
+            }
             None => format!("the topic is deleted; before restoring it, {RECOVER}"),
         };
         let records = Some(Affected {
@@ -91,8 +94,11 @@ fn merge(unreadable: &[(Visit, Fault)]) -> Vec<(&Visit, Fault, Range<i64>)> {
     merged
 }
 
-fn remedy(fault: Fault, offsets: &Range<i64>, tiers: Option<&Tiers>) -> String {
+fn remedy(fault: Fault, offsets: &Range<i64>, tiers: Option<&Tiers>, has_history: bool) -> String {
     match tiers {
+        Some(it) if offsets.end <= it.start_offset && has_history => format!(
+            "{RECOVER}. Only a point-in-time restore needs these deleted records: to give them up, lower remote.backup.history.ms"
+        ),
         Some(it) if offsets.end <= it.start_offset => {
             "none is needed: the records are deleted, and the next catalog omits them".to_owned()
         }

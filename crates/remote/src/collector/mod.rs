@@ -23,6 +23,7 @@ mod losses;
 mod references;
 mod walk;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -39,8 +40,9 @@ use tokio::time::{Instant, sleep};
 use self::deletion::{Candidates, delete};
 use self::ledger::{Batch, Entry, Ledger, NEVER, Rank, Window};
 use self::losses::Losses;
-use self::references::{Owner, References};
+use self::references::{Owner, References, Versions};
 use crate::backup::{Published, Publisher};
+use crate::catalog::Catalog;
 use crate::error::RemoteError;
 use crate::format::{CATALOG_FOLDER, DATA_FOLDER, FOOTER_BYTES, Key, decode_footer};
 use crate::problems::Activity;
@@ -210,7 +212,7 @@ impl Collector<'_> {
         // Runs after the objects are classified, because it counts the same nodes again. No leader
         // can repair these losses.
         let repairs = std::mem::take(&mut losses.offsets);
-        let earlier = earlier_references(&published);
+        let earlier = earlier_references(&published.catalog, remote.history_ms());
         losses.search(remote, &earlier, &mut batch).await?;
         let end = batch.end;
         self.ledger.settle(batch);
@@ -358,27 +360,32 @@ fn references_of(remote: &Remote, published: &Published) -> References {
     references
 }
 
-/// The manifests that a restore reads instead of the current ones: those of the consistent point,
-/// and those from before an adoption.
-fn earlier_references(published: &Published) -> References {
-    let (catalog, mut references) = (&published.catalog, References::default());
-    for (id, _) in catalog
-        .topics
-        .iter()
-        .filter(|(_, it)| it.deleted_at_ms.is_none())
-    {
-        let restorable = catalog.restorable(*id);
-        let entry = &catalog.topics[&restorable];
+/// The manifests that a restore reads besides the current ones: those of the consistent point,
+/// those from before an adoption, and the history.
+fn earlier_references(catalog: &Catalog, history_ms: i64) -> References {
+    let existing = (catalog.topics.iter()).filter(|(_, it)| it.deleted_at_ms.is_none());
+    let names = BTreeSet::from_iter(existing.clone().map(|(_, it)| &it.name));
+    let restorable = BTreeSet::from_iter(existing.map(|(id, _)| catalog.restorable(*id)));
+    let mut references = References::default();
+    for (id, entry) in &catalog.topics {
+        let is_history = entry.deleted_at_ms.is_some_and(|at_ms| {
+            names.contains(&entry.name) && catalog.taken_at_ms < at_ms.saturating_add(history_ms)
+        });
+        if !is_history && !restorable.contains(id) {
+            continue;
+        }
         for (index, partition) in entry.partitions.iter().enumerate() {
-            let point = partition.point.as_ref().and_then(|it| it.manifest.as_ref());
-            if let Some(manifest) = point.or((restorable != *id).then_some(&partition.manifest)) {
-                let versions = references.0.entry((*id, index)).or_default();
-                versions.manifests.push(manifest.clone());
-                versions.owner = Some(Owner {
-                    name: format!("{}-{index}", entry.name),
+            let current = usize::from(entry.deleted_at_ms.is_none());
+            for manifest in partition.manifests().rev().skip(current) {
+                let owner = Owner {
+                    name: format!("the history of {}-{index}", entry.name),
                     group: 0,
                     erasure_seconds: 0,
-                });
+                };
+                // Only the first manifest of each key is checked.
+                let key = (*id, references.0.len());
+                let (owner, manifests) = (Some(owner), vec![manifest.clone()]);
+                references.0.insert(key, Versions { owner, manifests });
             }
         }
     }

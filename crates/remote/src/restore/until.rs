@@ -1,12 +1,25 @@
-//! Finds the offset at which a point-in-time restore ends, from unordered timestamps. Pure.
+//! Finds the entry that a point-in-time restore reads, and, from unordered timestamps, the offset at
+//! which the restore ends. Pure.
 
 use std::ops::Range;
 
 use drave_metadata::restore_api::{Cause, Gap};
 use drave_protocol::batches::Batches;
 use drave_protocol::record_batch::BatchHeader;
+use uuid::Uuid;
 
 use super::CLOCK_SKEW_MS_MAX;
+use crate::catalog::Catalog;
+
+/// Returns the oldest entry of this name that is complete up to the target time. The logs of any
+/// later entry have replaced the logs that the topic had at that time.
+pub(super) fn entry_at(catalog: &Catalog, name: &str, ms: i64) -> Option<Uuid> {
+    let named = catalog.topics.iter().filter(|(_, it)| it.name == name);
+    named
+        .filter(|(_, it)| it.complete_at_ms() >= ms.max(1))
+        .min_by_key(|(_, it)| (it.complete_at_ms(), it.deleted_at_ms.unwrap_or(i64::MAX)))
+        .map(|(id, _)| *id)
+}
 
 /// Scans a log for the first batch after the target time, where the restored log ends. A timestamp
 /// later than the batch's upload time is implausible, and is ignored if earlier records follow.
@@ -78,6 +91,28 @@ impl Until {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::samples::{NOW_MS, catalog};
+
+    #[test]
+    fn the_target_time_selects_the_entry_that_existed_then() {
+        let mut catalog = catalog(2, 0..10);
+        for (id, name, at_ms) in [
+            (1, "topic", 20),
+            (2, "topic", 10),
+            (3, "other", 15),
+            (4, "topic", 0),
+        ] {
+            let mut entry = catalog.topics[&Uuid::nil()].deleted_at(NOW_MS);
+            (entry.name, entry.partitions[1].complete_at_ms) = (name.to_owned(), at_ms);
+            catalog.topics.insert(Uuid::from_u128(id), entry);
+        }
+        let selected = [0, 10, 11, 20, 21, NOW_MS, NOW_MS + 1]
+            .map(|ms| entry_at(&catalog, "topic", ms).map(|it| it.as_u128()));
+        assert_eq!(
+            selected,
+            [Some(2), Some(2), Some(1), Some(1), Some(0), Some(0), None]
+        );
+    }
 
     #[test]
     fn every_omitted_batch_that_may_precede_the_target_time_is_reported() {
