@@ -10,8 +10,8 @@
 //!
 //! Seeds from 1,000,001 on run the [`mirror`] scenario, those from 2,000,001 on the [`remote`] one,
 //! those from 3,000,001 on [`overload`], those from 4,000,001 on [`delayed_rpcs`], those from
-//! 5,000,001 on [`registry`], those from 6,000,001 on [`client_rules`], and those from 7,000,001 on
-//! [`operator_commands`].
+//! 5,000,001 on [`registry`], those from 6,000,001 on [`client_rules`], those from 7,000,001 on
+//! [`operator_commands`], and those from 8,000,001 on [`remote::history`].
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
@@ -67,6 +67,9 @@ fn a_seed_produces_the_same_trace_on_every_run() {
 #[test]
 fn one_seed() {
     run_here(|seed, _| {
+        if seed > remote::history::SEED_BASE {
+            return remote::history::run(seed);
+        }
         if seed > operator_commands::SEED_BASE {
             return operator_commands::run(seed);
         }

@@ -312,7 +312,9 @@ fn select_topic(
     let id = if topic_id.is_some() {
         id
     } else {
-        catalog.restorable(id)
+        let until_ms = restore.request.until_ms;
+        let earlier = until_ms.and_then(|ms| super::until::entry_at(catalog, name, ms));
+        earlier.unwrap_or_else(|| catalog.restorable(id))
     };
     if named.count() > 1 {
         restore.warnings.push(format!(

@@ -15,7 +15,7 @@ use super::gaps;
 use super::until::Until;
 use super::walk::{Part, Walk, or_gap};
 use crate::Remote;
-use crate::catalog::{PartitionBackup, round_of};
+use crate::catalog::PartitionBackup;
 use crate::error::RemoteError;
 use crate::format::Key;
 
@@ -90,7 +90,7 @@ impl<'a> Subject<'a> {
     /// Returns the gaps not caused by corruption, such as deleted or never uploaded records.
     fn omissions(&self, Range { start, end }: Range<i64>, until: &Until) -> Vec<Gap> {
         let backup = self.backup;
-        let is_after = |at_ms| self.until_ms.is_some_and(|it| at_ms > it);
+        let is_after = |at_ms| self.until_ms.is_some_and(|it| at_ms > it.max(0));
         let is_deleted =
             is_after(backup.history.forgotten_at_ms) || (self.until_ms.is_some() && start == end);
         let is_behind = match backup.awaited {
@@ -101,9 +101,13 @@ impl<'a> Subject<'a> {
         };
         let awaited_end = backup.awaited.map_or(end, |it| it.0);
         let candidates = [
-            (start > 0 && is_deleted, 0..start, Cause::Deleted),
             (
-                round_of(&backup.manifest) > 0 && is_after(backup.history.compacted_at_ms),
+                (start > 0 && is_deleted) || is_after(backup.history.replaced_at_ms),
+                0..start,
+                Cause::Deleted,
+            ),
+            (
+                is_after(backup.history.compacted_at_ms),
                 start..end,
                 Cause::Compacted,
             ),

@@ -5,6 +5,7 @@
 
 mod checker;
 mod clients;
+pub(crate) mod feed;
 mod model;
 mod source;
 mod source_log;

@@ -7,6 +7,7 @@ mod checker;
 mod claims;
 mod clients;
 mod driver;
+pub(crate) mod history;
 mod model;
 mod operator;
 mod restore;
